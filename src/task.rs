@@ -1,13 +1,14 @@
 //! Tasks that end with their owner, and others that go on without one.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
 use std::{io, thread};
 
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::{AbortHandle, yield_now};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// A task that ends when this is dropped.
 #[derive(Debug)]
@@ -28,6 +29,22 @@ impl Task {
 impl Drop for Task {
     fn drop(&mut self) {
         self.0.abort();
+    }
+}
+
+/// A timer that takes the room of a pointer until it is needed.
+#[derive(Debug, Default)]
+pub struct Timer(Option<Pin<Box<Sleep>>>);
+
+impl Timer {
+    /// Whether that `time` has come; if not, the task is woken then. Without one, it never comes.
+    pub fn poll(&mut self, time: Option<Instant>, context: &mut Context<'_>) -> Poll<()> {
+        let Some(time) = time else { return Poll::Pending };
+        let timer = self.0.get_or_insert_with(|| Box::pin(sleep_until(time)));
+        if timer.deadline() != time {
+            timer.as_mut().reset(time);
+        }
+        timer.as_mut().poll(context)
     }
 }
 

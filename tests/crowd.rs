@@ -160,7 +160,7 @@ fn a_line_of_thousands_takes_no_time() {
 
     let mut line = Line::default();
     for order in 0..CALLERS {
-        line.join(order, false, Duration::ZERO, ());
+        line.join(order, false, Duration::ZERO);
         line.listens(order);
     }
     for order in 0..CALLERS {

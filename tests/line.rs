@@ -142,7 +142,7 @@ fn without_any_of_the_rules_somebody_is_passed_or_told_what_is_not_so() {
 
 #[test]
 fn who_gave_back_what_it_had_twice_is_waited_for_twice() {
-    let mut line = Line::<()>::default();
+    let mut line = Line::default();
     line.undo(1);
     line.undo(1);
 
@@ -157,10 +157,10 @@ fn who_gave_back_what_it_had_twice_is_waited_for_twice() {
 fn who_waits_for_one_that_has_a_place_in_the_queue_is_woken_once_that_one_has_none() {
     let mut line = Line::default();
     line.queued(1);
-    line.join(2, false, Duration::ZERO, "the second");
+    line.join(2, false, Duration::ZERO);
     assert!(line.has_queued_before(2) && line.woken().is_empty());
 
     line.unqueued(1);
 
-    assert_eq!(line.woken(), ["the second"]);
+    assert_eq!(line.woken(), [2]);
 }

@@ -2,9 +2,9 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::Locker;
 use crate::backend::{Backend, Wait};
@@ -16,9 +16,9 @@ use crate::rules::line::Question;
 use crate::rules::queue::{News, Queue};
 use crate::rules::sight::Sight;
 use crate::schedule::within;
-use crate::task::then;
+use crate::task::{Timer, then};
 use crate::waiting::Waiting;
-use crate::waiting::callers::{OfKey, Wake};
+use crate::waiting::callers::OfKey;
 
 /// The grant, if there is one, and how often the store was asked for it.
 type Outcome = Result<Option<(Grant, u64)>>;
@@ -28,22 +28,20 @@ pub struct Caller<'a, B: Backend> {
     locker: &'a Locker<B>,
     claim: &'a mut Claim<B>,
     call: &'a mut Call,
-    wake: Option<Wake>,
-    /// Ends its wait.
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Timer,
 }
 
 /// What a caller knows of the store.
 struct Known<'a, B: Backend> {
     waiting: &'a Waiting<B>,
     claim: &'a Claim<B>,
-    queue: &'a Queue<Wake>,
+    queue: &'a Queue,
 }
 
 impl<'a, B: Backend> Caller<'a, B> {
     /// The caller that makes this `call`, with the attempts of `claim`.
     pub fn new(locker: &'a Locker<B>, claim: &'a mut Claim<B>, call: &'a mut Call) -> Self {
-        Caller { locker, claim, call, wake: None, timer: None }
+        Caller { locker, claim, call, timer: Timer::default() }
     }
 
     /// Waits as the schedule says, and ends at its deadline.
@@ -70,59 +68,48 @@ impl<'a, B: Backend> Caller<'a, B> {
     /// Waits until there is something else to do.
     fn waits(&mut self, context: &mut Context<'_>) -> Poll<Next> {
         loop {
-            // From here on, no change is missed.
-            let is_heard = self.wake.as_ref().map(|wake| wake.register(context.waker())).is_some();
-            match self.next() {
-                Next::Wait(_) if !is_heard => drop(self.wake.get_or_insert_default()),
-                Next::Wait(None) => return Poll::Pending,
-                Next::Wait(Some(until)) => {
-                    let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(until)));
-                    if timer.deadline() != until {
-                        timer.as_mut().reset(until);
-                    }
-                    ready!(timer.as_mut().poll(context));
-                }
+            match self.next(context.waker()) {
+                Next::Wait(until) => ready!(self.timer.poll(until, context)),
                 next => return Poll::Ready(next),
             }
         }
     }
 
     /// Changes what is known of it beside the other callers for its lock.
-    fn with<T>(
-        &mut self,
-        change: impl FnOnce(&mut Call, &mut OfKey, &mut dyn FnMut() -> Wake) -> T,
-    ) -> T {
-        let (call, wake) = (&mut *self.call, &mut self.wake);
-        let mut wake = || wake.get_or_insert_default().clone();
-        self.locker.waiting.callers.with(self.claim.key(), |all| change(call, all, &mut wake))
+    fn with<T>(&mut self, change: impl FnOnce(&mut Call, &mut OfKey) -> T) -> T {
+        self.locker.waiting.callers.with(self.claim.key(), |all| change(self.call, all))
     }
 
-    fn next(&mut self) -> Next {
-        let now = Instant::now();
-        if self.call.standing.has_place
-            && let Some(news) = self.news()
-        {
-            let must_ask = matches!(&news, News::Granted(grant) if self.must_ask(grant));
-            // Who is handed the lock in the last moment was told that it was taken, and that is still true.
-            if news != News::Handed {
-                self.claim.may_be_ours();
+    /// What it does now. If that is to wait, `waker` is woken by the next change for it.
+    fn next(&mut self, waker: &Waker) -> Next {
+        let (waiting, key) = (&self.locker.waiting, self.claim.key().clone());
+        waiting.callers.with(&key, |all| {
+            let next = self.hears_news(all).unwrap_or_else(|| {
+                let known = Known { waiting, claim: self.claim, queue: &all.queue };
+                self.call.next(&mut all.line, &known, Instant::now())
+            });
+            let standing = &self.call.standing;
+            if matches!(next, Next::Wait(_)) && standing.is_anywhere() {
+                all.wakers.insert(standing.order, waker.clone());
+            } else {
+                all.wakers.remove(&standing.order);
             }
-            let next = self.with(|call, all, _| call.hears(news, must_ask, &mut all.line));
-            if let Some(next) = next {
-                return next;
-            }
-        }
-        let waiting = &self.locker.waiting;
-        let (claim, call, wake) = (&*self.claim, &mut *self.call, &mut self.wake);
-        waiting.callers.with(claim.key(), |OfKey { line, queue }| {
-            let wake = || wake.get_or_insert_default().clone();
-            call.next(line, wake, &Known { waiting, claim, queue }, now)
+            next
         })
     }
 
-    fn news(&self) -> Option<News> {
-        let id = &self.claim.waiter().id;
-        self.locker.waiting.callers.with(self.claim.key(), |callers| callers.queue.news(id))
+    /// What it does if there is news from the queue that decides that.
+    fn hears_news(&mut self, all: &mut OfKey) -> Option<Next> {
+        if !self.call.standing.has_place {
+            return None;
+        }
+        let news = all.queue.news(&self.claim.waiter().id)?;
+        let must_ask = matches!(&news, News::Granted(grant) if self.must_ask(grant));
+        // Who is handed the lock in the last moment was told that it was taken, and that is still true.
+        if news != News::Handed {
+            self.claim.may_be_ours();
+        }
+        self.call.hears(news, must_ask, &mut all.line)
     }
 
     /// Whether too little is left of a lock that was handed on, or it counts only once we have asked for it.
@@ -164,8 +151,8 @@ impl<'a, B: Backend> Caller<'a, B> {
         let attempt = match answer {
             Ok(attempt) => attempt,
             Err(error) => {
-                let failed = self.with(|call, callers, wake| {
-                    call.failed(error, &mut callers.line, wake, now, rand::random())
+                let failed = self.with(|call, callers| {
+                    call.failed(error, &mut callers.line, now, rand::random())
                 });
                 return Some(Box::pin(self.told(failed?)).await);
             }
@@ -176,7 +163,7 @@ impl<'a, B: Backend> Caller<'a, B> {
         match attempt {
             Attempt::Held(grant) => {
                 let order = self.claim.order();
-                let questions = self.with(|_, callers, _| {
+                let questions = self.with(|_, callers| {
                     callers.line.hears(now);
                     callers.line.questions(order)
                 });
@@ -184,15 +171,13 @@ impl<'a, B: Backend> Caller<'a, B> {
             }
             Attempt::Waits(view, ticket) => {
                 let delay = self.call.schedule().retry_delay();
-                let wake = self.wake.get_or_insert_default().clone();
                 let (key, waiter) = (self.claim.key(), self.claim.waiter());
-                waiting.wait(key, waiter, (&view, ticket), delay, wake);
-                self.with(|call, callers, _| call.queued(&mut callers.line, now));
+                waiting.wait(key, self.claim.order(), waiter, (&view, ticket), delay);
+                self.with(|call, callers| call.queued(&mut callers.line, now));
                 None
             }
             Attempt::Taken | Attempt::NoQueue => {
-                let refused =
-                    self.with(|call, callers, wake| call.refused(&mut callers.line, wake, now));
+                let refused = self.with(|call, callers| call.refused(&mut callers.line, now));
                 if refused.is_none() && !waiting.has_no_queue() {
                     self.locker.listen();
                 }
@@ -233,11 +218,12 @@ impl<B: Backend> Sight for Known<'_, B> {
 
 impl<B: Backend> Drop for Caller<'_, B> {
     fn drop(&mut self) {
-        let id = self.claim.waiter().id.clone();
-        if self.call.standing.is_in_line || self.call.standing.has_place {
-            self.with(|call, callers, _| {
+        if self.call.standing.is_anywhere() {
+            let id = self.claim.waiter().id.clone();
+            self.with(|call, callers| {
                 call.standing.leave(&mut callers.line);
                 callers.queue.leave(&id);
+                callers.wakers.remove(&call.standing.order);
             });
         }
     }

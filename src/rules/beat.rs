@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::backend::{CLAIM, Held, View, Waiter};
+use crate::backend::{CLAIM, Held, View};
 use crate::error::Error;
 use crate::patience::{FIRST_PAUSE, LONGEST_PAUSE, Trouble};
 
@@ -24,9 +24,9 @@ pub struct Rhythm {
 }
 
 impl Rhythm {
-    /// The rhythm of one waiter, which would poll every `delay` if there were no queue.
-    pub fn of(waiter: &Waiter, delay: Duration) -> Self {
-        Rhythm { interval: waiter.ttl.min(CLAIM) / 2, delay }
+    /// The rhythm of one waiter with this `ttl`, which would poll every `delay` if there were no queue.
+    pub fn of(ttl: Duration, delay: Duration) -> Self {
+        Rhythm { interval: ttl.min(CLAIM) / 2, delay }
     }
 
     /// A rhythm that is fast enough for both.
@@ -58,7 +58,7 @@ pub struct Beats {
     is_outdated: bool,
     /// What keeps news from the waiters. One key may be in trouble while others are not: in a Cluster,
     /// if its node is down or its slot is being moved.
-    trouble: Option<Trouble>,
+    trouble: Option<Box<Trouble>>,
 }
 
 impl Beats {
@@ -104,7 +104,7 @@ impl Beats {
     /// The one under way has failed. Returns since when they fail.
     pub fn failed(&mut self, error: Error, now: Instant) -> Instant {
         let since = self.trouble.as_ref().map_or(now, |trouble| trouble.since);
-        self.trouble = Some(Trouble { since, error });
+        self.trouble = Some(Box::new(Trouble { since, error }));
         // Pause for as long as the trouble has lasted: few tries in a long outage, many in a short
         // one.
         self.ended(now, (now - since).clamp(FIRST_PAUSE, LONGEST_PAUSE));
@@ -113,7 +113,7 @@ impl Beats {
 
     /// What keeps news from the waiters, if anything.
     pub fn trouble(&self) -> Option<&Trouble> {
-        self.trouble.as_ref()
+        self.trouble.as_deref()
     }
 
     /// Since when the one under way has had no answer.

@@ -108,15 +108,9 @@ impl Call {
         }
     }
 
-    /// What it does now. `wake`: what wakes it once something has changed for it.
-    pub fn next<W: Clone>(
-        &mut self,
-        line: &mut Line<W>,
-        wake: impl FnOnce() -> W,
-        sight: &impl Sight,
-        now: Instant,
-    ) -> Next {
-        let next = self.look(line, wake, sight, now);
+    /// What it does now.
+    pub fn next(&mut self, line: &mut Line, sight: &impl Sight, now: Instant) -> Next {
+        let next = self.look(line, sight, now);
         let deadline = self.schedule.deadline();
         match next {
             Next::Wait(_) | Next::Listen if deadline.is_some_and(|end| end <= now) => {
@@ -127,13 +121,7 @@ impl Call {
         }
     }
 
-    fn look<W: Clone>(
-        &mut self,
-        line: &mut Line<W>,
-        wake: impl FnOnce() -> W,
-        sight: &impl Sight,
-        now: Instant,
-    ) -> Next {
+    fn look(&mut self, line: &mut Line, sight: &impl Sight, now: Instant) -> Next {
         if self.leaving.is_done {
             return self.waits_until(self.schedule.gives_up_at(), line, sight, now);
         }
@@ -171,7 +159,7 @@ impl Call {
         let would_pass = !sight.hears() && line.has_queued_before(self.standing.order);
         let waits = waits_for_messages || would_pass || !line.is_empty();
         if waits || self.asks_for_all(question, line) {
-            self.stand(line, wake);
+            self.stand(line);
         }
         if waits_for_messages {
             return Next::Listen;
@@ -233,7 +221,7 @@ impl Call {
     }
 
     /// When it [makes way](super::leaving) if its time is over at `end`.
-    fn makes_way_at<W: Clone>(&self, end: Option<Instant>, line: &Line<W>) -> Option<Instant> {
+    fn makes_way_at(&self, end: Option<Instant>, line: &Line) -> Option<Instant> {
         Some(begins_at(self.schedule.started(), end?, line.took()))
     }
 
@@ -246,19 +234,13 @@ impl Call {
     }
 
     /// Whether it stays in line while it asks, and holds up all behind it.
-    fn asks_for_all<W: Clone>(&self, question: Question, line: &Line<W>) -> bool {
+    fn asks_for_all(&self, question: Question, line: &Line) -> bool {
         let polls = self.schedule.waits() && question == Question::Lock;
         (polls && line.keeps(Rule::OneForAll))
             || (line.trouble().is_some() && line.keeps(Rule::Trouble))
     }
 
-    fn ask<W: Clone>(
-        &mut self,
-        question: Question,
-        is_called: bool,
-        line: &mut Line<W>,
-        now: Instant,
-    ) -> Next {
+    fn ask(&mut self, question: Question, is_called: bool, line: &mut Line, now: Instant) -> Next {
         if std::mem::take(&mut self.has_stood) {
             self.schedule.skip_missed(now);
             let began = self.schedule.started();
@@ -274,10 +256,10 @@ impl Call {
     }
 
     /// Waits until `end`, if there is one, and then is told.
-    fn waits_until<W: Clone>(
+    fn waits_until(
         &self,
         end: Option<Instant>,
-        line: &Line<W>,
+        line: &Line,
         sight: &impl Sight,
         now: Instant,
     ) -> Next {
@@ -288,7 +270,7 @@ impl Call {
     }
 
     /// Its question is on its way: the next caller may ask, unless this one asks for all.
-    pub fn sent<W: Clone>(&mut self, line: &mut Line<W>) {
+    pub fn sent(&mut self, line: &mut Line) {
         match self.doing {
             Doing::Asks { since, for_all: true, .. } => line.asks(self.standing.order, since),
             _ => self.standing.step_out(line),
@@ -296,19 +278,14 @@ impl Call {
     }
 
     /// It has a place in the store's queue.
-    pub fn queued<W: Clone>(&mut self, line: &mut Line<W>, now: Instant) {
+    pub fn queued(&mut self, line: &mut Line, now: Instant) {
         self.is_answered(line, now);
         self.standing.take_place(line);
         (self.has_stood, self.doing) = (true, Doing::Stands);
     }
 
     /// It was told that the lock is taken. Returns what its caller is told, if that was its last try.
-    pub fn refused<W: Clone>(
-        &mut self,
-        line: &mut Line<W>,
-        wake: impl FnOnce() -> W,
-        now: Instant,
-    ) -> Option<End> {
+    pub fn refused(&mut self, line: &mut Line, now: Instant) -> Option<End> {
         self.is_answered(line, now);
         let is_called = matches!(self.doing, Doing::Asks { is_called: true, .. });
         if self.leaving.has_begun {
@@ -320,12 +297,12 @@ impl Call {
         if !is_called && self.schedule.tried() {
             return Some(End::Taken);
         }
-        self.stand(line, wake);
+        self.stand(line);
         self.doing = Doing::Rests(self.schedule.next_try(line.last_answer().unwrap_or(now)));
         None
     }
 
-    fn is_answered<W: Clone>(&mut self, line: &mut Line<W>, now: Instant) {
+    fn is_answered(&mut self, line: &mut Line, now: Instant) {
         self.patience.rest();
         line.answered(self.standing.order, now - self.asked(now), now);
     }
@@ -337,16 +314,15 @@ impl Call {
 
     /// Its question has failed. Returns what its caller is told, if another try is useless. From now on the
     /// callers of this process try one after the other, until one is answered.
-    pub fn failed<W: Clone>(
+    pub fn failed(
         &mut self,
         error: Error,
-        line: &mut Line<W>,
-        wake: impl FnOnce() -> W,
+        line: &mut Line,
         now: Instant,
         jitter: f64,
     ) -> Option<End> {
         let borne = self.patience.note(error, self.asked(now), now);
-        self.stand(line, wake);
+        self.stand(line);
         line.failed(self.standing.order, self.patience.trouble().cloned());
         self.doing =
             Doing::Pauses(now + self.patience.pause(now, self.schedule.deadline(), jitter));
@@ -355,12 +331,7 @@ impl Call {
 
     /// There is news from the queue, where it has no place any more. `must_ask`: too little is left of the
     /// grant, or it is not proven. Then the caller asks again, which renews the lock if it is still its own.
-    pub fn hears<W: Clone>(
-        &mut self,
-        news: News,
-        must_ask: bool,
-        line: &mut Line<W>,
-    ) -> Option<Next> {
+    pub fn hears(&mut self, news: News, must_ask: bool, line: &mut Line) -> Option<Next> {
         self.standing.give_up_place(line);
         match news {
             News::Granted(grant) if !must_ask => Some(Next::Hold(grant)),
@@ -370,7 +341,7 @@ impl Call {
     }
 
     /// What its caller is told now that its time is over.
-    fn told<W: Clone>(&self, line: &Line<W>, sight: &impl Sight, now: Instant) -> End {
+    fn told(&self, line: &Line, sight: &impl Sight, now: Instant) -> End {
         let of_another = line.trouble().cloned().map(Trouble::into_error_of_another);
         let trouble = self.patience.error().or(of_another).or_else(|| sight.trouble());
         let silence = line.unanswered_since().map(|since| now - since);
@@ -381,8 +352,8 @@ impl Call {
         told(trouble, is_taken, silence.unwrap_or(now - self.schedule.started()))
     }
 
-    fn stand<W: Clone>(&mut self, line: &mut Line<W>, wake: impl FnOnce() -> W) {
-        self.standing.join(line, self.schedule.retry_delay(), wake);
+    fn stand(&mut self, line: &mut Line) {
+        self.standing.join(line, self.schedule.retry_delay());
     }
 
     /// When it tries, and when it ends.

@@ -45,10 +45,10 @@ pub enum Question {
     Last,
 }
 
-/// The callers of one lock that have no place in the store's queue. `W` is what wakes one.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Line<W> {
-    callers: BTreeMap<Order, Caller<W>>,
+/// The callers of one lock that have no place in the store's queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Line {
+    callers: BTreeMap<Order, Caller>,
     /// Those of them who hold up everybody behind. The others ask for the first time, and would share the
     /// lock: they hold up only those who want it alone.
     standing: BTreeSet<Order>,
@@ -73,13 +73,13 @@ pub struct Line<W> {
     delays: BTreeMap<Duration, usize>,
     /// What keeps them from being answered.
     trouble: Option<Box<Trouble>>,
-    woken: Vec<W>,
+    woken: Vec<Order>,
     /// The rule that is left out, to show what it is there for.
     without: Option<Rule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Caller<W> {
+struct Caller {
     /// Others may hold the lock at the same time.
     shares: bool,
     /// How many questions had been asked when it came.
@@ -90,32 +90,9 @@ struct Caller<W> {
     is_called: bool,
     /// The time between two tries that it asks for.
     delay: Duration,
-    wake: W,
 }
 
-impl<W> Default for Line<W> {
-    fn default() -> Self {
-        Line {
-            callers: BTreeMap::new(),
-            standing: BTreeSet::new(),
-            leaving: BTreeMap::new(),
-            left_in_trouble: None,
-            queued: BTreeSet::new(),
-            listeners: BTreeSet::new(),
-            asked: 0,
-            answered: 0,
-            unanswered_since: None,
-            last_answer: None,
-            took: Duration::ZERO,
-            delays: BTreeMap::new(),
-            trouble: None,
-            woken: Vec::new(),
-            without: None,
-        }
-    }
-}
-
-impl<W: Clone> Line<W> {
+impl Line {
     /// A line in which one rule does not hold.
     pub fn without(rule: Option<Rule>) -> Self {
         Line { without: rule, ..Line::default() }
@@ -132,20 +109,20 @@ impl<W: Clone> Line<W> {
     }
 
     /// Takes those who have to look again, because something has changed for them.
-    pub fn woken(&mut self) -> Vec<W> {
+    pub fn woken(&mut self) -> Vec<Order> {
         std::mem::take(&mut self.woken)
     }
 
     /// Puts a caller in its place. `shares`: others may hold the lock at the same time. `delay`: the time
     /// between two tries that it asks for.
-    pub fn join(&mut self, order: Order, shares: bool, delay: Duration, wake: W) {
+    pub fn join(&mut self, order: Order, shares: bool, delay: Duration) {
         if self.delays.first_key_value().is_none_or(|(shortest, _)| delay < *shortest) {
             self.wake_first();
         }
         *self.delays.entry(delay).or_default() += 1;
         let came = self.asked;
         self.standing.insert(order);
-        let caller = Caller { shares, came, question: came, is_called: false, delay, wake };
+        let caller = Caller { shares, came, question: came, is_called: false, delay };
         self.callers.insert(order, caller);
     }
 
@@ -164,6 +141,8 @@ impl<W: Clone> Line<W> {
         if self.callers.is_empty() {
             // What these have gone through says nothing to those who come later.
             (self.unanswered_since, self.trouble) = (None, None);
+            // A tree that was emptied keeps its root, which is as large as several waiters.
+            (self.callers, self.standing, self.delays) = Default::default();
         }
     }
 
@@ -254,10 +233,10 @@ impl<W: Clone> Line<W> {
         let question = self.callers.get(&order).map_or(0, |caller| caller.question);
         self.answered = self.answered.max(question);
         let (callers, answered) = (&self.callers, self.answered);
-        let told = |order: &Order| callers.get(order).filter(|caller| caller.came < answered);
+        let is_told = |order: &Order| callers.get(order).is_some_and(|one| one.came < answered);
         // That is enough for them.
-        self.woken.extend(self.listeners.iter().filter_map(told).map(|caller| caller.wake.clone()));
-        self.listeners.retain(|order| told(order).is_none());
+        self.woken.extend(self.listeners.iter().copied().filter(is_told));
+        self.listeners.retain(|order| !is_told(order));
     }
 
     /// The store has answered a caller. That it has the lock says nothing else to the others: they may share it.
@@ -340,12 +319,11 @@ impl<W: Clone> Line<W> {
 
     /// Makes all look again.
     pub fn wake_all(&mut self) {
-        self.woken.extend(self.callers.values().map(|caller| caller.wake.clone()));
+        self.woken.extend(self.callers.keys());
     }
 
     fn wake_first(&mut self) {
-        let first = self.standing.first().and_then(|first| self.callers.get(first));
-        self.woken.extend(first.map(|caller| caller.wake.clone()));
+        self.woken.extend(self.standing.first());
     }
 }
 

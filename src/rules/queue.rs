@@ -4,12 +4,14 @@
 //! the answer to a beat for the first one tells of every grant whose message was lost.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::beat::{Beats, Rhythm};
-use crate::backend::{Text, Ticket, Token, Waiter};
+use super::line::Order;
+use crate::backend::{Sharing, Text, Ticket, Token, Waiter};
 use crate::clock::Moment;
 use crate::error::{Cause, Error};
 use crate::lease::Grant;
@@ -37,60 +39,58 @@ pub enum Handover {
     Told(Token),
 }
 
-/// The waiters for one lock. `W` is what wakes one.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Queue<W> {
+/// The waiters for one lock.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Queue {
     /// By id.
-    waiters: BTreeMap<Text, State<W>>,
-    /// Those who know that they are in the queue, in the order of the store.
-    by_ticket: BTreeMap<Ticket, Text>,
+    waiters: BTreeMap<Text, State>,
+    /// How many of them know that they are in the queue.
+    places: usize,
+    /// Those of the last who joined; most callers of a lock have the same.
+    terms: Option<Arc<Terms>>,
     /// Those who were told of a grant of which a message is still to come.
     told_first: BTreeMap<Text, Token>,
     /// When the store is told that they still wait.
     pub beats: Beats,
-    woken: Vec<W>,
+    woken: Vec<Order>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum State<W> {
+enum State {
     /// It may be in the queue, and does not know it; or it has left, and that is not done yet.
     Asks,
     /// The same, and it was granted the lock.
     Early(Box<Handover>),
-    Waits(Box<Place<W>>),
+    Waits(Place),
     Told(Box<News>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Place<W> {
+struct Place {
     ticket: Ticket,
-    waiter: Waiter,
+    began: Instant,
+    order: Order,
+    terms: Arc<Terms>,
+}
+
+/// What a waiter asks for.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Terms {
+    owner: Text,
+    ttl: Duration,
+    sharing: Sharing,
     /// How often it would poll if there were no queue.
     delay: Duration,
-    began: Instant,
-    wake: W,
 }
 
-impl<W> Default for Queue<W> {
-    fn default() -> Self {
-        Queue {
-            waiters: BTreeMap::new(),
-            by_ticket: BTreeMap::new(),
-            told_first: BTreeMap::new(),
-            beats: Beats::default(),
-            woken: Vec::new(),
-        }
-    }
-}
-
-impl<W: Clone> Queue<W> {
+impl Queue {
     /// Whether nobody may be in the queue, and no message is still to come.
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty() && self.told_first.is_empty()
     }
 
     /// Takes those for whom there is news.
-    pub fn woken(&mut self) -> Vec<W> {
+    pub fn woken(&mut self) -> Vec<Order> {
         std::mem::take(&mut self.woken)
     }
 
@@ -99,20 +99,20 @@ impl<W: Clone> Queue<W> {
         self.waiters.entry(id.clone()).or_insert(State::Asks);
     }
 
-    /// It has a place, with this `ticket`. The next beat is `due` then.
+    /// The caller with this number has a place, with this `ticket`. The next beat is `due` then.
     pub fn queued(
         &mut self,
+        order: Order,
         waiter: &Waiter,
-        mut ticket: Ticket,
+        ticket: Ticket,
         delay: Duration,
-        wake: W,
         due: Instant,
         now: Instant,
     ) {
         self.beats.due_by(due);
         match self.waiters.get(&waiter.id) {
             Some(State::Early(how)) if how.token() > ticket => {
-                let news = how.news(waiter);
+                let news = how.news(waiter.ttl);
                 self.waiters.insert(waiter.id.clone(), State::Told(Box::new(news)));
                 return;
             }
@@ -122,13 +122,12 @@ impl<W: Clone> Queue<W> {
         }
         // It may have asked again though it had a place.
         self.take(&waiter.id);
-        // A store that lost its last ticket may give out one again if its clock was set back.
-        while self.by_ticket.contains_key(&ticket) {
-            ticket += 1;
-        }
-        self.by_ticket.insert(ticket, waiter.id.clone());
-        let place = Place { ticket, waiter: waiter.clone(), delay, began: now, wake };
-        self.waiters.insert(waiter.id.clone(), State::Waits(Box::new(place)));
+        let Waiter { id, owner, ttl, sharing } = waiter.clone();
+        let terms = Terms { owner, ttl, sharing, delay };
+        let same = self.terms.take().filter(|last| **last == terms);
+        let terms = self.terms.insert(same.unwrap_or_else(|| Arc::new(terms))).clone();
+        self.places += 1;
+        self.waiters.insert(id, State::Waits(Place { ticket, began: now, order, terms }));
     }
 
     /// Takes the news for a waiter, which is in the queue no more.
@@ -160,8 +159,8 @@ impl<W: Clone> Queue<W> {
             return true;
         }
         let is_outdated = self.queued_after(id, how.token());
-        if let Some(place) = self.take(id) {
-            self.tell(place, |waiter| if is_outdated { News::Again } else { how.news(waiter) });
+        if self.tell(id, |place| if is_outdated { News::Again } else { how.news(place.terms.ttl) })
+        {
             return true;
         }
         if let Some(state @ (State::Asks | State::Early(_))) = self.waiters.get_mut(id) {
@@ -185,11 +184,8 @@ impl<W: Clone> Queue<W> {
 
     /// Makes all who wait look again.
     pub fn wake_all(&mut self) {
-        let places = self.waiters.values().filter_map(|state| match state {
-            State::Waits(place) => Some(place.wake.clone()),
-            _ => None,
-        });
-        self.woken.extend(places);
+        let all: Vec<Order> = self.places().map(|(_, place)| place.order).collect();
+        self.woken.extend(all);
     }
 
     /// Whether a waiter seems to have queued again after it was granted the lock with this token, since somebody has
@@ -200,9 +196,7 @@ impl<W: Clone> Queue<W> {
 
     /// The store has named this one as the holder. If it still waits, it has to ask.
     pub fn holds(&mut self, id: &Text) {
-        if let Some(place) = self.take(id) {
-            self.tell(place, |_| News::Handed);
-        }
+        self.tell(id, |_| News::Handed);
     }
 
     /// Gives every waiter the same news.
@@ -210,33 +204,39 @@ impl<W: Clone> Queue<W> {
         self.tell_some(news, |_| true);
     }
 
-    fn tell_some(&mut self, news: &News, is_meant: impl Fn(&Place<W>) -> bool) {
-        let waits = |id: &&Text| match self.waiters.get(*id) {
-            Some(State::Waits(place)) => is_meant(place),
-            _ => false,
-        };
-        let meant: Vec<Text> = self.by_ticket.values().filter(waits).cloned().collect();
-        for id in meant {
-            if let Some(place) = self.take(&id) {
-                self.tell(place, |_| news.clone());
-            }
+    fn tell_some(&mut self, news: &News, is_meant: impl Fn(&Place) -> bool) {
+        let meant = self.places().filter(|(_, place)| is_meant(place));
+        let mut meant: Vec<_> = meant.map(|(id, place)| (place.rank(), id.clone())).collect();
+        meant.sort_unstable();
+        for (_, id) in meant {
+            self.tell(&id, |_| news.clone());
         }
     }
 
-    fn tell(&mut self, place: Place<W>, news: impl FnOnce(&Waiter) -> News) {
-        let news = Box::new(news(&place.waiter));
-        self.waiters.insert(place.waiter.id, State::Told(news));
-        self.woken.push(place.wake);
+    /// Takes a waiter's place and gives it news instead. Returns `false` if it has no place.
+    fn tell(&mut self, id: &Text, news: impl FnOnce(&Place) -> News) -> bool {
+        let Some(place) = self.take(id) else { return false };
+        self.waiters.insert(id.clone(), State::Told(Box::new(news(&place))));
+        self.woken.push(place.order);
+        true
     }
 
-    fn take(&mut self, id: &Text) -> Option<Place<W>> {
+    fn take(&mut self, id: &Text) -> Option<Place> {
         let state = self.waiters.get_mut(id).filter(|state| matches!(state, State::Waits(_)))?;
         let State::Waits(place) = std::mem::replace(state, State::Asks) else { return None };
-        self.by_ticket.remove(&place.ticket);
-        if self.by_ticket.is_empty() {
+        self.places -= 1;
+        if self.places == 0 {
             self.beats.stop();
+            self.terms = None;
         }
-        Some(*place)
+        Some(place)
+    }
+
+    fn places(&self) -> impl Iterator<Item = (&Text, &Place)> {
+        self.waiters.iter().filter_map(|(id, state)| match state {
+            State::Waits(place) => Some((id, place)),
+            _ => None,
+        })
     }
 
     /// Whether a waiter is still there.
@@ -246,11 +246,8 @@ impl<W: Clone> Queue<W> {
 
     /// How often the store has to be told that they wait; `None` if nobody does.
     pub fn rhythm(&self) -> Option<Rhythm> {
-        let rhythms = self.waiters.values().filter_map(|state| match state {
-            State::Waits(place) => Some(Rhythm::of(&place.waiter, place.delay)),
-            _ => None,
-        });
-        rhythms.reduce(Rhythm::and)
+        let rhythm = |(_, place): (_, &Place)| Rhythm::of(place.terms.ttl, place.terms.delay);
+        self.places().map(rhythm).reduce(Rhythm::and)
     }
 
     /// What keeps news from the waiters, if anything.
@@ -263,22 +260,23 @@ impl<W: Clone> Queue<W> {
 
     /// When the next beat is due, if anybody waits.
     pub fn next_beat(&self) -> Option<Instant> {
-        self.beats.due().filter(|_| !self.by_ticket.is_empty())
+        self.beats.due().filter(|_| self.places > 0)
     }
 
     /// Makes a beat due now, or as soon as the one under way is answered.
     pub fn beat_now(&mut self, now: Instant) {
-        if !self.by_ticket.is_empty() {
+        if self.places > 0 {
             self.beats.due_now(now);
         }
     }
 
     /// Begins the beat that is due, if anybody waits. Returns the first waiter, and how often it would poll.
     pub fn begin_beat(&mut self, now: Instant) -> Option<(Waiter, Duration)> {
-        let first = self.by_ticket.values().next()?;
-        let Some(State::Waits(place)) = self.waiters.get(first) else { return None };
+        let (id, first) = self.places().min_by_key(|(_, place)| place.rank())?;
+        let Terms { owner, ttl, sharing, .. } = &*first.terms;
+        let first = Waiter { id: id.clone(), owner: owner.clone(), ttl: *ttl, sharing: *sharing };
         self.beats.begin(now);
-        Some((place.waiter.clone(), self.rhythm()?.delay))
+        Some((first, self.rhythm()?.delay))
     }
 
     /// A beat has failed. Fails the waiters that have borne that for `patience`. The lock may have been
@@ -289,8 +287,16 @@ impl<W: Clone> Queue<W> {
             error => error,
         };
         let since = self.beats.failed(error.clone(), now);
-        let has_enough = |place: &Place<W>| now - since.max(place.began) >= patience;
+        let has_enough = |place: &Place| now - since.max(place.began) >= patience;
         self.tell_some(&News::Failed(error), has_enough);
+    }
+}
+
+impl Place {
+    /// Where it stands in the store's queue. A store that lost its last ticket may give out one again, if its clock was
+    /// set back.
+    fn rank(&self) -> (Ticket, Instant, Order) {
+        (self.ticket, self.began, self.order)
     }
 }
 
@@ -312,11 +318,9 @@ impl Handover {
         }
     }
 
-    fn news(self, waiter: &Waiter) -> News {
+    fn news(self, ttl: Duration) -> News {
         match self {
-            Handover::Here(token, since) => {
-                News::Granted(Grant { token: Some(token), since, ttl: waiter.ttl })
-            }
+            Handover::Here(token, since) => News::Granted(Grant { token: Some(token), since, ttl }),
             Handover::Told(_) => News::Handed,
         }
     }

@@ -1,11 +1,11 @@
 //! The callers of this process for all locks, and when the next beat for any of them is due.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::Waker;
 use std::time::Duration;
 
-use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -15,16 +15,15 @@ use crate::patience::Trouble;
 use crate::rules::line::{Line, Order};
 use crate::rules::queue::Queue;
 
-/// Wakes a caller, on whichever thread it is.
-pub type Wake = Arc<AtomicWaker>;
-
 /// The callers for one lock.
 #[derive(Debug, Default)]
 pub struct OfKey {
     /// Those without a place in the store's queue.
-    pub line: Line<Wake>,
+    pub line: Line,
     /// Those who have one, or may have one.
-    pub queue: Queue<Wake>,
+    pub queue: Queue,
+    /// What wakes those of them who wait for a change, on whichever thread they are.
+    pub wakers: BTreeMap<Order, Waker>,
 }
 
 /// The callers for all locks. Cloning is shallow.
@@ -58,10 +57,9 @@ impl OfKey {
         self.line.is_empty() && self.queue.is_empty()
     }
 
-    fn woken(&mut self) -> Vec<Wake> {
-        let mut woken = self.line.woken();
-        woken.append(&mut self.queue.woken());
-        woken
+    fn woken(&mut self) -> Vec<Waker> {
+        let woken = self.line.woken().into_iter().chain(self.queue.woken());
+        woken.filter_map(|order| self.wakers.remove(&order)).collect()
     }
 }
 
@@ -88,7 +86,7 @@ impl Callers {
         if is_sooner {
             self.look_after();
         }
-        woken.iter().for_each(|wake| wake.wake());
+        woken.into_iter().for_each(Waker::wake);
         changed
     }
 

@@ -23,6 +23,7 @@ use crate::holds::Holds;
 use crate::patience::LEAST;
 use crate::rules::beat::Rhythm;
 use crate::rules::hold::Answer;
+use crate::rules::line::Order;
 use crate::rules::queue::Handover;
 
 pub mod callers;
@@ -31,7 +32,7 @@ mod released;
 pub mod subscription;
 mod undoing;
 
-use callers::{Callers, Wake};
+use callers::Callers;
 use released::Latest;
 use subscription::Subscription;
 pub use undoing::Undone;
@@ -197,20 +198,20 @@ impl<B: Backend> Waiting<B> {
         self.subscription.refusal()
     }
 
-    /// Adds a waiter that has joined the queue for `key`, with what the store said. It would poll every
-    /// `delay` if nobody told it when the lock is free, and is woken by `wake` when there is news.
+    /// Adds the caller with this number, which has joined the queue for `key`, with what the store said. It would poll every
+    /// `delay` if nobody told it when the lock is free.
     pub fn wait(
         &self,
         key: &Text,
+        order: Order,
         waiter: &Waiter,
         (view, ticket): (&View, Ticket),
         delay: Duration,
-        wake: Wake,
     ) {
-        let next = Rhythm::of(waiter, delay).next_beat(view, rand::random());
+        let next = Rhythm::of(waiter.ttl, delay).next_beat(view, rand::random());
         let now = Instant::now();
         self.callers.with(key, |callers| {
-            callers.queue.queued(waiter, ticket, delay, wake, now + next, now);
+            callers.queue.queued(order, waiter, ticket, delay, now + next, now);
         });
     }
 

@@ -178,9 +178,8 @@ async fn next_of(messages: &mut Option<Messages>) -> Option<Message> {
 
 #[cfg(test)]
 mod tests {
-    use std::task::Wake;
+    use std::task::{Wake, Waker};
 
-    use super::super::callers;
     use super::*;
     use crate::backend::memory::Client;
     use crate::backend::{Memory, Ticket};
@@ -206,25 +205,19 @@ mod tests {
         (waiting, key, waiter, message)
     }
 
-    fn queue(
-        waiting: &Waiting<Client>,
-        key: &Text,
-        waiter: &Waiter,
-        ticket: Ticket,
-        wake: callers::Wake,
-    ) {
+    fn queue(waiting: &Waiting<Client>, key: &Text, waiter: &Waiter, ticket: Ticket, waker: Waker) {
         let now = Instant::now();
         waiting.callers.with(key, |callers| {
-            callers.queue.queued(waiter, ticket, TTL, wake, now + TTL, now);
+            callers.queue.queued(0, waiter, ticket, TTL, now + TTL, now);
+            callers.wakers.insert(0, waker);
         });
     }
 
     #[tokio::test]
     async fn a_grant_that_two_threads_hear_at_once_leaves_nothing_behind() {
         let (waiting, key, waiter, message) = granted();
-        let wake = callers::Wake::default();
-        wake.register(&Arc::new(Hears(waiting.clone(), message.clone())).into());
-        queue(&waiting, &key, &waiter, 1, wake);
+        let hears = Arc::new(Hears(waiting.clone(), message.clone()));
+        queue(&waiting, &key, &waiter, 1, hears.into());
 
         waiting.hear_first(message);
 
@@ -235,10 +228,10 @@ mod tests {
     #[tokio::test]
     async fn a_grant_that_a_busy_thread_hears_when_its_waiter_has_queued_again_says_nothing() {
         let (waiting, key, waiter, message) = granted();
-        queue(&waiting, &key, &waiter, 1, callers::Wake::default());
+        queue(&waiting, &key, &waiter, 1, Waker::noop().clone());
         waiting.hear(message.clone());
         assert!(waiting.callers.with(&key, |callers| callers.queue.news(&waiter.id)).is_some());
-        queue(&waiting, &key, &waiter, 3, callers::Wake::default());
+        queue(&waiting, &key, &waiter, 3, Waker::noop().clone());
 
         waiting.hear_first(message);
 

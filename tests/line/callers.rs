@@ -32,7 +32,7 @@ impl World {
             call.hears(news, false, line)
         });
         let known = Known { hears: *hears, will_hear: *will_hear, is_taken: caller.is_taken };
-        match next.unwrap_or_else(|| call.next(line, || who, &known, now)) {
+        match next.unwrap_or_else(|| call.next(line, &known, now)) {
             Next::Ask(question) => {
                 caller.may_have_it = true;
                 call.sent(line);
@@ -77,8 +77,9 @@ impl World {
     /// Notes who has to look again.
     pub(super) fn wake(&mut self, p: usize) {
         let process = &mut self.processes[p];
-        process.woken.extend(process.line.woken());
-        process.woken.extend(process.queue.woken());
+        for order in process.line.woken().into_iter().chain(process.queue.woken()) {
+            process.woken.extend(process.callers.iter().position(|caller| caller.order == order));
+        }
     }
 
     /// A caller ends without the lock.
@@ -195,13 +196,13 @@ impl World {
             Answer::Queued => {
                 // The store's order is that of the tickets.
                 let ticket = self.queue.iter().position(|one| *one == (p, who)).unwrap_or(9) as u64;
-                queue.queued(&waiter(who), ticket, super::DELAY, who, now(), now());
+                queue.queued(call.standing.order, &waiter(who), ticket, super::DELAY, now(), now());
                 call.queued(line, now());
                 self.go_on(scope, p, who, 1, now())?;
             }
             Answer::Taken | Answer::Done | Answer::Sees(..) => {
                 *may_have_it = *is_lost || call.standing.has_place;
-                if let Some(end) = call.refused(line, || who, now()) {
+                if let Some(end) = call.refused(line, now()) {
                     self.ends(p, who, &end)?;
                 } else {
                     self.go_on(scope, p, who, 1, now())?;
@@ -271,7 +272,7 @@ impl World {
                 (callers[*who].has_failed, callers[*who].is_lost) = (true, true);
                 if let Doing::Calls(call) = &mut callers[*who].doing {
                     let error = Error::Unknown(Cause::new("it broke"));
-                    match call.failed(error, line, || *who, now(), 1.0) {
+                    match call.failed(error, line, now(), 1.0) {
                         Some(end) => self.ends(p, *who, &end)?,
                         None => self.go_on(scope, p, *who, 1, now())?,
                     }

@@ -38,7 +38,7 @@ impl World {
         (process.hears, process.will_hear) = (true, false);
         process.has_missed |= scope.stops > 0;
         process.line.wake_all();
-        process.woken.extend(process.line.woken());
+        self.wake(p);
     }
 
     /// Messages stop reaching the process, until they come again or for good.

@@ -130,8 +130,8 @@ struct Caller {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Process {
-    line: Line<Id>,
-    queue: Queue<Id>,
+    line: Line,
+    queue: Queue,
     callers: Vec<Caller>,
     connections: [Connection; 2],
     /// Grants that the store tells of.

@@ -3,7 +3,7 @@
 
 use std::mem::take;
 
-use super::undo::order_of;
+use super::undo::{order_of, who_has};
 use super::{
     Answer, Caller, Claim, DELAY, Doing, Id, Key, MOST, OfKey, PATIENCE, Process, Step, Wants,
     World, now, waiter,
@@ -54,7 +54,7 @@ impl World {
             call.hears(news, false, line)
         });
         let known = Known { hears: *hears, will_hear: false, is_taken: claim.is_taken };
-        match next.unwrap_or_else(|| call.next(line, || who, &known, now)) {
+        match next.unwrap_or_else(|| call.next(line, &known, now)) {
             Next::Ask(question) => {
                 claim.asks = true;
                 call.sent(line);
@@ -259,11 +259,11 @@ impl World {
                     }
                     Answer::Queued(ticket) => {
                         claim.is_open = true;
-                        queue.queued(&waiter(id), ticket, DELAY, who, now(), now());
+                        queue.queued(order_of(who), &waiter(id), ticket, DELAY, now(), now());
                         call.queued(line, now());
                     }
                     _ => {
-                        if let Some(end) = call.refused(line, || who, now()) {
+                        if let Some(end) = call.refused(line, now()) {
                             return self.ends(p, who, &end);
                         }
                     }
@@ -304,7 +304,7 @@ impl World {
                 claims.iter_mut().for_each(|claim| claim.is_open |= take(&mut claim.asks));
                 let end = match (call, several) {
                     (Some((key, call)), _) => {
-                        call.failed(error, &mut of_key[*key].line, || who, now(), 1.0)
+                        call.failed(error, &mut of_key[*key].line, now(), 1.0)
                     }
                     (None, Some(several)) => {
                         several.failed(error, now(), 1.0);
@@ -325,8 +325,7 @@ impl World {
     pub(super) fn tidy(&mut self) {
         for Process { of_key, woken, .. } in &mut self.processes {
             for one in of_key {
-                woken.extend(one.line.woken());
-                woken.extend(one.queue.woken());
+                woken.extend(one.line.woken().into_iter().chain(one.queue.woken()).map(who_has));
                 if one.is_empty() {
                     *one = OfKey { leaving: take(&mut one.leaving), ..OfKey::default() };
                 }

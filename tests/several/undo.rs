@@ -8,6 +8,11 @@ pub(super) fn order_of(who: usize) -> Order {
     (who * 100) as Order
 }
 
+/// The caller with this place.
+pub(super) fn who_has(order: Order) -> usize {
+    order as usize / 100
+}
+
 impl World {
     /// `Claim::give_back`.
     pub(super) fn gives_back(&mut self, p: usize, who: usize, key: Key) {

@@ -189,8 +189,8 @@ enum Answer {
 /// The callers of a process for one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct OfKey {
-    line: Line<usize>,
-    queue: Queue<usize>,
+    line: Line,
+    queue: Queue,
     /// Whether a message was lost, and only a beat tells of it.
     has_missed: bool,
     /// The places in line of ids that were given up, until that is undone.
