@@ -55,6 +55,11 @@ impl Schedule {
         }
     }
 
+    /// The same limits for a call that began at `started`, and has made so many `tries`.
+    pub fn at(&self, started: Instant, tries: u32) -> Self {
+        Schedule { started, tried: tries, ..*self }
+    }
+
     /// The same for the next of several locks: it starts now, or when the last try was due if their number is
     /// limited, with the time and the tries that are left.
     pub fn again(&self) -> Self {
@@ -104,6 +109,11 @@ impl Schedule {
     /// When the call began.
     pub fn started(&self) -> Instant {
         self.started
+    }
+
+    /// How many tries count as made.
+    pub fn tries(&self) -> u32 {
+        self.tried
     }
 
     /// Time since the call began.

@@ -5,14 +5,14 @@
 #![recursion_limit = "256"]
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dist_lock::backend::Store;
+use dist_lock::backend::{Acquired, Store, Wait, Waiter};
 use dist_lock::schedule::Schedule;
-use dist_lock::{Acquire, Locker, Settings};
-use tokio::time::sleep;
+use dist_lock::{Acquire, Backend, Locker, Settings};
+use futures_util::FutureExt;
+use tokio::task::unconstrained;
 
 /// Counts what is taken and not given back.
 struct Counting;
@@ -38,35 +38,55 @@ static ALLOCATOR: Counting = Counting;
 const WAITERS: usize = 10_000;
 const PER_KEY: usize = 10;
 
+/// What `src/node/calls.rs` keeps for each call besides.
+const BINDING: usize = 72;
+
 fn request(number: usize, timeout: Option<Duration>) -> Acquire {
     let schedule = Schedule::new(Duration::from_millis(50), None, timeout);
     let key = format!("lock:{}", number % (WAITERS / PER_KEY));
     Acquire::new(key.into(), "".into(), Duration::from_secs(60), schedule)
 }
 
-/// The bytes for each of many waiters.
-async fn measure(timeout: Option<Duration>) -> usize {
-    let store = Store::open("p".into(), &Settings::Memory(format!("memory {timeout:?}"))).unwrap();
-    let locker = Arc::new(Locker::new(store, Duration::ZERO));
+/// A locker that messages reach, and in which all keys are held.
+async fn taken(name: &str) -> Locker<Store> {
+    let store = Store::open("p".into(), &Settings::Memory(name.into())).unwrap();
+    let locker = Locker::new(store, Duration::ZERO);
     for number in 0..WAITERS / PER_KEY {
         assert!(locker.acquire(request(number, None)).await.unwrap().is_some());
     }
     // Messages reach us from the first wait on.
     let one = Some(Duration::from_millis(10));
     assert_eq!(locker.acquire(request(0, one)).await, Ok(None));
+    locker
+}
 
-    let mut waiters = Vec::with_capacity(WAITERS);
+/// The bytes that the store in this process keeps for each of many waiters, as Redis would.
+async fn measure_store() -> usize {
+    let locker = taken("store").await;
+    let waiter = |number: usize| Waiter::only(number.to_string().into(), Duration::from_secs(60));
+    let waiters: Vec<_> = (0..WAITERS).map(waiter).collect();
+
     let before = TAKEN.load(Ordering::Relaxed);
-    for number in 0..WAITERS {
-        let locker = locker.clone();
-        waiters.push(tokio::spawn(Box::pin(async move {
-            locker.acquire(request(number, timeout)).await
-        })));
+    for (number, waiter) in waiters.iter().enumerate() {
+        let key = request(number, None).key;
+        let answer = locker.backend().acquire(&key, waiter, Wait::Queues).await;
+        assert!(matches!(answer, Ok(Acquired::Waits(_, Some(_)))));
     }
-    sleep(Duration::from_millis(1)).await;
-    let taken = TAKEN.load(Ordering::Relaxed) - before;
-    assert!(waiters.iter().all(|waiter| !waiter.is_finished()));
-    taken / WAITERS
+    (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
+}
+
+/// The bytes for each of many waiters, with those in the store. They are polled twice, as by a task that is woken for
+/// something else.
+async fn measure(timeout: Option<Duration>) -> usize {
+    let locker = taken(&format!("waiters {timeout:?}")).await;
+    let mut waiters = Vec::with_capacity(WAITERS);
+
+    let before = TAKEN.load(Ordering::Relaxed);
+    waiters.extend((0..WAITERS).map(|number| Box::pin(locker.acquire(request(number, timeout)))));
+    for _ in 0..2 {
+        assert!(waiters.iter_mut().all(|waiter| unconstrained(waiter).now_or_never().is_none()));
+    }
+    (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
 }
 
 /// The bytes for each of many locks that are held.
@@ -91,7 +111,11 @@ async fn a_caller_that_waits_and_a_lock_that_is_held_take_little() {
     // With what the store in this process keeps of them.
     let held = measure_held().await;
     assert!(held < 1200, "{held} bytes for one that is held");
-    let (for_ever, bounded) = (measure(None).await, measure(Some(Duration::from_secs(30))).await);
-    assert!(for_ever < 1400, "{for_ever} bytes for one without a deadline");
-    assert!(bounded < 1500, "{bounded} bytes for one with a deadline");
+
+    let in_store = measure_store().await;
+    let for_ever = measure(None).await - in_store;
+    let bounded = measure(Some(Duration::from_secs(30))).await - in_store;
+    println!("{for_ever} bytes for a waiter, {bounded} with a deadline");
+    assert!(for_ever + BINDING <= 400, "{for_ever} bytes for one without a deadline");
+    assert!(bounded + BINDING <= 520, "{bounded} bytes for one with a deadline");
 }

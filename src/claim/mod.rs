@@ -32,6 +32,7 @@ use crate::rules::line::Order;
 use crate::waiting::callers::next_order;
 use crate::waiting::{Undone, Waiting};
 
+mod queued;
 pub mod several;
 mod tie;
 
@@ -131,6 +132,16 @@ impl<B: Backend> Claim<B> {
     /// A claim on `key` for `waiter`, whose id must be new. `is_patient`: the caller would wait for
     /// the lock.
     pub fn new(waiting: Arc<Waiting<B>>, key: Text, waiter: Waiter, is_patient: bool) -> Self {
+        Claim::of(waiting, key, waiter, next_order(), is_patient)
+    }
+
+    fn of(
+        waiting: Arc<Waiting<B>>,
+        key: Text,
+        waiter: Waiter,
+        order: Order,
+        is_patient: bool,
+    ) -> Self {
         Claim {
             waiting,
             key,
@@ -140,7 +151,7 @@ impl<B: Backend> Claim<B> {
             is_taken: false,
             was_taken: false,
             asked: None,
-            order: next_order(),
+            order,
             has_queued: false,
             is_patient,
             is_undone: false,

@@ -24,6 +24,13 @@ pub struct Renewal {
     pub is_scoped: bool,
 }
 
+impl PartialEq for Renewal {
+    fn eq(&self, other: &Self) -> bool {
+        let Renewal { max_hold, holder, is_scoped } = self;
+        (*max_hold, *is_scoped) == (other.max_hold, other.is_scoped) && holder.ptr_eq(&other.holder)
+    }
+}
+
 impl Renewal {
     /// When it ends for a lock that is held `since` then.
     fn until(&self, since: Moment) -> Moment {

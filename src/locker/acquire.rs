@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use crate::backend::{Sharing, Text, Token};
+use crate::backend::{Sharing, Text, Token, Waiter};
 use crate::clock::Moment;
 use crate::holds::Renewal;
 use crate::lease::SHORTEST_TTL;
+use crate::rules::call::Call;
+use crate::rules::line::Order;
 use crate::schedule::Schedule;
 
 /// What an acquire asks for.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Acquire {
     /// The key in the store, prefixes included.
     pub key: Text,
@@ -38,6 +40,17 @@ impl Acquire {
         let (renewal, sharing) = (None, Sharing::Exclusive);
         let (steal, lines_up) = (false, false);
         Acquire { key, owner, ttl, schedule, renewal, group: 0, sharing, steal, lines_up }
+    }
+
+    /// Who asks for it under this id.
+    pub(crate) fn waiter(&self, id: Text) -> Waiter {
+        Waiter { id, owner: self.owner.clone(), ttl: self.first_ttl(), sharing: self.sharing }
+    }
+
+    /// The call with this number, which bears trouble for as long as `patience`.
+    pub(crate) fn call(&self, order: Order, patience: Duration) -> Call {
+        let shares = self.sharing != Sharing::Exclusive;
+        Call::new(order, shares, self.schedule.clone(), patience, self.lines_up)
     }
 
     /// The ttl to ask for: the longest time the lock may be held, if that is less than the caller's.

@@ -1,9 +1,11 @@
 //! One call of `acquire` on its way to the lock: carries out what the [rules](crate::rules::call) say.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::task::{Context, Poll, Waker, ready};
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Locker;
@@ -22,6 +24,12 @@ use crate::waiting::callers::OfKey;
 
 /// The grant, if there is one, and how often the store was asked for it.
 type Outcome = Result<Option<(Grant, u64)>>;
+
+/// How something stops: for good, or for as long as there is nothing to do.
+pub enum Stop<E, R> {
+    Ends(E),
+    Rests(R),
+}
 
 /// A caller.
 pub struct Caller<'a, B: Backend> {
@@ -46,32 +54,55 @@ impl<'a, B: Backend> Caller<'a, B> {
 
     /// Waits as the schedule says, and ends at its deadline.
     pub async fn granted(&mut self) -> Outcome {
+        let Stop::Ends(outcome) = self.ends_or_rests(|_, _| None::<Infallible>).await;
+        outcome
+    }
+
+    /// The same, but it stops as soon as it has to wait in the store's queue and `row` makes a row of it. Then its
+    /// place belongs to that row, and the task is woken by the next change for it, except that of the time.
+    pub async fn ends_or_rests<R>(
+        &mut self,
+        row: impl Fn(&Call, &Claim<B>) -> Option<R>,
+    ) -> Stop<Outcome, (R, Option<Instant>)> {
         loop {
-            // Boxed, because a caller mostly waits, and then keeps nothing of this.
-            let step: Pin<Box<dyn Future<Output = Option<Outcome>> + Send>> =
-                match poll_fn(|context| self.waits(context)).await {
-                    Next::Ask(question) => Box::pin(self.ask(question)),
-                    Next::Hold(grant) => return Ok(Some((grant, self.claim.attempts()))),
-                    Next::End(end) => Box::pin(async { Some(self.told(end).await) }),
-                    Next::Listen => Box::pin(async {
+            // Boxed, because who waits in line keeps nothing of this.
+            let step: BoxFuture<Option<Outcome>> =
+                match poll_fn(|context| self.waits(context, &row)).await {
+                    Stop::Rests(rest) => return Stop::Rests(rest),
+                    Stop::Ends(Next::Ask(question)) => Box::pin(self.ask(question)),
+                    Stop::Ends(Next::Hold(grant)) => {
+                        return Stop::Ends(Ok(Some((grant, self.claim.attempts()))));
+                    }
+                    Stop::Ends(Next::End(end)) => Box::pin(async { Some(self.told(end).await) }),
+                    Stop::Ends(Next::Listen) => Box::pin(async {
                         within(self.call.schedule().deadline(), self.locker.messages_come()).await;
                         None
                     }),
-                    Next::Wait(_) => continue,
+                    Stop::Ends(Next::Wait(_)) => continue,
                 };
             if let Some(outcome) = step.await {
-                return outcome;
+                return Stop::Ends(outcome);
             }
         }
     }
 
-    /// Waits until there is something else to do.
-    fn waits(&mut self, context: &mut Context<'_>) -> Poll<Next> {
+    /// Waits until there is something else to do, or it can rest.
+    fn waits<R>(
+        &mut self,
+        context: &mut Context<'_>,
+        row: impl Fn(&Call, &Claim<B>) -> Option<R>,
+    ) -> Poll<Stop<Next, (R, Option<Instant>)>> {
         loop {
-            match self.next(context.waker()) {
-                Next::Wait(until) => ready!(self.timer.poll(until, context)),
-                next => return Poll::Ready(next),
+            let until = match self.next(context.waker()) {
+                Next::Wait(until) => until,
+                next => return Poll::Ready(Stop::Ends(next)),
+            };
+            if let Some(row) = row(self.call, self.claim) {
+                self.call.standing.has_place = false;
+                self.claim.pass_on();
+                return Poll::Ready(Stop::Rests((row, until)));
             }
+            ready!(self.timer.poll(until, context));
         }
     }
 

@@ -1,4 +1,4 @@
-//! What this process does about locks for its callers: `caller.rs` acquires, `held.rs` releases and
+//! What this process does about locks for its callers: `acquiring.rs` acquires, `held.rs` releases and
 //! extends, `renewal.rs` renews.
 
 use std::pin::pin;
@@ -9,21 +9,19 @@ use futures_util::TryFutureExt;
 use tokio::select;
 use tokio::task::yield_now;
 
-use crate::backend::{Backend, Ear, Sharing, Text, Waiter};
+use crate::backend::{Backend, Ear, Text, Waiter};
 use crate::claim::Claim;
 use crate::clock::Moment;
 use crate::error::Result;
-use crate::holds::{Entry, Holds, Renewal};
-use crate::id;
+use crate::holds::{Entry, Holds};
 use crate::lease::Grant;
 use crate::notice::{self, Notice};
-use crate::rules::call::Call;
-use crate::schedule::Schedule;
 use crate::task::{Task, in_background};
 use crate::waiting::Waiting;
 use crate::waiting::callers::Callers;
 
 mod acquire;
+mod acquiring;
 mod caller;
 pub mod clock_watch;
 mod held;
@@ -31,6 +29,7 @@ mod in_turn;
 mod pace;
 mod portions;
 pub mod renewal;
+mod row;
 mod setting;
 mod stealing;
 mod survey;
@@ -38,8 +37,9 @@ mod together;
 mod verdict;
 
 pub use acquire::{Acquire, Lock};
-use caller::Caller;
+pub use acquiring::Acquiring;
 use clock_watch::{ClockStep, ClockWatch};
+use row::LastRequest;
 
 /// Locks in one store, for all callers of a process that use it.
 #[derive(Debug)]
@@ -48,6 +48,7 @@ pub struct Locker<B: Backend> {
     holds: Arc<Holds>,
     pub(crate) patience: Duration,
     clock: ClockWatch,
+    last_request: LastRequest,
     waiting_task: OnceLock<Task>,
     renewal_task: OnceLock<Task>,
 }
@@ -66,6 +67,7 @@ impl<B: Backend> Locker<B> {
             holds,
             patience,
             clock: ClockWatch::default(),
+            last_request: LastRequest::default(),
             waiting_task: OnceLock::new(),
             renewal_task: OnceLock::new(),
         }
@@ -95,41 +97,7 @@ impl<B: Backend> Locker<B> {
         &self,
         request: Acquire,
     ) -> impl Future<Output = Result<Option<Lock>>> + Send + use<'_, B> {
-        self.acquire_repeatably(request).map_ok(|granted| granted.map(|(lock, _)| lock))
-    }
-
-    /// [`acquire`](Self::acquire) that also returns the request, which asks for the lock again.
-    pub fn acquire_repeatably(
-        &self,
-        request: Acquire,
-    ) -> impl Future<Output = Result<Option<(Lock, Box<Acquire>)>>> + Send + use<'_, B> {
-        let first_ttl = request.first_ttl();
-        let Acquire { key, owner, ttl, schedule, renewal, group, sharing, steal, lines_up } =
-            request;
-        let id = id::unique(self.backend().process(), group);
-        let waiter = Waiter { id, owner, ttl: first_ttl, sharing };
-        let mut claim = Claim::new(self.waiting.clone(), key, waiter, schedule.waits());
-        let shares = sharing != Sharing::Exclusive;
-        let mut call = Call::new(claim.order(), shares, schedule, self.patience, lines_up);
-        // Not an `async fn`: its future would have room for the arguments twice.
-        async move {
-            let granted = if steal {
-                let stolen = self.steal(&mut claim, call.schedule(), lines_up);
-                Some((Box::pin(stolen).await?, 1))
-            } else {
-                Caller::new(self, &mut claim, &mut call).granted().await?
-            };
-            Ok(granted.map(|(grant, attempts)| {
-                let (key, Waiter { owner, sharing, .. }) =
-                    (claim.key().clone(), claim.waiter().clone());
-                let lock =
-                    self.keep(claim, call.schedule(), grant, attempts, renewal.clone(), group);
-                let schedule = call.schedule().clone();
-                let request =
-                    Acquire { key, owner, ttl, schedule, renewal, group, sharing, steal, lines_up };
-                (lock, Box::new(request))
-            }))
-        }
+        Acquiring::new(self, Box::new(request)).map_ok(|granted| granted.map(|(lock, _)| lock))
     }
 
     /// Tells `on_end`, once, how a lock ends.
@@ -149,19 +117,18 @@ impl<B: Backend> Locker<B> {
     pub(crate) fn keep(
         &self,
         claim: Claim<B>,
-        schedule: &Schedule,
+        request: &Acquire,
         grant: Grant,
         attempts: u64,
-        renewal: Option<Renewal>,
-        group: u64,
     ) -> Lock {
+        let Acquire { schedule, renewal, group, .. } = request;
         let Waiter { id, ttl, .. } = claim.waiter();
         let waited = schedule.elapsed();
         let granted = schedule.started() + waited;
         if attempts == 1 {
             self.look_at_times(claim.key(), &grant, *ttl, waited);
         }
-        let mut entry = Entry::new(claim.key().clone(), &grant, granted, group, renewal);
+        let mut entry = Entry::new(claim.key().clone(), &grant, granted, *group, renewal.clone());
         entry.on_end.extend(claim.unanswered().map(|waiter| self.undo_at_end(claim.key(), waiter)));
         self.holds.add(id, entry);
         self.look_after_holds();

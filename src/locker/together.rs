@@ -6,8 +6,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{Acquire, Caller, Lock, Locker};
-use crate::backend::{Backend, Mode, Text, Waiter};
+use super::caller::Caller;
+use super::{Acquire, Lock, Locker};
+use crate::backend::{Backend, Mode, Text};
 use crate::claim::Claim;
 use crate::claim::several::Attempts;
 use crate::error::{Error, Result};
@@ -32,17 +33,14 @@ impl<B: Backend> Locker<B> {
         keys: Vec<Text>,
         request: Acquire,
     ) -> Result<Option<Vec<Lock>>> {
-        let ttl = request.first_ttl();
-        let Acquire { owner, schedule, renewal, group, sharing, .. } = request;
         let claim = |key: Text| {
-            let id = id::unique(self.backend().process(), group);
-            let waiter = Waiter { id, owner: owner.clone(), ttl, sharing };
-            Claim::new(self.waiting.clone(), key, waiter, schedule.waits())
+            let waiter = request.waiter(id::unique(self.backend().process(), request.group));
+            Claim::new(self.waiting.clone(), key, waiter, request.schedule.waits())
         };
         let mut in_order = keys.clone();
         in_order.sort();
         let mut claims: Vec<Claim<B>> = in_order.into_iter().map(claim).collect();
-        let mut several = Several::new(schedule, self.patience);
+        let mut several = Several::new(request.schedule.clone(), self.patience);
         let deadline = several.schedule().deadline();
         let granted = match within(deadline, self.granted_all(&mut claims, &mut several)).await {
             Some(granted) => granted?,
@@ -52,8 +50,7 @@ impl<B: Backend> Locker<B> {
             }
         };
         Ok(granted.map(|(grant, attempts)| {
-            let schedule = several.schedule();
-            let keep = |claim| self.keep(claim, schedule, grant, attempts, renewal.clone(), group);
+            let keep = |claim| self.keep(claim, &request, grant, attempts);
             let mut locks: HashMap<Text, Lock> =
                 claims.into_iter().map(|claim| (claim.key().clone(), keep(claim))).collect();
             keys.iter().filter_map(|key| locks.remove(key)).collect()

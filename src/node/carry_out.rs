@@ -1,6 +1,8 @@
 //! What each kind of [`Work`] asks of a locker.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use futures_util::FutureExt;
 
@@ -13,7 +15,7 @@ use crate::backend::{Store, Text};
 use crate::claim;
 use crate::error::Result;
 use crate::holds::Past;
-use crate::locker::{Acquire, Locker};
+use crate::locker::{Acquire, Acquiring, Locker};
 use crate::waiting::callers::next_order;
 
 /// Makes a call. `mailbox` takes the parts of a long answer.
@@ -80,18 +82,21 @@ fn complete(work: impl Future<Output = Result<Outcome>> + Send + 'static) -> Tas
     Box::pin(work.map(|outcome| outcome.unwrap_or_else(Outcome::Failed)))
 }
 
-async fn acquire(locker: Arc<Locker<Store>>, request: Box<Acquire>) -> Result<Outcome> {
-    let granted = {
-        // The box is given back now, and not only when the caller has the lock.
-        let boxed = request;
-        locker.acquire_repeatably(*boxed)
-    };
-    let granted = granted.await?;
-    let Some((lock, request)) = granted else { return Ok(Outcome::No) };
-    let (key, ttl, renewal) = (request.key.clone(), request.ttl, request.renewal.clone());
-    let again = Some(Work::Acquire(request));
-    let granted = Granted { locker, key, ttl, lock, others: None, renewal: None, again };
-    Ok(Outcome::Granted(granted.keep_for(renewal)))
+/// No `async fn`, which would keep more than a waiter's row for as long as it waits.
+fn acquire(
+    locker: Arc<Locker<Store>>,
+    request: Box<Acquire>,
+) -> impl Future<Output = Result<Outcome>> + Send {
+    let mut acquiring = Acquiring::new(locker, request);
+    poll_fn(move |context| {
+        let Some((lock, request)) = ready!(acquiring.poll_unpin(context))? else {
+            return Poll::Ready(Ok(Outcome::No));
+        };
+        let (key, ttl, renewal) = (request.key.clone(), request.ttl, request.renewal.clone());
+        let (locker, again) = (acquiring.locker().clone(), Some(Work::Acquire(request)));
+        let granted = Granted { locker, key, ttl, lock, others: None, renewal: None, again };
+        Poll::Ready(Ok(Outcome::Granted(granted.keep_for(renewal))))
+    })
 }
 
 async fn acquire_all(

@@ -108,6 +108,13 @@ impl Call {
         }
     }
 
+    /// The same call once it was given a place in the store's queue, and has stepped out of line.
+    pub fn with_place(mut self) -> Self {
+        self.patience.rest();
+        (self.standing.has_place, self.has_stood) = (true, true);
+        self
+    }
+
     /// What it does now.
     pub fn next(&mut self, line: &mut Line, sight: &impl Sight, now: Instant) -> Next {
         let next = self.look(line, sight, now);

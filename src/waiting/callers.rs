@@ -90,7 +90,12 @@ impl Callers {
         changed
     }
 
-    /// The same for all locks.
+    /// The copy of `key` that all its callers can share.
+    pub fn shared(&self, key: &Text) -> Text {
+        lock(&self.0.table).by_key.get_key_value(key).map_or(key, |(known, _)| known).clone()
+    }
+
+    /// [`with`](Self::with) for all locks.
     pub fn with_each(&self, mut change: impl FnMut(&mut OfKey)) {
         let keys: Vec<Text> = lock(&self.0.table).by_key.keys().cloned().collect();
         keys.iter().for_each(|key| self.with(key, &mut change));
