@@ -8,7 +8,7 @@ const net = require('node:net')
 const { test } = require('node:test')
 const distLock = require('../index.js')
 const { eventually } = require('./support/outcome.js')
-const { startRedis } = require('./support/redis.js')
+const { freePort, startRedis } = require('./support/redis.js')
 
 /** An address that leads to the server in `to`; the connections that are open stay where they are. */
 async function startAddress(t, to) {
@@ -110,3 +110,53 @@ for (const [which, options] of Object.entries({
     await eventually(() => held.state === 'lost', 'the new one does not know it')
   })
 }
+
+/** A server that refuses to write, and hears of nothing that is written elsewhere. */
+async function startStaleReplica(t) {
+  return startRedis(t, { replicaOf: { port: await freePort() } })
+}
+
+for (const [way, count] of Object.entries({ 'a single call': 1, 'many calls': 20 })) {
+  test(`a replica that becomes the primary while it is connected to settles, for ${way}`, async (t) => {
+    const [before, next] = [await startRedis(t), await startStaleReplica(t)]
+    const address = await startAddress(t, before)
+    const locks = distLock(
+      { host: '127.0.0.1', port: address.port },
+      { failoverSettleTime: 30_000 },
+    )
+    const all = (call) => Promise.all(Array.from({ length: count }, call))
+    await distLock(before.url).acquire('a')
+    assert.equal(await locks.acquire('a', { timeout: 0 }), false)
+    address.to = next
+    await before.stop()
+    await all(() => locks.getAcquiredLock('a'))
+    await all(() => locks.getAcquiredLock('a'))
+
+    await next.command('REPLICAOF', 'NO', 'ONE')
+
+    const ask = () => locks.acquire('a', { timeout: 0 })
+    await all(() => assert.rejects(ask(), /another server took over/))
+  })
+}
+
+test('who met a replica at the address releases and looks at the primary once that is there', async (t) => {
+  const [replica, primary] = [await startStaleReplica(t), await startRedis(t)]
+  const names = Array.from({ length: 20 }, (_, at) => `many-${at}`)
+  const firsts = {
+    look: async (locks, lock) => (await locks.getAcquiredLock(lock.resource))?.id === lock.id,
+    release: (_, lock) => lock.release(),
+  }
+  for (const [name, first] of Object.entries(firsts)) {
+    const address = await startAddress(t, replica)
+    const locks = distLock({ host: '127.0.0.1', port: address.port }, { keyPrefix: name })
+    // So many go over another connection than a single one.
+    await Promise.all(names.map((one) => locks.getAcquiredLock(one)))
+    address.to = primary
+    const held = []
+    for (const one of names) held.push(await locks.acquire(one))
+
+    const answers = await Promise.all(held.map((lock) => first(locks, lock)))
+
+    assert.deepEqual(new Set(answers), new Set([true]), name)
+  }
+})

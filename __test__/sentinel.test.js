@@ -93,6 +93,20 @@ test('a sentinel that is out of date does not keep the others from being believe
   await assertLocks({ sentinels, name: shared.name }, await shared.primary())
 })
 
+test('nor does it if the user may not ask servers for their role', async (t) => {
+  const users = { locks: 'on >secret ~* &* +@all -role' }
+  const primary = await startRedis(t, { users })
+  const replica = await startRedis(t, { users, replicaOf: { port: await freePort() } })
+  const sentinels = []
+  for (const named of [replica, primary]) {
+    const config = `sentinel monitor main 127.0.0.1 ${named.port} 2`
+    const { host, port } = await startRedis(t, { args: ['--sentinel'], config })
+    sentinels.push({ host, port })
+  }
+
+  await assertLocks({ sentinels, name: 'main', username: 'locks', password: 'secret' }, primary)
+})
+
 test('a lock is renewed while no sentinel answers', async (t) => {
   const sentinels = await startSentinels(t, { replicas: 0, sentinels: 1 })
   const locks = distLock(sentinels.url)
@@ -251,6 +265,23 @@ test('a primary that hangs while it is connected to is left as soon as another o
 
   const took = performance.now() - switched
   assert.ok(took < 5000, `${took} ms`)
+})
+
+test('a process that begins while the primary hangs asks the sentinels again', async (t) => {
+  const [old, next] = [await startRedis(t), await startRedis(t)]
+  const config = `sentinel monitor main 127.0.0.1 ${old.port} 2`
+  const sentinel = await startRedis(t, { args: ['--sentinel'], config })
+  await old.pause()
+  const sentinels = [{ host: sentinel.host, port: sentinel.port }]
+  const locks = distLock({ sentinels, name: 'main' }, { connectTimeout: 8000 })
+  // By then, each way to it has begun a connection.
+  await assert.rejects(locks.acquire('a', { timeout: 2500 }))
+
+  await sentinel.command('SENTINEL', 'REMOVE', 'main')
+  await sentinel.command('SENTINEL', 'MONITOR', 'main', '127.0.0.1', next.port, 2)
+
+  const lock = await locks.acquire('a', { timeout: 5000 })
+  assert.equal(await next.command('HGET', lock.key, 'id'), lock.id)
 })
 
 test('after a failover nothing is granted for `failoverSettleTime`, and what is held stays held', async (t) => {

@@ -159,11 +159,13 @@ pub fn must_be_primary(endpoint: &Endpoint, role: Option<redis::Value>) -> Resul
     let Some(redis::Value::Array(role)) = role else { return Ok(()) };
     match role.first() {
         Some(redis::Value::BulkString(role)) if role != b"master" => {
-            let role = String::from_utf8_lossy(role);
-            Err(Error::Unreachable(Cause::new(format!(
-                "{endpoint}: no primary, its role is {role}"
-            ))))
+            Err(no_primary(endpoint, &String::from_utf8_lossy(role)))
         }
         _ => Ok(()),
     }
+}
+
+/// The error for a server that has this `role`, as Redis calls it.
+pub fn no_primary(endpoint: &Endpoint, role: &str) -> Error {
+    Error::Unreachable(Cause::new(format!("{endpoint}: no primary, its role is {role}")))
 }

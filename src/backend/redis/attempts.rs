@@ -28,9 +28,9 @@ pub async fn first<T, E, F: Future<Output = Result<T, E>>>(
     }
 }
 
-/// The first outcome, be it a failure. Another attempt begins when the first has taken `alone`, and each time that this
-/// has doubled: the network may have lost what was sent, and be well again. A server that `is_busy` has seven times as long
-/// for the first.
+/// The first outcome, be it a failure. Another attempt begins when the first has taken `alone`, and then after pauses that
+/// double twice: the network may have lost what was sent, and be well again. A server that `is_busy` is spared the first of
+/// these.
 pub async fn again<F: Future>(
     mut attempt: impl FnMut() -> F,
     alone: Duration,
@@ -39,12 +39,12 @@ pub async fn again<F: Future>(
     let mut pause = alone;
     let mut tried = FuturesUnordered::new();
     loop {
-        if tried.is_empty() || pause > 4 * alone || !is_busy() {
+        if tried.is_empty() || pause > 2 * alone || !is_busy() {
             tried.push(attempt());
         }
         select! {
             Some(outcome) = tried.next() => return outcome,
-            () = sleep(pause) => pause *= 2,
+            () = sleep(pause) => pause = (2 * pause).min(4 * alone),
         }
     }
 }
@@ -53,23 +53,24 @@ pub async fn again<F: Future>(
 mod tests {
     use std::future::pending;
 
-    use tokio::time::timeout;
+    use tokio::time::{Instant, timeout};
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_busy_server_is_seldom_asked_again() {
+    async fn a_silent_server_is_asked_again_at_steady_times_and_a_busy_one_once_less() {
         let alone = Duration::from_secs(1);
-        let mut counts = [0, 0];
-        for (count, is_busy) in counts.iter_mut().zip([false, true]) {
+        for (is_busy, expected) in [(false, &[0, 1, 3, 7, 11, 15][..]), (true, &[0, 3, 7, 11, 15])]
+        {
+            let (began, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
-                *count += 1;
+                times.push(began.elapsed().as_secs());
                 pending::<()>()
             };
-            let asked = again(attempt, alone, || is_busy);
-            assert!(timeout(10 * alone, asked).await.is_err());
-        }
 
-        assert_eq!(counts, [4, 2]);
+            assert!(timeout(16 * alone, again(attempt, alone, || is_busy)).await.is_err());
+
+            assert_eq!(times, expected);
+        }
     }
 }

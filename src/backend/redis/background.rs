@@ -28,7 +28,7 @@ use super::script;
 use super::server::Topic;
 use super::step::{Action, Step};
 use super::stream::Stream;
-use super::wire::{FORGOTTEN, Wire};
+use super::wire::Wire;
 use crate::backend::{Message, Messages};
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
@@ -216,9 +216,10 @@ async fn carry(
         };
         let hears = opener.settings.replication.is_none();
         let opened = opener.open(hears, fail).await;
-        if let Ok(Opened { mut stream, hears, left }) = opened {
+        if let Ok(Opened { mut stream, hears, is_replica, left }) = opened {
             connected.store(true, Ordering::Relaxed);
             let mut wire = Wire::new(hears, Moment::now());
+            wire.is_replica = is_replica;
             let wanted = (&mut waiting, &mut steps);
             let spoken = speak(&mut *stream, left, &mut wire, &opener, &listener, wanted).await;
             connected.store(false, Ordering::Relaxed);
@@ -233,8 +234,8 @@ async fn carry(
     }
 }
 
-/// Speaks to the server over `stream` until nobody needs that any more, or the connection was silent for
-/// too long for what is `waiting`. An error says why it is of no more use.
+/// Speaks to the server over `stream` until nobody needs that any more, or what is `waiting` needs
+/// another connection. An error says why it is of no more use.
 async fn speak(
     stream: &mut dyn Stream,
     mut left: Left,
@@ -253,7 +254,7 @@ async fn speak(
     while is_needed || !wire.is_quiet() {
         if !waiting.is_empty() {
             let now = Moment::now();
-            if wire.is_quiet() && wire.silence(now) >= FORGOTTEN {
+            if wire.is_spent(opener.terms(), now) {
                 break;
             }
             let questions = opener.questions(waiting);
@@ -317,14 +318,13 @@ pub fn hear(
     bytes: &[u8],
     opener: &Opener,
 ) -> std::result::Result<Vec<Vec<u8>>, Cause> {
-    let (was_refused, was_replica) = (wire.is_refused(), opener.terms().is_replica);
-    let now = Moment::now();
+    let (was_refused, now) = (wire.is_refused(), Moment::now());
     let heard = wire.receive(bytes, opener.terms(), now);
     if wire.is_refused() && !was_refused {
         opener.server().refused = Some(now);
         // Another refusal says nothing of connections that were opened since the first, nor does that of a server that
         // was a replica already.
-        if !was_replica {
+        if !wire.is_replica {
             opener.primary.doubt();
         }
     }

@@ -93,8 +93,8 @@ enum Phase {
     Closed,
     /// The tokio thread is opening it.
     Opening,
-    /// It is open, and has to be attached.
-    Waiting(Halves, Left),
+    /// It is open, to a replica or not, and has to be attached.
+    Waiting(Halves, bool, Left),
     Open(Link),
 }
 
@@ -161,7 +161,7 @@ impl Direct {
         }
         match &state.phase {
             Phase::Open(line) if !line.wire.takes_more(self.opener.terms()) => {}
-            Phase::Open(line) if !line.is_spent() => self.send(&mut state),
+            Phase::Open(line) if !line.is_spent(self.opener.terms()) => self.send(&mut state),
             Phase::Open(..) | Phase::Closed => {
                 // The thread that reads from the old connection closes it when that ends.
                 if let Phase::Open(spent) = std::mem::replace(&mut state.phase, Phase::Opening) {
@@ -182,12 +182,13 @@ impl Direct {
         let opened = self.opener.open(false, fail).await.and_then(|opened| {
             let handover = opened.stream.hand_over();
             let handover = handover.map_err(|error| Error::Unreachable(Cause::from(&error)));
-            Ok((handover.inspect_err(|error| fail(error, Duration::ZERO))?, opened.left))
+            let handover = handover.inspect_err(|error| fail(error, Duration::ZERO))?;
+            Ok(Phase::Waiting(handover, opened.is_replica, opened.left))
         });
         let mut state = self.state();
         match opened {
-            Ok((handover, left)) => {
-                state.phase = Phase::Waiting(handover, left);
+            Ok(waiting) => {
+                state.phase = waiting;
                 drop(state);
                 (self.opened)();
             }
@@ -209,12 +210,10 @@ impl Direct {
     /// which the caller has to close. `None`: the link is not needed any more, or has to be opened again.
     pub fn attach(self: &Arc<Self>) -> Option<i32> {
         let mut state = self.state();
-        let (handover, mut left) = match std::mem::replace(&mut state.phase, Phase::Closed) {
-            Phase::Waiting(handover, left) => (handover, left),
-            other => {
-                state.phase = other;
-                return None;
-            }
+        let phase = std::mem::replace(&mut state.phase, Phase::Closed);
+        let Phase::Waiting(handover, is_replica, mut left) = phase else {
+            state.phase = phase;
+            return None;
         };
         if state.is_retired && state.is_quiet() {
             return None;
@@ -226,7 +225,8 @@ impl Direct {
             return None;
         }
         let (descriptor, socket) = handover.split();
-        let wire = Wire::new(false, Moment::now());
+        let mut wire = Wire::new(false, Moment::now());
+        wire.is_replica = is_replica;
         state.phase = Phase::Open(Link { wire, socket, is_to_hear: false });
         state.leaving = Some(Task::start(leave(Arc::downgrade(self), left)));
         self.send(&mut state);

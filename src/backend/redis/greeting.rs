@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redis::Pipeline;
 
-use super::admission::{exchange, log_in, must_be_primary};
+use super::admission::{exchange, log_in, must_be_primary, no_primary};
 use super::primary::Candidate;
 use super::reply::Replies;
 use super::server::Server;
@@ -43,6 +43,8 @@ pub struct Greeting<'g> {
 pub struct Met {
     /// Whether messages may come between the replies.
     pub hears: bool,
+    /// Whether it refuses to write.
+    pub is_replica: bool,
     /// Whether it has taken over from the server before; `None` if that is not known, as with a replica.
     pub is_another: Option<bool>,
 }
@@ -92,6 +94,11 @@ impl Greeting<'_> {
         }
         let refusal = run.clone().map(answer::reply).and_then(Result::err);
         let refusal = refusal.as_ref().and_then(Error::redis_code);
+        let is_replica = refusal == Some("READONLY");
+        // The user may have no right to ask for its role.
+        if is_replica && self.must_be_primary {
+            return Err(no_primary(&self.found.endpoint, "slave"));
+        }
         if matches!(refusal, Some("NOPERM" | "CLUSTERDOWN" | "MOVED" | "ASK")) {
             run = ask_without_key(stream, slot.is_some()).await?;
         }
@@ -102,14 +109,14 @@ impl Greeting<'_> {
         if let Some(probed) = probed {
             server.probed(probed)?;
         }
-        server.is_replica = refusal == Some("READONLY");
+        server.is_replica = is_replica;
         // Behind one address for several nodes, each connection may hear of another one.
-        let run = run.filter(|_| !server.is_divided && !server.is_replica);
+        let run = run.filter(|_| !server.is_divided && !is_replica);
         let (endpoint, is_doubted) = (&self.found.endpoint, self.found.is_doubted());
         let is_another =
             run.and_then(|run| server.succession.met(endpoint, &run, self.settle_time, is_doubted));
         // Nor does anybody know whose messages would come.
-        Ok(Met { hears: hears && !server.is_divided, is_another })
+        Ok(Met { hears: hears && !server.is_divided, is_replica, is_another })
     }
 
     /// Finds out whether there can be a queue in each slot. A single node of a Cluster, unlike one

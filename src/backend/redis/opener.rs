@@ -9,7 +9,8 @@
 //! **Nobody waits for what the network has lost.** If a connection takes long, another one is begun beside it,
 //! and the first that is ready is used.
 //!
-//! **A server that has accepted a connection has more time**, up to `connectTimeout`. With TLS, no other is begun beside
+//! **A server that has accepted a connection has more time**, up to `connectTimeout`, unless sentinels may have replaced it
+//! without our hearing. With TLS, no other is begun beside
 //! it for a while, either: when all processes come back after a failover, each has keys to exchange, and those who begin anew
 //! would make the server busier, until nobody gets in.
 
@@ -86,6 +87,8 @@ pub struct Opened {
     pub stream: Box<dyn Stream>,
     /// Whether messages may come between the replies.
     pub hears: bool,
+    /// Whether the server was a replica at the greeting.
+    pub is_replica: bool,
     /// Until when it is of use.
     pub left: Left,
 }
@@ -216,7 +219,7 @@ impl Opener {
                 // It may be dead, and never answer.
                 () = found.replaced() => continue,
             };
-            let (stream, Met { hears, is_another }) = greeted?;
+            let (stream, Met { hears, is_replica, is_another }) = greeted?;
             if let Some(is_another) = is_another {
                 self.primary.met(&mut found, is_another);
             }
@@ -225,7 +228,7 @@ impl Opener {
             }
             // What is sent over a connection that is to end would be lost with it.
             if !found.is_doubted() {
-                return Ok(Opened { stream, hears, left: self.stays_with(found) });
+                return Ok(Opened { stream, hears, is_replica, left: self.stays_with(found) });
             }
         }
     }
@@ -345,7 +348,7 @@ impl Opener {
             loop {
                 match timeout(self.settings.attempt_timeout(), &mut opens).await {
                     Ok(opened) => return opened,
-                    Err(_) if self.has_accepted() => {}
+                    Err(_) if self.has_accepted() && self.primary.is_watched() => {}
                     Err(_) => return Err(self.no_connection()),
                 }
             }

@@ -154,6 +154,15 @@ impl Primary {
         matches!(self, Primary::Named(_))
     }
 
+    /// Whether an attempt to connect that goes on would get to a server that takes over: at the same address, or because we
+    /// [follow](Self::follow) the sentinels.
+    pub fn is_watched(&self) -> bool {
+        match self {
+            Primary::Fixed(..) => true,
+            Primary::Named(named) => named.listening.get().is_some(),
+        }
+    }
+
     /// Where it should listen now.
     pub async fn find(&self) -> Result<Candidate> {
         match self {

@@ -130,6 +130,11 @@ impl Step {
         matches!(self.action, Action::Read | Action::List { .. })
     }
 
+    /// Whether it may change something in the store.
+    pub fn writes(&self) -> bool {
+        !self.looks() && !matches!(self.action, Action::Command(_) | Action::Listen)
+    }
+
     /// The steps that undo it, if it asks for locks.
     pub fn undoing(&self) -> Vec<Step> {
         let undo = |key: &Text, waiter: &Waiter| {

@@ -2,15 +2,18 @@
 //! in; bytes to send and answers come out. The tokio thread and JavaScript's thread both speak through this.
 //!
 //! It never asks what time it is and never blocks, so every order of events can be tried.
+//!
+//! **A server that was a replica at the greeting is only asked to read.** It may be behind, and it may become the primary
+//! without a word, and grant locks before anybody here knows that it has taken over. Only another greeting finds that out.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use redis::{Cmd, PushKind, Value};
 
-use super::batch::{self, Answered, Batch, Pending, Sender};
+use super::batch::{self, Answered, Batch, Pending};
 use super::reply::Replies;
-use super::script::Dialect;
+use super::script::{self, Dialect};
 use super::server::Topic;
 use super::settings::Replication;
 use super::step::Action;
@@ -20,7 +23,7 @@ use crate::error::{Cause, Error};
 
 /// A connection that was silent for this long is replaced: load balancers forget it after four minutes.
 /// Keepalive prevents that, but not while a machine sleeps or a host freezes its programs.
-pub const FORGOTTEN: Duration = Duration::from_secs(200);
+const FORGOTTEN: Duration = Duration::from_secs(200);
 
 /// A server that is busy for a moment answers in this time. After it, and after twice the time that the last
 /// answer took, the connection may be dead; and after the longest in any case.
@@ -55,6 +58,8 @@ pub struct Wire {
     /// The server answers over another connection, and nothing has arrived here since.
     answers_others: bool,
     is_refused: bool,
+    /// Whether the server was a replica at the greeting.
+    pub is_replica: bool,
     /// Whether the server may speak without being asked.
     hears: bool,
     /// Whether it does, when there is a message.
@@ -126,7 +131,10 @@ impl Wire {
         if terms.is_divided {
             batch::by_slot(&mut steps);
         }
-        self.write(Batch::of(steps), self.in_full, questions, terms, now);
+        let refused = steps.extract_if(.., |one| self.is_replica && one.step.writes()).collect();
+        let mut batches = Batch::of(steps);
+        batches.append(&mut Batch::of(refused));
+        self.write(batches, self.in_full, questions, terms, now);
     }
 
     fn write(
@@ -143,7 +151,9 @@ impl Wire {
             if batch.is_asking() {
                 self.command(&redis::cmd("ASKING"), Awaits::Nothing, now);
             }
-            let command = batch.command(dialect);
+            // A command that does nothing keeps its place, so that it is refused in its turn.
+            let is_refused = self.is_replica && batch.writes();
+            let command = if is_refused { script::try_out() } else { batch.command(dialect) };
             let needs_proof = proof.is_some();
             self.command(&command, Awaits::Answers { batch, in_full, needs_proof }, now);
         }
@@ -230,9 +240,12 @@ impl Wire {
                 Some(Awaits::Answers { batch, .. }) if batch.is_misheard(&reply) => {
                     return Err(Cause::new("its messages would look like replies"));
                 }
+                Some(Awaits::Answers { batch, .. }) if self.is_replica && batch.writes() => {
+                    self.is_refused = true;
+                    batch.refuse(is_only);
+                }
                 Some(Awaits::Answers { batch, in_full, needs_proof }) => {
-                    let sender = Sender { is_replica: terms.is_replica, is_only };
-                    let replied = batch.replied(reply, in_full, sender, needs_proof, &self.resent);
+                    let replied = batch.replied(reply, in_full, is_only, needs_proof, &self.resent);
                     if !replied.again.is_empty() {
                         self.ahead = self.in_flight.len();
                         self.resent.extend(replied.again.iter().flat_map(Batch::frees));
@@ -276,6 +289,12 @@ impl Wire {
     /// replicas: what comes in the meantime leaves together, with one proof for all of it.
     pub fn takes_more(&self, terms: Terms<'_>) -> bool {
         !self.is_refused && (terms.replication.is_none() || self.is_quiet())
+    }
+
+    /// Whether nothing is under way, and the next step needs a new connection: the network may have
+    /// [forgotten](FORGOTTEN) this one, or it leads to a replica though a later one has found the primary.
+    pub fn is_spent(&self, terms: Terms<'_>, now: Moment) -> bool {
+        self.is_quiet() && (self.silence(now) >= FORGOTTEN || self.is_replica && !terms.is_replica)
     }
 
     /// How long nothing was sent.

@@ -8,7 +8,7 @@ use crate::backend::redis::opener::Opener;
 use crate::backend::redis::script;
 use crate::backend::redis::server::Topic;
 use crate::backend::redis::socket::Socket;
-use crate::backend::redis::wire::{FORGOTTEN, Wire};
+use crate::backend::redis::wire::{Terms, Wire};
 use crate::clock::Moment;
 use crate::error::Cause;
 
@@ -80,12 +80,11 @@ impl Link {
         }
     }
 
-    /// Whether nothing is under way, and anything sent now would be lost: the server has hung up, as far as
-    /// the system knows, or the network may have [forgotten](FORGOTTEN) the connection.
-    pub fn is_spent(&self) -> bool {
-        let silence = self.wire.silence(Moment::now());
-        self.wire.is_quiet()
-            && silence >= RECENTLY
-            && (silence >= FORGOTTEN || self.socket.is_closed(self.wire.listens()))
+    /// Whether it is [spent](Wire::is_spent), or nothing is under way and the server has hung up, as far as the system
+    /// knows.
+    pub fn is_spent(&self, terms: Terms<'_>) -> bool {
+        let now = Moment::now();
+        let is_idle = self.wire.is_quiet() && self.wire.silence(now) >= RECENTLY;
+        self.wire.is_spent(terms, now) || is_idle && self.socket.is_closed(self.wire.listens())
     }
 }

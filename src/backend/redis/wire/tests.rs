@@ -153,6 +153,31 @@ fn a_replica_gets_no_more_steps_and_is_left_once_it_has_refused_all_that_it_got(
 }
 
 #[test]
+fn who_was_a_replica_is_asked_only_to_read_whatever_it_would_answer_by_now() {
+    let (mut wire, now) = (Wire { is_replica: true, ..Wire::default() }, Moment::now());
+    let (mut steps, mut released) = release("a");
+    let (read, mut holder) = Pending::new(Step::new("k".into(), Action::Read));
+    steps.push(read);
+
+    wire.send(steps, Vec::new(), plain(), now);
+
+    let sent = leaves(&mut wire);
+    assert!(sent.contains("read") && !sent.contains("release"), "{sent}");
+    assert!(wire.receive(b"*1\r\n*0\r\n:1\r\n", plain(), now).is_err(), "it is of no more use");
+    assert!(holder.try_recv().unwrap().is_ok());
+    assert!(matches!(released.try_recv(), Ok(Err(Error::Unreachable(_)))));
+}
+
+#[test]
+fn a_connection_to_a_replica_is_spent_once_another_has_found_the_primary() {
+    let (wire, now) = (Wire { is_replica: true, ..Wire::default() }, Moment::now());
+
+    assert!(!wire.is_spent(Terms { is_replica: true, ..plain() }, now));
+    assert!(wire.is_spent(plain(), now));
+    assert!(!Wire::default().is_spent(Terms { is_replica: true, ..plain() }, now));
+}
+
+#[test]
 fn a_connection_is_given_up_if_the_server_is_silent_on_it_and_answers_others() {
     let (mut wire, _answer, start) = asked();
     wire.send(release("long").0, Vec::new(), plain(), start);
