@@ -76,18 +76,16 @@ impl Schedule {
         Schedule { started, timeout, max_retries, tried: 0, ..*self }
     }
 
-    /// The same for a call that asks once more: if its time is nearly over, it has one try.
+    /// The same for a call that asks once more: if its time is nearly over, it has one try, and a moment at
+    /// least for the answer.
     pub fn or_once(self) -> Self {
         let left = self.gives_up_at().map(|end| end.saturating_duration_since(Instant::now()));
         if left.is_none_or(|left| left >= NEARLY) {
             return self;
         }
-        Schedule {
-            max_retries: Some(0),
-            timeout: Some(self.elapsed() + LAST_ANSWER),
-            tried: 0,
-            ..self
-        }
+        let least = self.elapsed() + LAST_ANSWER;
+        let timeout = self.deadline().map(|end| least.max(end - self.started));
+        Schedule { max_retries: Some(0), timeout, tried: 0, ..self }
     }
 
     /// Whether the call waits for a lock that is taken.
@@ -239,6 +237,21 @@ mod tests {
         sleep(DELAY * 2).await;
 
         assert_eq!(schedule.again().deadline(), schedule.deadline());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_asks_once_more_has_no_less_time_than_before() {
+        let long = 30 * LAST_ANSWER;
+        for (timeout, expected) in
+            [(None, None), (Some(long), Some(long)), (Some(DELAY), Some(DELAY + LAST_ANSWER))]
+        {
+            let schedule = Schedule::new(DELAY, Some(0), timeout);
+            sleep(DELAY).await;
+
+            let once = schedule.or_once();
+
+            assert_eq!(once.deadline().map(|end| end - once.started()), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

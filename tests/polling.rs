@@ -152,6 +152,19 @@ async fn who_asks_once_behind_others_hears_soon_that_another_server_takes_over()
 }
 
 #[tokio::test(start_paused = true)]
+async fn who_waits_for_a_server_that_settles_is_told_that_and_not_what_went_wrong_before() {
+    let (store, locker) = locker();
+    store.set([Fate::NotSent]);
+    let waiter = start(&locker, request(None, Some(PATIENCE / 2)));
+    sleep(Duration::from_millis(1)).await;
+
+    store.settle(PATIENCE);
+
+    let error = waiter.await.unwrap().unwrap_err().to_string();
+    assert!(error.contains("another server took over"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn waiters_are_served_in_order_of_arrival_and_only_the_first_asks() {
     let (store, locker) = locker();
     let mut holder = hold(&locker).await;

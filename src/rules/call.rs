@@ -350,7 +350,8 @@ impl Call {
     /// What its caller is told now that its time is over.
     fn told(&self, line: &Line, sight: &impl Sight, now: Instant) -> End {
         let of_another = line.trouble().cloned().map(Trouble::into_error_of_another);
-        let trouble = self.patience.error().or(of_another).or_else(|| sight.trouble());
+        // Nobody asks while the store settles, so what went wrong with the last question may be long past.
+        let trouble = sight.trouble().or_else(|| self.patience.error()).or(of_another);
         let silence = line.unanswered_since().map(|since| now - since);
         let silence = silence.filter(|silence| *silence >= LEAST);
         let is_told =
