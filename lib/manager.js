@@ -6,6 +6,7 @@ const { closed } = require('./errors.js')
 const { lockerFor } = require('./lockers.js')
 const { locksOf } = require('./locks.js')
 const option = require('./options.js')
+const { isSame } = require('./same.js')
 const { closeWith, endWith } = require('./watch.js')
 
 /** Tells apart the locks of managers that share a connection. */
@@ -25,6 +26,8 @@ class Manager {
   /** Former lockers in which locks were lost; `stats()` still counts those. */
   #lockersBefore = []
   #locker
+  /** The options of the last acquire without a signal. */
+  #request
 
   /**
    * @param {import('./source.js').Source} source
@@ -154,11 +157,14 @@ class Manager {
     }
   }
 
-  /** The options of one acquire, whose names have been checked: its own, or else the manager's. */
+  /**
+   * The options of one acquire, whose names have been checked: its own, or else the manager's. Equal ones are one object,
+   * which must not be changed: each waiter keeps it.
+   */
   requestOf(own) {
     const options = this.#options
     const { DEFAULTS, ofCall } = option
-    return {
+    const request = {
       ttl: option.ttl(ofCall(own?.ttl, options.ttl, DEFAULTS.ttl)),
       retryDelay: option.retryDelay(
         ofCall(own?.retryDelay, options.retryDelay, DEFAULTS.retryDelay),
@@ -175,6 +181,9 @@ class Manager {
       signal: option.signal(own?.signal),
       sharing: own === undefined ? option.ALONE : option.sharing(own),
     }
+    if (request.signal !== undefined) return request
+    if (!isSame(this.#request, request)) this.#request = request
+    return this.#request
   }
 }
 

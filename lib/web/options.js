@@ -38,8 +38,8 @@ function requestOptions(manager, options) {
   const maxRetries = ifAvailable ? 0 : -1
   const ours = { ttl, retryDelay, maxRetries, timeout, autoExtend: true, maxHold, signal }
   const isLimited = permits !== undefined
-  const request = manager.requestOf({ ...ours, permits, mode: isLimited ? options.mode : mode })
-  if (steal) request.sharing = option.STEAL
+  const asked = manager.requestOf({ ...ours, permits, mode: isLimited ? options.mode : mode })
+  const request = steal ? { ...asked, sharing: option.STEAL } : asked
   // With permits, the lock is shared, but with so many only.
   return { mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, request }
 }
