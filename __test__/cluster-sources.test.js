@@ -3,6 +3,7 @@
 // What a manager of a Cluster is made from: settings, URLs, and the clients for Clusters.
 
 const assert = require('node:assert/strict')
+const { once } = require('node:events')
 const { after, before, test } = require('node:test')
 const distLock = require('..')
 const { toSource } = require('../lib/source.js')
@@ -186,6 +187,25 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     const connected = client.connect()
     assert.equal(await (await locks.acquire('a')).release(), true)
     await connected
+  })
+
+  test(`${name}: no lock is renewed after a Cluster client was closed while it reconnected`, async (t) => {
+    const options = { redisOptions: { password: PASSWORD }, clusterRetryStrategy: () => 60_000 }
+    const closeBy = async (way) => {
+      const client = new Cluster(cluster.source.cluster, options)
+      t.after(() => client.disconnect())
+      await once(client, 'ready')
+      const lock = await distLock(client).acquire(name + way, { ttl: 500, autoExtend: true })
+      const lost = once(client, 'reconnecting')
+      client.disconnect(true)
+      await lost
+
+      await client[way]()
+
+      await eventually(() => lock.state === 'lost', `it is over after ${way}()`)
+    }
+    await Promise.all(['disconnect', 'quit'].map(closeBy))
+    await eventually(async () => (await cluster.lockKeys()).length === 0, 'they are free')
   })
 
   test(`${name}: natMap is followed, and what cannot be reproduced is refused`, (t) => {

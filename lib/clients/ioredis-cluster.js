@@ -43,6 +43,9 @@ module.exports = {
 
   // Only once it is connected again does it forget that it was closed.
   closed: (client, memory) => client.status !== 'connecting' && closed(client, memory),
+
+  // If it is reconnecting.
+  endsSilentlyBy: ['disconnect', 'quit'],
 }
 
 function tlsOf({ connectionPool }, tls) {
