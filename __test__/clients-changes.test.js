@@ -195,6 +195,33 @@ test('a lock is not renewed after its client was closed while it reconnected', a
   assert.equal(lock.state, 'lost')
 })
 
+test('a release that waits for a client that quits is not ended by a call that is refused', async (t) => {
+  const { client, locks, lock } = await reconnecting(t)
+  client.set('written', 'under the lock')
+  const released = lock.release()
+  const quit = client.quit()
+
+  await assert.rejects(locks.acquire('b'), { code: 'ERR_LOCK_CLOSED' })
+
+  assert.equal(await released, true)
+  assert.ok(await isFree())
+  await quit
+})
+
+test('the last release before quit() is answered, however many calls are refused meanwhile', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  const lock = await locks.acquire('a')
+  await ioredis.ready(client)
+  const released = lock.release()
+  const quit = client.quit()
+
+  const refused = Array.from({ length: 100 }, () => locks.acquire('b').catch(() => {}))
+
+  assert.equal(await released, true)
+  await Promise.all([quit, ...refused])
+})
+
 test('a lock is not renewed after its client has given up connecting', async (t) => {
   const socket = {
     host: '127.0.0.1',

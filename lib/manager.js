@@ -7,7 +7,7 @@ const { lockerFor } = require('./lockers.js')
 const { locksOf } = require('./locks.js')
 const option = require('./options.js')
 const { isSame } = require('./same.js')
-const { closeWith, endWith } = require('./watch.js')
+const { closeWith } = require('./watch.js')
 
 /** Tells apart the locks of managers that share a connection. */
 let nextNumber = 0
@@ -75,10 +75,7 @@ class Manager {
   /** Throws if the manager, or the client it was made from, is closed. */
   mustBeOpen(resource) {
     if (this.isClosed) throw closed(resource, 'the manager')
-    if (!this.source.closed()) return
-    // Not every client tells how it was closed, and nobody could release what is renewed.
-    endWith(this.source)
-    throw closed(resource)
+    if (this.source.closed()) throw closed(resource)
   }
 
   /** Keeps the lockers open until `work` has ended. */

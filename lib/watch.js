@@ -68,22 +68,18 @@ function end(call) {
   if (call.waits || call.looks > GRACE) engine.cancel(call, closed(call.resource))
 }
 
-/** Ends what belongs to a source whose client is closed. */
-function endWith(source) {
-  // First, or a lock could still arrive, and would be renewed for a program that cannot release it.
-  endCallsOf(source)
-  closeLockers(source)
-}
-
 /** Closes our connections of a source when its client is closed. */
 function closeWith(source) {
   if (closing.has(source)) return
   closing.add(source)
   source.onEnd(() => {
-    if (source.closed()) endWith(source)
+    if (!source.closed()) return
+    // First, or a lock could still arrive, and would be renewed for a program that cannot release it.
+    endCallsOf(source)
+    closeLockers(source)
   })
 }
 
 const closing = new WeakSet()
 
-module.exports = { closeWith, endWith, watch }
+module.exports = { closeWith, watch }
