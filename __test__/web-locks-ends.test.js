@@ -152,6 +152,16 @@ onRedis(({ open, openTwo }) => {
     assert.equal(locks.clientId, clientId)
   })
 
+  test('a callback that ends just as its manager releases all hears of that, and of no theft', async () => {
+    const locks = open()
+    let closing
+
+    const done = locks.request('a', () => void (closing = locks.close({ release: true })))
+
+    await assert.rejects(done, { code: 'ERR_LOCK_CLOSED' })
+    await closing
+  })
+
   test('a callback hears by its signal that somebody else has released its lock', async () => {
     const releases = [
       async (locks) => (await locks.getAcquiredLock('a')).release(),

@@ -90,8 +90,10 @@ async function hold(manager, lock, name, mode, callback) {
   const wasOurs = await end.or((done) => release(manager, lock, done))
   end.isPast = true
   const value = await work
-  if (wasOurs === false) throw aborted(new LockLostError(name, 'gone'))
-  return value
+  if (wasOurs !== false) return value
+  // A release by `close` shows in the lock's state only once it has been sent.
+  if (manager.released) throw closed(name, 'the manager')
+  throw aborted(new LockLostError(name, 'gone'))
 }
 
 /** Reads `then` only once; it may throw. */
