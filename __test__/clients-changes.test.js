@@ -335,3 +335,20 @@ test('close({ release: true }) does not mind locks that are over, though the cli
 
   assert.equal(await locks.close({ release: true }), undefined)
 })
+
+test('a query shows a request that waits once, and only in its own database', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  await distLock(redis.url).acquire('a')
+  const ended = assert.rejects(locks.request('a', assert.fail), { code: 'ERR_LOCK_CLOSED' })
+  const look = async () => (await distLock(redis.url).query()).pending.length === 1
+  await eventually(look, 'it is in the queue')
+
+  const here = locks.query()
+  client.select(1)
+  const there = locks.query()
+
+  assert.deepEqual([(await here).pending.length, (await there).pending.length], [1, 0])
+  await locks.close()
+  await ended
+})

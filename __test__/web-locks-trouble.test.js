@@ -71,7 +71,8 @@ test('query tells a request once that hears of its lock only after the answer', 
   const manager = new Manager(toSource('memory:late'), withDefaults({}))
   const lock = await manager.locks.acquire('a')
   // What a request leaves there. It hears of its lock when it has been looked at three times.
-  const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false }
+  const call = { locker: manager.locker() }
+  const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
   let looks = 0
   Object.defineProperty(request, 'lock', { get: () => (++looks > 3 ? lock : undefined) })
   manager.requests.add(request)
@@ -86,7 +87,8 @@ test('query tells a request as waiting that gets its lock after the answer', asy
   const lock = await manager.locks.acquire('a')
   await lock.release()
   await distLock('memory:soon').acquire('a', 'of another')
-  const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false }
+  const call = { locker: manager.locker() }
+  const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
   manager.requests.add(request)
 
   const answer = query(manager)

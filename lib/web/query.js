@@ -19,14 +19,17 @@ const MOMENT = 100
  */
 async function query(manager, prefix = '') {
   // Requests made before the query count, even if it overtakes them.
-  const asked = [...manager.requests].filter(({ name }) => name.startsWith(prefix))
-  const waited = new Set(asked.filter(({ lock, ifAvailable }) => !lock && !ifAvailable))
+  const before = [...manager.requests].filter(({ name }) => name.startsWith(prefix))
+  const waited = new Set(before.filter(({ lock, ifAvailable }) => !lock && !ifAvailable))
   const nameOf = (key) => decode(key.slice(call.name.length - prefix.length))
   const { snapshot, positions, add } = collect(nameOf)
   const call = new Query(manager, prefix, add)
-  await dispatch(call)
+  const answered = dispatch(call)
+  // The client may have been in another database, and may be in another when the answer comes.
+  const { clientId } = manager
+  const asked = before.filter((request) => request.call.locker === call.locker)
+  await answered
   sort(snapshot)
-  const clientId = clientIdOf(manager)
   const missing = await missingOf(snapshot, clientId, asked, (request) => {
     return waited.has(request) && manager.requests.has(request)
   })

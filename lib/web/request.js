@@ -34,10 +34,10 @@ async function request(manager, args) {
   const { signal } = request
   if (signal?.aborted) throw reasonOf(signal)
 
-  const entry = { name, mode, permits, ifAvailable, owner, lock: undefined }
+  const call = new AcquireForRequest(manager, encode(name), owner, request)
+  const entry = { name, mode, permits, ifAvailable, owner, call, lock: undefined }
   manager.requests.add(entry)
   try {
-    const call = new AcquireForRequest(manager, encode(name), owner, request)
     const lock = await dispatchAcquire(call)
     // Its signal, `close` and the client count until the callback is called, even if they cross the grant.
     if (lock) engine.finish(call)
