@@ -42,6 +42,8 @@ struct Table {
     /// Boxed, because a hash table has many empty places.
     by_key: HashMap<Text, Box<OfKey>>,
     due: BTreeSet<(Instant, Text)>,
+    /// When whoever looks after them does so without being woken, if ever.
+    awake_by: Option<Instant>,
 }
 
 /// Numbers the callers of this process in the order of their calls.
@@ -67,7 +69,7 @@ impl Callers {
     /// Changes what is known of the callers for `key`, and wakes those for whom something has changed.
     pub fn with<T>(&self, key: &Text, change: impl FnOnce(&mut OfKey) -> T) -> T {
         let mut table = lock(&self.0.table);
-        let Table { by_key, due } = &mut *table;
+        let Table { by_key, due, awake_by } = &mut *table;
         // Most callers are alone, and leave nothing behind.
         let mut alone = OfKey::default();
         let known = by_key.get_mut(key);
@@ -75,7 +77,8 @@ impl Callers {
         let callers = known.map_or(&mut alone, |known| &mut **known);
         let before = callers.queue.next_beat();
         let changed = change(callers);
-        let is_sooner = plan(due, key, before, callers.queue.next_beat());
+        let planned = plan(due, key, before, callers.queue.next_beat());
+        let is_sooner = planned.is_some_and(|due| awake_by.is_none_or(|awake| due < awake));
         let woken = callers.woken();
         match (is_known, callers.is_empty()) {
             (true, true) => drop(by_key.remove(key)),
@@ -126,9 +129,13 @@ impl Callers {
         due.into_iter().filter_map(begin).collect()
     }
 
-    /// When the next beat is due.
-    pub fn next_beat(&self) -> Option<Instant> {
-        lock(&self.0.table).due.first().map(|(at, _)| *at)
+    /// When the caller has to look for beats again, unless something has [changed](Self::changed). That time stays though
+    /// its waiters have left: to be woken for each of the next costs more than to look once in vain.
+    pub fn next_look(&self) -> Option<Instant> {
+        let mut table = lock(&self.0.table);
+        let before = table.awake_by.filter(|awake| *awake > Instant::now());
+        table.awake_by = table.due.first().map(|(at, _)| *at).into_iter().chain(before).min();
+        table.awake_by
     }
 
     /// Wakes whoever looks after them, because something is to be done earlier than before.
@@ -142,21 +149,18 @@ impl Callers {
     }
 }
 
-/// Notes when the next beat for `key` is due. Returns whether none is due earlier.
+/// Notes when the next beat for `key` is due. Returns that time, if it is a new one.
 fn plan(
     all: &mut BTreeSet<(Instant, Text)>,
     key: &Text,
     before: Option<Instant>,
     due: Option<Instant>,
-) -> bool {
+) -> Option<Instant> {
     if before == due {
-        return false;
+        return None;
     }
     before.map(|before| all.remove(&(before, key.clone())));
-    let Some(due) = due else { return false };
-    let is_first = all.first().is_none_or(|(first, _)| due < *first);
-    all.insert((due, key.clone()));
-    is_first
+    due.inspect(|due| _ = all.insert((*due, key.clone())))
 }
 
 /// The place of a caller that has left.
@@ -177,5 +181,32 @@ impl Leaving {
 impl Drop for Leaving {
     fn drop(&mut self) {
         self.callers.with(&self.key, |callers| callers.line.undone(self.order));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn whoever_sends_the_beats_is_woken_only_for_one_that_is_due_before_the_next_look() {
+        let (callers, key, now) = (Callers::default(), Text::from("k"), Instant::now());
+        let waiter = Waiter::only("a".into(), Duration::from_secs(30));
+        let at = |seconds| now + Duration::from_secs(seconds);
+        let wakes = |due| {
+            callers.with(&key, |all| all.queue.queued(0, &waiter, 1, Duration::ZERO, at(due), now));
+            let is_woken = callers.changed().now_or_never().is_some();
+            let look = callers.next_look();
+            callers.with(&key, |all| all.queue.forget(&waiter.id));
+            assert_eq!(callers.next_look(), look, "it stays");
+            is_woken
+        };
+
+        assert_eq!([2, 3, 1].map(wakes), [true, false, true]);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(callers.next_look(), None);
+        assert!(wakes(3));
     }
 }

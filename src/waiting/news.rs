@@ -38,7 +38,7 @@ impl<B: Backend> Waiting<B> {
             for (key, first, delay) in self.callers.begin_beats() {
                 beats.push(self.beat(key, first, delay));
             }
-            let next = self.callers.next_beat();
+            let next = self.callers.next_look();
             select! {
                 message = next_of(&mut messages) => match message {
                     Some(message) => self.hear(message),
