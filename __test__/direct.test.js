@@ -4,7 +4,7 @@
 // that wait over the process's; nobody must be able to tell but by the clock.
 
 const assert = require('node:assert/strict')
-const { once } = require('node:events')
+const { on, once } = require('node:events')
 const { test } = require('node:test')
 const { setTimeout: sleep, setImmediate: turn } = require('node:timers/promises')
 const distLock = require('../index.js')
@@ -243,6 +243,30 @@ test('a silent connection is given up even if a test has replaced the timers', a
 
   assert.equal((await child.heard('failed'))[1], 'ERR_LOCK_UNKNOWN')
 })
+
+// The message comes over two connections, in an order that is Redis's own.
+for (const heard of ['first', 'second']) {
+  test(`a waiter that hears only the ${heard} message of its lock notices that its question is lost`, async (t) => {
+    const proxy = await startProxy(t, redis)
+    const held = await distLock(redis.url).acquire('handed')
+    const ran = runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      await locks.request('before', () => {})
+      await locks.request('handed', () => say('granted'))
+    })
+    // By its first beat, nothing has been under way for a second.
+    for await (const [chunk] of on(proxy, 'request')) if (chunk.includes('\nbeat\r')) break
+    await once(proxy, 'reply')
+    const modes = heard === 'first' ? ['pass', 'blackhole'] : ['blackhole', 'pass', 'blackhole']
+    const next = () => (proxy.mode = modes.shift() ?? proxy.mode)
+    proxy.on('reply', next).once('request', () => (proxy.off('reply', next).mode = 'pass'))
+    next()
+
+    await held.release()
+
+    assert.deepEqual((await ran).said, [['granted']])
+  })
+}
 
 test('steps under way when the server hangs up are tried again, and the next ones go on', async (t) => {
   const proxy = await startProxy(t, redis)

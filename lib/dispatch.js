@@ -102,6 +102,7 @@ function submitIfOpen(call) {
 function submit(call) {
   call.number = engine.begin(call)
   call.submit(call.number)
+  engine.links.watch()
   watch(call)
 }
 

@@ -2,7 +2,7 @@
 
 const fs = require('node:fs')
 const net = require('node:net')
-const { setImmediate } = require('./clock.js')
+const { clearInterval, setImmediate, setInterval } = require('./clock.js')
 const { Uint8Array } = require('./lasting.js')
 
 /** Whether JavaScript can read from a connection that Rust opened. */
@@ -11,6 +11,9 @@ const canReadDirectly =
 
 /** Answers of the native engine's `look`. */
 const [QUIET, OVERDUE] = [0, 2]
+
+/** Milliseconds between two looks for overdue replies. */
+const INTERVAL = 25
 
 /** All links share one buffer: what arrives is processed before more is read. */
 const bytes = new Uint8Array(64 * 1024)
@@ -24,6 +27,7 @@ class Links {
   #receive
   /** @type {Map<number, net.Socket>} */
   #sockets = new Map()
+  #timer
 
   /** @param {(link: number, count: number) => void} receive   processes the first `count` of `bytes` */
   constructor(native, receive) {
@@ -39,7 +43,10 @@ class Links {
     let failure
     let socket
     const callback = (count) => {
-      if (this.#sockets.get(link) === socket) this.#receive(link, count)
+      if (this.#sockets.get(link) !== socket) return true
+      // Whom a message names asks for its lock, though no call is made.
+      this.watch()
+      this.#receive(link, count)
       return true
     }
     try {
@@ -60,12 +67,18 @@ class Links {
     this.#sockets.set(link, socket)
   }
 
-  /** Checks for overdue replies; returns whether any are awaited. */
-  look() {
+  /** Something may be sent in a moment: looks for overdue replies until none is awaited. That keeps no process alive. */
+  watch() {
+    this.#timer ??= setInterval(() => this.#look(), INTERVAL).unref()
+  }
+
+  #look() {
     const state = this.#native.look()
     // If the event loop was blocked, they may have arrived without having been read.
     if (state === OVERDUE) setImmediate(() => this.#native.check())
-    return state !== QUIET
+    if (state !== QUIET) return
+    clearInterval(this.#timer)
+    this.#timer = undefined
   }
 }
 

@@ -8,7 +8,7 @@ const { closeLockers } = require('./lockers.js')
 /**
  * When the program closes its client, our connection closes too, and pending calls end. Not every client
  * reports every way of being closed, so while there are calls, a timer also checks. It keeps no process
- * alive. Without a client, it only looks after direct links.
+ * alive.
  */
 
 /** Milliseconds between two checks. */
@@ -25,28 +25,26 @@ const watched = new Set()
 let last
 
 /**
- * Makes sure that the timer runs while this call is pending.
+ * Makes sure that the timer runs while this call is pending, if it has a client.
  *
  * @param {import('./calls.js').Call} call
  */
 function watch(call) {
   const { source } = call.manager
-  if (source !== last && source.canClose) {
-    last = source
-    watched.add(source)
-  }
+  if (source === last || !source.canClose) return
+  last = source
+  watched.add(source)
   timer ??= setInterval(look, INTERVAL).unref()
 }
 
 function look() {
-  const isUnderWay = engine.links.look()
   last = undefined
   for (const source of watched) {
     if (source.closed()) endCallsOf(source)
   }
   checks = (checks + 1) % SORTING
   if (checks === 0) sortOut()
-  if (isUnderWay || watched.size > 0) return
+  if (watched.size > 0) return
   clearInterval(timer)
   timer = undefined
 }

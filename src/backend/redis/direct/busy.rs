@@ -14,7 +14,7 @@ use crate::clock::Moment;
 const LOOK: Duration = Duration::from_millis(25);
 
 /// A thread that has not looked at its link for this long is busy. While it has steps under way, it looks
-/// at least as often as `lib/watch.js` says.
+/// at least as often as `lib/links.js` says.
 const BUSY: Duration = Duration::from_millis(60);
 
 /// After this many looks without a step under way, nobody looks any more.
