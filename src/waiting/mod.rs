@@ -107,8 +107,8 @@ impl<B: Backend> Waiting<B> {
     /// What an answer to one of these two says of the lock.
     pub fn understood(&self, answer: &Result<bool>) -> Answer {
         match answer {
-            // What most of several stores refuse, one may have done.
-            Err(Error::Redis { .. }) if self.backend.undoes_attempts() => Answer::Unknown,
+            // Whatever keeps most of several stores from it, one may have done.
+            Err(_) if self.backend.undoes_attempts() => Answer::Unknown,
             Ok(true) if self.backend.undoes_attempts() => Answer::DoneByMost,
             answer => Answer::of(answer),
         }

@@ -23,17 +23,32 @@ async fn an_extension_that_fails_releases_nothing_and_lengthens_no_belief() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_shortened_where_it_was_not_refused_is_not_believed_in_for_its_old_time() {
+    for refusal in [Fate::Refused, Fate::Untrusted] {
+        let stores = Stores::new(3);
+        let (ways, process) = stores.process();
+        ways[2].set_for("acquire", [Fate::NotSent]);
+        let id = hold(&process).await;
+        ways[1..].iter().for_each(|way| way.set_for("extend", [refusal]));
+
+        process.extend(&key(), &id, 1_000.0).await.unwrap_err();
+        sleep(Duration::from_secs(2)).await;
+
+        let other = stores.process().1.acquire(once()).await.unwrap();
+        assert!(other.is_none() || process.holds().state(&id) == State::Lost, "{refusal:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_only_a_minority_has_carried_out_leaves_nothing_there() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
-    ways[2].set_for("acquire", [Fate::NotSent]);
     let id = hold(&process).await;
-    ways[1..].iter().for_each(|way| way.set_for("extend", [Fate::Refused]));
+    ways[1..].iter().for_each(|way| way.memory().expire(&key()));
 
-    process.extend(&key(), &id, 1_000.0).await.unwrap_err();
-    sleep(Duration::from_secs(2)).await;
+    assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(false));
 
-    let other = stores.process().1.acquire(once()).await.unwrap();
-    assert!(other.is_none() || process.holds().state(&id) == State::Lost);
+    sleep(DELAY).await;
+    assert_eq!(stores.held().await, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -46,6 +46,8 @@ pub enum Fate {
     CarriedOutLate(Duration),
     /// The server refuses it.
     Refused,
+    /// The server's certificate is not trusted.
+    Untrusted,
     /// The server is starting.
     Loading,
 }
@@ -211,6 +213,7 @@ impl Flaky {
         match fate {
             Fate::NeverSent => return pending().await,
             Fate::NotSent => return Err(Error::Unreachable(Cause::new("refused"))),
+            Fate::Untrusted => return Err(Error::Untrusted(Cause::new("unknown issuer"))),
             Fate::Refused => return Err(refusal("NOPERM")),
             Fate::Loading => return Err(refusal("LOADING")),
             Fate::LostUnsent => return Err(Error::Unknown(Cause::new("reset"))),

@@ -89,6 +89,11 @@ impl<B: Backend> Quorum<B> {
         self.longest.fetch_max(milliseconds, Ordering::Relaxed);
     }
 
+    /// For how long to go on freeing a lock.
+    fn longest(&self) -> Duration {
+        Duration::from_millis(self.longest.load(Ordering::Relaxed)).max(RELEASE_FOR)
+    }
+
     fn ask<T, F>(&self, limit: Duration, step: impl Fn(Arc<Member<B>>) -> F) -> Round<B, T>
     where
         T: Send + 'static,
@@ -206,7 +211,7 @@ impl<B: Backend> Backend for Quorum<B> {
             async move { member.ask(member.store().release(&key, &id)).await }
         };
         let (key, id) = (key.clone(), id.clone());
-        let longest = Duration::from_millis(self.longest.load(Ordering::Relaxed)).max(RELEASE_FOR);
+        let longest = self.longest();
         let fails = move |member: &Arc<Member<B>>| member.free(&key, &id, longest, false);
         self.agree(1, step, fails).await
     }
@@ -217,7 +222,12 @@ impl<B: Backend> Backend for Quorum<B> {
             let (key, id) = (key.clone(), id.clone());
             async move { member.extend(&key, &id, milliseconds).await }
         };
-        self.agree(1, step, |_| {}).await
+        let extended = self.agree(1, step, |_| {}).await?;
+        if extended == Released::No {
+            // A minority may have extended it, and its holder has no reason to release it.
+            self.members.iter().for_each(|member| member.free(key, id, self.longest(), false));
+        }
+        Ok(extended)
     }
 
     async fn abandon(&self, key: &Text, waiter: &Waiter) -> Result<Released> {
