@@ -3,6 +3,7 @@
 const { parseArgs } = require('node:util')
 const {
   CONTENDERS,
+  LIST,
   MESSAGE,
   ORIGINAL,
   PERMITS,
@@ -14,11 +15,11 @@ const {
 const { WORKLOADS } = require('./workloads/index.js')
 
 /** All contenders of any workload. */
-const ALL = [...CONTENDERS, SET, TURNS, MESSAGE, REQUEST, SHARED, PERMITS]
+const ALL = [...CONTENDERS, SET, TURNS, MESSAGE, LIST, REQUEST, SHARED, PERMITS]
 
 const HELP = `npm run bench -- [options]
 
-  --workload <names>  what to measure, all of it by default, which takes half an hour:
+  --workload <names>  what to measure, all of it by default, which takes 40 minutes:
 ${WORKLOADS.map(toLine).join('\n')}
   --quick             a few short rounds, about 6 minutes: good for a first look, not for a claim
   --rounds <n>        how many rounds

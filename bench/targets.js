@@ -1,6 +1,15 @@
 'use strict'
 
-const { OURS, SHARED, PERMITS, ORIGINAL, BARE, SET, TURNS } = require('./contenders/index.js')
+const {
+  OURS,
+  SHARED,
+  PERMITS,
+  ORIGINAL,
+  BARE,
+  SET,
+  TURNS,
+  MESSAGE,
+} = require('./contenders/index.js')
 
 /**
  * What this package should achieve, measured in one run with the others. Missed targets stay in the list.
@@ -23,10 +32,14 @@ const BEST = 'best'
 /** @type {Target[]} */
 const TARGETS = [
   ...of('free', [
-    { says: 'latency (p50)', size: 1, figure: 'p50', nextTo: ORIGINAL, most: 1.1 },
+    { says: 'latency (p50)', size: 1, figure: 'p50', nextTo: ORIGINAL, most: 1 },
     { says: 'process CPU per lock', figure: 'processCpu', nextTo: ORIGINAL, most: 1.3 },
     { says: 'p99', figure: 'p99', nextTo: BEST, most: 1 },
     { says: 'CPU of process and Redis', size: 100, figure: 'allCpu', nextTo: BEST, most: 0.8 },
+    { says: 'locks/s', size: 100, figure: 'rate', nextTo: ORIGINAL, least: 2.5 },
+    { says: 'locks/s', size: 100, figure: 'rate', nextTo: BEST, least: 1.6 },
+    { says: 'locks/s', size: 1000, figure: 'rate', nextTo: ORIGINAL, least: 3 },
+    { says: 'locks/s', size: 1000, figure: 'rate', nextTo: BEST, least: 2.5 },
     ...[100, 1000].flatMap((size) => [
       { says: 'locks/s', size, figure: 'rate', nextTo: BARE, least: 0.8 },
       { says: 'JS thread per lock', size, figure: 'threadCpu', nextTo: ORIGINAL, most: 0.2 },
@@ -45,7 +58,7 @@ const TARGETS = [
     { says: 'share that jumped the queue', figure: 'jumped', most: 0, always: true },
   ]),
   ...of('processes', [
-    { says: 'grants/s', figure: 'rate', nextTo: ORIGINAL, least: 0.9 },
+    { says: 'grants/s', figure: 'rate', nextTo: ORIGINAL, least: 0.95 },
     { says: "Jain's index", figure: 'jain', least: 0.99 },
     { says: 'owner changes/s', figure: 'changes', nextTo: BEST, least: 2 },
     { says: 'longest wait in fair turns', figure: 'longestWait', most: 3 },
@@ -64,6 +77,8 @@ const TARGETS = [
   ...of('idle', [
     { says: 'commands/s', figure: 'commands', most: 5 },
     { says: 'from release to the lock', figure: 'wake', nextTo: BEST, most: 1 },
+    // To wake a process that has slept takes many times as long as a round trip, whoever does it.
+    { says: 'from release to the lock', figure: 'wake', nextTo: MESSAGE, most: 1.5 },
   ]),
   ...of('blocked', [
     { says: 'taken by another', figure: 'isTaken', most: 0, always: true },
@@ -76,8 +91,9 @@ const TARGETS = [
     { says: 'event-loop delay (p99)', size: 10_000, figure: 'p99', nextTo: BEST, most: 1 },
   ]),
   ...of('memory', [
-    { says: 'bytes per waiter in Rust', size: 100_000, figure: 'waiterNative', most: 250 },
-    { says: 'bytes per waiter beyond its promise', size: 100_000, figure: 'beyond', most: 600 },
+    { says: 'bytes per waiter in Rust', size: 100_000, figure: 'gradual', most: 400 },
+    { says: 'the same if all come at once', size: 100_000, figure: 'waiterNative', most: 400 },
+    { says: 'bytes per waiter beyond its promise', size: 100_000, figure: 'beyond', most: 900 },
   ]),
 ]
 

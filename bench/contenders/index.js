@@ -41,6 +41,9 @@ const TURNS = 'bare-turns'
 /** Only a client and a message, which tells those who wait. */
 const MESSAGE = 'bare-message'
 
+/** Only a client and a list, which processes wait for in their order. */
+const LIST = 'bare-list'
+
 /** No Node.js either, only Rust and Redis. */
 const BARE = 'bare-rust'
 
@@ -91,6 +94,7 @@ module.exports = {
   SET,
   TURNS,
   MESSAGE,
+  LIST,
   BARE,
   PROMISES,
   PEERS,

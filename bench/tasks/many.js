@@ -35,9 +35,13 @@ async function holdMany(contender, { count, ttl }) {
   kept.push(held)
 }
 
-/** Starts `count` calls that wait for `keys` locks held by others. */
-function waitMany(contender, { count, keys }) {
-  kept.push(Array.from({ length: count }, (_, index) => contender.acquire(nameOf(index % keys))))
+/** Starts `count` calls that wait for `keys` locks held by others, with a pause after each `atATime`. */
+async function waitMany(contender, { count, keys, atATime }) {
+  for (let from = 0; from < count; from += atATime) {
+    const acquire = (_, index) => contender.acquire(nameOf((from + index) % keys))
+    kept.push(Array.from({ length: Math.min(atATime, count - from) }, acquire))
+    await sleep(TICK)
+  }
 }
 
 /** The memory of the process, see `memory.js`. */

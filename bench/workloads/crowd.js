@@ -26,7 +26,7 @@ the callers had the lock at all. jumped: grants past somebody who had called acq
   contenders: [OURS, ORIGINAL, TURNS, ...PEERS],
   sizes: SIZES,
   sizeTitle: (size) => `${size} callers`,
-  full: { rounds: 4, seconds: 0.4 },
+  full: { rounds: 5, seconds: 0.4 },
   quick: { rounds: 1, seconds: 0.3 },
   measureRound: (redis, plan) =>
     eachInTurn(plan, (contender, waiters) => measureOne(redis, contender, waiters, plan)),

@@ -18,7 +18,7 @@ module.exports = {
   contenders: [...CONTENDERS.filter((file) => file !== PROMISES), REQUEST],
   sizes: [1, 100, 1000, 10_000],
   sizeTitle: (size) => `${size.toLocaleString('en')} in flight`,
-  full: { rounds: 4, seconds: 0.4 },
+  full: { rounds: 5, seconds: 0.4 },
   quick: { rounds: 2, seconds: 0.2 },
   pictures: [
     {

@@ -32,7 +32,7 @@ release until the first waiter has the lock.`,
   contenders: [OURS, ORIGINAL, MESSAGE, ...PEERS],
   sizes: SIZES,
   sizeTitle: (size) => `${size} waiters`,
-  full: { rounds: 3, seconds: 2 },
+  full: { rounds: 5, seconds: 1 },
   quick: { rounds: 1, seconds: 1 },
   measureRound: (redis, plan) =>
     eachInTurn(plan, (contender, waiters) => measureOne(redis, contender, waiters, plan)),

@@ -9,6 +9,9 @@ const { attempt, eachInTurn } = require('../rounds.js')
 /** How many waiters each key has. */
 const PER_KEY = 10
 
+/** How many waiters come together if they come gradually. */
+const AT_A_TIME = 200
+
 /** Waiters have settled when memory changes by less than this share between two looks. */
 const SETTLED = 0.01
 
@@ -32,7 +35,9 @@ module.exports = {
 calls that wait, for a tenth as many keys of another process. beyond: what is left when that of the
 promises alone is taken off. heap: the objects of JavaScript; native: resident besides the pages of
 the heap, which is what Rust takes here. Below zero: the process gave back more than they took.
-growth: how many times all that is resident then, next to a tenth as many.`,
+growth: how many times all that is resident then, next to a tenth as many. The calls that wait are
+made in one tick, and the allocator keeps some of what they needed on their way. gradual: native
+if they come a few hundred at a time, for this package.`,
   contenders: [PROMISES, OURS, ORIGINAL, ...PEERS],
   sizes: [1000, 10_000, 100_000],
   sizeTitle: (size) => `${size.toLocaleString('en')} locks, ${size.toLocaleString('en')} waiters`,
@@ -49,6 +54,7 @@ growth: how many times all that is resident then, next to a tenth as many.`,
     value('heap', 'waiterHeap', bytes),
     value('native', 'waiterNative', bytes),
     growth('waiterAll'),
+    value('gradual', 'gradual', bytes),
   ],
 }
 
@@ -74,8 +80,9 @@ function measurePromises(redis, count) {
 }
 
 function measureOne(redis, contender, count) {
-  return withRacers(redis, contender, 2, async ([holder, crowd]) => {
-    await Promise.all([holder.ask('run', WARM_UP), crowd.ask('run', WARM_UP)])
+  return withRacers(redis, contender, contender === OURS ? 3 : 2, async (racers) => {
+    await Promise.all(racers.map((racer) => racer.ask('run', WARM_UP)))
+    const [holder, crowd, trickle] = racers
     const before = await holder.ask('stock')
     await holder.ask('holdMany', { count })
     const after = await holder.ask('stock')
@@ -85,13 +92,14 @@ function measureOne(redis, contender, count) {
       heldHeap: (after.heap - before.heap) / count,
       heldNative: (after.native - before.native) / count,
       ...(await measureWaiters(crowd, count)),
+      gradual: trickle && (await measureWaiters(trickle, count, AT_A_TIME)).waiterNative,
     }
   })
 }
 
-async function measureWaiters(racer, count) {
+async function measureWaiters(racer, count, atATime = count) {
   const before = await racer.ask('stock')
-  await racer.ask('waitMany', { count, keys: count / PER_KEY })
+  await racer.ask('waitMany', { count, keys: count / PER_KEY, atATime })
   const after = await settle(racer, mostLooks(count))
   return {
     waiterAll: after.all,

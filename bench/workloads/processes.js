@@ -1,11 +1,12 @@
 'use strict'
 
 const { now } = require('../clock.js')
-const { OURS, ORIGINAL, PEERS } = require('../contenders/index.js')
+const { OURS, ORIGINAL, LIST, PEERS } = require('../contenders/index.js')
 const { withRacers } = require('../racer.js')
 const { value, ratio } = require('../report/columns.js')
 const { eachInTurn } = require('../rounds.js')
 const { fairness } = require('../fairness.js')
+const { measureServer } = require('../server-cost.js')
 const { WARM_UP } = require('../warm-up.js')
 
 /** How many processes want the lock, one caller in each. */
@@ -22,11 +23,12 @@ module.exports = {
 Jain: how evenly the grants were spread, 1 for all alike, 1/P for all to one. changes/s: how often
 the lock went from one process to another. longest wait: in fair turns, which is P times the mean
 time from grant to grant; who was still waiting at the end counts. hand-off: to another process,
-from just before release is called until that has the lock.`,
-  contenders: [OURS, ORIGINAL, ...PEERS],
+from just before release is called until that has the lock. For each grant, scripts: how many Redis
+ran; in them: for how many microseconds; Redis µs: all its processor time.`,
+  contenders: [OURS, ORIGINAL, LIST, ...PEERS],
   sizes: SIZES,
   sizeTitle: (size) => `${size} processes`,
-  full: { rounds: 4, seconds: 0.5 },
+  full: { rounds: 5, seconds: 0.5 },
   quick: { rounds: 1, seconds: 0.5 },
   pictures: [
     {
@@ -50,6 +52,9 @@ from just before release is called until that has the lock.`,
     value('longest wait', 'longestWait', (number) => number.toPrecision(3)),
     value('ms', 'longestWaitMs', (number) => number.toPrecision(3)),
     value('hand-off p50 ms', 'handoff', (number) => number.toPrecision(3)),
+    value('scripts', 'scripts', (number) => number.toFixed(2)),
+    value('in them', 'scriptTime', (number) => number.toFixed(0)),
+    value('Redis µs', 'serverCpu', (number) => number.toFixed(0)),
   ],
 }
 
@@ -58,9 +63,15 @@ function measureOne(redis, contender, count, { seconds }) {
     const from = now() + HEADS_UP
     const begin = from + WARM_UP * 1000
     const until = begin + seconds * 1000
-    const logs = await Promise.all(
-      racers.map((racer) => racer.ask('takeTurns', { resource: 'bench', from, until })),
-    )
-    return fairness(logs, { begin, until })
+    const takeTurns = (racer) => racer.ask('takeTurns', { resource: 'bench', from, until })
+    const spent = await measureServer(redis, () => Promise.all(racers.map(takeTurns)))
+    const { result: logs, scripts, scriptTime, cpu } = spent
+    const grants = logs.reduce((sum, { turns }) => sum + turns.length / 3, 0)
+    return {
+      ...fairness(logs, { begin, until }),
+      scripts: scripts / grants,
+      scriptTime: scriptTime / grants,
+      serverCpu: cpu / grants,
+    }
   })
 }
