@@ -24,6 +24,7 @@ mod queue;
 mod quorum;
 mod quorum_simulation;
 mod renewal;
+mod rows;
 mod several;
 mod shares;
 mod simulation;
