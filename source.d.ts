@@ -31,8 +31,8 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * as settings. The server, database, credentials, TLS settings and key prefix of a client are read when they are
  * needed, so they may change until then. While the client is closed, so is the manager; but running requests keep their
  * locks until their callbacks end. With node_redis and ioredis, a release follows the commands that the client could not send yet, which may have been
- * given to it under the lock; it waits for them for `connectTimeout` at most, and for earlier releases. Later calls for that
- * lock follow it, unless they have a `signal` or a time limit.
+ * given to it under the lock; it waits for them for `connectTimeout` at most, and for earlier releases. Until then, other calls
+ * find the lock held.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient
 

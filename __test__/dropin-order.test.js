@@ -198,37 +198,6 @@ each('a client may quit right after a release that waits for what it keeps', asy
   assert.equal(await world.redis.command('GET', 'written'), 'before')
 })
 
-each('calls for a lock follow its release while that waits for the client', async (world) => {
-  const locks = world.distLock(world.client, { maxRetries: 0 })
-  const lock = await ask(locks.acquire, 'a')
-  await hangUp(world)
-  world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
-
-  const calls = [
-    [lock.release],
-    [lock.extend, 5000],
-    [locks.getAcquiredLock, 'a'],
-    [locks.acquire, 'a'],
-  ]
-  const [released, extended, shown, again] = await Promise.all(calls.map((call) => ask(...call)))
-
-  assert.deepEqual([released, extended, shown, again.key], [true, false, null, 'lock:a'])
-})
-
-differs('who follows such a release gets no lock once the manager is closed', async (world) => {
-  const lock = await ask(world.locks.acquire, 'a')
-  await hangUp(world)
-  world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
-  const released = lock.release()
-  const refused = assert.rejects(world.locks.acquire('a'), { code: 'ERR_LOCK_CLOSED' })
-
-  await world.locks.close()
-
-  await refused
-  assert.equal(await released, true)
-  assert.equal(await world.redis.command('EXISTS', 'lock:a'), 0)
-})
-
 differs('a release does not wait for a command of the client that blocks', async (world) => {
   const lock = await ask(world.locks.acquire, 'a')
   await hangUp(world)

@@ -65,38 +65,8 @@ function start(call) {
  */
 function carryOut(call) {
   const { after } = call
-  if (after !== undefined) delay(call, after, submit)
-  else if (delayed.size > 0 && follows(call))
-    delay(call, delayed.get(call.name).after, submitIfOpen)
-  else submit(call)
-}
-
-/** By key in Redis, the last call that waits for its client, and for what. The core cannot keep others behind it. */
-const delayed = new Map()
-
-/** One with a time limit or a signal has to end on time. It finds the lock held, as it is. */
-function follows({ manager, name, request, signal }) {
-  const isLimited = signal !== undefined || (request?.timeout > 0 && request.timeout < Infinity)
-  return delayed.get(name)?.call.manager.source === manager.source && !isLimited
-}
-
-function delay(call, after, then) {
-  delayed.set(call.name, { call, after })
-  const goOn = () => {
-    if (delayed.get(call.name)?.call === call) delayed.delete(call.name)
-    then(call)
-  }
-  call.manager.keepOpenFor(engine.submitAfter(after, goOn))
-}
-
-/** Whoever closed the manager or the client meanwhile has ended all waiters that it found. */
-function submitIfOpen(call) {
-  try {
-    if (call.waits) call.manager.mustBeOpen(call.resource)
-  } catch (error) {
-    return call.fail(error)
-  }
-  submit(call)
+  if (after === undefined) submit(call)
+  else call.manager.keepOpenFor(engine.submitAfter(after, () => submit(call)))
 }
 
 function submit(call) {
