@@ -95,3 +95,16 @@ for (const kind of clientKinds) {
     })
   }
 }
+
+test('renewal ends with the first call that is refused, though the client never says that it has ended', async (t) => {
+  const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
+  const client = kind.open(t, { port: redis.port })
+  const lock = await distLock(client).acquire('silent', { ttl: 1000, autoExtend: true })
+  await client.ping()
+  client.blpop('nothing', 0).catch(() => {})
+  client.quit().catch(() => {})
+
+  await assert.rejects(lock.release(), { code: 'ERR_LOCK_CLOSED' })
+
+  await eventually(async () => (await redis.command('EXISTS', lock.key)) === 0, 'it expires')
+})

@@ -8,7 +8,7 @@
 // renewed on in the right one.
 
 const { errorMonitor } = require('node:events')
-const { performance, setTimeout, sleep } = require('./clock.js')
+const { nextTick, performance, setTimeout, sleep } = require('./clock.js')
 const { surround } = require('./clients/calls.js')
 const { Pending, newest } = require('./clients/pending.js')
 const { EXPECTED, recognise, underlying } = require('./kinds.js')
@@ -111,6 +111,9 @@ class ClientSource {
   #settings
   /** Fulfilled when nobody waits for the client's commands any more. */
   #caughtUp
+  /** Whether the client was closed at the last look, and what tells of that. */
+  #wasClosed = false
+  #tell
 
   constructor(client, row) {
     this.#client = client
@@ -153,7 +156,11 @@ class ClientSource {
 
   /** Whether the program closed its client for good; a client that is (re)connecting is open. */
   closed() {
-    return this.#row.closed(this.#client, this.#memory)
+    const isClosed = this.#row.closed(this.#client, this.#memory)
+    // A client whose `quit` is never answered does not say that it has ended.
+    if (isClosed && !this.#wasClosed && this.#tell) nextTick(this.#tell)
+    this.#wasClosed = isClosed
+    return isClosed
   }
 
   /**
@@ -193,6 +200,7 @@ class ClientSource {
   onEnd(listener) {
     const client = this.#client
     const tell = () => void (this.#caughtUp ? this.#caughtUp.then(listener) : listener())
+    this.#tell = tell
     // A Cluster client of redis tells that it disconnects, and one that gives up after an outage only of an error.
     for (const event of ['end', 'disconnect']) client.on(event, tell)
     // Some programs connect it again at once.
