@@ -27,7 +27,8 @@ async function query(manager, prefix = '') {
   const answered = dispatch(call)
   // The client may have been in another database, and may be in another when the answer comes.
   const { clientId } = manager
-  const asked = before.filter((request) => request.call.locker === call.locker)
+  const databaseOf = ({ locker }) => locker?.settings.db
+  const asked = before.filter((request) => databaseOf(request.call) === databaseOf(call))
   await answered
   sort(snapshot)
   const missing = await missingOf(snapshot, clientId, asked, (request) => {
