@@ -6,6 +6,7 @@ const assert = require('node:assert/strict')
 const { once } = require('node:events')
 const net = require('node:net')
 const { test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../index.js')
 const { eventually } = require('./support/outcome.js')
 const { freePort, startRedis } = require('./support/redis.js')
@@ -112,17 +113,22 @@ for (const [which, options] of Object.entries({
 }
 
 /** A server that refuses to write, and hears of nothing that is written elsewhere. */
-async function startStaleReplica(t) {
-  return startRedis(t, { replicaOf: { port: await freePort() } })
+async function startStaleReplica(t, users) {
+  return startRedis(t, { users, replicaOf: { port: await freePort() } })
 }
 
-for (const [way, count] of Object.entries({ 'a single call': 1, 'many calls': 20 })) {
+for (const [way, count, login] of [
+  ['a single call', 1],
+  ['many calls', 20],
+  ['a user without a queue', 1, { username: 'classic', password: 'secret' }],
+]) {
   test(`a replica that becomes the primary while it is connected to settles, for ${way}`, async (t) => {
-    const [before, next] = [await startRedis(t), await startStaleReplica(t)]
+    const users = { classic: 'on >secret ~lock:* +@all' }
+    const [before, next] = [await startRedis(t, { users }), await startStaleReplica(t, users)]
     const address = await startAddress(t, before)
     const locks = distLock(
-      { host: '127.0.0.1', port: address.port },
-      { failoverSettleTime: 30_000 },
+      { host: '127.0.0.1', port: address.port, ...login },
+      { failoverSettleTime: 1000 },
     )
     const all = (call) => Promise.all(Array.from({ length: count }, call))
     await distLock(before.url).acquire('a')
@@ -131,11 +137,15 @@ for (const [way, count] of Object.entries({ 'a single call': 1, 'many calls': 20
     await before.stop()
     await all(() => locks.getAcquiredLock('a'))
     await all(() => locks.getAcquiredLock('a'))
+    // What counted from the first connection would be over.
+    await sleep(1000)
 
+    const promoted = performance.now()
     await next.command('REPLICAOF', 'NO', 'ONE')
+    const isLate = () => assert.ok(performance.now() - promoted >= 1000, 'it has not settled')
+    const saysWhy = (error) => assert.match(error.message, /another server took over/)
 
-    const ask = () => locks.acquire('a', { timeout: 0 })
-    await all(() => assert.rejects(ask(), /another server took over/))
+    await all(() => locks.acquire('a', { timeout: 0 }).then(isLate, saysWhy))
   })
 }
 

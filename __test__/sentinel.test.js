@@ -284,6 +284,18 @@ test('a process that begins while the primary hangs asks the sentinels again', a
   assert.equal(await next.command('HGET', lock.key, 'id'), lock.id)
 })
 
+test('a process that begins waits for a primary that is slow to answer a connection', async (t) => {
+  const primary = await startRedis(t)
+  const slow = await startProxy(t, primary)
+  const config = `sentinel monitor main 127.0.0.1 ${slow.port} 2`
+  const { host, port } = await startRedis(t, { args: ['--sentinel'], config })
+  // Longer than an attempt may take that is not accepted.
+  slow.delay.reply = 2300
+  const locks = distLock({ sentinels: [{ host, port }], name: 'main' }, { connectTimeout: 8000 })
+
+  assert.equal(await locks.getAcquiredLock('a'), null)
+})
+
 test('after a failover nothing is granted for `failoverSettleTime`, and what is held stays held', async (t) => {
   const settle = 2500
   const sentinels = await startSentinels(t)

@@ -129,7 +129,7 @@ impl Callers {
         due.into_iter().filter_map(begin).collect()
     }
 
-    /// When the caller has to look for beats again, unless something has [changed](Self::changed). That time stays though
+    /// When whoever sends the beats has to look again, unless something has [changed](Self::changed). That time stays though
     /// its waiters have left: to be woken for each of the next costs more than to look once in vain.
     pub fn next_look(&self) -> Option<Instant> {
         let mut table = lock(&self.0.table);

@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::sleep;
+
+/// The most attempts at one server that go on side by side.
+const MOST_AT_ONCE: usize = 4;
 
 /// The first success. Another attempt begins when one has failed, or when the latest has taken `alone`. Fails
 /// with all failures, in the order they came.
@@ -29,22 +33,29 @@ pub async fn first<T, E, F: Future<Output = Result<T, E>>>(
 }
 
 /// The first outcome, be it a failure. Another attempt begins when the first has taken `alone`, and then after pauses that
-/// double twice: the network may have lost what was sent, and be well again. A server that `is_busy` is spared the first of
-/// these.
+/// double twice: the network may have lost what was sent, and be well again. The first and the latest ones go on.
+///
+/// A server that `is_busy` has seven times as long for the first, and the pauses go on doubling.
 pub async fn again<F: Future>(
     mut attempt: impl FnMut() -> F,
     alone: Duration,
     is_busy: impl Fn() -> bool,
 ) -> F::Output {
     let mut pause = alone;
-    let mut tried = FuturesUnordered::new();
+    let mut tried = Vec::new();
     loop {
-        if tried.is_empty() || pause > 2 * alone || !is_busy() {
-            tried.push(attempt());
+        if tried.is_empty() || pause > 4 * alone || !is_busy() {
+            tried.push(Box::pin(attempt()));
+        }
+        if tried.len() > MOST_AT_ONCE {
+            tried.remove(1);
         }
         select! {
-            Some(outcome) = tried.next() => return outcome,
-            () = sleep(pause) => pause = (2 * pause).min(4 * alone),
+            (outcome, ..) = select_all(&mut tried) => return outcome,
+            () = sleep(pause) => pause *= 2,
+        }
+        if !is_busy() {
+            pause = pause.min(4 * alone);
         }
     }
 }
@@ -52,16 +63,16 @@ pub async fn again<F: Future>(
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::sync::Arc;
 
     use tokio::time::{Instant, timeout};
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_server_is_asked_again_at_steady_times_and_a_busy_one_once_less() {
+    async fn a_silent_server_is_asked_again_at_steady_times_and_a_busy_one_seldom() {
         let alone = Duration::from_secs(1);
-        for (is_busy, expected) in [(false, &[0, 1, 3, 7, 11, 15][..]), (true, &[0, 3, 7, 11, 15])]
-        {
+        for (is_busy, expected) in [(false, &[0, 1, 3, 7, 11, 15][..]), (true, &[0, 7, 15])] {
             let (began, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
                 times.push(began.elapsed().as_secs());
@@ -72,5 +83,21 @@ mod tests {
 
             assert_eq!(times, expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_attempt_may_take_any_time_and_the_others_do_not_pile_up() {
+        let (alone, open) = (Duration::from_secs(1), Arc::new(()));
+        let attempt = || {
+            let socket = open.clone();
+            async move {
+                sleep(100 * alone).await;
+                Arc::strong_count(&socket) - 1
+            }
+        };
+
+        let at_once = timeout(101 * alone, again(attempt, alone, || false)).await;
+
+        assert_eq!(at_once, Ok(MOST_AT_ONCE));
     }
 }

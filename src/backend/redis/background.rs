@@ -218,8 +218,7 @@ async fn carry(
         let opened = opener.open(hears, fail).await;
         if let Ok(Opened { mut stream, hears, is_replica, left }) = opened {
             connected.store(true, Ordering::Relaxed);
-            let mut wire = Wire::new(hears, Moment::now());
-            wire.is_replica = is_replica;
+            let mut wire = Wire::new(hears, is_replica, Moment::now());
             let wanted = (&mut waiting, &mut steps);
             let spoken = speak(&mut *stream, left, &mut wire, &opener, &listener, wanted).await;
             connected.store(false, Ordering::Relaxed);
@@ -324,7 +323,7 @@ pub fn hear(
         opener.server().refused = Some(now);
         // Another refusal says nothing of connections that were opened since the first, nor does that of a server that
         // was a replica already.
-        if !wire.is_replica {
+        if !wire.is_replica() {
             opener.primary.doubt();
         }
     }

@@ -225,8 +225,7 @@ impl Direct {
             return None;
         }
         let (descriptor, socket) = handover.split();
-        let mut wire = Wire::new(false, Moment::now());
-        wire.is_replica = is_replica;
+        let wire = Wire::new(false, is_replica, Moment::now());
         state.phase = Phase::Open(Link { wire, socket, is_to_hear: false });
         state.leaving = Some(Task::start(leave(Arc::downgrade(self), left)));
         self.send(&mut state);

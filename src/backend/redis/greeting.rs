@@ -94,13 +94,18 @@ impl Greeting<'_> {
         }
         let refusal = run.clone().map(answer::reply).and_then(Result::err);
         let refusal = refusal.as_ref().and_then(Error::redis_code);
-        let is_replica = refusal == Some("READONLY");
+        let mut is_replica = refusal == Some("READONLY");
+        if matches!(refusal, Some("NOPERM" | "CLUSTERDOWN" | "MOVED" | "ASK")) {
+            let info = ask_without_key(stream).await?;
+            let is_in_cluster = info.contains("_mode:cluster");
+            // There, a replica sends steps on to its primary.
+            is_replica = !is_in_cluster && info.contains("slave_read_only:1");
+            // Without a slot, it is not known to be always the same node.
+            run = (!is_in_cluster || slot.is_some()).then(|| redis::Value::BulkString(info.into()));
+        }
         // The user may have no right to ask for its role.
         if is_replica && self.must_be_primary {
             return Err(no_primary(&self.found.endpoint, "slave"));
-        }
-        if matches!(refusal, Some("NOPERM" | "CLUSTERDOWN" | "MOVED" | "ASK")) {
-            run = ask_without_key(stream, slot.is_some()).await?;
         }
         let mut server = lock(self.server);
         if let Some(found) = found {
@@ -133,14 +138,11 @@ impl Greeting<'_> {
     }
 }
 
-/// Asks which run of a server it is where it refuses the key that [`script::find_run`] takes: the user may not touch
-/// it, or a node of a Cluster does not serve its slot, as in the first seconds after it was started. `None`: it is
-/// such a node, and not `is_known` to be always the same one.
-async fn ask_without_key(stream: &mut dyn Stream, is_known: bool) -> Result<Option<redis::Value>> {
+/// Asks a server what it is where it refuses the key that [`script::find_run`] takes: the user may not touch it, or a node
+/// of a Cluster does not serve its slot, as in the first seconds after it was started. Empty if it does not say.
+async fn ask_without_key(stream: &mut dyn Stream) -> Result<String> {
     let mut question = Pipeline::new();
-    question.cmd("INFO").arg("server");
+    question.cmd("INFO");
     let reply = exchange(stream, &question, &mut Replies::default()).await?.pop();
-    let text = reply.and_then(answer::info).unwrap_or_default();
-    let may_be_any = !is_known && text.contains("_mode:cluster");
-    Ok((!may_be_any).then(|| redis::Value::BulkString(text.into_bytes())))
+    Ok(reply.and_then(answer::info).unwrap_or_default())
 }

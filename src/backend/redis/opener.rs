@@ -9,8 +9,7 @@
 //! **Nobody waits for what the network has lost.** If a connection takes long, another one is begun beside it,
 //! and the first that is ready is used.
 //!
-//! **A server that has accepted a connection has more time**, up to `connectTimeout`, unless sentinels may have replaced it
-//! without our hearing. With TLS, no other is begun beside
+//! **A server that has accepted a connection has more time**, up to `connectTimeout`. With TLS, no other is begun beside
 //! it for a while, either: when all processes come back after a failover, each has keys to exchange, and those who begin anew
 //! would make the server busier, until nobody gets in.
 
@@ -348,7 +347,7 @@ impl Opener {
             loop {
                 match timeout(self.settings.attempt_timeout(), &mut opens).await {
                     Ok(opened) => return opened,
-                    Err(_) if self.has_accepted() && self.primary.is_watched() => {}
+                    Err(_) if self.has_accepted() => {}
                     Err(_) => return Err(self.no_connection()),
                 }
             }

@@ -154,15 +154,6 @@ impl Primary {
         matches!(self, Primary::Named(_))
     }
 
-    /// Whether an attempt to connect that goes on would get to a server that takes over: at the same address, or because we
-    /// [follow](Self::follow) the sentinels.
-    pub fn is_watched(&self) -> bool {
-        match self {
-            Primary::Fixed(..) => true,
-            Primary::Named(named) => named.listening.get().is_some(),
-        }
-    }
-
     /// Where it should listen now.
     pub async fn find(&self) -> Result<Candidate> {
         match self {
@@ -205,6 +196,16 @@ impl Named {
         };
         let nomination = Nomination { named: self.clone(), by, before, is_right: false };
         Ok(Candidate { endpoint, why: Why::Named(nomination) })
+    }
+
+    /// Asks the sentinels now and then, until they name another server.
+    async fn names_another_than(&self, endpoint: &Endpoint) {
+        loop {
+            sleep(self.silence).await;
+            if self.sentinel.find().await.is_ok_and(|named| named.endpoint != *endpoint) {
+                return;
+            }
+        }
     }
 
     /// What this sentinel announces from now on, if it can be believed.
@@ -258,9 +259,13 @@ impl Candidate {
         matches!(&self.why, Why::Fixed(doubted) if doubted.has_changed().unwrap_or(false))
     }
 
-    /// Waits until another one was announced since it was found.
+    /// Waits until another one was named since it was found.
     pub async fn replaced(&self) {
         if let Why::Named(Nomination { named, before, .. }) = &self.why {
+            // Announcements are heard only once a primary has been reached.
+            if before.is_none() {
+                return named.names_another_than(&self.endpoint).await;
+            }
             let is_another = |at: &Option<Endpoint>| {
                 at != before && at.as_ref().is_some_and(|at| *at != self.endpoint)
             };

@@ -59,7 +59,7 @@ pub struct Wire {
     answers_others: bool,
     is_refused: bool,
     /// Whether the server was a replica at the greeting.
-    pub is_replica: bool,
+    is_replica: bool,
     /// Whether the server may speak without being asked.
     hears: bool,
     /// Whether it does, when there is a message.
@@ -109,8 +109,8 @@ pub struct Heard {
 
 impl Wire {
     /// A connection on which the greeting is done `now`. `hears`: messages may come between the replies.
-    pub fn new(hears: bool, now: Moment) -> Self {
-        Wire { hears, since: Some(now), spoke: Some(now), ..Wire::default() }
+    pub fn new(hears: bool, is_replica: bool, now: Moment) -> Self {
+        Wire { hears, is_replica, since: Some(now), spoke: Some(now), ..Wire::default() }
     }
 
     /// Sends the steps together, and behind them, which they must not delay, the questions.
@@ -275,6 +275,11 @@ impl Wire {
         self.is_refused
     }
 
+    /// Whether the server was a replica at the greeting.
+    pub fn is_replica(&self) -> bool {
+        self.is_replica
+    }
+
     /// Whether messages reach this connection.
     pub fn listens(&self) -> bool {
         self.listens
@@ -292,9 +297,9 @@ impl Wire {
     }
 
     /// Whether nothing is under way, and the next step needs a new connection: the network may have
-    /// [forgotten](FORGOTTEN) this one, or it leads to a replica though a later one has found the primary.
+    /// [forgotten](FORGOTTEN) this one, or a later one has found a replica where this one found the primary, or the reverse.
     pub fn is_spent(&self, terms: Terms<'_>, now: Moment) -> bool {
-        self.is_quiet() && (self.silence(now) >= FORGOTTEN || self.is_replica && !terms.is_replica)
+        self.is_quiet() && (self.silence(now) >= FORGOTTEN || self.is_replica != terms.is_replica)
     }
 
     /// How long nothing was sent.

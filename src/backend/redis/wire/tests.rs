@@ -48,7 +48,7 @@ fn asked() -> (Wire, Answer, Moment) {
 #[test]
 fn a_connection_on_which_no_step_was_sent_is_forgotten_like_others() {
     let now = Moment::now();
-    let mut wire = Wire::new(false, now);
+    let mut wire = Wire::new(false, false, now);
     let (steps, answer) = release("a");
     drop(answer);
     wire.send(steps, Vec::new(), plain(), now);
@@ -169,12 +169,13 @@ fn who_was_a_replica_is_asked_only_to_read_whatever_it_would_answer_by_now() {
 }
 
 #[test]
-fn a_connection_to_a_replica_is_spent_once_another_has_found_the_primary() {
+fn a_connection_is_spent_once_another_has_found_a_server_in_the_other_role() {
     let (wire, now) = (Wire { is_replica: true, ..Wire::default() }, Moment::now());
 
     assert!(!wire.is_spent(Terms { is_replica: true, ..plain() }, now));
     assert!(wire.is_spent(plain(), now));
-    assert!(!Wire::default().is_spent(Terms { is_replica: true, ..plain() }, now));
+    assert!(!Wire::default().is_spent(plain(), now));
+    assert!(Wire::default().is_spent(Terms { is_replica: true, ..plain() }, now));
 }
 
 #[test]

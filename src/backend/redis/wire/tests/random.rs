@@ -204,7 +204,7 @@ fn scene() -> impl Strategy<Value = Scene> {
 fn play(scene: Scene, events: &[Event]) -> Result<(), String> {
     let terms = terms(scene.proves.then_some(&TWO));
     let now = Moment::now();
-    let mut wire = Wire::new(scene.hears, now);
+    let mut wire = Wire::new(scene.hears, false, now);
     let mut server = Server { in_cluster: scene.in_cluster, ..Server::default() };
     let (mut answers, mut gone) = (Vec::new(), HashSet::new());
     let (mut questions, mut facts, mut messages) = (0, 0, Vec::new());
