@@ -1,6 +1,7 @@
 'use strict'
 
 const assert = require('node:assert/strict')
+const { once } = require('node:events')
 const { test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('..')
@@ -96,10 +97,12 @@ for (const kind of clientKinds) {
   }
 }
 
-test('renewal ends with the first call that is refused, though the client never says that it has ended', async (t) => {
+test('renewal ends after the first call that is refused, though the client never says that it has ended', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
   const client = kind.open(t, { port: redis.port })
   const lock = await distLock(client).acquire('silent', { ttl: 1000, autoExtend: true })
+  // It listens to the same client.
+  distLock([client, 'memory:b', 'memory:c'])
   await client.ping()
   client.blpop('nothing', 0).catch(() => {})
   client.quit().catch(() => {})
@@ -107,4 +110,25 @@ test('renewal ends with the first call that is refused, though the client never 
   await assert.rejects(lock.release(), { code: 'ERR_LOCK_CLOSED' })
 
   await eventually(async () => (await redis.command('EXISTS', lock.key)) === 0, 'it expires')
+})
+
+test('a lock is renewed on if its client gives up, and is connected again a moment later', async (t) => {
+  const socket = { host: '127.0.0.1', port: redis.port, reconnectStrategy: false }
+  const client = require('redis-5').createClient({ socket })
+  t.after(() => client.isOpen && client.destroy())
+  const id = await (await client.connect()).clientId()
+  const locks = distLock(client)
+  const lock = await locks.acquire('again', { ttl: 1000, autoExtend: true })
+  const failed = once(
+    client.on('error', () => {}),
+    'error',
+  )
+  await redis.command('CLIENT', 'KILL', 'ID', id)
+  await failed
+  await assert.rejects(locks.getAcquiredLock('again'), { code: 'ERR_LOCK_CLOSED' })
+
+  await client.connect()
+  await sleep(lock.remaining + 100)
+
+  assert.equal(await lock.release(), true)
 })

@@ -8,7 +8,7 @@
 // renewed on in the right one.
 
 const { errorMonitor } = require('node:events')
-const { nextTick, performance, setTimeout, sleep } = require('./clock.js')
+const { performance, setTimeout, sleep } = require('./clock.js')
 const { surround } = require('./clients/calls.js')
 const { Pending, newest } = require('./clients/pending.js')
 const { EXPECTED, recognise, underlying } = require('./kinds.js')
@@ -111,9 +111,9 @@ class ClientSource {
   #settings
   /** Fulfilled when nobody waits for the client's commands any more. */
   #caughtUp
-  /** Whether the client was closed at the last look, and what tells of that. */
+  /** Whether the client was closed at the last look, and what tells each listener of that. */
   #wasClosed = false
-  #tell
+  #tellLater = []
 
   constructor(client, row) {
     this.#client = client
@@ -158,7 +158,7 @@ class ClientSource {
   closed() {
     const isClosed = this.#row.closed(this.#client, this.#memory)
     // A client whose `quit` is never answered does not say that it has ended.
-    if (isClosed && !this.#wasClosed && this.#tell) nextTick(this.#tell)
+    if (isClosed && !this.#wasClosed) this.#tellLater.forEach((tell) => tell())
     this.#wasClosed = isClosed
     return isClosed
   }
@@ -200,11 +200,12 @@ class ClientSource {
   onEnd(listener) {
     const client = this.#client
     const tell = () => void (this.#caughtUp ? this.#caughtUp.then(listener) : listener())
-    this.#tell = tell
     // A Cluster client of redis tells that it disconnects, and one that gives up after an outage only of an error.
     for (const event of ['end', 'disconnect']) client.on(event, tell)
     // Some programs connect it again at once.
-    client.on(errorMonitor, () => void setTimeout(tell, LONGEST).unref())
+    const tellLater = () => void setTimeout(tell, LONGEST).unref()
+    client.on(errorMonitor, tellLater)
+    this.#tellLater.push(tellLater)
     for (const name of this.#row.endsSilentlyBy ?? []) {
       surround(client, name, function (method, args) {
         const result = method.apply(this, args)

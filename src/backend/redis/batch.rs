@@ -71,6 +71,15 @@ pub struct Batch {
     is_plain: bool,
 }
 
+/// Who sends the replies.
+#[derive(Debug, Clone, Copy)]
+pub struct Sender {
+    /// Whether it was a replica when it was last connected to.
+    pub is_replica: bool,
+    /// Whether it is final if it refuses to write: it did so before, and this connection was opened to try again.
+    pub is_only: bool,
+}
+
 /// What a reply to a batch means besides the answers in it.
 #[derive(Debug, Default)]
 pub struct Replied {
@@ -152,32 +161,31 @@ impl Batch {
     }
 
     /// Hands out the answers in `reply`, the reply to the command that went `in_full` or not.
-    /// `is_only`: it is final if the server refuses to write, as it did before this connection was opened to try again.
     /// `needs_proof`: whether what is granted does not count yet.
     /// `resent`: the locks that earlier steps may free only after these, because they had to be sent again.
     pub fn replied(
         self,
         reply: Value,
         in_full: bool,
-        is_only: bool,
+        sender: Sender,
         needs_proof: bool,
         resent: &[Text],
     ) -> Replied {
         let mut replied = Replied::default();
         if self.is_plain {
             let answer = answer::reply(reply).map_err(unsupported);
-            self.hand_out(vec![answer], is_only, needs_proof, &mut replied);
+            self.hand_out(vec![answer], sender, needs_proof, &mut replied);
             return replied;
         }
         match answer::answers(reply, self.steps.len()) {
             Ok(mut answers) => {
                 self.void_refusals(&mut answers, resent);
-                self.hand_out(answers, is_only, needs_proof, &mut replied);
+                self.hand_out(answers, sender, needs_proof, &mut replied);
             }
             // The whole script is refused as each step would be.
             Err(error) if ends_connection(&error) => {
                 let answers = vec![Err(error); self.steps.len()];
-                self.hand_out(answers, is_only, needs_proof, &mut replied);
+                self.hand_out(answers, sender, needs_proof, &mut replied);
             }
             // After this, the server knows the script.
             Err(Error::Redis { code, .. }) if code == "NOSCRIPT" && !in_full => {
@@ -208,17 +216,6 @@ impl Batch {
         }
         replied.again.retain(|batch| !batch.steps.is_empty());
         replied
-    }
-
-    /// Refuses all steps as a replica does; `is_only` as in [`replied`](Self::replied).
-    pub fn refuse(self, is_only: bool) {
-        let answers = vec![Err(read_only()); self.steps.len()];
-        self.hand_out(answers, is_only, false, &mut Replied::default());
-    }
-
-    /// Whether a step may change something.
-    pub fn writes(&self) -> bool {
-        self.steps.iter().any(|pending| pending.step.writes())
     }
 
     /// Whether it asks for messages, and is answered like any other command.
@@ -281,7 +278,7 @@ impl Batch {
     fn hand_out(
         self,
         answers: Vec<Result<Value>>,
-        is_only: bool,
+        sender: Sender,
         needs_proof: bool,
         replied: &mut Replied,
     ) {
@@ -293,11 +290,15 @@ impl Batch {
                 }
                 _ => {}
             }
+            // It was asked to change something, and found no reason to. But it may be behind.
+            if sender.is_replica && matches!(answer, Ok(Value::Int(..=0))) {
+                answer = Err(read_only());
+            }
             if let Err(error) = &mut answer
                 && ends_connection(error)
             {
                 replied.is_over = true;
-                if !is_only || error.redis_code() == Some("NOAUTH") {
+                if !sender.is_only || error.redis_code() == Some("NOAUTH") {
                     // Nothing was done, and the next try may go to another server, or logs in.
                     *error = Error::Unreachable(Cause::new(error.to_string()));
                 }
@@ -371,7 +372,13 @@ mod tests {
             let mut batches = Batch::of(vec![one, other]);
             let reply = redis::parse_redis_value(format!("-{refusal}\r\n").as_bytes()).unwrap();
 
-            let replied = batches.remove(0).replied(reply, true, false, false, &[]);
+            let replied = batches.remove(0).replied(
+                reply,
+                true,
+                Sender { is_replica: false, is_only: false },
+                false,
+                &[],
+            );
 
             assert_eq!(replied.again.len(), again, "{refusal}");
         }
