@@ -89,9 +89,11 @@ for (const [which, options] of Object.entries({
   'none stays': {},
   'with failoverSettleTime, none stays': { failoverSettleTime: 100 },
   'of a user without a queue, none stays': { username: 'classic', password: 'secret' },
+  'of one who may read only a part of INFO, none stays': { username: 'few', password: 'secret' },
 })) {
   test(`${which} at an old primary that still is one`, async (t) => {
-    const users = { classic: 'on >secret ~lock:* +@all' }
+    const classic = 'on >secret ~lock:* +@all'
+    const users = { classic, few: `${classic} -info +info|server` }
     const [before, next] = [await startRedis(t, { users }), await startRedis(t, { users })]
     const address = await startAddress(t, before)
     const { username, password, ...settings } = options

@@ -270,9 +270,10 @@ test('a primary that hangs while it is connected to is left as soon as another o
 test('a process that begins while the primary hangs asks the sentinels again', async (t) => {
   const [old, next] = [await startRedis(t), await startRedis(t)]
   const config = `sentinel monitor main 127.0.0.1 ${old.port} 2`
-  const sentinel = await startRedis(t, { args: ['--sentinel'], config })
+  const start = () => startRedis(t, { args: ['--sentinel'], config })
+  const [sentinel, outOfDate] = [await start(), await start()]
   await old.pause()
-  const sentinels = [{ host: sentinel.host, port: sentinel.port }]
+  const sentinels = [sentinel, outOfDate].map(({ host, port }) => ({ host, port }))
   const locks = distLock({ sentinels, name: 'main' }, { connectTimeout: 8000 })
   // By then, each way to it has begun a connection.
   await assert.rejects(locks.acquire('a', { timeout: 2500 }))

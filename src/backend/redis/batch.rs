@@ -74,7 +74,7 @@ pub struct Batch {
 /// Who sends the replies.
 #[derive(Debug, Clone, Copy)]
 pub struct Sender {
-    /// Whether it was a replica when it was last connected to.
+    /// Whether it was a replica when it was last connected to, over any connection.
     pub is_replica: bool,
     /// Whether it is final if it refuses to write: it did so before, and this connection was opened to try again.
     pub is_only: bool,
@@ -216,6 +216,22 @@ impl Batch {
         }
         replied.again.retain(|batch| !batch.steps.is_empty());
         replied
+    }
+
+    /// Refuses all steps as a replica does; see [`Sender::is_only`].
+    pub fn refuse(self, is_only: bool) {
+        let answers = vec![Err(read_only()); self.steps.len()];
+        self.hand_out(
+            answers,
+            Sender { is_replica: true, is_only },
+            false,
+            &mut Replied::default(),
+        );
+    }
+
+    /// Whether a step may change something.
+    pub fn writes(&self) -> bool {
+        self.steps.iter().any(|pending| pending.step.writes())
     }
 
     /// Whether it asks for messages, and is answered like any other command.

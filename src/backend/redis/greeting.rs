@@ -142,7 +142,8 @@ impl Greeting<'_> {
 /// of a Cluster does not serve its slot, as in the first seconds after it was started. Empty if it does not say.
 async fn ask_without_key(stream: &mut dyn Stream) -> Result<String> {
     let mut question = Pipeline::new();
-    question.cmd("INFO");
-    let reply = exchange(stream, &question, &mut Replies::default()).await?.pop();
-    Ok(reply.and_then(answer::info).unwrap_or_default())
+    // The user may have the right to only one of them.
+    question.cmd("INFO").arg("server").cmd("INFO").arg("replication");
+    let replies = exchange(stream, &question, &mut Replies::default()).await?;
+    Ok(replies.into_iter().filter_map(answer::info).collect::<Vec<_>>().join("\n"))
 }

@@ -198,12 +198,14 @@ impl Named {
         Ok(Candidate { endpoint, why: Why::Named(nomination) })
     }
 
-    /// Asks the sentinels now and then, until they name another server.
+    /// Asks the sentinels now and then, until they name another server. That counts as an announcement.
     async fn names_another_than(&self, endpoint: &Endpoint) {
         loop {
             sleep(self.silence).await;
-            if self.sentinel.find().await.is_ok_and(|named| named.endpoint != *endpoint) {
-                return;
+            if let Ok(named) = self.sentinel.find().await
+                && named.endpoint != *endpoint
+            {
+                return self.is_at(&named.endpoint, Option::is_none);
             }
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use redis::{Cmd, PushKind, Value};
 
-use super::batch::{self, Answered, Batch, Pending};
+use super::batch::{self, Answered, Batch, Pending, Sender};
 use super::reply::Replies;
 use super::script::{self, Dialect};
 use super::server::Topic;
@@ -245,7 +245,8 @@ impl Wire {
                     batch.refuse(is_only);
                 }
                 Some(Awaits::Answers { batch, in_full, needs_proof }) => {
-                    let replied = batch.replied(reply, in_full, is_only, needs_proof, &self.resent);
+                    let sender = Sender { is_replica: terms.is_replica, is_only };
+                    let replied = batch.replied(reply, in_full, sender, needs_proof, &self.resent);
                     if !replied.again.is_empty() {
                         self.ahead = self.in_flight.len();
                         self.resent.extend(replied.again.iter().flat_map(Batch::frees));
@@ -297,9 +298,9 @@ impl Wire {
     }
 
     /// Whether nothing is under way, and the next step needs a new connection: the network may have
-    /// [forgotten](FORGOTTEN) this one, or a later one has found a replica where this one found the primary, or the reverse.
+    /// [forgotten](FORGOTTEN) this one, or it leads to a replica though a later one has found the primary.
     pub fn is_spent(&self, terms: Terms<'_>, now: Moment) -> bool {
-        self.is_quiet() && (self.silence(now) >= FORGOTTEN || self.is_replica != terms.is_replica)
+        self.is_quiet() && (self.silence(now) >= FORGOTTEN || self.is_replica && !terms.is_replica)
     }
 
     /// How long nothing was sent.

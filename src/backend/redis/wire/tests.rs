@@ -169,13 +169,23 @@ fn who_was_a_replica_is_asked_only_to_read_whatever_it_would_answer_by_now() {
 }
 
 #[test]
-fn a_connection_is_spent_once_another_has_found_a_server_in_the_other_role() {
+fn a_connection_to_a_replica_is_spent_once_another_has_found_the_primary() {
     let (wire, now) = (Wire { is_replica: true, ..Wire::default() }, Moment::now());
 
     assert!(!wire.is_spent(Terms { is_replica: true, ..plain() }, now));
     assert!(wire.is_spent(plain(), now));
-    assert!(!Wire::default().is_spent(plain(), now));
-    assert!(Wire::default().is_spent(Terms { is_replica: true, ..plain() }, now));
+    assert!(!Wire::default().is_spent(Terms { is_replica: true, ..plain() }, now));
+}
+
+#[test]
+fn once_another_connection_has_found_a_replica_a_yes_counts_and_a_no_does_not() {
+    for (reply, counts) in [(b":1\r\n", true), (b":0\r\n", false)] {
+        let (mut wire, mut answer, now) = asked();
+
+        let heard = wire.receive(reply, Terms { is_replica: true, ..plain() }, now);
+
+        assert_eq!((heard.is_ok(), answer.try_recv().unwrap().is_ok()), (counts, counts));
+    }
 }
 
 #[test]
