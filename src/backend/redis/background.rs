@@ -20,8 +20,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
 
 use super::answer;
-use super::batch::{self, Answered, Pending};
 use super::opener::{Opened, Opener};
+use super::pending::{self, Answered, Pending};
 use super::primary::Left;
 use super::pushes::SILENCE;
 use super::script;
@@ -212,7 +212,7 @@ async fn carry(
             while let Ok(pending) = steps.try_recv() {
                 waiting.push(pending);
             }
-            batch::fail(batch::older_than(age, &mut waiting), error);
+            pending::fail(pending::older_than(age, &mut waiting), error);
         };
         let hears = opener.settings.replication.is_none();
         let opened = opener.open(hears, fail).await;

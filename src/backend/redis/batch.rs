@@ -6,13 +6,12 @@
 //! clients from waiting for more than about 0.1 ms.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use redis::{Cmd, Value};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::answer::{self, is_not_ready, is_unknown};
+use super::pending::{Answered, Pending, fail};
 use super::script::{self, Dialect};
 use super::step::{Action, Route, Step};
 use crate::backend::Text;
@@ -21,47 +20,6 @@ use crate::error::{Cause, Error, Result};
 /// The most steps one script carries out: bounds how long other clients wait for it, at about a
 /// microsecond a step.
 const MOST_IN_A_SCRIPT: usize = 64;
-
-/// Brings the answer to a step.
-pub type Answered = oneshot::Receiver<Result<Value>>;
-
-/// A step whose caller waits for its answer.
-#[derive(Debug)]
-pub struct Pending {
-    /// The step.
-    pub step: Step,
-    /// Where its answer goes.
-    pub answer: oneshot::Sender<Result<Value>>,
-    /// When it was asked.
-    pub asked: Instant,
-}
-
-impl Pending {
-    /// A step that is asked now, and what brings its answer.
-    pub fn new(step: Step) -> (Self, Answered) {
-        let (answer, answered) = oneshot::channel();
-        (Pending { step, answer, asked: Instant::now() }, answered)
-    }
-
-    fn goes_by_itself(&self) -> bool {
-        self.step.goes_by_itself()
-    }
-}
-
-/// Sends each step to the slot of its key, for a server that [is divided](super::server::Server). One
-/// that needs several slots is refused.
-pub fn by_slot(steps: &mut Vec<Pending>) {
-    let all = std::mem::take(steps);
-    for mut pending in all {
-        match pending.step.slot() {
-            Some(slot) => {
-                pending.step.route = Some(Route { slot, asking: false, alone: false });
-                steps.push(pending);
-            }
-            None => fail([pending], &Error::CrossSlot),
-        }
-    }
-}
 
 /// The steps of one command.
 #[derive(Debug)]
@@ -345,28 +303,6 @@ fn read_only() -> Error {
 /// Whether this is how a replica refuses a step, or a server that wants us to log in (again).
 fn ends_connection(error: &Error) -> bool {
     matches!(error.redis_code(), Some("READONLY" | "MASTERDOWN" | "NOAUTH"))
-}
-
-/// Takes the steps that were asked at least so long ago, and those behind them that ask for the same locks:
-/// they must not pass the next try.
-pub fn older_than(age: Duration, steps: &mut Vec<Pending>) -> Vec<Pending> {
-    let mut keys = HashSet::new();
-    let is_meant = |Pending { step, asked, .. }: &mut Pending| {
-        let is_behind = || step.acquires() && step.keys().any(|key| keys.contains(key));
-        let is_meant = asked.elapsed() >= age || is_behind();
-        if is_meant {
-            keys.extend(step.keys().cloned());
-        }
-        is_meant
-    };
-    steps.extract_if(.., is_meant).collect()
-}
-
-/// Tells the callers of `steps` the same error.
-pub fn fail(steps: impl IntoIterator<Item = Pending>, error: &Error) {
-    for pending in steps {
-        let _ = pending.answer.send(Err(error.clone()));
-    }
 }
 
 #[cfg(test)]

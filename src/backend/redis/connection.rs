@@ -7,9 +7,9 @@ use std::time::Duration;
 use redis::Value;
 
 use super::background::{Background, ended};
-use super::batch::Pending;
 use super::direct::{self, Direct};
 use super::opener::Opener;
+use super::pending::Pending;
 use super::step::{Action, Step};
 use crate::backend::{Ear, Text, Waiter};
 use crate::error::Result;

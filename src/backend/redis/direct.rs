@@ -34,8 +34,8 @@ use tokio::time::Instant;
 
 use super::answer;
 use super::background::Background;
-use super::batch::{self, Pending};
 use super::opener::Opener;
+use super::pending::{self, Pending};
 use super::primary::Left;
 use super::socket::Halves;
 use super::wire::Wire;
@@ -176,8 +176,8 @@ impl Direct {
 
     async fn open(self: Arc<Self>) {
         let fail = |error: &Error, age| {
-            let failed = batch::older_than(age, &mut self.state().outbox);
-            batch::fail(failed, error);
+            let failed = pending::older_than(age, &mut self.state().outbox);
+            pending::fail(failed, error);
         };
         let opened = self.opener.open(false, fail).await.and_then(|opened| {
             let handover = opened.stream.hand_over();
@@ -386,7 +386,7 @@ fn lose(mut state: MutexGuard<'_, State>, cause: Cause) {
         socket.shut_down();
         wire.end(cause.clone());
     }
-    batch::fail(outbox, &Error::Unreachable(cause));
+    pending::fail(outbox, &Error::Unreachable(cause));
 }
 
 impl std::fmt::Debug for Direct {

@@ -29,6 +29,7 @@ mod greeting;
 pub mod login;
 mod messages;
 mod opener;
+mod pending;
 mod plain;
 mod primary;
 mod proof;

@@ -24,9 +24,9 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempts;
-use super::batch::Pending;
 use super::eviction;
 use super::greeting::{Greeting, Met};
+use super::pending::Pending;
 use super::plain::Plain;
 use super::primary::{Candidate, Left, Primary};
 use super::reach::Reach;

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::answer::{self, explain};
-use super::batch::Pending;
+use super::pending::Pending;
 use super::script;
 use super::succession::Succession;
 use crate::backend::Mode;

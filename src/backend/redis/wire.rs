@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use redis::{Cmd, PushKind, Value};
 
-use super::batch::{self, Answered, Batch, Pending, Sender};
+use super::batch::{Batch, Sender};
+use super::pending::{self, Answered, Pending};
 use super::reply::Replies;
 use super::script::{self, Dialect};
 use super::server::Topic;
@@ -126,10 +127,10 @@ impl Wire {
         if !self.hears {
             let unheard = Error::Unsupported(Cause::new("messages need a connection of their own"));
             let listens = |pending: &mut Pending| matches!(pending.step.action, Action::Listen);
-            batch::fail(steps.extract_if(.., listens), &unheard);
+            pending::fail(steps.extract_if(.., listens), &unheard);
         }
         if terms.is_divided {
-            batch::by_slot(&mut steps);
+            pending::by_slot(&mut steps);
         }
         let refused = steps.extract_if(.., |one| self.is_replica && one.step.writes()).collect();
         let mut batches = Batch::of(steps);
@@ -379,7 +380,7 @@ impl Wire {
                 batch.fail(&error);
             }
         }
-        batch::fail(self.unproven.into_iter().map(|(pending, _)| pending), &error);
+        pending::fail(self.unproven.into_iter().map(|(pending, _)| pending), &error);
     }
 }
 

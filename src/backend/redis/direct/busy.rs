@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{Direct, Phase};
 use crate::backend::Message;
-use crate::backend::redis::batch::Pending;
+use crate::backend::redis::pending::Pending;
 use crate::clock::Moment;
 
 /// How often somebody looks whether the thread is busy, while it has steps under way.

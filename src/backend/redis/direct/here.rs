@@ -7,7 +7,7 @@ use std::thread::{self, ThreadId};
 use tokio::time::Instant;
 
 use super::Direct;
-use crate::backend::redis::batch::Pending;
+use crate::backend::redis::pending::Pending;
 
 thread_local! {
     /// The link that takes the steps of the call being polled on this thread.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::backend::redis::background::{self, Background};
-use crate::backend::redis::batch::Pending;
 use crate::backend::redis::opener::Opener;
+use crate::backend::redis::pending::Pending;
 use crate::backend::redis::script;
 use crate::backend::redis::server::Topic;
 use crate::backend::redis::socket::Socket;
