@@ -252,8 +252,11 @@ class Release extends Change {
   }
 
   fail(error) {
-    // Whoever closed the manager has released it already, perhaps while its holder was still at work.
     const isRefused = this.number === undefined && error.code === 'ERR_LOCK_CLOSED'
+    // Its client may be opened again, and nobody would ask once more.
+    if (isRefused)
+      for (const { number } of this.manager.lockers) engine.stopRenewal(number, this.id)
+    // Whoever closed the manager has released it already, perhaps while its holder was still at work.
     if (isRefused && this.lock !== undefined && Lock.isOver(this.lock)) this.succeed(false)
     else super.fail(error)
   }
