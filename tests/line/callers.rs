@@ -178,7 +178,13 @@ impl World {
             }
         };
         let Caller {
-            doing: Doing::Calls(call), is_taken, may_have_it, has_failed, is_lost, ..
+            doing: Doing::Calls(call),
+            is_taken,
+            may_have_it,
+            has_queued,
+            has_failed,
+            is_lost,
+            ..
         } = &mut callers[who]
         else {
             // Whoever asked again for a busy thread undoes that if nobody is left.
@@ -198,10 +204,12 @@ impl World {
                 let ticket = self.queue.iter().position(|one| *one == (p, who)).unwrap_or(9) as u64;
                 queue.queued(call.standing.order, &waiter(who), ticket, super::DELAY, now(), now());
                 call.queued(line, now());
+                *has_queued = true;
                 self.go_on(scope, p, who, 1, now())?;
             }
             Answer::Taken | Answer::Done | Answer::Sees(..) => {
-                *may_have_it = *is_lost || call.standing.has_place;
+                *has_queued &= !matches!(step, Step::Acquire(_, Question::Last));
+                *may_have_it = *is_lost || *has_queued;
                 if let Some(end) = call.refused(line, now()) {
                     self.ends(p, who, &end)?;
                 } else {

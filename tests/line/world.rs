@@ -117,6 +117,8 @@ struct Caller {
     is_taken: bool,
     /// It may have the lock or a place in the queue.
     may_have_it: bool,
+    /// It was given a place in the queue and has not left it, so the lock may have been handed to it.
+    has_queued: bool,
     /// Its last question had no answer.
     has_failed: bool,
     /// An attempt had no answer, and may be carried out late.
@@ -207,6 +209,7 @@ impl World {
                 due: None,
                 is_taken: false,
                 may_have_it: false,
+                has_queued: false,
                 has_failed: false,
                 is_lost: false,
                 came_late: false,
