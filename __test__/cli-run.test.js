@@ -136,7 +136,8 @@ test('the lock is renewed for as long as the command runs', async (t) => {
     '--',
     'sh',
     '-c',
-    'echo runs; sleep 3; echo done',
+    // The last look must be answered before the command ends, and the lock with it.
+    'echo runs; sleep 3; echo done; sleep 1',
   ])
   await running.said('runs')
   const holder = (await locks.getAcquiredLock('a')).id
