@@ -122,3 +122,17 @@ test('`run` starts its command at once though another node hangs', async (t) => 
 
   assert.equal(first?.stdout, 'runs\n')
 })
+
+test('several locks are had behind an earlier call though another node hangs', async () => {
+  const [locks] = cluster.twoManagers()
+  const tag = `{${await cluster.namesOn([cluster.standby[0]], '')}}`
+  const other = cluster.primaries[2]
+  await (await locks.acquire(tag)).release()
+  await other.pause()
+
+  const earlier = locks.acquire(`${tag}a`).then((lock) => lock.release())
+  const asked = locks.acquire([`${tag}a`, `${tag}b`], { timeout: 1200 })
+  const both = await asked.finally(() => other.resume())
+
+  assert.deepEqual([await earlier, await both.release()], [true, true])
+})

@@ -265,8 +265,8 @@ pub trait Backend: Send + Sync + 'static {
     /// can reach it.
     fn subscribe(&self) -> impl Future<Output = Result<Messages>> + Send;
 
-    /// How waiting works here; connects to find out.
-    fn mode(&self) -> impl Future<Output = Result<Mode>> + Send;
+    /// How waiting works for `key`, or for all keys; connects to find out.
+    fn mode(&self, key: Option<&Text>) -> impl Future<Output = Result<Mode>> + Send;
 
     /// What the server says of itself, for people: the text of Redis's `INFO`. `None`: there is no
     /// server.

@@ -171,8 +171,8 @@ impl Backend for Store {
         either!(self.subscribe())
     }
 
-    async fn mode(&self) -> Result<Mode> {
-        either!(self.mode())
+    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+        either!(self.mode(key))
     }
 
     async fn describe(&self) -> Result<Option<String>> {

@@ -195,7 +195,7 @@ impl<B: Backend> Locker<B> {
             biased;
             () = &mut expected => {}
             // Any step connects, and the question that follows needs a connection, too.
-            _ = self.backend().mode(), if is_first => expected.await,
+            _ = self.backend().mode(None), if is_first => expected.await,
         }
     }
 

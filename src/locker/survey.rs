@@ -85,7 +85,7 @@ impl<B: Backend> Locker<B> {
 
     /// How waiting works here; connects to find out. Fails on a replica, where nobody gets a lock.
     pub async fn mode(&self) -> Result<Mode> {
-        let mode = patiently!(self, self.backend().mode());
+        let mode = patiently!(self, self.backend().mode(None));
         if mode == Mode::Queue && !self.subscribed().await {
             let reason = self.waiting.refusal().map(|error| error.to_string());
             return Ok(Mode::Classic(reason.unwrap_or_default()));

@@ -91,7 +91,9 @@ impl<B: Backend> Locker<B> {
                     continue;
                 }
                 // Where there is no queue, the store refuses this at once, whoever else is in line.
-                Next::WaitFor(number) if attempts == 1 && self.has_no_queue().await => {
+                Next::WaitFor(number)
+                    if attempts == 1 && self.has_no_queue(claims[number].key()).await =>
+                {
                     several.handed(number, false);
                 }
                 // Nor does it take locks that lie apart.
@@ -120,9 +122,9 @@ impl<B: Backend> Locker<B> {
         claims.windows(2).any(|two| part(&two[0]) != part(&two[1]))
     }
 
-    async fn has_no_queue(&self) -> bool {
+    async fn has_no_queue(&self, key: &Text) -> bool {
         if !self.waiting.is_subscribed() && !self.waiting.has_no_queue() {
-            let mode = self.backend().mode().await;
+            let mode = self.backend().mode(Some(key)).await;
             self.waiting.found_queue(!matches!(mode, Ok(Mode::Classic(_))));
         }
         self.waiting.has_no_queue()

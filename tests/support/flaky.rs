@@ -343,7 +343,7 @@ impl Backend for Flaky {
         self.open_mail().await
     }
 
-    async fn mode(&self) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
         Ok(Mode::Queue)
     }
 

@@ -172,7 +172,7 @@ impl Backend for Client {
         Ok(messages)
     }
 
-    async fn mode(&self) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
         Ok(Mode::Queue)
     }
 

@@ -280,9 +280,9 @@ impl<B: Backend> Backend for Quorum<B> {
         Err(Error::Settings(NO_QUEUE.into()))
     }
 
-    async fn mode(&self) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
         let step = |member: Arc<Member<B>>| async move {
-            member.ask(member.store().mode()).await.map(|_| Released::Yes)
+            member.ask(member.store().mode(None)).await.map(|_| Released::Yes)
         };
         self.agree(usize::MAX, step, |_| {}).await.map(|_| Mode::Classic(NO_QUEUE.into()))
     }

@@ -106,15 +106,15 @@ impl<S: Servers> Redis<S> {
         self.ask(key, action).or_else(move |error| async move {
             match error {
                 Error::Redis { code, .. } if code == script::UNSUPPORTED => {
-                    Err(Box::pin(self.has_no_queue()).await)
+                    Err(Box::pin(self.has_no_queue(key)).await)
                 }
                 error => Err(error),
             }
         })
     }
 
-    async fn has_no_queue(&self) -> Error {
-        let reason = match self.servers.mode().await {
+    async fn has_no_queue(&self, key: &Text) -> Error {
+        let reason = match self.servers.mode(Some(key)).await {
             Ok(Mode::Classic(reason)) => reason,
             Ok(Mode::Queue) => String::new(),
             Err(error) => return error,
@@ -209,8 +209,8 @@ impl<S: Servers> Backend for Redis<S> {
         self.servers.subscribe().await
     }
 
-    async fn mode(&self) -> Result<Mode> {
-        self.servers.mode().await
+    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+        self.servers.mode(key).await
     }
 
     async fn describe(&self) -> Result<Option<String>> {

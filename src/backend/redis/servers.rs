@@ -45,7 +45,7 @@ pub trait Servers: Send + Sync + 'static {
     fn subscribe(&self) -> impl Future<Output = Result<Messages>> + Send;
 
     /// [`crate::Backend::mode`].
-    fn mode(&self) -> impl Future<Output = Result<Mode>> + Send;
+    fn mode(&self, key: Option<&Text>) -> impl Future<Output = Result<Mode>> + Send;
 
     /// What a server says of itself, for people: the text of `INFO`.
     fn describe(&self) -> impl Future<Output = Result<String>> + Send;
@@ -88,7 +88,7 @@ impl Servers for Connection {
     async fn list(&self, keys: &[Text]) -> Result<Vec<Value>> {
         if !self.is_open() {
             // Only then is it known what the server can do.
-            match self.mode().await {
+            match self.mode(None).await {
                 // It lets look all the same.
                 Err(error) if error.redis_code() == Some("READONLY") => {}
                 known => drop(known?),
@@ -121,7 +121,7 @@ impl Servers for Connection {
         messages::subscribe(&self.background).await
     }
 
-    async fn mode(&self) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
         // Any step connects; whether it is allowed does not matter. But a replica refuses even to release what nobody
         // holds.
         let nobody = &self.opener().process;

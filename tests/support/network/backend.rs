@@ -174,8 +174,8 @@ impl Backend for Process {
         Ok(self.listen(now(self.client.subscribe())?))
     }
 
-    async fn mode(&self) -> Result<Mode> {
-        or_over_a_connection!(self.mode());
+    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+        or_over_a_connection!(self.mode(key));
         Ok(Mode::Queue)
     }
 

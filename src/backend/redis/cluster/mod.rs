@@ -189,7 +189,10 @@ impl Servers for Cluster {
         Err(trouble)
     }
 
-    async fn mode(&self) -> Result<Mode> {
+    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+        if let Some(key) = key {
+            return mode(&*self.topology.owner(key::slot(key)).await?).await;
+        }
         let primaries = self.topology.primaries().await?;
         let mut modes: FuturesUnordered<_> = primaries.iter().map(|node| mode(node)).collect();
         let mut all = Err(no_node());
