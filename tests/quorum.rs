@@ -249,6 +249,20 @@ async fn a_call_is_not_told_that_its_own_attempt_has_taken_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_is_not_told_that_one_which_failed_before_it_has_taken_the_lock() {
+    let stores = Stores::new(3);
+    let (ways, process) = stores.process();
+    let ttl = Duration::from_secs(1);
+    ways.iter().for_each(|way| way.set_for("acquire", [Fate::Late(ttl / 4)]));
+    let failing = Acquire { ttl, ..request(None, Some(ttl / 5 + Duration::from_millis(1))) };
+    assert!(process.acquire(failing).await.is_err());
+
+    let lock = process.acquire(Acquire { ttl, ..once() }).await.unwrap();
+
+    assert!(lock.is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_that_goes_away_leaves_nothing_behind() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();

@@ -345,7 +345,7 @@ impl<B: Backend> Claim<B> {
     /// Ends the claim without undoing anything, because its lock is now among the holds. Returns
     /// the id.
     pub fn keep(mut self) -> Text {
-        self.state = State::Nothing;
+        (self.state, self.is_in_own_way) = (State::Nothing, false);
         self.waiter.id.clone()
     }
 
@@ -374,7 +374,8 @@ pub fn too_late() -> Error {
 
 impl<B: Backend> Drop for Claim<B> {
     fn drop(&mut self) {
-        if self.is_open() {
+        // Though the store undoes a failed attempt itself, later calls have to wait for that.
+        if self.is_open() || self.is_in_own_way {
             self.give_back();
         } else if self.has_queued {
             self.waiting.forget(&self.key, &self.waiter.id);
