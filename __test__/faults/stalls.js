@@ -1,8 +1,8 @@
 'use strict'
 
-// npm run test:stalls [-- --seed 1] [file…]
+// npm run test:stalls [-- --seed 1] [--at-once 4] [file…]
 //
-// Runs test files, by default all, one after the other, while their processes stand still now and then, all
+// Runs test files, by default all, a few at once, while their processes stand still now and then, all
 // of them or some, for up to half a second: as on a machine that has too much to do. Each must pass all the
 // same. Needs Linux.
 
@@ -21,15 +21,22 @@ const LONGEST = 500
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { seed: { type: 'string', default: String(Date.now() % 1e6) } },
+  options: {
+    seed: { type: 'string', default: String(Date.now() % 1e6) },
+    'at-once': { type: 'string', default: '4' },
+  },
 })
 
-/** A process and all that it has started, but those that somebody has stopped. */
+/**
+ * A process and all that it has started, but those that somebody has stopped, and those on a terminal of their own:
+ * there a stall would be taken for Ctrl-Z.
+ */
 function family(ancestor) {
+  const ownTerminal = statusOf(process.pid)[4]
   const children = new Map()
   for (const pid of fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
-    const [state, parent] = statusOf(pid)
-    if (state === undefined || state === 'T') continue
+    const [state, parent, , , terminal] = statusOf(pid)
+    if (state === undefined || state === 'T' || ![ownTerminal, '0'].includes(terminal)) continue
     children.set(parent, [...(children.get(parent) ?? []), pid])
   }
   const found = [String(ancestor)]
@@ -37,7 +44,7 @@ function family(ancestor) {
   return found
 }
 
-/** Its state and its parent; nothing, if it has ended. */
+/** Its state, parent, group, session and terminal; nothing, if it has ended. */
 function statusOf(pid) {
   try {
     return fs
@@ -73,21 +80,26 @@ async function disturb(child, chance) {
   return stalls
 }
 
+async function run(file, chance) {
+  const child = spawn(process.execPath, ['--test', '--test-reporter=spec', file])
+  let output = ''
+  for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text))
+  const [[code], stalls] = await Promise.all([once(child, 'close'), disturb(child, chance)])
+  console.log(`${code === 0 ? 'passed' : 'FAILED'} ${path.basename(file)}, ${stalls} stalls`)
+  if (code === 0) return
+  console.log(output)
+  process.exitCode = 1
+}
+
 async function main() {
   const all = fs.readdirSync(TESTS).filter((name) => name.endsWith('.test.js'))
   const files = positionals.length > 0 ? positionals : all.map((name) => path.join(TESTS, name))
-  const chance = new Chance(Number(values.seed))
   console.log(`seed ${values.seed}`)
-  for (const file of files) {
-    const child = spawn(process.execPath, ['--test', '--test-reporter=spec', file])
-    let output = ''
-    for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text))
-    const [[code], stalls] = await Promise.all([once(child, 'close'), disturb(child, chance)])
-    console.log(`${code === 0 ? 'passed' : 'FAILED'} ${path.basename(file)}, ${stalls} stalls`)
-    if (code === 0) continue
-    console.log(output)
-    process.exitCode = 1
+  const left = files.entries()
+  const runSome = async () => {
+    for (const [at, file] of left) await run(file, new Chance(Number(values.seed) + at))
   }
+  await Promise.all(Array.from({ length: Number(values['at-once']) }, runSome))
 }
 
 main()
