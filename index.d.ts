@@ -149,7 +149,9 @@ declare namespace distLock {
     releaseLock(resource: string, id: string, callback: ErrorCallback): void
 
     /**
-     * Sets the remaining time of a lock, given its id, to `milliseconds` from now.
+     * Sets the remaining time of a lock, given its id, to `milliseconds` from now. A holder in another process
+     * is not told: it relies on its own time, so do not shorten that, and if it renews the lock, it sets its own
+     * ttl again.
      *
      * Returns `true`, or `false` if the lock with this id is over: released or expired. Somebody else may then
      * hold the resource already.

@@ -35,6 +35,9 @@ export interface LockDetails {
    * Returns `true`, or `false` if the lock is over: released or expired. Then stop: somebody else may hold
    * the resource already.
    *
+   * A longer time counts from when Redis's answer is read. So await it before work that blocks the event loop, or
+   * use `autoExtend`, which needs no event loop.
+   *
    * Errors: an `Error` for a bad argument, a {@link index.LockError} when Redis fails or cannot be
    * reached.
    *
