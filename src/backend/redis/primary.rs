@@ -181,13 +181,15 @@ impl Primary {
 impl Named {
     async fn find(self: &Arc<Self>) -> Result<Candidate> {
         let before = self.at.borrow().clone();
+        // Only those whom we listen to are known to name still what they named last.
+        let found = self.sentinel.find(before.as_ref().filter(|_| self.listening.get().is_some()));
         // One that could not be reached is tried every other time.
         let asked = if before.is_some() && !self.is_doubted.swap(false, Ordering::Relaxed) {
-            timeout(self.silence, self.sentinel.find()).await.unwrap_or_else(|_| {
+            timeout(self.silence, found).await.unwrap_or_else(|_| {
                 Err(Error::Unreachable(Cause::timeout("no sentinel answered", self.silence)))
             })
         } else {
-            self.sentinel.find().await
+            found.await
         };
         let (endpoint, by) = match (asked, &before) {
             (Ok(Nominee { endpoint, by }), _) => (endpoint, Some(by)),
@@ -202,7 +204,7 @@ impl Named {
     async fn names_another_than(&self, endpoint: &Endpoint) {
         loop {
             sleep(self.silence).await;
-            if let Ok(named) = self.sentinel.find().await
+            if let Ok(named) = self.sentinel.find(None).await
                 && named.endpoint != *endpoint
             {
                 return self.is_at(&named.endpoint, Option::is_none);

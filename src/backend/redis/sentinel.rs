@@ -47,19 +47,10 @@ pub struct Sentinel {
     limit: Duration,
     /// Where they listen, in the order they are asked: one that was right comes first.
     order: Mutex<Vec<Endpoint>>,
-    /// The primary that was replaced last.
-    replaced: Mutex<Option<Replaced>>,
+    /// The primary that was replaced last, and when we heard of it.
+    replaced: Mutex<Option<(Endpoint, Instant)>>,
     /// Which primary each sentinel named last, unless it could not be listened to since.
     named: Mutex<HashMap<Endpoint, Endpoint>>,
-}
-
-/// A primary that was replaced.
-#[derive(Debug)]
-struct Replaced {
-    old: Endpoint,
-    new: Endpoint,
-    /// When we heard of it.
-    heard: Instant,
 }
 
 /// The server that a sentinel names as the primary. The sentinel may be out of date.
@@ -85,12 +76,15 @@ impl Sentinel {
     }
 
     /// Where the primary is. Sentinels are asked one after the other, without waiting long for any of
-    /// them.
-    pub async fn find(&self) -> Result<Nominee> {
+    /// them, and without believing one that is outvoted by those who name the primary that we know to be `at`.
+    pub async fn find(&self, at: Option<&Endpoint>) -> Result<Nominee> {
         let order = lock(&self.order).clone();
-        let answers = order.into_iter().map(|sentinel| self.ask(sentinel, false));
-        let first = attempts::first(answers, ALONE).await;
-        first.map(|(nominee, _)| nominee).map_err(|failures| {
+        let answers = order.into_iter().map(|sentinel| async move {
+            let (nominee, _) = self.ask(sentinel, false).await?;
+            let is_outvoted = at.is_some_and(|at| self.is_preferred(at, &nominee.endpoint));
+            if is_outvoted { Err(self.unknown()) } else { Ok(nominee) }
+        });
+        attempts::first(answers, ALONE).await.map_err(|failures| {
             // A refusal tells more than that none knows it, and that more than the news that another one is
             // down.
             let refusal = failures.iter().find(|error| !error.is_transient());
@@ -141,8 +135,7 @@ impl Sentinel {
             {
                 let primary = self.endpoint(host, port)?;
                 let replaced = self.endpoint(old_host, old_port).filter(|old| *old != primary);
-                let (new, heard) = (primary.clone(), Instant::now());
-                *lock(&self.replaced) = replaced.map(|old| Replaced { old, new, heard });
+                *lock(&self.replaced) = replaced.map(|old| (old, Instant::now()));
                 self.names(sentinel, &primary);
                 Some(primary)
             }
@@ -150,11 +143,10 @@ impl Sentinel {
         }
     }
 
-    /// Whether this was the primary until a moment ago, or is so only for sentinels that are cut off.
+    /// Whether this was the primary until a moment ago.
     fn is_replaced(&self, endpoint: &Endpoint) -> bool {
-        lock(&self.replaced).as_ref().is_some_and(|Replaced { old, new, heard }| {
-            old == endpoint && (heard.elapsed() < NOT_HEARD || self.is_preferred(new, old))
-        })
+        let replaced = lock(&self.replaced);
+        replaced.as_ref().is_some_and(|(old, heard)| old == endpoint && heard.elapsed() < NOT_HEARD)
     }
 
     fn unknown(&self) -> Error {
@@ -279,30 +271,12 @@ mod tests {
         assert_eq!(announced, tcp("example.org", 7000));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_sentinel_that_is_cut_off_with_the_old_primary_never_leads_back_to_it() {
-        let sentinel = sentinel();
-        let [old, new] = [6379, 6380].map(|port| tcp("10.0.0.1", port).unwrap());
-        sentinel.names(&one_of_them(1), &old);
-        for number in [2, 3] {
-            let news = b"mine 10.0.0.1 6379 10.0.0.1 6380";
-            assert_eq!(sentinel.announced(&one_of_them(number), news), Some(new.clone()));
-        }
-
-        tokio::time::advance(10 * NOT_HEARD).await;
-        assert!(sentinel.is_replaced(&old));
-
-        // A later failover of which nobody told us.
-        sentinel.names(&one_of_them(2), &old);
-        assert!(!sentinel.is_replaced(&old));
-    }
-
     #[tokio::test]
     async fn where_no_sentinel_answers_the_reason_of_one_is_told() {
         let mut sentinel = sentinel();
         sentinel.order = Mutex::new(vec![Endpoint::Unix("/nowhere".into()); 3]);
 
-        let error = sentinel.find().await.unwrap_err();
+        let error = sentinel.find(None).await.unwrap_err();
 
         assert!(error.is_transient() && error.to_string().contains("/nowhere"), "{error}");
     }

@@ -160,6 +160,20 @@ async fn a_sentinel_that_is_cut_off_does_not_outvote_the_one_that_was_right() {
 }
 
 #[tokio::test]
+async fn a_sentinel_that_is_cut_off_does_not_lead_back_once_most_have_named_the_new_primary() {
+    let mut sentinels = Vec::new();
+    for knows in [false, true, true] {
+        sentinels.push(Arc::new(Fake { knows, ..Fake::default() }).start().await);
+    }
+    let primary = primary(sentinels);
+    let found = primary.find().await.unwrap();
+    assert_eq!(found.endpoint, at(OLD));
+    timeout(LIMIT, use_it(&primary, found).until()).await.unwrap();
+
+    assert_eq!(primary.find().await.unwrap().endpoint, at(NEW));
+}
+
+#[tokio::test]
 async fn a_sentinel_that_names_the_new_primary_when_asked_no_longer_stands_for_the_old_one() {
     let [knows, cut_off] = [true, false].map(|knows| Arc::new(Fake { knows, ..Fake::default() }));
     let [knows, cut_off] = [knows.start().await, cut_off.start().await];
