@@ -126,6 +126,11 @@ impl Error {
         }
     }
 
+    /// Whether no Redis was reached, for whatever reason.
+    pub fn is_unreachable(&self) -> bool {
+        self.code() == "ERR_LOCK_UNREACHABLE"
+    }
+
     /// Whether a Cluster node refused a script because of its slot, and so would for any key there.
     pub fn is_of_whole_slot(&self) -> bool {
         matches!(self.redis_code(), Some("MOVED" | "CLUSTERDOWN"))

@@ -21,8 +21,8 @@ use crate::undo::RELEASE_FOR;
 /// The most releases that are remembered: of a busy process, those of the second in which it hears of a new server.
 const REMEMBERED: usize = 1024;
 
-/// Releases that came this much earlier than the last one are known to any server that takes over. It has enough to do:
-/// all processes ask it at once.
+/// Releases that came this much earlier than the last one are forgotten: a server that takes over has most likely heard of
+/// them, and has enough to do, as all processes ask it at once.
 const KNOWN: Duration = Duration::from_secs(10);
 
 /// In this time, all holders have looked up their locks on the new server, also in a Cluster, whose nodes are looked at

@@ -1,10 +1,7 @@
 //! The messages of all nodes as one stream.
 //!
-//! A message is published on the node that has the lock, and all nodes pass it on. But only those
-//! who listen to that very node count as hearing it (`tell` in `src/lua/queue/queue.lua`). So there
-//! is a subscription to each node.
-//!
-//! `PUBLISH` counts the listeners on the node where the script runs, but all nodes pass the message on. So a process
+//! `PUBLISH` counts the listeners on the node where the script runs (`tell` in `src/lua/queue/queue.lua`), but
+//! all nodes pass the message on. So a process
 //! subscribes to every primary, and joins no queue before the key's node counts it, or it would be passed over. Where it
 //! cannot subscribe, it only takes locks that are free. It might then still hear of its grant from another node, after the
 //! lock went to the next waiter, but a message alone grants nothing. Sharded messages (Redis 7) would spare the nodes that

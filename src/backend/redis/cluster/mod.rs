@@ -232,8 +232,7 @@ async fn mode(node: &Node) -> Result<Mode> {
 
 /// Whether `answer` says that `step` has changed who holds a lock.
 fn has_done(step: &Step, answer: &Value) -> bool {
-    let frees = !step.grants() && step.holds_up_acquires();
-    step.has_granted(answer) || (frees && !matches!(answer, Value::Int(..=0)))
+    step.has_granted(answer) || (step.frees() && !matches!(answer, Value::Int(..=0)))
 }
 
 /// Where `node` redirects a step, if `error` is a redirection.

@@ -7,6 +7,7 @@ use redis::Value;
 use tokio::time::{Instant, timeout};
 
 use super::listener::{Ear, Listener};
+use crate::backend::redis::admission;
 use crate::backend::redis::connection::Connection;
 use crate::backend::redis::opener::Opener;
 use crate::backend::redis::servers::Servers;
@@ -178,7 +179,11 @@ impl Node {
     }
 }
 
-/// Whether a node that fails with this error may be gone, or have lost its slots.
+/// Whether a node that fails with this error may be gone, or have lost its slots. Whatever does not let us in may
+/// only have its address.
 pub fn raises_doubt(error: &Error) -> bool {
-    matches!(error, Error::Unreachable(_) | Error::Unknown(_)) || error.is_of_whole_slot()
+    error.is_unreachable()
+        || matches!(error, Error::Unknown(_))
+        || admission::is_not_let_in(error)
+        || error.is_of_whole_slot()
 }

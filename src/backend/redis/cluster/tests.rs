@@ -287,3 +287,14 @@ async fn locks_are_looked_for_on_all_nodes_that_have_slots_by_now() {
     found.sort();
     assert_eq!(found.concat(), "ab");
 }
+
+#[test]
+fn whatever_does_not_let_us_in_may_have_the_address_of_a_node_that_is_gone() {
+    let cause = || Cause::new("something else");
+    let said = |code: &str| Error::Redis { code: code.into(), message: String::new() };
+
+    for error in [Error::Foreign(cause()), Error::Untrusted(cause()), said("WRONGPASS")] {
+        assert!(node::raises_doubt(&error), "{error}");
+    }
+    assert!(!node::raises_doubt(&said("OOM")));
+}
