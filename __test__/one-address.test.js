@@ -9,7 +9,7 @@ const distLock = require('..')
 const { startAddress } = require('./support/address.js')
 const { startCluster } = require('./support/cluster.js')
 const { eventually } = require('./support/outcome.js')
-const { sharedRedis } = require('./support/redis.js')
+const { sharedRedis, startRedis } = require('./support/redis.js')
 
 const ALL_SLOTS = ['CLUSTER', 'ADDSLOTSRANGE', 0, 16383]
 
@@ -172,3 +172,13 @@ for (const [whose, user] of Object.entries({
     assert.ok(await locks.acquire('b', { timeout: 0 }))
   })
 }
+
+test('who connects before the Cluster has its slots gets locks once it has', async (t) => {
+  const node = await startRedis(t, { cluster: true })
+  const locks = distLock(node.url)
+  await assert.rejects(locks.acquire('early', { timeout: 300 }))
+
+  await node.command(...ALL_SLOTS)
+
+  assert.equal(await (await locks.acquire('late')).release(), true)
+})

@@ -227,6 +227,14 @@ test('with both lines a user who loses any right to the queue locks without it',
   }
 })
 
+test('a right is found to be missing also while the server refuses all writes', async (t) => {
+  t.after(() => redis.command('CONFIG', 'SET', 'min-replicas-to-write', 0))
+  await redis.command('CONFIG', 'SET', 'min-replicas-to-write', 1)
+  const locks = await locksOf([...WITH_QUEUE, '+hmset'], '+zadd')
+
+  assert.match((await locks.info()).reason, /ZADD/)
+})
+
 test('changed rights count once the connection was made anew', async () => {
   const locks = await locksOf(WITH_QUEUE)
   const username = `user${count}`

@@ -4,7 +4,7 @@
 -- returns 1 | an error: what scripts cannot do here, or else the commands that are refused, or else
 --   the first that failed
 local fence, queue, process = KEYS[1], KEYS[2], ARGV[1]
-local lacks, refused, failed
+local lacks, refused, failed, passing
 
 local function try(command, ...)
   local reply = redis.pcall(command, ...)
@@ -21,7 +21,13 @@ local function try(command, ...)
   else
     -- Redis before 7 begins with the place in the script.
     local text = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
-    failed = failed or string.find(text, '^%u+ ') and text or 'ERR ' .. text
+    local code = string.match(text, '^(%u+) ')
+    -- Nothing can be written for now, but rights are looked at before that.
+    if code == 'NOREPLICAS' or code == 'MISCONF' or code == 'READONLY' then
+      passing = text
+    else
+      failed = failed or code and text or 'ERR ' .. text
+    end
   end
 end
 
@@ -54,5 +60,5 @@ if not lacks and not refused and not failed then
   try('SET', fence, try('GET', fence) or 0, 'PX', 7776000000)
   try('PUBLISH', 'dist-lock:process:' .. process, '')
 end
-refused = lacks or refused or failed
+refused = lacks or refused or failed or passing
 return refused and { err = refused } or 1

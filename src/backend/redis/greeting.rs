@@ -86,6 +86,12 @@ impl Greeting<'_> {
             answer::reply(selected)?;
         }
         if slot.is_none() {
+            // Such a refusal may come before that for the slots.
+            if let Some(Err(error)) = probed.clone().map(answer::reply)
+                && matches!(error.redis_code(), Some("CLUSTERDOWN" | "TRYAGAIN"))
+            {
+                return Err(error);
+            }
             let is_divided = probed.as_ref().is_some_and(answer::wants_one_slot);
             lock(self.server).is_divided = is_divided;
             if is_divided {
