@@ -4,7 +4,9 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
+const distLock = require('..')
 const { shown, shownName } = require('../lib/guarded.js')
+const { startRedis } = require('./support/redis.js')
 
 const HIDDEN = 'a string (not shown: it may be a secret)'
 
@@ -42,4 +44,11 @@ test('a message quotes what cannot be a secret, so that people find their mistak
 test('a message quotes the name of an unknown property, unless it is no name', () => {
   assert.equal(shownName('retries'), '`retries`')
   assert.equal(shownName('s3cret@localhost'), '(not shown)')
+})
+
+test('a server that repeats the beginning of a long password does not make an error show it', async (t) => {
+  const { host, port } = await startRedis(t, { args: ['--rename-command', 'AUTH', ''] })
+  const locks = distLock({ host, port, password: 'secret'.repeat(30) })
+
+  await assert.rejects(locks.acquire('a'), { message: 'ERR AUTH was refused' })
 })

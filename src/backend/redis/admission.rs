@@ -143,9 +143,10 @@ fn authenticated(login: &Login, reply: Result<redis::Value>) -> Result<()> {
         {
             Ok(())
         }
-        // A server that does not know `AUTH` repeats its arguments, the password among them.
+        // A server that does not know `AUTH` repeats its arguments, or the beginning of them.
         Err(Error::Redis { code, message })
-            if !login.password.is_empty() && message.contains(&login.password) =>
+            if answer::is_unknown(&message)
+                || !login.password.is_empty() && message.contains(&login.password) =>
         {
             Err(Error::Redis { code, message: "AUTH was refused".into() })
         }
