@@ -114,6 +114,22 @@ test('a server that goes and comes back is told once each, whatever connects to 
   assert.equal(messages[2].reason, undefined)
 })
 
+test('a server that answers over one connection is connected, though another one broke', async (t) => {
+  const server = await startRedis(t)
+  const messages = hearConnections(t, server)
+  const ours = distLock(server.url)
+  // So many go over the connection of the other thread, and one alone does not.
+  await Promise.all(Array.from({ length: 30 }, () => ours.getAcquiredLock('a')))
+  const [, id] = (await server.command('CLIENT', 'LIST')).match(/^id=(\d+) .* name=dist-lock /m)
+  await ours.getAcquiredLock('a')
+  await server.command('CLIENT', 'KILL', 'ID', id)
+  await eventually(() => messages.length === 2, 'the loss')
+
+  await ours.getAcquiredLock('a')
+
+  await eventually(() => messages.at(-1).state === 'connected', 'connected')
+})
+
 test('a server that cannot be reached is told once, with the reason', async (t) => {
   const port = await freePort()
   const messages = hearConnections(t, { port })

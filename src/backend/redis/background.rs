@@ -328,6 +328,8 @@ pub fn hear(
         }
     }
     let heard = heard?;
+    // The one that broke may have been another connection.
+    opener.reach.answers();
     opener.learn(heard.facts);
     Ok(heard.messages)
 }

@@ -39,7 +39,6 @@ use super::wire::Terms;
 use crate::backend::Text;
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
-use crate::id;
 use crate::mutex::lock;
 
 mod questions;
@@ -93,12 +92,12 @@ pub struct Opened {
 }
 
 impl Opener {
-    /// Makes connections with `settings`; an error names the setting that cannot be used.
+    #[cfg(test)]
     pub fn new(settings: Settings) -> Result<Self> {
-        Opener::of(id::process(), settings)
+        Opener::of(crate::id::process(), settings)
     }
 
-    /// The same for the process with this name.
+    /// Makes connections with `settings` for the process with this name; an error names the setting that cannot be used.
     pub fn of(process: Text, settings: Settings) -> Result<Self> {
         let transport = Transport::new(settings.tls.as_ref(), "tls")?;
         let (answer, attempt) = (settings.command_timeout, settings.attempt_timeout());
@@ -328,7 +327,7 @@ impl Opener {
     /// A server that refuses us something has been reached all the same.
     fn note<T>(&self, opened: &Result<T>) {
         match opened {
-            Ok(_) => self.reach.opened(),
+            Ok(_) => self.reach.answers(),
             Err(Error::Redis { .. }) => {}
             Err(error) => self.reach.lost(error),
         }

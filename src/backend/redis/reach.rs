@@ -19,8 +19,8 @@ impl Reach {
         Reach { server, is_connected: Mutex::default() }
     }
 
-    /// Notes that a connection was opened.
-    pub fn opened(&self) {
+    /// Notes that it answers over some connection.
+    pub fn answers(&self) {
         self.set(true, None);
     }
 
