@@ -51,7 +51,7 @@ export interface Options {
 
   /**
    * With a list of servers, how long to wait for one of them while the others cannot decide, in
-   * milliseconds; never more than a fifth of the `ttl`.
+   * milliseconds; for `acquire`, never more than a fifth of the `ttl`.
    * Longer tolerates slower servers; shorter decides sooner while one hangs.
    * @default 500
    */

@@ -9,9 +9,10 @@ use crate::support::flaky::Fate;
 use crate::support::network::{Network, Unaudited, Weather};
 use crate::support::stores::*;
 use crate::support::takes;
-use dist_lock::backend::Quorum;
+use dist_lock::backend::{Quorum, Text};
 use dist_lock::holds::State;
-use dist_lock::{Backend, Error, Locker};
+use dist_lock::{Acquire, Backend, Error, Locker};
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
@@ -279,4 +280,37 @@ async fn five_processes_that_contend_are_all_served() {
         assert_eq!(network.process().read(&key()).await, Ok(None));
         network.end();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_gets_the_lock_in_a_tie_in_which_each_hears_of_its_own_vote_last() {
+    let stores = Stores::new(3);
+    let ask = |own| {
+        let (ways, process) = stores.process();
+        for (number, way) in ways.iter().enumerate() {
+            let fate = if number == own { Fate::Late(DELAY) } else { Fate::Slow(DELAY / 3) };
+            way.set_for("acquire", [fate]);
+        }
+        async move { process.acquire(once()).await.unwrap() }
+    };
+
+    let locks = join_all([0, 1, 2].map(ask)).await;
+
+    assert_eq!(locks.iter().flatten().count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
+    let stores = Stores::new(3);
+    let (ways, process) = stores.process();
+    let keys: Vec<Text> = (0..5000).map(|number| number.to_string().into()).collect();
+    for way in &ways {
+        way.set_for("acquire", vec![Fate::Late(2 * NODE_TIMEOUT); keys.len()]);
+        way.set_for("release", vec![Fate::Late(DELAY); keys.len()]);
+    }
+    let ask = |key: Text| process.acquire(Acquire { key, ..request(None, Some(PATIENCE)) });
+
+    let locks = join_all(keys.into_iter().map(ask)).await;
+
+    assert!(locks.iter().all(|lock| matches!(lock, Ok(Some(_)))));
 }

@@ -10,6 +10,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
@@ -20,7 +21,7 @@ use crate::patience::Patience;
 use crate::task::{in_background, until};
 use crate::undo::Undo;
 
-/// The most locks that are being freed on one store in the background. If a store is away for long,
+/// The most releases that wait for one store in the background. If a store is away for long,
 /// more would pile up than are worth remembering; the ttl ends the others.
 const MOST_FREED: usize = 4096;
 
@@ -109,28 +110,34 @@ impl<B: Backend> Member<B> {
         }
     }
 
-    /// Frees `key` in the background if `id` holds it here, trying for as long as the lock may
-    /// last.
+    /// Frees a vote in the background, trying for as long as it may last. Votes do not pile up, since a store in trouble
+    /// is not asked for any.
     ///
     /// `lost`: the attempt to take it was never answered, and may still be carried out.
     pub fn free(self: &Arc<Self>, key: &Text, id: &Text, ttl: Duration, lost: bool) {
+        in_background(self.clone().freeing(key.clone(), id.clone(), ttl, lost));
+    }
+
+    /// The same for a lock that has ended at the other stores, unless too many wait for this one.
+    pub fn free_later(self: &Arc<Self>, key: &Text, id: &Text, ttl: Duration) {
         let Ok(permit) = self.freed.clone().try_acquire_owned() else { return };
-        let (member, key, id) = (self.clone(), key.clone(), id.clone());
-        in_background(async move {
-            let _permit = permit;
-            let mut undo = Undo::new(ttl, lost);
-            // After the ttl the lock has ended, whether or not the store is back.
-            let _ = timeout(ttl, async {
-                loop {
-                    member.is_well().await;
-                    let released = member.ask(member.store.release(&key, &id)).await;
-                    if !undo.goes_on(released.map(|released| released != Released::No)).await {
-                        return;
-                    }
+        let freeing = self.clone().freeing(key.clone(), id.clone(), ttl, false);
+        in_background(freeing.map(|()| drop(permit)));
+    }
+
+    async fn freeing(self: Arc<Self>, key: Text, id: Text, ttl: Duration, lost: bool) {
+        let mut undo = Undo::new(ttl, lost);
+        // After the ttl the lock has ended, whether or not the store is back.
+        let _ = timeout(ttl, async {
+            loop {
+                self.is_well().await;
+                let released = self.ask(self.store.release(&key, &id)).await;
+                if !undo.goes_on(released.map(|released| released != Released::No)).await {
+                    return;
                 }
-            })
-            .await;
-        });
+            }
+        })
+        .await;
     }
 
     /// The error for a caller that has waited for `limit` without an answer.

@@ -1,9 +1,7 @@
 //! Locks held with a majority of several independent stores (Redlock): they survive the loss of the
 //! others, and no store has to know of another.
 //!
-//! A call answers as soon as enough stores have. An attempt without a majority is undone everywhere
-//! in the background, even where the answer comes late or never. Since that may happen after the
-//! next attempt, each attempt has an id of its own. There is no queue, since no store knows who
+//! A call answers as soon as enough stores have. There is no queue, since no store knows who
 //! came first, and there are no tokens, since each store counts for itself.
 //!
 //! **With a majority of stores, each attempt has an id of its own.** An attempt without a majority
@@ -32,7 +30,7 @@ mod ballot;
 mod member;
 mod round;
 
-use attempt::{Attempt, Outcome};
+use attempt::Attempt;
 use ballot::{Ballot, Verdict};
 use member::Member;
 use round::Round;
@@ -154,14 +152,14 @@ impl<B: Backend> Backend for Quorum<B> {
             async move { member.take(&key, &waiter).await }
         });
         let attempt = Attempt::new(self.members.clone(), round, key.clone(), waiter.clone());
-        match attempt.outcome().await? {
-            Outcome::Won => Ok(Acquired::Held(None)),
-            Outcome::Taken => Ok(Acquired::NoQueue),
-            Outcome::Part => match self.read(key).await {
-                Ok(Some(_)) => Ok(Acquired::NoQueue),
-                // Nobody has a majority, as far as can be told.
-                Ok(None) | Err(_) => Ok(Acquired::Tie),
-            },
+        if attempt.wins().await? {
+            return Ok(Acquired::Held(None));
+        }
+        // Those who refused may each have voted for another one.
+        match self.read(key).await {
+            Ok(Some(_)) => Ok(Acquired::NoQueue),
+            // Nobody has a majority, as far as can be told.
+            Ok(None) | Err(_) => Ok(Acquired::Tie),
         }
     }
 
@@ -212,7 +210,7 @@ impl<B: Backend> Backend for Quorum<B> {
         };
         let (key, id) = (key.clone(), id.clone());
         let longest = self.longest();
-        let fails = move |member: &Arc<Member<B>>| member.free(&key, &id, longest, false);
+        let fails = move |member: &Arc<Member<B>>| member.free_later(&key, &id, longest);
         self.agree(1, step, fails).await
     }
 
@@ -225,7 +223,7 @@ impl<B: Backend> Backend for Quorum<B> {
         let extended = self.agree(1, step, |_| {}).await?;
         if extended == Released::No {
             // A minority may have extended it, and its holder has no reason to release it.
-            self.members.iter().for_each(|member| member.free(key, id, self.longest(), false));
+            self.members.iter().for_each(|member| member.free_later(key, id, self.longest()));
         }
         Ok(extended)
     }
