@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::flaky::Fate;
 use crate::support::holder::seconds;
-use crate::support::process::{KEY, Process, TTL, id_of, request};
+use crate::support::process::{KEY, Process, TTL, id_of, milliseconds, processes, request};
 use dist_lock::backend::Text;
 use dist_lock::{Acquire, Backend};
 use tokio::task::yield_now;
@@ -104,4 +104,21 @@ async fn a_lock_that_is_released_before_its_caller_hears_of_it_is_not_held() {
 
     assert!(is_released);
     assert!(!process.believes(&id));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_another_process_has_extended_outlasts_the_lease_of_the_one_that_acquired_it() {
+    for fate in [Fate::Answered, Fate::ReplyLost] {
+        let [first, second] = processes();
+        first.store.set_for("acquire", [fate]);
+        let id = first.take(seconds(1), None).await;
+        first.watch(&id);
+        assert_eq!(second.extend(&id, TTL).await, Ok(true));
+
+        sleep(milliseconds(1500)).await;
+        assert_eq!(first.extend(&id, TTL).await, Ok(false));
+        sleep(seconds(1)).await;
+
+        assert!(second.has(&id).await, "{fate:?}");
+    }
 }

@@ -16,7 +16,7 @@ use super::{Lock, Locker};
 use crate::backend::{Backend, Text, Waiter, is_time};
 use crate::clock::Moment;
 use crate::error::{Error, Result};
-use crate::holds::{OnEnd, Past, State};
+use crate::holds::{End, OnEnd, Past, State};
 use crate::lease::SHORTEST_TTL;
 use crate::patience::{Patience, Trouble};
 use crate::rules::hold::{Answer, Hold};
@@ -84,6 +84,10 @@ impl<B: Backend> Locker<B> {
         if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
             return self.release(key, id).await;
         }
+        // What its holder was told stays true. But another process may have extended it, so it is left alone.
+        if self.holds.of(key, id, |hold, _| hold.ended()).flatten().is_some() {
+            return Ok(false);
+        }
         // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
         self.look_after_holds();
         let mut patience = Patience::new(self.patience);
@@ -121,14 +125,15 @@ impl<B: Backend> Locker<B> {
     }
 
     /// Undoes an attempt for a lock that was never answered, once that lock has ended: it may still be carried
-    /// out, and take the lock again or a place in the queue.
+    /// out, and take the lock again or a place in the queue. But not when only its lease is over: another process may
+    /// have its id, and have extended it.
     pub(super) fn undo_at_end(&self, key: &Text, waiter: Waiter) -> OnEnd {
         let (waiting, key) = (Arc::downgrade(&self.waiting), key.clone());
         // The end may be noticed by any thread.
         let runtime = Handle::try_current();
-        Box::new(move |_| {
+        Box::new(move |end| {
             let _entered = runtime.as_ref().map(Handle::enter);
-            if let Some(waiting) = waiting.upgrade() {
+            if let Some(waiting) = waiting.upgrade().filter(|_| end != End::Over) {
                 waiting.undo(&key, waiter, true);
             }
         })
