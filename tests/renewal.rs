@@ -22,6 +22,19 @@ async fn a_lock_is_renewed_at_each_third_of_its_ttl_and_no_more_often() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_is_suspect_in_time_while_its_renewal_has_no_answer() {
+    let process = Process::new();
+    let id = process.take(seconds(3), process.renewal(None)).await;
+    process.store.set_always(Fate::Silence);
+
+    sleep(seconds(1) + seconds(1) / 4).await;
+    assert_eq!(process.state(&id), State::Held);
+    sleep(seconds(1) / 2).await;
+
+    assert_eq!(process.state(&id), State::Suspect);
+}
+
+#[tokio::test(start_paused = true)]
 async fn while_renewals_fail_a_lock_is_suspect_and_it_is_held_again_when_one_succeeds() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;

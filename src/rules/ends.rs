@@ -83,9 +83,10 @@ impl Ends {
         others.map(|other| lost(other).map_or(sent, |lost| lost + LATE)).min()
     }
 
-    /// Whether a renewal has no answer yet.
-    pub fn is_renewing(&self) -> bool {
-        self.others.iter().any(|other| other.answer == 0 && !other.step.extends)
+    /// When the renewal was sent that has no answer yet.
+    pub fn renewing_since(&self) -> Option<Moment> {
+        let renewal = self.others.iter().find(|other| other.answer == 0 && !other.step.extends);
+        renewal.map(|renewal| renewal.step.sent)
     }
 
     /// A step that sets the ttl is sent at `sent`.

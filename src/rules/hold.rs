@@ -25,7 +25,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 pub enum State {
     /// Known to be ours.
     Held,
-    /// The last renewal failed, but the lease has time left.
+    /// The last renewal failed or is overdue, but the lease has time left.
     Suspect,
     /// Somebody else has it, or its lease is over.
     Lost,
@@ -133,9 +133,16 @@ impl Hold {
             Some(End::Released) => State::Released,
             None if self.releases > 0 => State::Released,
             None if self.valid_until() <= now => State::Lost,
-            None if self.failed.is_some() && self.is_renewed() => State::Suspect,
+            None if self.is_renewed() && (self.failed.is_some() || self.is_overdue(now)) => {
+                State::Suspect
+            }
             None => State::Held,
         }
+    }
+
+    /// Whether a renewal has had no answer for half the time until the next.
+    fn is_overdue(&self, now: Moment) -> bool {
+        self.ends.renewing_since().is_some_and(|sent| now - sent >= period(self.ttl) / 2)
     }
 
     /// The ttl that its holder has last set, and with which it is renewed.
@@ -231,7 +238,7 @@ impl Hold {
     /// When to tell the store its ttl next: at once where that alone can tell when the lock ends.
     pub fn next(&self) -> Option<Moment> {
         let unsure = self.ends.unsure_until(self.ttl).filter(|_| self.is_open());
-        if self.ends.is_renewing() || !(unsure.is_some() || self.is_renewed()) {
+        if self.ends.renewing_since().is_some() || !(unsure.is_some() || self.is_renewed()) {
             return None;
         }
         // The last renewals have less and less, but come no more often.
