@@ -50,8 +50,15 @@ pub fn lockers() -> Vec<Arc<Locker<Store>>> {
     lock(&LOCKERS).values().filter_map(|last| last.locker.upgrade()).collect()
 }
 
+/// The callers of all lockers, also of those that are gone: something may still be undone for them.
+pub fn callers() -> Vec<Callers> {
+    lock(&LOCKERS).values().map(|last| last.callers.clone()).collect()
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn memory(name: &str) -> Arc<Locker<Store>> {
@@ -64,6 +71,15 @@ mod tests {
 
         assert!(Arc::ptr_eq(&one, &same));
         assert!(!Arc::ptr_eq(&one, &other));
+    }
+
+    #[tokio::test]
+    async fn what_is_undone_for_a_locker_that_is_gone_can_be_waited_for() {
+        let locker = memory("undoing");
+        locker.give_back("k".into(), "id".into(), Duration::from_secs(1));
+        drop(locker);
+
+        assert!(callers().iter().any(|callers| !callers.untried().is_closed()));
     }
 
     #[test]

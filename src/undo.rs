@@ -1,4 +1,4 @@
-//! Undoing what was done for a caller that is gone, until that is confirmed.
+//! Undoing what was done for a caller that is gone, until that is confirmed or has ended by itself.
 
 use std::time::Duration;
 
@@ -37,6 +37,11 @@ impl Undo {
     pub fn new(ttl: Duration, lost: bool) -> Self {
         let ends = Instant::now().checked_add(ttl);
         Undo { ends, ttl, lost, found: FIRST_PAUSE, failed: FIRST_PAUSE }
+    }
+
+    /// What is to be undone lasts for its ttl from now on.
+    pub fn prolong(&mut self) {
+        self.ends = Instant::now().checked_add(self.ttl);
     }
 
     /// Takes the outcome of a step, which has undone something, found nothing, or failed. Returns

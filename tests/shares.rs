@@ -249,3 +249,20 @@ async fn a_share_that_was_paused_past_its_end_is_lost_and_another_has_it() {
 
     assert!(timeout(BEAT, id_of(waiter)).await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_writer_who_gives_up_in_an_outage_longer_than_its_ttl_keeps_no_reader_waiting() {
+    let [first, second] = processes();
+    first.holds_as(SHARED).await;
+    second.listens().await;
+    let writer = second.asks_as(EXCLUSIVE, BEAT, Some(BEAT));
+    sleep(BEAT / 10).await;
+    let reader = second.queues_as(SHARED).await;
+
+    second.store.set_always(Fate::NotSent);
+    assert!(writer.await.unwrap().is_err());
+    sleep(3 * BEAT / 2).await;
+    second.store.set_always(Fate::Answered);
+
+    assert!(wait_of(reader).await <= 2 * BEAT);
+}

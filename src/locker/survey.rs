@@ -59,7 +59,7 @@ impl<B: Backend> Locker<B> {
 
     /// Waits until the store has been told what callers have given up; not for long, since it may say nothing.
     pub async fn undone(&self) {
-        let _ = timeout(LEAST, self.waiting.untried.closed()).await;
+        let _ = timeout(LEAST, self.callers().untried().closed()).await;
     }
 
     /// Who holds and who waits for `keys`, without those for which nobody does.

@@ -140,7 +140,7 @@ impl Granted {
         let undo = |key| self.locker.waiting.callers.undo(key, order);
         let leaving: Vec<_> = keys.map(undo).collect();
         // Nor is it shown to whoever looks at the locks.
-        let untried = self.locker.waiting.untried.subscribe();
+        let untried = self.locker.callers().untried().subscribe();
         thread::spawn(async move {
             self.undo(order);
             drop((leaving, untried));

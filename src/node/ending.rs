@@ -69,6 +69,6 @@ async fn give_back(mailbox: &Mailbox, holder: Arc<()>) {
     join_all(lockers.iter().map(|locker| locker.end_for(&holder))).await;
     // Others may always have something to undo, and the locks left are renewed until this is gone.
     drop(holder);
-    join_all(lockers.iter().map(|locker| locker.waiting.untried.closed())).await;
+    join_all(registry::callers().iter().map(|callers| callers.untried().closed())).await;
     mailbox.until_quiet().await;
 }

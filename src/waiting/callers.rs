@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Waker;
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::backend::{Text, Waiter};
@@ -35,6 +35,7 @@ struct Shared {
     table: Mutex<Table>,
     /// Wakes whoever looks after them.
     changed: Notify,
+    untried: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +92,11 @@ impl Callers {
         }
         woken.into_iter().for_each(Waker::wake);
         changed
+    }
+
+    /// Has a receiver for everything that is to be undone and for which that was not tried yet.
+    pub fn untried(&self) -> &watch::Sender<()> {
+        &self.0.untried
     }
 
     /// The copy of `key` that all its callers can share.

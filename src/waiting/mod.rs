@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::backend::{Acquired, Backend, Handed, Held, Released, Text, Ticket, View, Wait, Waiter};
@@ -51,8 +50,6 @@ pub struct Waiting<B: Backend> {
     pub subscription: Subscription,
     /// What was released last.
     latest: Latest,
-    /// Has a receiver for everything that is to be undone and for which that was not tried yet.
-    pub untried: watch::Sender<()>,
 }
 
 impl<B: Backend> Waiting<B> {
@@ -66,7 +63,6 @@ impl<B: Backend> Waiting<B> {
             has_no_queue: AtomicBool::default(),
             subscription: Subscription::default(),
             latest: Latest::default(),
-            untried: watch::Sender::new(()),
         }
     }
 

@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 use super::Waiting;
 use super::callers::next_order;
 use crate::backend::{Backend, Text, Waiter};
+use crate::error::Error;
 use crate::patience::{LEAST, Trouble};
 use crate::rules::line::Order;
 use crate::task::in_background;
@@ -19,7 +20,7 @@ pub type Undone = oneshot::Receiver<()>;
 
 impl<B: Backend> Waiting<B> {
     /// Leaves the queue for `key`, and releases the lock if it was granted. This goes on in the
-    /// background until it is confirmed or the ttl is over.
+    /// background until it is confirmed, or the ttl is over and nobody here waits for `key`.
     ///
     /// `lost`: an attempt was never answered, so it may still be carried out after a step that found
     /// nothing to undo, or after another attempt.
@@ -37,7 +38,7 @@ impl<B: Backend> Waiting<B> {
     ) -> Undone {
         let (waiting, key) = (self.clone(), key.clone());
         let (tell, undone) = oneshot::channel::<()>();
-        let mut untried = Some(self.untried.subscribe());
+        let mut untried = Some(self.callers.untried().subscribe());
         let mut leaving = Some((self.callers.undo(&key, order), tell));
         in_background(async move {
             let mut undo = Undo::new(waiter.ttl, lost);
@@ -62,6 +63,12 @@ impl<B: Backend> Waiting<B> {
                         leaving.failed(Trouble { since, error: error.clone() });
                     }
                     _ => drop(leaving.take()),
+                }
+                // A place in the queue has no ttl: the beats of the other waiters here keep it.
+                if step.as_ref().is_err_and(Error::is_passing)
+                    && waiting.callers.with(&key, |of_key| of_key.queue.rhythm().is_some())
+                {
+                    undo.prolong();
                 }
                 if !undo.goes_on(step).await {
                     break;
