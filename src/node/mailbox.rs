@@ -95,13 +95,14 @@ impl Mailbox {
 
     /// Ends a call. It completes with [`Outcome::Cancelled`] or, if it had ended already, as it
     /// did, except that a lock goes straight back. Returns `false` if it is still under way, and has to be
-    /// ended.
-    pub fn cancel(&self, call: u32) -> bool {
+    /// ended. If it `is_under_way` for sure, its end is not looked for: thousands may be cancelled in one go.
+    pub fn cancel(&self, call: u32, is_under_way: impl FnOnce() -> bool) -> bool {
         let mut mailbox = lock(&self.state);
         let is_its_end = |completion: &&mut Completion| {
             completion.call == call && completion.outcome.is_end_of_call()
         };
-        match mailbox.full.iter_mut().find(is_its_end) {
+        let end = if is_under_way() { None } else { mailbox.full.iter_mut().find(is_its_end) };
+        match end {
             Some(completion) => {
                 if matches!(completion.outcome, Outcome::Granted(_)) {
                     std::mem::replace(&mut completion.outcome, Outcome::Cancelled).give_back();
