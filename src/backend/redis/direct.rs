@@ -37,7 +37,6 @@ use super::background::Background;
 use super::opener::Opener;
 use super::pending::{self, Pending};
 use super::primary::Left;
-use super::socket::Halves;
 use super::wire::Wire;
 use crate::backend::{Ear, Text};
 use crate::clock::Moment;
@@ -49,9 +48,11 @@ mod busy;
 mod here;
 mod last_answers;
 mod link;
+mod state;
 
 pub use here::{poll_for, put};
 use link::Link;
+use state::{Phase, State, close_if_done, lose};
 
 /// Tells the thread that its link is open and has to be [attached](Direct::attach).
 pub type Opened = Box<dyn Fn() + Send + Sync>;
@@ -71,45 +72,8 @@ pub struct Direct {
     state: Mutex<State>,
 }
 
-struct State {
-    phase: Phase,
-    /// Steps that leave at the next flush, or once the link is open.
-    outbox: Vec<Pending>,
-    /// No more calls will use the link: it closes with its last answer.
-    is_retired: bool,
-    /// Closes the link when its server is no longer the primary.
-    leaving: Option<Task>,
-    /// Finds out whether the server answers over another connection.
-    probe: Option<Task>,
-    /// When the thread last looked at the link.
-    looked: Instant,
-    /// When others last asked in its place.
-    relieved: Moment,
-    /// Looks whether the thread is busy.
-    watch: Option<Task>,
-}
-
-enum Phase {
-    Closed,
-    /// The tokio thread is opening it.
-    Opening,
-    /// It is open, to a replica or not, and has to be attached.
-    Waiting(Halves, bool, Left),
-    Open(Link),
-}
-
 impl Direct {
     pub(super) fn new(background: Arc<Background>, opened: Opened, ear: Ear) -> Arc<Self> {
-        let state = State {
-            phase: Phase::Closed,
-            outbox: Vec::new(),
-            is_retired: false,
-            leaving: None,
-            probe: None,
-            looked: Instant::now(),
-            relieved: Moment::now(),
-            watch: None,
-        };
         Arc::new(Direct {
             opener: background.opener.clone(),
             _counted: background.threads.clone(),
@@ -117,7 +81,7 @@ impl Direct {
             background,
             opened,
             ear,
-            state: Mutex::new(state),
+            state: Mutex::new(State::new()),
         })
     }
 
@@ -161,7 +125,7 @@ impl Direct {
         }
         match &state.phase {
             Phase::Open(line) if !line.wire.takes_more(self.opener.terms()) => {}
-            Phase::Open(line) if !line.is_spent(self.opener.terms()) => self.send(&mut state),
+            Phase::Open(line) if !line.is_spent(self.opener.terms()) => self.send(state),
             Phase::Open(..) | Phase::Closed => {
                 // The thread that reads from the old connection closes it when that ends.
                 if let Phase::Open(spent) = std::mem::replace(&mut state.phase, Phase::Opening) {
@@ -215,7 +179,7 @@ impl Direct {
             state.phase = phase;
             return None;
         };
-        if state.is_retired && state.is_quiet() {
+        if state.is_done() {
             return None;
         }
         // The server was replaced since: what it grants is lost.
@@ -228,7 +192,7 @@ impl Direct {
         let wire = Wire::new(false, is_replica, Moment::now());
         state.phase = Phase::Open(Link { wire, socket, is_to_hear: false });
         state.leaving = Some(Task::start(leave(Arc::downgrade(self), left)));
-        self.send(&mut state);
+        self.send(state);
         Some(descriptor)
     }
 
@@ -250,7 +214,7 @@ impl Direct {
             tokio::spawn(self.clone().send_on());
         }
         let wakes_in_vain = !messages.is_empty() && !self.background.serves_one_thread();
-        if (state.is_retired || wakes_in_vain) && state.is_quiet() {
+        if state.is_done() || wakes_in_vain && state.is_quiet() {
             lose(state, Cause::new("the connection was closed"));
         } else {
             drop(state);
@@ -296,17 +260,17 @@ impl Direct {
     pub fn retire(&self) {
         let mut state = self.state();
         state.is_retired = true;
-        if state.is_quiet() {
-            lose(state, Cause::new("the connection was closed"));
-        }
+        close_if_done(state);
     }
 
-    fn send(self: &Arc<Self>, state: &mut State) {
+    fn send(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let steps = std::mem::take(&mut state.outbox);
         let Phase::Open(line) = &mut state.phase else { return };
         if line.send(steps, &self.background) {
             tokio::spawn(self.clone().send_on());
         }
+        // The callers of all these steps may have given up.
+        close_if_done(state);
     }
 
     /// Sends what the system did not take at once.
@@ -331,25 +295,6 @@ impl Direct {
     }
 }
 
-impl State {
-    fn is_quiet(&self) -> bool {
-        let is_quiet = match &self.phase {
-            Phase::Open(line) => line.wire.is_quiet(),
-            _ => true,
-        };
-        is_quiet && self.outbox.is_empty()
-    }
-
-    /// Whether a step of this lock is under way.
-    fn concerns(&self, lock: &str) -> bool {
-        let is_sent = match &self.phase {
-            Phase::Open(line) => line.wire.concerns(lock),
-            _ => false,
-        };
-        is_sent || self.outbox.iter().any(|pending| pending.step.concerns(lock))
-    }
-}
-
 /// Closes a link when its server is no longer the primary.
 async fn leave(direct: Weak<Direct>, mut left: Left) {
     left.until().await;
@@ -367,26 +312,6 @@ async fn probe(direct: Arc<Direct>) {
     {
         line.wire.answers_others(Moment::now());
     }
-}
-
-/// Gives up the connection; all steps fail.
-fn lose(mut state: MutexGuard<'_, State>, cause: Cause) {
-    let phase = match &state.phase {
-        // The attempt to open it ends by itself.
-        Phase::Opening => Phase::Opening,
-        _ => Phase::Closed,
-    };
-    let phase = std::mem::replace(&mut state.phase, phase);
-    let outbox = std::mem::take(&mut state.outbox);
-    drop(state);
-    if let Phase::Open(Link { wire, socket, .. }) = phase {
-        if !wire.is_quiet() {
-            socket.forget_unsent();
-        }
-        socket.shut_down();
-        wire.end(cause.clone());
-    }
-    pending::fail(outbox, &Error::Unreachable(cause));
 }
 
 impl std::fmt::Debug for Direct {

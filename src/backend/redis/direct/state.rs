@@ -1,0 +1,106 @@
+//! What a direct link is doing: its connection, and the steps that wait for that.
+
+use std::sync::MutexGuard;
+
+use tokio::time::Instant;
+
+use super::link::Link;
+use crate::backend::redis::pending::{self, Pending};
+use crate::backend::redis::primary::Left;
+use crate::backend::redis::socket::Halves;
+use crate::clock::Moment;
+use crate::error::{Cause, Error};
+use crate::task::Task;
+
+pub struct State {
+    pub phase: Phase,
+    /// Steps that leave at the next flush, or once the link is open.
+    pub outbox: Vec<Pending>,
+    /// No more calls will use the link: it closes with its last answer.
+    pub is_retired: bool,
+    /// Closes the link when its server is no longer the primary.
+    pub leaving: Option<Task>,
+    /// Finds out whether the server answers over another connection.
+    pub probe: Option<Task>,
+    /// When the thread last looked at the link.
+    pub looked: Instant,
+    /// When others last asked in its place.
+    pub relieved: Moment,
+    /// Looks whether the thread is busy.
+    pub watch: Option<Task>,
+}
+
+/// How far its connection is.
+pub enum Phase {
+    Closed,
+    /// The tokio thread is opening it.
+    Opening,
+    /// It is open, to a replica or not, and has to be attached.
+    Waiting(Halves, bool, Left),
+    Open(Link),
+}
+
+impl State {
+    pub fn new() -> Self {
+        State {
+            phase: Phase::Closed,
+            outbox: Vec::new(),
+            is_retired: false,
+            leaving: None,
+            probe: None,
+            looked: Instant::now(),
+            relieved: Moment::now(),
+            watch: None,
+        }
+    }
+
+    /// Whether it is retired, and nothing is under way any more.
+    pub fn is_done(&self) -> bool {
+        self.is_retired && self.is_quiet()
+    }
+
+    /// Whether no step is under way.
+    pub fn is_quiet(&self) -> bool {
+        let is_quiet = match &self.phase {
+            Phase::Open(line) => line.wire.is_quiet(),
+            _ => true,
+        };
+        is_quiet && self.outbox.is_empty()
+    }
+
+    /// Whether a step of this lock is under way.
+    pub fn concerns(&self, lock: &str) -> bool {
+        let is_sent = match &self.phase {
+            Phase::Open(line) => line.wire.concerns(lock),
+            _ => false,
+        };
+        is_sent || self.outbox.iter().any(|pending| pending.step.concerns(lock))
+    }
+}
+
+/// Closes the connection if nothing will need it again.
+pub fn close_if_done(state: MutexGuard<'_, State>) {
+    if state.is_done() {
+        lose(state, Cause::new("the connection was closed"));
+    }
+}
+
+/// Gives up the connection; all steps fail.
+pub fn lose(mut state: MutexGuard<'_, State>, cause: Cause) {
+    let phase = match &state.phase {
+        // The attempt to open it ends by itself.
+        Phase::Opening => Phase::Opening,
+        _ => Phase::Closed,
+    };
+    let phase = std::mem::replace(&mut state.phase, phase);
+    let outbox = std::mem::take(&mut state.outbox);
+    drop(state);
+    if let Phase::Open(Link { wire, socket, .. }) = phase {
+        if !wire.is_quiet() {
+            socket.forget_unsent();
+        }
+        socket.shut_down();
+        wire.end(cause.clone());
+    }
+    pending::fail(outbox, &Error::Unreachable(cause));
+}
