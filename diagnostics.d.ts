@@ -73,7 +73,7 @@ export interface ExtendMessage {
   /** The fencing token of the lock that was extended, if it was acquired in this process. */
   fencingToken: number | undefined
 
-  /** `over`: the lock was gone already. `released`: `ttl` was zero or less. `failed`: see `error`. */
+  /** `over`: the lock was gone already. `released`: `ttl` was less than 3. `failed`: see `error`. */
   outcome: 'extended' | 'released' | 'over' | 'failed'
 
   /** The requested time to live, in milliseconds. */

@@ -30,7 +30,8 @@ export interface LockDetails {
   release(callback: index.ErrorCallback): void
 
   /**
-   * Sets the remaining time to `milliseconds` from now. Also works detached from the object.
+   * Sets the remaining time to `milliseconds` from now; less than 3 releases the lock. Also works detached from
+   * the object.
    *
    * Returns `true`, or `false` if the lock is over: released or expired. Then stop: somebody else may hold
    * the resource already.
@@ -91,9 +92,10 @@ export interface Lock extends index.LockDetails {
 
   /**
    * - `held`: proven to be yours.
-   * - `suspect`: the last renewal failed, but there is time left.
+   * - `suspect`: the last renewal failed or its answer is overdue, but there is time left.
    * - `lost`: taken away or expired. Somebody else may hold the resource.
-   * - `released`: by `release`; at least until its first ttl is over, also by `releaseLock` or `close` in this process.
+   * - `released`: by `release`; at least until its first ttl is over, also by `close`, and by `releaseLock` of a manager
+   *   in this process that shares the connection.
    */
   readonly state: 'held' | 'suspect' | 'lost' | 'released'
 

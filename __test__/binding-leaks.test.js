@@ -4,6 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
+const distLock = require('..')
 const { runChild } = require('./support/child.js')
 const { eventually } = require('./support/outcome.js')
 const { sharedRedis } = require('./support/redis.js')
@@ -226,4 +227,24 @@ test('what a test runner loads into a context of its own is collected with that'
   const { said, errors } = await runChild(t, {}, program, ['--expose-gc'])
 
   assert.deepEqual(said, [['collected'], ['acquired', 'lock:left']], errors)
+})
+
+test('a client that changes its database again and again does not make its manager grow', async (t) => {
+  const client = new (require('ioredis-5'))(redis.port, redis.host)
+  t.after(() => client.disconnect())
+  const locks = distLock(client)
+  const held = await locks.acquire('held all along')
+  const looks = t.mock.method(require('../lib/engine.js'), 'census')
+  const change = async (at) => {
+    await client.select(at % 2)
+    looks.mock.resetCalls()
+    await locks.getAcquiredLock('a')
+    return looks.mock.callCount()
+  }
+  const counts = []
+
+  for (let at = 1; at <= 40; at++) counts.push(await change(at))
+
+  assert.deepEqual(counts.slice(-2), counts.slice(8, 10))
+  assert.equal(await held.release(), true)
 })

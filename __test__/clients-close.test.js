@@ -7,7 +7,8 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('..')
 const { clientKinds } = require('./support/clients.js')
 const { eventually } = require('./support/outcome.js')
-const { sharedRedis } = require('./support/redis.js')
+const { startProxy } = require('./support/proxy.js')
+const { sharedRedis, startRedis } = require('./support/redis.js')
 
 const redis = sharedRedis()
 
@@ -134,4 +135,43 @@ test('a client that gives up and is connected again keeps its locks, except one 
   await sleep(lock.remaining + 100)
 
   assert.equal(await lock.release(), true)
+})
+
+test('a holder whose client was closed and opened again hears that its lock is taken away', async (t) => {
+  const client = new (require('ioredis-5'))(redis.port, redis.host)
+  t.after(() => client.disconnect())
+  const locks = distLock(client)
+  const lock = await locks.acquire('reopened')
+  client.disconnect()
+  await once(client, 'end')
+  await assert.rejects(locks.acquire('other'), { code: 'ERR_LOCK_CLOSED' })
+  await client.connect()
+  assert.equal(lock.state, 'held')
+  const channel = `dist-lock:process:${lock.id.slice(0, 13)}`
+  await eventually(async () => (await redis.command('PUBSUB', 'NUMSUB', channel))[1], 'it listens')
+
+  await distLock(redis.url, { commandTimeout: 4000 }).forceRelease('reopened')
+
+  await eventually(() => lock.state === 'lost', 'it is lost')
+})
+
+test('a manager that is closed while it connects for a call leaves no connection', async (t) => {
+  const server = await startRedis(t)
+  const proxy = await startProxy(t, server)
+  const client = new (require('ioredis-5'))(proxy.port, proxy.host)
+  const locks = distLock(client)
+  await client.ping()
+  // So many go over the connection of the other thread, and one alone does not.
+  await Promise.all(Array.from({ length: 30 }, () => locks.getAcquiredLock('a')))
+  let greet
+  proxy.delay.reply = new Promise((resolve) => (greet = resolve))
+  const call = locks.getAcquiredLock('a')
+  await once(proxy, 'connection')
+
+  client.disconnect()
+  await assert.rejects(call, { code: 'ERR_LOCK_CLOSED' })
+  greet()
+
+  const isAlone = async () => !/ name=dist-lock /.test(await server.command('CLIENT', 'LIST'))
+  await eventually(isAlone, 'all are closed')
 })

@@ -56,4 +56,5 @@ test('close({ release: true }) waits for the lock that an aborted request gives 
   await locks.close({ release: true })
 
   assert.deepEqual(await redis.lockKeys(), [])
+  assert.equal(locks.stats().waiting, 0)
 })

@@ -124,7 +124,8 @@ test('`run` starts its command at once though another node hangs', async (t) => 
 })
 
 test('several locks are had behind an earlier call though another node hangs', async () => {
-  const [locks] = cluster.twoManagers()
+  // Connections of its own, which have not found out yet whether there is a queue.
+  const [locks] = cluster.twoManagers({ commandTimeout: 4999 })
   const tag = `{${await cluster.namesOn([cluster.standby[0]], '')}}`
   const other = cluster.primaries[2]
   await (await locks.acquire(tag)).release()

@@ -308,7 +308,7 @@ test('locks are counted as held, released, extended or lost, also after closing'
   // Redis counts a little longer than their holder may.
   await eventually(async () => !(await redis.command('EXISTS', 'lock:e')), 'it is gone')
   await a.extend(5000)
-  await a.release()
+  await a.extend(2) // less than any lock can have
   await redis.command('DEL', 'lock:b')
   assert.equal(await b.release(), false)
 

@@ -170,6 +170,22 @@ test('requests fail when their locks are deleted, and those who wait are served'
   assert.deepEqual(await Promise.all(waiting), ['a', 'b'])
 })
 
+test('the lock of a request says that it is lost for as long as its callback goes on', async () => {
+  const locks = distLock('memory:long lost')
+  let lock
+  const request = locks.request('a', { ttl: 100 }, (held) => {
+    lock = held
+    return locks.forceRelease('a').then(() => new Promise(() => {}))
+  })
+  await assert.rejects(request, { name: 'AbortError' })
+
+  // By then it may be forgotten, in favour of others.
+  await new Promise((resolve) => setTimeout(resolve, 400))
+  await Promise.all(Array.from({ length: 200 }, (_, at) => locks.acquire(`other ${at}`)))
+
+  assert.equal(lock.state, 'lost')
+})
+
 test('requests fail when the server lost its memory, and those who wait are served', async () => {
   const locks = openLocks()
   const { request } = await holdForEver(locks, 'a', { mode: 'shared' })

@@ -7,6 +7,7 @@ const { carryOut } = require('./dispatch.js')
 const engine = require('./engine.js')
 const { LockError } = require('./errors.js')
 const { Lock } = require('./lock.js')
+const { SHORTEST_TTL } = require('./options.js')
 const { OPERATIONS } = require('./outbox.js')
 
 /** One call of a manager: what it submits to the core, and how the answer looks to the caller. */
@@ -298,9 +299,9 @@ class Extend extends Change {
     return channels.extend
   }
 
-  /** Without any time left, the lock ends. */
+  /** With less time than any lock can have, it ends. */
   get outcome() {
-    return this.milliseconds > 0 ? 'extended' : 'released'
+    return this.milliseconds < SHORTEST_TTL ? 'released' : 'extended'
   }
 
   /** The event loop may have been blocked since Redis answered, until the lock was over again. */

@@ -4,6 +4,7 @@ const { controllerHere } = require('./abort.js')
 const { Date, performance } = require('./clock.js')
 const engine = require('./engine.js')
 const { LockLostError } = require('./errors.js')
+const { SHORTEST_TTL } = require('./options.js')
 
 /** Stops renewing a lock when its object is garbage-collected. */
 const collected = new FinalizationRegistry(({ locker, id }) => engine.forget(locker.number, id))
@@ -20,7 +21,7 @@ let caller
  * and `extendLock` at each call, because programs may replace those.
  */
 class Lock {
-  #locks
+  #manager
   #locker
   /** Its key in Redis. */
   #name
@@ -42,7 +43,7 @@ class Lock {
    * @param {number} [ttl]   how long it can be held at most, in milliseconds
    */
   constructor({ manager, locker, name, resource, key }, id, owner, token, ttl = 0) {
-    this.#locks = manager.locks
+    this.#manager = manager
     this.#locker = locker
     this.#name = name
     this.#resource = resource
@@ -76,7 +77,7 @@ class Lock {
 
   /** Notes that it was released, or has `milliseconds` from when that was `asked` for. */
   static changed(lock, milliseconds, asked) {
-    if (milliseconds <= 0) lock.#isReleased = true
+    if (milliseconds < SHORTEST_TTL) lock.#isReleased = true
     else if (lock.#left < Infinity) {
       const left = milliseconds - (performance.now() - asked)
       lock.#left = engine.remaining(lock.#locker.number, lock.#id) || left
@@ -107,7 +108,7 @@ class Lock {
 
   get remaining() {
     if (this.#isReleased) return 0
-    if (!this.#isOfAnother) engine.rely(this.#locker.number)
+    if (!this.#isOfAnother) this.#rely()
     const remaining = engine.remaining(this.#locker.number, this.#id)
     if (remaining > 0 || !this.#isOfAnother) return remaining
     return Math.max(0, this.#left)
@@ -116,7 +117,7 @@ class Lock {
   get state() {
     if (this.#isReleased) return 'released'
     if (this.#isOfAnother) return undefined
-    engine.rely(this.#locker.number)
+    this.#rely()
     const state = engine.state(this.#locker.number, this.#id)
     if (state !== 'unknown') return state
     // It was released by its id, or it ended so long ago that nobody remembers how: at least for its ttl, a loss is known.
@@ -172,6 +173,12 @@ class Lock {
     this.#endsByDate = Date.now() + milliseconds
   }
 
+  /** Has its process hear if it is taken away, also if its client was closed and opened again. */
+  #rely() {
+    const manager = this.#manager
+    engine.rely((manager.isClosed ? this.#locker : manager.reopen(this.#locker)).number)
+  }
+
   async #release() {
     return await this.#ask('releaseLock')
   }
@@ -185,7 +192,7 @@ class Lock {
     const before = caller
     caller = this
     try {
-      return this.#locks[method](this.#resource, this.#id, ...args)
+      return this.#manager.locks[method](this.#resource, this.#id, ...args)
     } finally {
       caller = before
     }

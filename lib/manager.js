@@ -140,15 +140,18 @@ class Manager {
   #letGoOfIdle() {
     // A release that waits for the client is no call yet.
     if (this.unfinished.size > 0) return
-    const lostIn = (lockers) => engine.census(lockers, this.number).lost
+    /** Several lockers for the same Redis know the same locks. */
+    const adds = (kind, locker, others) =>
+      engine.census([locker, ...others], this.number)[kind] >
+      engine.census(others, this.number)[kind]
     for (const locker of this.#lockers) {
       const isCalled = (call) => call?.manager === this && call.locker === locker
       if (locker === this.#locker || engine.calls.some(isCalled)) continue
-      if (engine.census([locker], this.number).held > 0) continue
+      const open = this.lockers.filter((other) => other !== locker && !other.isClosed)
+      if (adds('held', locker, open)) continue
       this.#lockers.delete(locker)
-      // Another locker for the same Redis may know the same locks.
-      const others = [...this.#lockers, ...this.#lockersBefore]
-      if (lostIn([locker, ...others]) > lostIn(others)) this.#lockersBefore.push(locker)
+      if (adds('lost', locker, [...this.#lockers, ...this.#lockersBefore]))
+        this.#lockersBefore.push(locker)
       locker.letGo(this)
     }
   }

@@ -243,6 +243,7 @@ module.exports = {
   DEFAULTS,
   ALONE,
   LONGEST_TIMER,
+  SHORTEST_TTL,
   STEAL,
   boolean,
   current,

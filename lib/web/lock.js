@@ -43,7 +43,8 @@ class WebLock {
   }
 
   get state() {
-    return this.#lock.state
+    // The core forgets a loss after a while.
+    return ['gone', 'over'].includes(this.#end.how) ? 'lost' : this.#lock.state
   }
 
   get signal() {

@@ -62,6 +62,12 @@ class AcquireForRequest extends Acquire {
   isRequest = true
 
   renews() {}
+
+  /** The request has to learn of its lock even if a listener aborts it. */
+  publish(lock) {
+    this.resolve(lock)
+    super.publish(lock)
+  }
 }
 
 /** Runs the callback while holding the lock; rejects as soon as the lock is lost. */
