@@ -72,7 +72,6 @@ pub fn is_unknown(message: &str) -> bool {
 pub fn info(reply: Value) -> Option<String> {
     match reply {
         Value::BulkString(text) => Some(String::from_utf8_lossy(&text).into_owned()),
-        Value::VerbatimString { text, .. } => Some(text),
         _ => None,
     }
 }
@@ -121,6 +120,7 @@ pub fn acquired(value: Value) -> Result<Acquired> {
             };
             Ok(Acquired::Waits(view(fields)?, ticket))
         }
+        // Not from the server: `Background::ask_again` marks so the refusal of what was asked twice.
         Value::Attribute { data, .. } => match acquired(*data)? {
             joined @ Acquired::Waits(_, Some(_)) => Ok(joined),
             refused => Ok(Acquired::ForNow(Box::new(refused))),

@@ -2,7 +2,7 @@
 //! dropped under any policy but `noeviction`.
 //!
 //! **A question that only serves a warning delays nobody.** Whether a server may evict locks is
-//! asked once, behind the first steps on a new connection, and nothing waits for the answer. `CONFIG GET`
+//! asked behind the very first steps, and nothing waits for the answer. Only once: a gateway may hang up on that. `CONFIG GET`
 //! would say it in fewer words than `INFO`, but is refused more often.
 
 use redis::Value;

@@ -57,7 +57,7 @@ function steps.acquire(lock, queue, id, owner, terms, wait)
       queued = 1
       call('HSET', lock, 'queued', queued)
     end
-    if kind == FOREIGN then met_version_2(queue) end
+    if kind == FOREIGN then note_version_2(queue) end
   end
   local alone = kind == OURS and not capacity
   local done, left

@@ -14,7 +14,7 @@ function steps.beat(lock, queue, id, owner, terms, delay)
     queued = 1
     call('HSET', lock, 'queued', queued)
   elseif kind == FOREIGN and known then
-    met_version_2(queue)
+    note_version_2(queue)
   end
   local alone = kind == OURS and not capacity
   local left

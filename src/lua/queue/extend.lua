@@ -17,7 +17,7 @@ function steps.extend_share(lock, queue, id, ttl)
   if not share then return 0 end
   local number = tonumber(ttl)
   local left = call('PTTL', lock)
-  -- PEXPIRE refuses what is no time. A lock lasts as long as its longest share.
+  -- PEXPIRE refuses what is no time. The key lasts at least as long as the longest share.
   call('PEXPIRE', lock, ttl)
   if left > number then call('PEXPIRE', lock, left) end
   local over, token, owner = read_share(share)

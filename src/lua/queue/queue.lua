@@ -363,7 +363,7 @@ local function take_ahead(lock, queue, id, owner, ttl, asked)
 end
 
 -- Note that a version-2 process holds the lock.
-local function met_version_2(queue)
+local function note_version_2(queue)
   call('ZADD', queue, -(now() + SEEN), 'version-2')
   call('ZADD', queue, 'NX', -now() / 1000, 'theirs')
   call('ZREM', queue, 'window', 'shut', 'pause')

@@ -84,7 +84,7 @@ local function open_shares(lock, id, owner, ttl, token, capacity, queued)
   if queued then call('HSET', lock, 'queued', queued) end
 end
 
--- Write down a new or renewed share. The lock lasts as long as its longest share.
+-- Write down a new or renewed share. The key lasts at least as long as the longest share.
 local function write_share(lock, id, owner, ttl, token)
   local over = now() + ttl
   call('HSET', lock, '=' .. id, write_down(over, token, owner))
