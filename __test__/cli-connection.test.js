@@ -177,14 +177,16 @@ test('a server that wants a client certificate gets it from files', async (t) =>
     cli(t, ['ls', '--url', `rediss://127.0.0.1:${redis.tlsPort}`, ...args], env)
   const cert = ['--cert', client.certFile]
 
-  const [without, half, missing, right] = [
+  const [without, half, missing, swapped, right] = [
     await ls(),
     await ls(...cert),
     await ls(...cert, '--key', 'no-such-file'),
+    await ls('--cert', client.keyFile, '--key', client.certFile),
     await ls(...cert, '--key', client.keyFile),
   ]
 
-  assert.match(without.stderr, /it wants a client certificate/)
+  assert.match(without.stderr, /it wants a client certificate: pass --cert and --key /)
+  assert.match(swapped.stderr, /^dist-lock: Expected --cert to be a certificate in PEM/)
   assert.match(half.stderr, /^dist-lock: Expected both --cert and --key\n/)
   assert.match(missing.stderr, /^dist-lock: Expected --key to be a file that can be read/)
   assert.deepEqual([without.code, half.code, missing.code], [69, 64, 64])

@@ -8,9 +8,19 @@ class UsageError extends Error {}
 
 /** The message for people, and the exit code. */
 function explain(error) {
-  if (error instanceof UsageError) return { code: exitCodes.USAGE, text: error.message }
-  if (error instanceof LockError) return { code: exitCodes.REDIS, text: error.message }
+  if (error instanceof UsageError)
+    return { code: exitCodes.USAGE, text: withOurOptions(error.message) }
+  if (error instanceof LockError)
+    return { code: exitCodes.REDIS, text: withOurOptions(error.message) }
   return { code: exitCodes.BUG, text: error?.stack ?? String(error) }
+}
+
+/** What is a TLS option to programs has another name here, and there is none for a passphrase. */
+function withOurOptions(message) {
+  if (!message.includes('TLS option')) return message
+  return message
+    .replace(/(?:the TLS options? )?`(cert|key)`/gi, '--$1')
+    .replace('pass its passphrase as `passphrase`', 'pass one without a passphrase')
 }
 
 module.exports = { UsageError, explain }
