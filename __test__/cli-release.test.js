@@ -1,11 +1,12 @@
 'use strict'
 
-// `dist-lock release` where many hold the lock; `cli-ls.test.js` has the rest.
+// `dist-lock release` where many hold the lock, or nobody is named; `cli-ls.test.js` has the rest.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('..')
 const { cliHere } = require('./support/cli.js')
+const { startRedis } = require('./support/redis.js')
 
 test('of many who held a lock, some are named, and with --json all', async () => {
   const locks = distLock('memory:cli-release')
@@ -21,4 +22,13 @@ test('of many who held a lock, some are named, and with --json all', async () =>
     owners,
   )
   assert.equal(released.stdout, 'released shop, which a, b, c, d, e and 2 more held\n')
+})
+
+test('a lock that has no owner is released without naming one', async (t) => {
+  const redis = await startRedis(t)
+  await redis.command('SET', 'lock:a', 'text')
+
+  const { stdout } = await cliHere(['release', '--url', redis.url, 'a'])
+
+  assert.equal(stdout, 'released a\n')
 })

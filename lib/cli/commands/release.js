@@ -48,8 +48,9 @@ async function execute({ values, positionals }) {
   const { held } = await queryOne(manager, name)
   const refusal = refuse(name, held, token)
   const released = refusal === undefined && (await free(locks, name, token, mode))
+  const whose = held.some(({ owner }) => owner) ? `, which ${inWords(held, 'owner')} held` : ''
   const inLetters = released
-    ? `released ${shown(name)}, which ${inWords(held, 'owner')} held`
+    ? `released ${shown(name)}${whose}`
     : (refusal ?? `${shown(name)} has just been released`)
   stdout.writeLines([values.json ? printableJson({ name, released, held }, 2) : inLetters])
   return released ? exitCodes.OK : exitCodes.NO
