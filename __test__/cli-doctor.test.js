@@ -178,20 +178,22 @@ test('findings follow from the facts', () => {
     handoff: 900,
     clock: { ahead: 5000, within: 1 },
   }
-  const level = (facts, name) => check(facts).find((finding) => finding.name === name)?.level
+  const level = (facts, name) =>
+    check({ ...facts, servers: [{ info: facts.info }] }).find((finding) => finding.name === name)
+      ?.level
 
   for (const name of ['memory', 'replication', 'clients', 'hand-off', 'latency'])
     assert.equal(level(facts, name), 'warning', name)
   assert.equal(level(facts, 'clock'), 'note')
   const guarded = { ...facts, info: { ...facts.info, min_slaves_good_slaves: '2' } }
-  assert.equal(level(guarded, 'replication'), 'ok')
+  assert.equal(level(guarded, 'replication'), 'warning')
   const failing = { ...facts, info: { ...facts.info, aof_last_write_status: 'err' } }
   assert.equal(level(failing, 'persistence'), 'problem')
 })
 
 /** The finding of one check on a server that answers to INFO with these fields. */
 function finding(name, { mode = { mode: 'queue' }, refusal, ...info }) {
-  const facts = { connecting: 1, mode, ...(refusal ? { refusal } : { info }) }
+  const facts = { connecting: 1, mode, servers: [refusal ? { refusal } : { info }] }
   return check(facts).find((finding) => finding.name === name)
 }
 

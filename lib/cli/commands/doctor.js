@@ -6,7 +6,7 @@ const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, address, connect, serversOf } = require('../connection.js')
 const { check } = require('../doctor/checks.js')
 const { gather } = require('../doctor/facts.js')
-const { UsageError } = require('../errors.js')
+const { UsageError, explain } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
@@ -42,6 +42,8 @@ async function execute({ values, positionals }) {
   if (positionals.length > 0) throw new UsageError('doctor takes no arguments, only options')
   const samples = number('samples', values.samples ?? '200', 1, MOST_SAMPLES)
   const servers = serversOf(values)
+  // Refuses servers that do not go together, as the other commands do.
+  connect(values, {}, servers)
   const all = []
   for (const server of servers) {
     try {
@@ -62,6 +64,7 @@ async function execute({ values, positionals }) {
 const TOGETHER = {
   mode: { mode: 'classic', reason: 'several independent servers have no queue together' },
   handoff: undefined,
+  isOneOfSeveral: true,
 }
 
 /** Checks one server. */
@@ -78,7 +81,8 @@ async function examine(values, server, samples, isAlone) {
 }
 
 /** What is known of a server where no lock can be taken. */
-function failure(values, server, { message }) {
+function failure(values, server, error) {
+  const { text: message } = explain(error)
   const url = address(connect(values, {}, [server]).source.settings())
   return { url, healthy: false, findings: [{ name: 'server', level: 'problem', message }] }
 }

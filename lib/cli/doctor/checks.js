@@ -22,7 +22,7 @@ const problem = (message, advice) => ({ level: 'problem', message, advice })
 /** Services that manage Redis allow no CONFIG. */
 const set = (setting) => `Set ${setting}, by CONFIG SET or in the settings of your service.`
 
-/** @type {[name: string, check: (facts: import('./facts.js').Facts) => Omit<Finding, 'name'> | undefined][]} */
+/** @type {[name: string, check: (facts: import('./facts.js').Facts & import('./facts.js').Server) => Omit<Finding, 'name'> | undefined][]} */
 const CHECKS = [
   ['server', server],
   ['role', role],
@@ -38,12 +38,24 @@ const CHECKS = [
 ]
 
 /** @returns {Finding[]} */
-function check(facts) {
-  const findings = CHECKS.map(([name, check]) => ({ name, ...check(facts) }))
-  return findings.filter(({ level }) => level !== undefined)
+function check({ servers, ...facts }) {
+  return CHECKS.flatMap(([name, check]) => {
+    const all = servers.map((server) => ({ name, ...check({ ...facts, ...server }) }))
+    const worst = all.reduce((worst, next) => (gravity(next) > gravity(worst) ? next : worst))
+    if (worst.level === undefined) return []
+    const meant = servers.filter((_, at) => all[at].message === worst.message)
+    if (meant.length === servers.length) return worst
+    const addresses = meant.map(({ address }) => address).join(', ')
+    return { ...worst, message: `${addresses}: ${worst.message}` }
+  })
 }
 
-function server({ info, refusal, connecting }) {
+function gravity({ level }) {
+  return ['ok', 'note', 'warning', 'problem'].indexOf(level)
+}
+
+function server({ info, refusal, silence, connecting }) {
+  if (silence !== undefined) return problem(silence)
   const answered = `answered after ${inWords(connecting)}`
   if (refusal !== undefined) {
     return note(
@@ -147,10 +159,16 @@ function memory({ info }) {
   )
 }
 
-function persistence({ info }) {
+function persistence({ info, isOneOfSeveral }) {
   if (info?.aof_enabled === undefined) return
   if (info.aof_last_write_status === 'err') {
     return problem('the append-only file cannot be written', 'Look at the disk of the Redis host.')
+  }
+  if (info.aof_enabled === '1' && isOneOfSeveral) {
+    return note(
+      'there is an append-only file, but it does not say whether that has the latest locks after a crash',
+      'Look at its settings: independent servers need appendfsync always.',
+    )
   }
   if (info.aof_enabled === '1') return ok('the append-only file keeps locks over a restart')
   return warning(
@@ -164,9 +182,6 @@ function replication({ info, mode }) {
   const replicas = Number(info.connected_slaves)
   if (replicas === 0) return note('no replicas: none takes over when this server fails')
   const count = `${replicas} ${replicas === 1 ? 'replica' : 'replicas'}`
-  if (info.min_slaves_good_slaves !== undefined) {
-    return ok(`${count}, and writes stop where too few of them follow`)
-  }
   return warning(
     `${count}: after a failover two processes may hold the same lock`,
     [

@@ -14,13 +14,19 @@ const resource = () => `dist-lock:doctor:${randomUUID()}`
  * What doctor finds out about a server.
  *
  * @typedef {object} Facts
- * @property {Record<string, string>} [info]   the fields of INFO, if this user may run it
- * @property {string} [refusal]   why this user may not
+ * @property {Server[]} servers   itself, or the primaries of a Cluster
  * @property {{ mode: 'queue' | 'classic', reason?: string }} mode
  * @property {number} connecting   milliseconds until the first answer
  * @property {{ median: number, p99: number, samples: number }} latency   of an acquire and its release
  * @property {number} [handoff]   milliseconds from a release to the grant over another connection
  * @property {{ ahead: number, within: number }} [clock]   of the server, in milliseconds
+ * @property {boolean} [isOneOfSeveral]   whether it is one of several independent servers
+ *
+ * @typedef {object} Server
+ * @property {string} [address]   in a Cluster
+ * @property {Record<string, string>} [info]   the fields of INFO, if this user may run it
+ * @property {string} [refusal]   why this user may not
+ * @property {string} [silence]   why there was no answer
  */
 
 /**
@@ -34,31 +40,48 @@ const resource = () => `dist-lock:doctor:${randomUUID()}`
 async function gather(manager, other, samples) {
   const { locks } = manager
   const started = performance.now()
-  const facts = await describe(manager)
+  const servers = await describe(manager)
   const connecting = performance.now() - started
-  if (facts.info && !keepsLocks(facts.info)) return { ...facts, connecting }
+  if (!servers.every(keepsLocks)) return { servers, connecting }
 
   const mode = await locks.info()
+  if (mode.mode === 'classic') await mustHaveAllSlots(locks)
   const { latency, clock } = await measure(locks, samples)
   const handoff = mode.mode === 'queue' ? await measureHandoff(locks, other.locks) : undefined
-  return { ...facts, connecting, mode, latency, clock, handoff }
+  return { servers, connecting, mode, latency, clock, handoff }
 }
 
+/** @returns {Promise<Server[]>} */
 async function describe(manager) {
   try {
     const text = await dispatch(new Describe(manager, ''))
-    return text === undefined ? {} : { info: fields(text) }
+    return text === undefined ? [{}] : text.split(/^(?=# Primary )/m).map(readServer)
   } catch (error) {
     // Who may take locks need not be allowed to run INFO, and some proxies do not know it. What else is wrong, the first
     // lock will say.
     if (error.code !== 'ERR_LOCK_REDIS') throw error
-    return { refusal: error.message }
+    return [{ refusal: error.message }]
   }
 }
 
-/** Whether this server grants locks at all; if not, its role says why. */
-function keepsLocks({ role, redis_mode: kind }) {
-  return kind !== 'sentinel' && (role === undefined || role === 'master')
+function readServer(text) {
+  const address = /^# Primary (.+)/.exec(text)?.[1]
+  const { refusal, silence, ...info } = fields(text)
+  return refusal || silence ? { address, refusal, silence } : { address, info }
+}
+
+/** Whether this server grants locks at all; if not, its role or its silence says why. */
+function keepsLocks({ silence, info: { role = 'master', redis_mode: kind } = {} }) {
+  return !silence && kind !== 'sentinel' && role === 'master'
+}
+
+/** A node of a Cluster grants some locks, so one name proves nothing. To look, unlike to lock, leaves no key in a slot. */
+async function mustHaveAllSlots(locks) {
+  const look = () =>
+    locks.getAcquiredLock(resource()).catch((error) => {
+      if (error.redisCode === 'MOVED') throw error
+    })
+  await Promise.all(Array.from({ length: 32 }, look))
 }
 
 /** The fields of INFO by name. */

@@ -216,7 +216,9 @@ async fn a_node_that_hangs_does_not_keep_another_from_saying_what_it_is() {
     all.seeds.extend(seed.seeds);
     all.node.connect_timeout = 10 * LIMIT;
     let (knows, successor) = (Known::default(), None);
-    let fake = Fake { answer: "$4\r\ntext\r\n", knows, last: 0, successor };
+    let last = other.local_addr().unwrap().port();
+    knows.store(last, Ordering::SeqCst);
+    let fake = Fake { answer: "$4\r\ntext\r\n", knows, last, successor };
     tokio::spawn(fake.serve(other));
 
     let described = timeout(LIMIT, Cluster::new(id::process(), all).unwrap().describe()).await;

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -143,11 +144,18 @@ impl Topology {
         map.nodes().filter_map(settles).max()
     }
 
-    /// What the first node that answers says of itself.
+    /// What each primary says of itself, below a line `# Primary host:port`. Of one that says nothing,
+    /// the field `refusal` or `silence` tells why.
     pub async fn describe(&self) -> Result<String> {
-        let ask = |endpoint| async { self.opener.elsewhere(endpoint).describe().await };
-        let questions = self.candidates().into_iter().map(ask);
-        attempts::first(questions, ASK_ANOTHER).await.map_err(gravest)
+        let ask = |node: Arc<Node>| async move {
+            let text = match self.opener.elsewhere(node.endpoint().clone()).describe().await {
+                Ok(text) => text,
+                Err(error) if error.redis_code().is_some() => format!("refusal:{error}"),
+                Err(error) => format!("silence:{error}"),
+            };
+            format!("# Primary {}\n{text}\n", node.endpoint())
+        };
+        Ok(join_all(self.primaries().await?.into_iter().map(ask)).await.concat())
     }
 
     /// Whether there is a connection to any node now.
