@@ -1,9 +1,17 @@
 #!/usr/bin/env node
 'use strict'
 
+const fs = require('node:fs')
+const tty = require('node:tty')
 const exitCodes = require('../lib/cli/exit-codes.js')
 const { stderr, stdout } = require('../lib/cli/output.js')
 const { exitCodeOf, onSignal } = require('../lib/cli/signals.js')
+
+// As it exits, Node resets the terminals that it began with, and aborts if one was hung up, unless that is closed.
+const terminals = [0, 1, 2].filter((fd) => tty.isatty(fd))
+process.on('exit', () => {
+  for (const fd of terminals) if (!tty.isatty(fd)) fs.closeSync(fd)
+})
 
 start(process.argv.slice(2)).then(async (end) => {
   await Promise.all([stdout.written, stderr.written])

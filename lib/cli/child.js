@@ -1,6 +1,7 @@
 'use strict'
 
 const { spawn } = require('node:child_process')
+const { randomUUID } = require('node:crypto')
 const { setTimeout: sleep } = require('node:timers/promises')
 const tty = require('node:tty')
 const { Family } = require('./family.js')
@@ -52,6 +53,8 @@ class Child {
       () => this.#family?.signal('SIGSTOP', true),
       () => this.#family?.signal('SIGCONT', true),
     )
+    const mark = hasTerminal ? randomUUID() : undefined
+    if (mark) env = { ...env, DIST_LOCK_RUN: mark }
     this.ended = new Promise((resolve, reject) => {
       // If this throws (because of arguments that are too long), `ended` rejects, too.
       const child = spawn(file, args, { env, stdio: 'inherit', detached: hasGroup })
@@ -59,7 +62,7 @@ class Child {
       if (child.pid === undefined) return
 
       this.pid = child.pid
-      this.#family = new Family(this.pid, hasGroup)
+      this.#family = new Family(this.pid, hasGroup, mark)
       const looking =
         hasTerminal && setInterval(() => this.#family.signal(0), LOOK_INTERVAL).unref()
       child.once('close', async (code, signal) => {

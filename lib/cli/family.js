@@ -16,12 +16,15 @@ class Family {
   #ours
   /** What was last seen of each process, by its id. */
   #known
+  #mark
 
   /**
    * @param {number} command   its process id
    * @param {boolean} leadsGroup   whether it has a process group of its own
+   * @param {string} [mark]   a text that only its environment has: in our process group, that tells whose an orphan is
    */
-  constructor(command, leadsGroup) {
+  constructor(command, leadsGroup, mark) {
+    this.#mark = mark
     this.#command = command
     this.#group = leadsGroup ? command : undefined
     this.#known = new Map([[command, { group: this.#group }]])
@@ -66,7 +69,7 @@ class Family {
       const before = this.#known.get(pid)
       // Ids are used again.
       const isSame = before && (before.started ?? started) === started
-      return isSame || group === this.#group
+      return isSame || group === this.#group || (group === this.#ours && isMarked(pid, this.#mark))
     }
     this.#known = new Map(living.filter(isKnown))
     for (const ancestor of this.#known.keys()) {
@@ -81,6 +84,15 @@ function isAlive(group, all) {
   // Where nobody waits for orphans, as in many containers, those that have ended stay in the group. And those of other
   // users may be missing in the list.
   return exists(-group) && (members.length === 0 || members.some(({ hasEnded }) => !hasEnded))
+}
+
+function isMarked(pid, mark) {
+  try {
+    return mark !== undefined && fs.readFileSync(`/proc/${pid}/environ`).includes(mark)
+  } catch {
+    // It has ended or belongs to another user, or this is not Linux.
+    return false
+  }
 }
 
 /** Returns the code of the error, if there is one: EPERM if it belongs to another user. */
