@@ -175,7 +175,7 @@ async function wait(locks, resource, request, signal, tell) {
       if (!error.redisCode) throw error
     })
     await Promise.race([answered, aborted(signal)])
-    sayForWhom(locks, resource, waiting.signal, tell)
+    sayForWhom(locks, resource, request, waiting.signal, tell)
     const options = { timeout, ttl, owner, signal, autoExtend: true, ...sharing }
     return await locks.acquire(resource, options)
   } catch (error) {
@@ -188,12 +188,14 @@ async function wait(locks, resource, request, signal, tell) {
 }
 
 /** Says who has the lock if we still wait for it after a second. */
-async function sayForWhom(locks, resource, waiting, tell) {
+async function sayForWhom(locks, resource, request, waiting, tell) {
   try {
     await sleep(1000, undefined, { signal: waiting })
     const holder = await locks.getAcquiredLock(resource)
     if (!holder || waiting.aborted) return
     const { key, owner } = holder
+    // While we wait for replicas, the lock is ours.
+    if (request.minReplicas > 0 && owner === request.owner) return
     const { DIST_LOCK_KEY: outerKey, DIST_LOCK_OWNER: outerOwner } = process.env
     const isInside = key === outerKey && owner === outerOwner
     const advice = isInside ? ', which waits for this command to end' : ''
@@ -246,33 +248,44 @@ async function hold(lock, child, command, request, tell, signal) {
   if (stopped === 'lost') return exitCodes.LOST
   // One that could not run has done nothing, and another host may still do it.
   const left = child.pid ? Math.ceil(began + minHold - performance.now()) : 0
-  const wasHeld = await letGo(lock, left, request, tell, signal)
-  return stopped || wasHeld === false ? exitCodes.LOST : end
+  const wasLost = await letGo(lock, left, request, tell, signal)
+  return stopped || wasLost ? exitCodes.LOST : end
 }
 
 /**
  * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself, since nobody
- * renews it once we have ended. Returns `false` if it was gone. A failure does not make the command fail: the ttl ends
- * the lock.
+ * renews it once we have ended. Returns whether it may have been gone before the command had ended. A failure does not
+ * make the command fail: the ttl ends the lock.
  */
 async function letGo(lock, left, { ttl }, tell, signal) {
-  // So short an extension may be over before its answer comes, which would look like a loss.
-  if (left > 0 && left <= 1000) {
-    await sleep(left)
-    left = 0
-  }
+  const ended = performance.now()
+  // A shorter extension may be over before its answer comes.
+  const isKept = left > 1000
+  const certain = Math.min(lock.remaining, isKept ? left : Infinity)
+  const inTime = (answer) => Promise.race([answer, runsOut(signal)])
   try {
-    const answer = left > 0 ? lock.extend(left) : lock.release()
-    const wasHeld = await Promise.race([answer, runsOut(signal)])
-    if (!wasHeld) tell('lost', {}, 'the lock was gone before the command had ended', 'trouble')
-    else if (left > 0) tell('kept', { remaining: left }, `kept for ${inWords(left)}`)
+    let isHeld = await inTime(left > 0 ? lock.extend(isKept ? left : ttl) : lock.release())
+    // Only this first answer tells of the command's time, unless it is so late that the lock may have expired since.
+    const isLate = certain > 0 && performance.now() - ended >= certain
+    if (!isHeld && !isLate) {
+      tell('lost', {}, 'the lock was gone before the command had ended', 'trouble')
+      return true
+    }
+    if (isHeld && left > 0 && !isKept) {
+      await sleep(Math.max(0, ended + left - performance.now()))
+      isHeld = await inTime(lock.release())
+    }
+    const message = 'the lock was gone after the command had ended'
+    if (!isHeld) tell('not-released', { message }, message, 'trouble')
+    else if (isKept) tell('kept', { remaining: left }, `kept for ${inWords(left)}`)
     else tell('released', {}, 'released')
-    return wasHeld
   } catch (error) {
     const { text } = explain(error)
-    const message = `not released, so it is free within ${inWords(Math.max(ttl, left))}: ${text}`
+    const what = isKept ? 'not kept for --min-hold, so it may be' : 'not released, so it is'
+    const message = `${what} free within ${inWords(ttl)}: ${text}`
     tell('not-released', { code: error.code, message: text }, message, 'trouble')
   }
+  return false
 }
 
 /** Whoever has sent a signal does not wait long for an answer of Redis. */

@@ -1,0 +1,106 @@
+'use strict'
+
+// What `dist-lock run` does and says once its command has ended.
+
+const assert = require('node:assert/strict')
+const { once } = require('node:events')
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+const distLock = require('..')
+const { cli, hasTerminals, shellOnTerminal } = require('./support/cli.js')
+const { eventually } = require('./support/outcome.js')
+const { startProxy } = require('./support/proxy.js')
+const { sharedRedis } = require('./support/redis.js')
+
+const redis = sharedRedis()
+
+const WORK = ['sh', '-c', 'echo works; read end; exit 3']
+
+/** Runs a command that ends while Redis cannot be reached. */
+async function endCutOff(t, ...args) {
+  const proxy = await startProxy(t, redis)
+  const running = cli(t, ['run', '--verbose', '--url', proxy.url, ...args, '--', ...WORK])
+  await running.said('works')
+  proxy.refuse()
+  proxy.hangUp()
+  running.child.stdin.end('end\n')
+  await running.said('the command ended with 3')
+  return { proxy, running }
+}
+
+test('a lock that expires while its release is held up was not lost to the command', async (t) => {
+  const { proxy, running } = await endCutOff(t, '--ttl', '2s', 'late')
+
+  await eventually(async () => (await redis.command('EXISTS', 'lock:late')) === 0, 'it expires')
+  await proxy.accept()
+
+  const { code, stderr } = await running
+  assert.equal(code, 3)
+  assert.match(stderr, /: the lock was gone after the command had ended\n$/)
+})
+
+test('nor was one that is taken away in the last second of --min-hold', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
+  await running.said('works')
+  running.child.stdin.end('end\n')
+  // The lock is asked for at once. If it is not, this goes on before the second is over.
+  await Promise.race([once(proxy, 'reply'), sleep(700)])
+
+  await distLock(redis.url).forceRelease('short')
+
+  assert.equal((await running).code, 3)
+})
+
+test('a lock that was gone before the last second of --min-hold was lost', async (t) => {
+  const running = cli(t, ['run', '--url', redis.url, '--min-hold', '1s', 'gone', '--', ...WORK])
+  await running.said('works')
+
+  await redis.command('DEL', 'lock:gone')
+  running.child.stdin.end('end\n')
+
+  assert.equal((await running).code, 79)
+})
+
+test('a lock that cannot be kept for --min-hold is said to be free after its ttl', async (t) => {
+  const { running } = await endCutOff(t, '--connect-timeout', '1s', '--min-hold', '5m', 'kept')
+
+  const { code, stderr } = await running
+
+  assert.equal(code, 3)
+  assert.match(stderr, /: not kept for --min-hold, so it may be free within 30 s: /)
+})
+
+test('on a terminal, what has lost its parent is stopped with the command', async (t) => {
+  if (!hasTerminals || !fs.existsSync('/proc/self/environ')) return t.skip('only on Linux')
+  const running = shellOnTerminal(t, 'run orphan -- sh -c "$JOB"', {
+    DIST_LOCK_URL: redis.url,
+    JOB: '(sh -c "$WORKER" &); echo left; exec sleep 30',
+    WORKER: "trap 'echo got TERM; exit' TERM; echo works; sleep 30 & wait",
+  })
+  await Promise.all([running.said('works'), running.said('left')])
+
+  await distLock(redis.url).forceRelease('orphan')
+
+  assert.match((await running).stdout, /got TERM/)
+})
+
+test('when its terminal is closed, it ends with the exit code of the command', async (t) => {
+  if (!hasTerminals) return t.skip('there is no script(1) here')
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
+  t.after(() => fs.rmSync(directory, { recursive: true, force: true }))
+  const FILE = path.join(directory, 'code')
+  const script = 'set +m; ulimit -c 0; trap : HUP; run closed -- sh -c "$JOB"; echo $? > "$FILE"'
+  const JOB = "trap '' HUP; echo works; read end; exit 3"
+  const running = shellOnTerminal(t, script, { DIST_LOCK_URL: redis.url, FILE, JOB })
+  await running.said('works')
+
+  running.child.kill('SIGKILL')
+
+  const code = () => fs.readFileSync(FILE, { encoding: 'utf8', flag: 'a+' })
+  await eventually(() => code() !== '', 'it ends')
+  assert.equal(code(), '3\n')
+})
