@@ -143,7 +143,11 @@ function watch(client) {
 
   // After a disconnect() while it reconnects, `manuallyClosing` stays true even once it is connected again.
   client.on('connecting', () => (memory.isReopened = client.manuallyClosing))
-  client.on('close', () => memory.session.lost())
+  client.on('close', () => {
+    // It drops some commands without a word. Those that it sends again are heard again.
+    memory.session.expectNoAnswers()
+    memory.session.lost()
+  })
   client.on('connect', () => memory.session.connected())
   client.on('ready', () => (memory.unsentLogin = undefined))
 
@@ -160,11 +164,10 @@ function watch(client) {
 
 function hear({ status, condition }, memory, command) {
   const { name, args } = command
-  const isAuth = name === 'auth'
-  if (isAuth && isSame(args, condition?.auth)) return undefined
+  if (status === 'connect' && isHandshake(command, condition)) return undefined
   // Until it is connected, it keeps commands for later.
   if (status !== 'ready' && status !== 'connect') {
-    if (isAuth) memory.unsentLogin = session.loginOf(args)
+    if (name === 'auth') memory.unsentLogin = session.loginOf(args)
     return undefined
   }
   const answered = memory.session.hear(name, () => args)
@@ -183,9 +186,11 @@ function hear({ status, condition }, memory, command) {
   return undefined
 }
 
-/** Whether these are the arguments with which it logs in by itself. */
-function isSame(args, auth) {
-  return String(args.flat()) === String(auth)
+/** Whether a command only says what the client believes already, as those do that it sends by itself when it connects. */
+function isHandshake({ name, args }, { select, auth }) {
+  if (name === 'select') return String(args) === String(select)
+  if (name === 'auth') return String(args) === String(auth)
+  return name === 'hello' && [`3,AUTH,${auth}`, `3,AUTH,default,${auth}`].includes(String(args))
 }
 
 function isCommand(name) {

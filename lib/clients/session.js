@@ -1,9 +1,8 @@
 'use strict'
 
 // What a client does not say is heard. Some forget a `SELECT` or an `AUTH` of a transaction or a raw command, and
-// some believe one that Redis refused. So `clients/session.js` hears each command that changes the session, with
-// its answer, and what it knows ends with the connection: the next one is as the client believes. No other command
-// of the client is touched.
+// some believe one that Redis refused. So each command that changes the session is heard, with its answer, and what
+// is known ends with the connection: the next one is as the client believes. No other command of the client is touched.
 
 const { isNativeError } = require('node:util').types
 const { isSame } = require('../same.js')
@@ -48,6 +47,12 @@ class Session {
     }
     this.#transaction.push(effect)
     return undefined
+  }
+
+  /** What Redis has not answered yet no longer counts. */
+  expectNoAnswers() {
+    this.database.expectNoAnswers()
+    this.login.expectNoAnswers()
   }
 
   /** The connection is gone. The next one is in the database that the client believes in. */
@@ -203,6 +208,10 @@ class Told {
       if (isDone && said.number > (this.#known?.number ?? 0)) this.#known = { ...said }
       this.confirm()
     }
+  }
+
+  expectNoAnswers() {
+    this.#unanswered = []
   }
 
   forget() {
