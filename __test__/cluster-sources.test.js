@@ -172,7 +172,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     const { cluster: nodes } = cluster.source
     const client = new Cluster(nodes, {
       keyPrefix: 'mine:',
-      redisOptions: { password: PASSWORD, ...(name === 'ioredis-3' && { keyPrefix: 'mine:' }) },
+      redisOptions: { password: PASSWORD },
       scaleReads: 'slave',
       lazyConnect: true,
     })
@@ -206,6 +206,16 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     }
     await Promise.all(['disconnect', 'quit'].map(closeBy))
     await eventually(async () => (await cluster.lockKeys()).length === 0, 'they are free')
+  })
+
+  test(`${name}: a prefix in redisOptions counts only if the client uses it`, async (t) => {
+    const redisOptions = { password: PASSWORD, keyPrefix: 'mine:' }
+    const client = new Cluster(cluster.source.cluster, { redisOptions })
+    t.after(() => client.disconnect())
+
+    const key = await client.eval('return KEYS[1]', 1, 'a')
+
+    assert.equal(`${toSource(client).prefix()}a`, key)
   })
 
   test(`${name}: natMap is followed, and what cannot be reproduced is refused`, (t) => {
@@ -262,6 +272,17 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
     await worksOnAll(locks)
     await client.close()
     await assert.rejects(locks.acquire('a'), { code: 'ERR_LOCK_CLOSED' })
+  })
+
+  test(`${name}: a cluster client that was opened and closed between two calls is closed`, async () => {
+    const rootNodes = [{ url: cluster.primaries[0].url }]
+    const client = createCluster({ rootNodes, defaults: { password: PASSWORD } })
+    const source = toSource(client)
+
+    await client.connect()
+    await client.close()
+
+    assert.equal(source.closed(), true)
   })
 
   test(`${name}: a lock is not renewed after the cluster client was closed`, async (t) => {

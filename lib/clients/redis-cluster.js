@@ -19,7 +19,11 @@ module.exports = {
     return sockets.map(refuseSocket).find(Boolean)
   },
 
-  remember: (client) => ({ opened: client.isOpen }),
+  remember(client) {
+    const memory = { opened: client.isOpen }
+    for (const event of ['connect', 'disconnect']) client.on(event, () => (memory.opened = true))
+    return memory
+  },
 
   read(client) {
     const options = client._options
