@@ -111,6 +111,32 @@ test('the options of redis for TLS and for a Cluster are settings', () => {
   assert.deepEqual([cluster.addresses, password], [[{ host: 'one', port: 7000 }], 'pw'])
 })
 
+test('settings beside `rootNodes` apply, unless `defaults` has them', () => {
+  const natMap = { 'there:6379': { host: 'two', port: 6379 } }
+  const beside = { rootNodes: [{ url: 'redis://one' }], natMap, tls: true, password: 'beside' }
+
+  const { cluster, tls, password } = settingsOf(beside)
+
+  assert.deepEqual([cluster.natMap, Boolean(tls), password], [natMap, true, 'beside'])
+  assert.equal(settingsOf({ ...beside, defaults: { password: 'pw' } }).password, 'pw')
+})
+
+test('`sentinelTLS` beside a URL applies', () => {
+  const url = 'rediss+sentinel://one?name=m'
+
+  const { sentinels } = settingsOf({ url, sentinelTLS: { servername: 'two' } })
+
+  assert.equal(sentinels.tls.servername, 'two')
+})
+
+test('settings with the same user and the same function for the password are equal', () => {
+  const password = () => 'pw'
+  const of = (username) => settingsOf({ ...SERVER, username, password })
+
+  assert.deepEqual(of('ada'), of('ada'))
+  assert.notDeepEqual(of('ada'), of('eve'))
+})
+
 const OF_REDIS = [
   { url: 'redis://ada:p%40w@one:7000/1' },
   { url: 'redis://one/2', database: 3, password: 'pw' },
@@ -188,6 +214,11 @@ for (const [what, input, message] of [
     'a node of a Cluster without a URL',
     { rootNodes: [{ url: undefined }] },
     '; `rootNodes` must be a list such as [{ url }]',
+  ],
+  [
+    'a socket beside the nodes of a Cluster',
+    { rootNodes: [{ url: 'redis://one' }], socket: { tls: true } },
+    '; `socket` belongs into `rootNodes` or `defaults`',
   ],
   ['a port that is no number', { host: 'one', port: true }, '; got true'],
   ['a list as the database', { host: 'one', db: [] }, '; got an array'],

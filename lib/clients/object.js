@@ -153,9 +153,16 @@ function refuseValues({ username, password, credentials, keyPrefix, tls, host })
   if (tls?.host && tls.host !== host) return '`tls` has another `host`: pass it as `host`'
 }
 
-/** Turns a function that returns a password into `credentials`. */
+const askers = new WeakMap()
+
+/** Turns a function that returns a password into `credentials`: always the same, so that managers share a connection. */
 function withPassword(username, password) {
-  return async () => ({ username, password: await password() })
+  if (!askers.has(password)) askers.set(password, new Map())
+  const byUser = askers.get(password)
+  if (!byUser.has(username)) {
+    byUser.set(username, async () => ({ username, password: await password() }))
+  }
+  return byUser.get(username)
 }
 
 function quoted(name) {

@@ -17,6 +17,8 @@ module.exports = {
     if (rootNodes && !(Array.isArray(rootNodes) && rootNodes.every(namesServer))) {
       return '`rootNodes` must be a list such as [{ url }]'
     }
+    const misplaced = rootNodes && OF_NODES.find((name) => input[name])
+    if (misplaced) return `\`${misplaced}\` belongs into \`rootNodes\` or \`defaults\``
     if (rootNodes) return redisCluster.refuse({ _options: { rootNodes, defaults } })
     if (socket && typeof socket !== 'object') return '`socket` must be an object'
     // The client would ignore it.
@@ -34,7 +36,7 @@ module.exports = {
 
   /** @returns {object} the same in the names of our settings */
   translate({ url: address, socket, database, credentialsProvider, ...settings }) {
-    if (settings.rootNodes) return { ...settings, ...redisCluster.read({ _options: settings }) }
+    if (settings.rootNodes) return ofCluster(settings)
     const all = { ...settings, ...(socket && ofSocket(socket)) }
     all.db ??= database
     // As in the clients, it goes before a password.
@@ -45,13 +47,23 @@ module.exports = {
     if (!address) return all
     const said = saidBy(address, all)
     // The options of TLS are beside those of the socket.
-    return { ...all, ...said, tls: all.tls || (said.tls && (socket ?? said.tls)) }
+    const tls = all.tls || (said.tls && (socket ?? said.tls))
+    return { ...all, ...said, tls, sentinelTLS: all.sentinelTLS || said.sentinelTLS }
   },
 }
 
 /** Otherwise the client would take it for localhost. */
 function namesServer(node) {
   return Boolean(node?.url || node?.socket?.host)
+}
+
+const OF_NODES = ['url', 'socket', 'credentialsProvider']
+
+/** Our own settings apply where `defaults` says nothing. */
+function ofCluster(settings) {
+  const said = redisCluster.read({ _options: settings })
+  for (const name in said) said[name] ??= settings[name] || undefined
+  return { ...settings, ...said }
 }
 
 const OF_SOCKET = ['host', 'port', 'family', 'path', 'tls']
