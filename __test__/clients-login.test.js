@@ -14,6 +14,7 @@ const ALL = '~* &* +@all'
 const users = { default: `on nopass ${ALL}`, ada: `on >secret ${ALL}`, eve: `on nopass ${ALL}` }
 
 const redis = sharedRedis({ users })
+const guarded = sharedRedis({ password: 'pw' })
 
 async function assertSame(client, kind) {
   client.on('error', () => {})
@@ -43,7 +44,18 @@ for (const kind of clientKinds.filter((kind) => kind.has('username'))) {
     })
   }
 
+  if (name.startsWith('io')) continue
+
+  test(`${name}: a database that is NaN is none, as to the client`, async (t) => {
+    await assertSame(open(t, { db: NaN }), kind)
+  })
+
   if (!/^redis-(client-)?[56]/.test(name)) continue
+
+  test(`${name}: a user beside a URL with a password is who it is to the client`, async (t) => {
+    const url = `redis://:pw@127.0.0.1:${guarded.port}`
+    await assertSame(open(t, { url, username: 'ada' }), kind)
+  })
 
   for (const RESP of [undefined, 2, 3]) {
     test(`${name}: with RESP ${RESP}, a user without a password is who it is to the client`, async (t) => {
@@ -132,4 +144,14 @@ test('options of redis with a password and a provider are what they are to the c
 
   assert.equal(settings.username, undefined)
   assert.deepEqual(await settings.credentials(), { username: 'ada', password: 'secret' })
+})
+
+test('a user without a password whom a function gives is not the default user', async () => {
+  const credentials = () => ({ username: 'ada' })
+  const locks = distLock(
+    { host: '127.0.0.1', port: redis.port, credentials },
+    { connectTimeout: 1000 },
+  )
+
+  await assert.rejects(locks.acquire('a'), /WRONGPASS/)
 })

@@ -28,7 +28,7 @@ module.exports = {
       host: socket?.host,
       port: socket?.port,
       family: socket?.family,
-      db: memory ? memory.session.database.value : options?.database,
+      db: memory ? memory.session.database.value : databaseOf(client),
       username,
       password,
       credentials,
@@ -54,6 +54,11 @@ function saysHello(client, { RESP } = client.options ?? {}) {
   return '_keyPrefix' in client ? RESP !== 2 : Boolean(RESP)
 }
 
+/** The database of its options. It selects none for `NaN`. */
+function databaseOf({ options }) {
+  return options?.database || 0
+}
+
 /** As whom it logs in. Version 4 knows nothing of a `credentialsProvider`. */
 function loginBy(client) {
   const { options } = client
@@ -75,7 +80,7 @@ function watch(client) {
   const memory = {
     opened: client.isOpen,
     /** The database that it selects again when it reconnects. */
-    kept: selected(client) ?? client.options?.database ?? 0,
+    kept: selected(client) ?? databaseOf(client),
     session: new Session(
       () => memory.kept,
       () => loginBy(client),
@@ -131,7 +136,7 @@ function hearFive(client, memory) {
     const { kept } = memory
     session.lost()
     session.connected()
-    memory.kept = client.options?.database ?? 0
+    memory.kept = databaseOf(client)
     session.database.tell(kept)(true)
   })
 }

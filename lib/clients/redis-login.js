@@ -44,10 +44,15 @@ function repeatedBy(provider, options) {
   if (known) return known
   const text = String(provider.credentials).replace(/\s+/g, ' ')
   const isTheirs =
-    text === OF_OPTIONS ? readsThese(options, provider) : text === OF_URL && options.url
+    text === OF_OPTIONS ? readsThese(options, provider) : text === OF_URL && isOfUrl(options)
   if (!isTheirs) return undefined
   repeated.set(provider, options)
   return options
+}
+
+/** A URL with a password and no user leaves the `username` beside it in the options, though it does not count. */
+function isOfUrl({ url, username }) {
+  return url && !(username && String(url).includes('//:'))
 }
 
 /** Such a provider reads its options before it returns. */
