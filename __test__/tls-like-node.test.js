@@ -207,6 +207,15 @@ for (const [what, table, prepare] of tables) {
   }
 }
 
+test('a PKCS #12 file with a rare encryption is refused for that', () => {
+  const options = { pfx: pkcs12('-certpbe', 'camellia-256-cbc'), passphrase }
+
+  assert.throws(() => distLock({ host: '127.0.0.1', port: strict.tlsPort, tls: options }), {
+    message:
+      'The TLS option `pfx` cannot be used: its encryption is not supported; export it again, with AES',
+  })
+})
+
 test('checkServerIdentity gets what Node passes to it', async () => {
   const asked = []
   const checkServerIdentity = (host, { subject, fingerprint256, raw }) => {

@@ -31,7 +31,7 @@ const DIGESTS = {
  */
 function decrypt(algorithm, secret, passphrase) {
   const [name, parameters] = elements(algorithm.content)
-  const { cipher, key, iv } = keyBy[name.content.toString('hex')](parameters, passphrase)
+  const { cipher, key, iv } = lookUp(keyBy, name)(parameters, passphrase)
   const decipher = createDecipheriv(cipher, key, iv)
   return Buffer.concat([decipher.update(secret), decipher.final()])
 }
@@ -41,10 +41,10 @@ const keyBy = {
     const [derivation, encryption] = elements(parameters.content)
     const [salt, rounds, ...more] = elements(elements(derivation.content)[1].content)
     const [name, iv] = elements(encryption.content)
-    const [cipher, length] = CIPHERS[name.content.toString('hex')]
+    const [cipher, length] = lookUp(CIPHERS, name)
     // The length of the key may come before the digest.
     const digest = more.find(({ tag }) => tag !== rounds.tag)
-    const hash = digest ? DIGESTS[elements(digest.content)[0].content.toString('hex')] : 'sha1'
+    const hash = digest ? lookUp(DIGESTS, elements(digest.content)[0]) : 'sha1'
     const key = pbkdf2Sync(passphrase, octets(salt), numberIn(rounds), length, hash)
     return { cipher, key, iv: octets(iv) }
   },
@@ -55,6 +55,12 @@ const keyBy = {
       derive(purpose, length, passphrase, octets(salt), numberIn(rounds))
     return { cipher: 'des-ede3-cbc', key: derived(1, 24), iv: derived(2, 8) }
   },
+}
+
+function lookUp(algorithms, name) {
+  const found = algorithms[name.content.toString('hex')]
+  if (!found) throw new Error('unsupported algorithm')
+  return found
 }
 
 function numberIn({ content }) {

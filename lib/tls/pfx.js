@@ -34,7 +34,7 @@ function readPfx(value, passphraseOfAll) {
 /** In words of our own: those of OpenSSL might repeat what it was given. */
 function whyNot({ message }, passphrase) {
   if (/unsupported/i.test(message)) {
-    return 'Node does not support its encryption; export it again, with AES'
+    return 'its encryption is not supported; export it again, with AES'
   }
   if (/mac verify/i.test(message)) {
     return passphrase ? '`passphrase` is not its passphrase' : 'pass its passphrase as `passphrase`'
