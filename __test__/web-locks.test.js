@@ -175,6 +175,53 @@ onRedis(({ open, source }) => {
     assert.deepEqual(pending, [])
   })
 
+  test('query does not list a request as waiting whose lock was stolen', async () => {
+    const locks = open()
+    const end = gate()
+    const robbed = []
+    // Only now and then does the answer come before the request hears of the theft.
+    for (let round = 0; round < 10; round++) {
+      robbed.push(locks.request(`${round}`, () => end.promise).catch(() => {}))
+      robbed.push(locks.request(`${round}`, { steal: true }, () => end.promise))
+
+      const { pending } = await locks.query()
+
+      assert.deepEqual(pending, [])
+    }
+    end.open()
+    await Promise.all(robbed)
+  })
+
+  test('query lists a request once whose owner ends in half a character', async () => {
+    const locks = open()
+    const end = gate()
+    const done = locks.request('a', { owner: '🔒'[0] }, () => end.promise)
+
+    const { held, pending } = await locks.query()
+
+    assert.deepEqual([held.length, pending.length], [1, 0])
+    end.open()
+    await done
+  })
+
+  test('query names the lock without a name, also if there is no prefix', async () => {
+    const locks = open({ keyPrefix: '' })
+
+    const { held } = await locks.request('', () => locks.query())
+
+    assert.equal(held.filter(({ name }) => name === '').length, 1)
+  })
+
+  test('the error of a request that waited in vain sends no commands to a terminal', async () => {
+    const locks = open()
+    const name = '\x1b[2J'
+    await locks.acquire(name)
+
+    const waited = locks.request(name, { timeout: 0 }, () => {})
+
+    await assert.rejects(waited, { message: "'�[2J' is still taken" })
+  })
+
   test('query goes through more names than one step does', async () => {
     const locks = open()
     const end = gate()

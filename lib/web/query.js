@@ -72,7 +72,7 @@ function collect(nameOf) {
   const add = (part) => {
     for ([text, at] = [part, 0]; at < text.length;) {
       const [kind, key] = [field(), field()]
-      if (key !== '') [isSideKey, name] = [SIDE_KEY.test(key), nameOf(key)]
+      if (key !== '' || name === undefined) [isSideKey, name] = [SIDE_KEY.test(key), nameOf(key)]
       const [clientId, owner, capacity, token, time] = [field(), field(), field(), field(), field()]
       if (isSideKey) continue
       const info = { name, mode: capacity === '' ? 'exclusive' : 'shared', clientId, owner }
@@ -107,6 +107,8 @@ function sort(snapshot) {
 async function missingOf({ held, pending }, clientId, asked, waits) {
   const isOurs = (info) => info.clientId === clientId
   const limit = performance.now() + MOMENT
+  /** The highest token of each name. Who has a lower one had its lock before Redis answered. */
+  const tokens = new Map(held.map(({ name, fencingToken }) => [name, fencingToken]))
   for (;;) {
     const waiting = count(pending.filter(isOurs))
     /** The locks that Redis has told, and none of the requests has, as far as they know. */
@@ -114,7 +116,8 @@ async function missingOf({ held, pending }, clientId, asked, waits) {
     const missing = asked.filter((request) => {
       const { name, mode, owner, lock } = request
       const isTold = lock && others.delete(holdOf({ name, owner, fencingToken: lock.fencingToken }))
-      return !isTold && waits(request) && !take(waiting, `${mode} ${name}`)
+      const hadIt = isTold || lock?.fencingToken < tokens.get(name)
+      return !hadIt && waits(request) && !take(waiting, `${mode} ${name}`)
     })
     // One of them may have been granted its lock, but the answer is still on its way.
     const granted = new Set(others.values())
@@ -126,7 +129,8 @@ async function missingOf({ held, pending }, clientId, asked, waits) {
 
 /** What identifies a hold among those of a manager. Without tokens, a lock has one holder. */
 function holdOf({ name, owner, fencingToken }) {
-  return JSON.stringify([name, owner, fencingToken])
+  // Half of a surrogate pair does not come back from Redis as it was.
+  return JSON.stringify([name, Buffer.from(owner).toString(), fencingToken])
 }
 
 /** Counts the locks of each mode and name. */

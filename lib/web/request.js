@@ -9,6 +9,7 @@ const { LockLostError, closed } = require('../errors.js')
 const { shown } = require('../guarded.js')
 const { Lock } = require('../lock.js')
 const { OPERATIONS } = require('../outbox.js')
+const { printable } = require('../printable.js')
 const { End } = require('./end.js')
 const { WebLock } = require('./lock.js')
 const { encode } = require('./name.js')
@@ -47,7 +48,7 @@ async function request(manager, args) {
       const work = () => hold(manager, lock, name, mode, callback)
       return await Lock.place(lock).locker.during(lock.id, work)
     }
-    if (!ifAvailable) throw new DOMException(`'${name}' is still taken`, 'TimeoutError')
+    if (!ifAvailable) throw new DOMException(`'${printable(name)}' is still taken`, 'TimeoutError')
   } finally {
     manager.requests.delete(entry)
     manager.letGo()
@@ -109,7 +110,7 @@ async function resolved(work) {
 
 /**
  * Releases the lock even if the manager was closed since. Calls `done` with `false` if it was already lost. A release
- * that fails is retried in the background.
+ * that fails is no error: it is retried as that of any lock, or else the lock ends with its `ttl`.
  */
 function release(manager, lock, done) {
   const call = new Release(manager, lock.resource, lock.id, lock)
