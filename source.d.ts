@@ -30,9 +30,10 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * that of `redis` 4. The options of that one, and of a client made by `createSentinel`, cannot be read: pass them
  * as settings. The server, database, credentials, TLS settings and key prefix of a client are read when they are
  * needed, so they may change until then. While the client is closed, so is the manager; but running requests keep their
- * locks until their callbacks end. With node_redis and ioredis, a release follows the commands that the client could not send yet, which may have been
- * given to it under the lock; it waits for them for `connectTimeout` at most, and for earlier releases. Until then, other calls
- * find the lock held.
+ * locks until their callbacks end. With one client of node_redis up to 3 or of ioredis, a release follows the commands
+ * that the client keeps until it is connected, which may have been given to it under the lock; it waits for them for
+ * `connectTimeout` at most, and for earlier releases. Until then, other calls find the lock held. That is not so with
+ * `enableAutoPipelining`, a cluster client or a list of clients: there, await your commands before you release.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient
 

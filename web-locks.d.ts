@@ -18,7 +18,8 @@ export interface WebLocks {
    * `AbortError` (a `DOMException`) as soon as the lock is stolen or lost, whatever the callback does then; a
    * `TimeoutError` if the lock is still taken after `timeout`; a `NotSupportedError` for a name that starts with `-`
    * or options that exclude each other; a `TypeError` or `RangeError` for a bad option; a {@link index.LockError}
-   * when Redis fails or cannot be reached. A release that fails is retried in the background, and is no error.
+   * when Redis fails or cannot be reached. A release that fails is no error. One without an answer, or that Redis refuses
+   * only for now, is retried in the background; after any other refusal (`NOPERM`, …) the lock stays until its `ttl` is over.
    *
    * @example
    * ```js
@@ -42,9 +43,10 @@ export interface WebLocks {
 
   /**
    * Lists who holds and who waits for the locks with this manager's `keyPrefix`, in all processes; waiters in
-   * order. Includes everything this manager has requested before. Up to 500 names of a server, or of one slot of a
-   * Cluster, are read in one consistent snapshot; where there are more, a hundred at a time, so that others need not
-   * wait for long. Goes through the keys with `SCAN`: for people and tools, not for every request of a web server.
+   * order. Includes everything this manager has requested before. The names are found first, with `SCAN`, so one that
+   * is first taken during the query may be missing. Then up to 500 names of a server, or of one slot of a Cluster, are
+   * read at one moment; where there are more, a hundred at a time, so that others need not wait for long. It is for
+   * people and tools, not for every request of a web server.
    *
    * Errors: a {@link index.LockError} when Redis fails or cannot be reached.
    *

@@ -1,8 +1,9 @@
 'use strict'
 
-// The caller's client is read, never used. Its settings are read for each call, because version 2 followed
-// `select()` and `auth()`. That costs less than a microsecond, and settings objects keep their identity while
-// nothing changes. No client of any version reports every way of being closed, so while calls wait, their client
+// No command is sent through the caller's client, but it gets listeners, and some of its methods are wrapped to hear
+// their calls (`clients/calls.js`). Its settings are read for each call, because version 2 followed `select()` and
+// `auth()`. That costs less than a microsecond, and settings objects keep their identity while nothing changes.
+// No client of any version reports every way of being closed, so while calls wait, their client
 // is checked every 25 ms; where there is no client, nothing is. A lock is released and extended where it was
 // acquired, whatever its client has selected since: otherwise it would be looked for in the wrong place, and
 // renewed on in the right one.
