@@ -14,7 +14,7 @@ const { freePort, sharedRedis, startRedis } = require('./support/redis.js')
 const { another, numbers, queueOf, queued, takeTurn, time } = require('./support/turns.js')
 
 /** What a waiter that was granted the lock without hearing of it costs the others, and a beat. */
-const CLAIM = 2000
+const OFFER = 2000
 const BEAT = 1000
 const QUEUE = queueOf('a')
 
@@ -54,7 +54,7 @@ test('a waiter whose process was killed is passed over', async (t) => {
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('a waiter whose process is stopped costs the others one claim, and waits on', async (t) => {
+test('a waiter whose process is stopped costs the others one offer, and waits on', async (t) => {
   const { held, child, waiting } = await waitBehindAChild(t)
 
   await child.kill('SIGSTOP')
@@ -63,7 +63,7 @@ test('a waiter whose process is stopped costs the others one claim, and waits on
   await child.kill('SIGCONT')
   await queued(redis, 1)
 
-  assert.ok(took < CLAIM + BEAT + NOISE, `${took} ms`)
+  assert.ok(took < OFFER + BEAT + NOISE, `${took} ms`)
   const { id, release } = await waiting
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), id, 'the stopped process took it back')
   assert.equal(await release(), true)
@@ -125,7 +125,7 @@ for (const [what, happens] of Object.entries(TROUBLES)) {
     await happens(held)
 
     const took = await time(Promise.all(turns))
-    assert.ok(took < CLAIM + BEAT + 2 * NOISE, `${took} ms`)
+    assert.ok(took < OFFER + BEAT + 2 * NOISE, `${took} ms`)
     assert.deepEqual(order, numbers(3))
     assert.deepEqual(await redis.lockKeys(), [])
   })
@@ -218,7 +218,7 @@ test('a waiter has the lock as soon as it is free though the last token was lost
     await holder.release()
 
     const took = await time(waiting)
-    assert.ok(took < CLAIM, `${took} ms`)
+    assert.ok(took < OFFER, `${took} ms`)
     await (await waiting).release()
   }
 })

@@ -64,7 +64,7 @@ test('a lock that another process hands on is granted once a replica has it', as
   const lock = await waiting
 
   assert.equal(await replica.command('HGET', lock.key, 'id'), lock.id)
-  assert.ok((await replica.command('PTTL', lock.key)) > 20_000, 'it is still the claim')
+  assert.ok((await replica.command('PTTL', lock.key)) > 20_000, 'it is still the offer')
   assert.equal(await lock.release(), true)
 })
 

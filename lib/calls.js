@@ -191,7 +191,7 @@ class Change extends Call {
     const { locker, name } =
       lock === undefined
         ? { locker: manager.lockerOf(this.id), name: manager.source.prefix() + this.key }
-        : Lock.place(lock)
+        : Lock.whereIs(lock)
     this.name = name
     this.locker = manager.reopen(locker)
   }

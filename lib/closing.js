@@ -75,9 +75,9 @@ function releaseOne(manager, heldIn, name, id) {
   return carriedOut(call, { key, name, locker: manager.reopen(heldIn) })
 }
 
-function carriedOut(call, place) {
+function carriedOut(call, where) {
   return new Promise((resolve, reject) => {
-    Object.assign(call, place, { resolve, reject })
+    Object.assign(call, where, { resolve, reject })
     carryOut(call)
   })
 }

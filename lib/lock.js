@@ -71,7 +71,7 @@ class Lock {
   }
 
   /** Where it is held. */
-  static place(lock) {
+  static whereIs(lock) {
     return { locker: lock.#locker, name: lock.#name }
   }
 

@@ -125,7 +125,7 @@ fn a_number_that_is_no_time_is_refused_whether_somebody_waits_or_not() {
 }
 
 #[test]
-fn in_redis_too_claims_end_and_silent_processes_are_passed_over() {
+fn in_redis_too_offers_end_and_silent_processes_are_passed_over() {
     let steps = [
         waits(0),
         // The first process waits behind two of the second.
@@ -139,7 +139,7 @@ fn in_redis_too_claims_end_and_silent_processes_are_passed_over() {
         Step::List { process: 0, key: 0 },
         releases(0),
         Step::Read { process: 0, key: 0 },
-        // It comes back, is granted the lock by a message and does not claim it.
+        // It comes back, is granted the lock by a message and does not ask for it.
         waits(6),
         waits(8),
         releases(2),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::process::{BEAT, TTL, id_of, milliseconds, processes, wait_of};
 use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
-use dist_lock::backend::CLAIM;
+use dist_lock::backend::OFFER;
 use dist_lock::holds::State;
 use dist_lock::{Cause, Error};
 use tokio::time::{Instant, sleep};
@@ -28,7 +28,7 @@ async fn a_holder_that_died_is_noticed_when_its_lock_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_waiter_that_died_unnoticed_costs_at_most_one_claim() {
+async fn each_waiter_that_died_unnoticed_costs_at_most_one_offer() {
     let [first, second, third, last] = processes();
     let holder = first.holds(TTL).await;
     let _dead = [second.queues().await, third.queues().await];
@@ -39,7 +39,7 @@ async fn each_waiter_that_died_unnoticed_costs_at_most_one_claim() {
     first.release(&holder).await;
 
     let waited = wait_of(waiter).await;
-    assert!(waited <= 2 * CLAIM + milliseconds(10), "{waited:?}");
+    assert!(waited <= 2 * OFFER + milliseconds(10), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,7 +172,7 @@ async fn hundreds_who_wait_in_a_process_that_has_just_died_cost_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_that_nobody_takes_goes_to_the_next_after_two_seconds() {
+async fn an_offer_that_nobody_takes_goes_to_the_next_after_two_seconds() {
     let [first, dying, third] = processes();
     let holder = first.holds_as(permits(1)).await;
     let _dead = dying.queues_as(permits(1)).await;
@@ -182,5 +182,5 @@ async fn a_claim_that_nobody_takes_goes_to_the_next_after_two_seconds() {
 
     let waited = wait_of(waiter).await;
 
-    assert!(waited <= CLAIM + milliseconds(5), "{waited:?}");
+    assert!(waited <= OFFER + milliseconds(5), "{waited:?}");
 }

@@ -8,7 +8,7 @@ use crate::support::process::{
     BEAT, KEY, Process, TTL, id_of, left_in, milliseconds, processes, request, wait_of,
 };
 use crate::support::takes;
-use dist_lock::backend::{Beat, CLAIM, Held, Message, View, Wait, Waiter};
+use dist_lock::backend::{Beat, Held, Message, OFFER, View, Wait, Waiter};
 use dist_lock::holds::State;
 use dist_lock::lease::lease;
 use dist_lock::{Acquire, Backend, Error, id};
@@ -164,12 +164,12 @@ async fn a_grant_that_is_heard_of_late_leaves_the_lock_to_whom_it_was_granted() 
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
-    second.store.delay_messages(CLAIM);
+    second.store.delay_messages(OFFER);
 
     first.release(&holder).await;
     // A beat is earlier.
     let id = id_of(waiter).await;
-    sleep(2 * CLAIM).await;
+    sleep(2 * OFFER).await;
 
     assert!(second.release(&id).await);
 }
@@ -192,17 +192,17 @@ async fn a_grant_that_is_heard_of_before_the_place_in_the_queue_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_comes_after_the_claim_gives_no_lock() {
+async fn a_message_that_comes_after_the_offer_gives_no_lock() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let late = second.queues().await;
     let next = third.queues().await;
-    second.store.delay_messages(2 * CLAIM);
+    second.store.delay_messages(2 * OFFER);
     second.store.set_for("beat", [Fate::NotSent; 1000]);
 
     first.release(&holder).await;
     id_of(next).await;
-    sleep(2 * CLAIM).await;
+    sleep(2 * OFFER).await;
 
     assert!(!late.is_finished(), "another has it");
 }
@@ -287,7 +287,7 @@ async fn a_lock_that_was_handed_on_bears_a_server_that_is_busy_soon_after() {
     first.release(&holder).await;
     let id = id_of(waiter).await;
     second.store.set_always(Fate::NeverSent);
-    sleep(3 * CLAIM).await;
+    sleep(3 * OFFER).await;
 
     assert!(!next.is_finished());
     assert_eq!(second.state(&id), State::Held);

@@ -1,4 +1,4 @@
-//! How long the memory store gives processes, claims and windows, on a clock that is paused. `tests/conformance.rs` compares
+//! How long the memory store gives processes, offers and windows, on a clock that is paused. `tests/conformance.rs` compares
 //! it with Redis.
 
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::support::world::{Hand, InMemory, TTL};
 use dist_lock::Backend;
 use dist_lock::backend::memory::Client;
 use dist_lock::backend::{
-    Acquired, Beat, CLAIM, Handed, Held, Messages, Released, Sharing, Text, Wait, Waiter,
+    Acquired, Beat, Handed, Held, Messages, OFFER, Released, Sharing, Text, Wait, Waiter,
 };
 use tokio::time::advance;
 
@@ -96,31 +96,31 @@ async fn a_dead_writer_keeps_no_reader_out_for_more_than_three_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_granted_by_a_message_ends_after_the_claim_and_one_that_was_asked_for_does_not() {
+async fn a_lock_granted_by_a_message_ends_after_the_offer_and_one_that_was_asked_for_does_not() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     join(&clients[0], "b").await;
     release(&clients[0], "holder").await;
 
-    advance(CLAIM - Duration::from_millis(1)).await;
+    advance(OFFER - Duration::from_millis(1)).await;
     assert_eq!(holder(&clients[0]).await, Some("a".into()));
     advance(Duration::from_millis(1)).await;
     assert_eq!(holder(&clients[0]).await, None);
     assert!(matches!(beat(&clients[0], "b").await, Beat::Known(_)));
-    advance(2 * CLAIM).await;
+    advance(2 * OFFER).await;
 
     assert_eq!(holder(&clients[0]).await, Some("b".into()), "its process beat, so it knows");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_is_confirmed_by_asking_again() {
+async fn an_offer_is_confirmed_by_asking_again() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     release(&clients[0], "holder").await;
-    advance(CLAIM / 2).await;
+    advance(OFFER / 2).await;
 
     assert!(matches!(join(&clients[1], "a").await, Acquired::Held(_)));
-    advance(10 * CLAIM).await;
+    advance(10 * OFFER).await;
 
     assert_eq!(holder(&clients[0]).await, Some("a".into()));
 }

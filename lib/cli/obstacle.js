@@ -64,8 +64,8 @@ function forbidden(file) {
 /** The file that the system has tried to run: for a name without a slash, in the PATH. */
 function find(file) {
   const { PATH = '/bin:/usr/bin' } = process.env
-  const places = file.includes('/') ? [''] : PATH.split(':')
-  return places.map((place) => path.join(place, file)).find((file) => fs.existsSync(file))
+  const folders = file.includes('/') ? [''] : PATH.split(':')
+  return folders.map((folder) => path.join(folder, file)).find((file) => fs.existsSync(file))
 }
 
 /** What a script names in its first line; `undefined` for a program. */

@@ -56,7 +56,10 @@ module.exports = {
     }
     if (typeof input.then === 'function') return 'got a promise, which has to be awaited first'
     return (
-      refuseNames(input) ?? redisOptions.refuse(input) ?? refusePlaces(input) ?? refuseValues(input)
+      refuseNames(input) ??
+      redisOptions.refuse(input) ??
+      refuseAddresses(input) ??
+      refuseValues(input)
     )
   },
 
@@ -114,25 +117,25 @@ function isCode(value) {
   return prototype !== null && Object.getPrototypeOf(prototype) !== null
 }
 
-/** Whoever names a place like this does not mean localhost, as a node without a host does. */
-const OTHER_PLACES = ['url', 'path', 'socket', 'sentinels', 'cluster', 'rootNodes']
+/** Whoever names an address like this does not mean localhost, as a node without a host does. */
+const OTHER_ADDRESSES = ['url', 'path', 'socket', 'sentinels', 'cluster', 'rootNodes']
 
 function isWithoutHost(node) {
   return typeof node === 'object' && node !== null && !node.host && !node.href
 }
 
-function refusePlaces(input) {
+function refuseAddresses(input) {
   const isNamed = (name) => Boolean(input[name])
-  const places = ['host', 'path', 'sentinels', 'cluster', 'rootNodes'].filter(isNamed)
-  if (places.length > 1) return `settings have either ${places.map(quoted).join(' or ')}`
+  const addresses = ['host', 'path', 'sentinels', 'cluster', 'rootNodes'].filter(isNamed)
+  if (addresses.length > 1) return `settings have either ${addresses.map(quoted).join(' or ')}`
   const nodes = Array.isArray(input.cluster) ? input.cluster.filter(isWithoutHost) : []
   if (nodes.some(({ host }) => host === '')) {
     return 'the `host` of a node in `cluster` is empty: is an environment variable missing?'
   }
-  if (nodes.some((node) => OTHER_PLACES.some((name) => name in node))) {
+  if (nodes.some((node) => OTHER_ADDRESSES.some((name) => name in node))) {
     return 'each node of `cluster` needs a `host`, or is a URL itself'
   }
-  if (places.length === 1 || isNamed('url') || input.socket?.host || input.socket?.path)
+  if (addresses.length === 1 || isNamed('url') || input.socket?.host || input.socket?.path)
     return undefined
 
   const empty = ['host', 'url', 'path'].find((name) => name in input)

@@ -77,8 +77,8 @@ function ofSocket(socket) {
 function saidBy(address, settings) {
   const said = readUrl(address)
   for (const name in said) if (!said[name] && name !== 'memory') delete said[name]
-  const places = ['host', 'path', 'sentinels', 'cluster']
-  const other = places.find((name) => settings[name] && settings[name] !== said[name])
+  const addresses = ['host', 'path', 'sentinels', 'cluster']
+  const other = addresses.find((name) => settings[name] && settings[name] !== said[name])
   const isElsewhere = said.port && settings.port && Number(said.port) !== Number(settings.port)
   if (other || isElsewhere) {
     throw new TypeError(

@@ -44,7 +44,7 @@ function trace(call, callback) {
 async function tracePromise(call, context) {
   try {
     const value = await dispatch(call)
-    settle(call, context, value)
+    conclude(call, context, value)
     return value
   } catch (error) {
     fail(context, error)
@@ -59,7 +59,7 @@ function traced(call, context, callback) {
   return (...outcome) => {
     // An error comes alone; as the reason of a signal, it may be anything.
     if (outcome.length === 1) fail(context, outcome[0])
-    else settle(call, context, outcome[1])
+    else conclude(call, context, outcome[1])
     runStores(asyncStart, context, () => {
       try {
         callback(...outcome)
@@ -70,7 +70,7 @@ function traced(call, context, callback) {
   }
 }
 
-function settle(call, context, value) {
+function conclude(call, context, value) {
   context.result = value && call.tellGrant(value)
 }
 

@@ -46,7 +46,7 @@ async function request(manager, args) {
     if (lock !== false) {
       entry.lock = lock
       const work = () => hold(manager, lock, name, mode, callback)
-      return await Lock.place(lock).locker.during(lock.id, work)
+      return await Lock.whereIs(lock).locker.during(lock.id, work)
     }
     if (!ifAvailable) throw new DOMException(`'${printable(name)}' is still taken`, 'TimeoutError')
   } finally {
@@ -84,8 +84,8 @@ async function hold(manager, lock, name, mode, callback) {
   if (typeof work === 'object' || typeof work === 'function') {
     work = resolved(work)
     await end.or((done) => {
-      const settled = () => done()
-      work.then(settled, settled)
+      const ended = () => done()
+      work.then(ended, ended)
     })
   }
   const how = end.look()

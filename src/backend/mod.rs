@@ -1,4 +1,4 @@
-//! The atomic steps every lock is made of, and the places that carry them out.
+//! The atomic steps every lock is made of, and the stores that carry them out.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub type Ticket = u64;
 
 /// How long a waiter that is granted the lock by message may hold it without confirming. One that
 /// died unnoticed costs the others this long.
-pub const CLAIM: Duration = Duration::from_secs(2);
+pub const OFFER: Duration = Duration::from_secs(2);
 
 /// Who asks for a lock: the same in every step of one acquire call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -165,7 +165,7 @@ pub enum Beat {
 /// What a store tells a process without being asked. A message may be lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// A waiter of this process was granted this key, for [`CLAIM`]. But the message may be late, or come from a node of a
+    /// A waiter of this process was granted this key, for [`OFFER`]. But the message may be late, or come from a node of a
     /// Cluster that only passes it on: the waiter has to ask, and then has the lock for its ttl.
     Granted(Text, Handed),
     /// Something about this key has changed: beat now.

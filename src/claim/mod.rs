@@ -49,7 +49,7 @@ pub struct Claim<B: Backend> {
     waiting: Arc<Waiting<B>>,
     key: Text,
     waiter: Waiter,
-    state: State,
+    stake: Stake,
     attempts: u64,
     /// Whether the store said last that others have the lock, and whether it ever did.
     is_taken: bool,
@@ -66,7 +66,7 @@ pub struct Claim<B: Backend> {
     /// Whether an attempt failed that the store undoes: until that is done, others seem to have the lock.
     is_in_own_way: bool,
     /// Whether the last answer was a grant whose lease was over.
-    was_late: bool,
+    was_stale: bool,
 }
 
 /// The outcome of an attempt.
@@ -103,11 +103,12 @@ enum Reply {
     /// Nobody has a majority.
     Tie,
     /// The lock is ours, but its lease was over when we heard of it.
-    Late,
+    Stale,
 }
 
+/// What a claim may have in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum Stake {
     /// No attempt was made, or every attempt was answered and refused.
     Nothing,
     /// An attempt is under way, was granted, or waits in the queue.
@@ -116,13 +117,13 @@ enum State {
     Lost,
 }
 
-impl State {
-    /// The state after an attempt that failed with `error`.
+impl Stake {
+    /// The stake after an attempt that failed with `error`.
     fn after(self, error: &Error) -> Self {
         match error {
-            Error::Unknown(_) => State::Lost,
+            Error::Unknown(_) => Stake::Lost,
             // The lock was granted all the same.
-            Error::NotReplicated { .. } if self == State::Nothing => State::Pending,
+            Error::NotReplicated { .. } if self == Stake::Nothing => Stake::Pending,
             _ => self,
         }
     }
@@ -146,7 +147,7 @@ impl<B: Backend> Claim<B> {
             waiting,
             key,
             waiter,
-            state: State::Nothing,
+            stake: Stake::Nothing,
             attempts: 0,
             is_taken: false,
             was_taken: false,
@@ -156,11 +157,11 @@ impl<B: Backend> Claim<B> {
             is_patient,
             is_undone: false,
             is_in_own_way: false,
-            was_late: false,
+            was_stale: false,
         }
     }
 
-    /// Asks once, but once more after an [answer that came late](Self::is_in_time), and a few times in
+    /// Asks once, but once more after a [stale grant](Self::is_in_time), and a few times in
     /// a tie. While the store settles, it does not ask, and ignores any other answer than a place in
     /// the queue: the lock may have a holder that the store has forgotten, and the holder that the
     /// store names may never have been told.
@@ -183,7 +184,7 @@ impl<B: Backend> Claim<B> {
                     }
                     sleep(pause).await;
                 }
-                Reply::Late => {}
+                Reply::Stale => {}
             }
         }
     }
@@ -207,8 +208,8 @@ impl<B: Backend> Claim<B> {
         let mut before = self.asks(sent);
         let answer = self.waiting.acquire(&self.key, &self.waiter, wait).await;
         // With an answer, it has left the queue.
-        if wait == Wait::Leaves && before == State::Pending && answer.is_ok() {
-            before = State::Nothing;
+        if wait == Wait::Leaves && before == Stake::Pending && answer.is_ok() {
+            before = Stake::Nothing;
         }
         self.answered(answer, before, sent)
     }
@@ -230,12 +231,12 @@ impl<B: Backend> Claim<B> {
         }
     }
 
-    /// Notes that a question is sent now. Returns the state before.
-    fn asks(&mut self, sent: Moment) -> State {
+    /// Notes that a question is sent now. Returns the stake before.
+    fn asks(&mut self, sent: Moment) -> Stake {
         self.asked.get_or_insert(sent);
-        let before = self.state;
-        if before == State::Nothing {
-            self.state = State::Pending;
+        let before = self.stake;
+        if before == Stake::Nothing {
+            self.stake = Stake::Pending;
         }
         before
     }
@@ -245,15 +246,15 @@ impl<B: Backend> Claim<B> {
         self.attempts += 1;
         self.asked = None;
         self.is_taken = is_taken;
-        self.was_late &= !is_taken;
+        self.was_stale &= !is_taken;
     }
 
-    fn answered(&mut self, answer: Result<Acquired>, before: State, sent: Moment) -> Result<Reply> {
+    fn answered(&mut self, answer: Result<Acquired>, before: Stake, sent: Moment) -> Result<Reply> {
         if let Ok(answer) = &answer {
             self.hears(!matches!(answer, Acquired::Held(_)));
         }
         let (answer, before) = match answer {
-            Ok(Acquired::ForNow(refused)) => (Ok(*refused), State::Lost),
+            Ok(Acquired::ForNow(refused)) => (Ok(*refused), Stake::Lost),
             answer => (answer, before),
         };
         match answer {
@@ -262,13 +263,13 @@ impl<B: Backend> Claim<B> {
                 self.is_undone = false;
                 let grant = Grant { token, since: sent, ttl: self.waiter.ttl };
                 if !self.is_in_time(&grant)? {
-                    return Ok(Reply::Late);
+                    return Ok(Reply::Stale);
                 }
                 Ok(Reply::Is(Attempt::Held(grant)))
             }
             Ok(Acquired::Waits(view, Some(ticket))) => Ok(Reply::Is(Attempt::Waits(view, ticket))),
             Ok(answer) => {
-                self.state = before;
+                self.stake = before;
                 Ok(match answer {
                     Acquired::Tie => Reply::Tie,
                     Acquired::NoQueue if std::mem::take(&mut self.is_in_own_way) => Reply::Tie,
@@ -278,22 +279,22 @@ impl<B: Backend> Claim<B> {
             }
             Err(error) => {
                 self.is_in_own_way = self.is_undone;
-                self.state = if self.is_undone { before } else { before.after(&error) };
+                self.stake = if self.is_undone { before } else { before.after(&error) };
                 Err(error)
             }
         }
     }
 
     /// Whether a grant came before its lease was over. If not, it says nothing of who has the lock
-    /// now, but asking once more renews it. If that answer is late, too, it is an error.
+    /// now, but asking once more renews it. If that grant is stale, too, it is an error.
     fn is_in_time(&mut self, grant: &Grant) -> Result<bool> {
         if !grant.valid_until().is_over() {
-            self.was_late = false;
+            self.was_stale = false;
             return Ok(true);
         }
         notice::tell(Notice::ShortTtl { ttl: grant.ttl, took: Moment::now() - grant.since });
-        self.was_late = !self.was_late;
-        if self.was_late { Ok(false) } else { Err(too_late()) }
+        self.was_stale = !self.was_stale;
+        if self.was_stale { Ok(false) } else { Err(stale_grant()) }
     }
 
     /// The key of the lock.
@@ -333,27 +334,27 @@ impl<B: Backend> Claim<B> {
 
     /// Whether this claim may have the lock or a place in the queue.
     pub fn is_open(&self) -> bool {
-        self.state != State::Nothing
+        self.stake != Stake::Nothing
     }
 
     /// The waiter, if one of its attempts was never answered: that may still be carried out, even
     /// after the lock is released.
     pub fn unanswered(&self) -> Option<Waiter> {
-        (self.state == State::Lost).then(|| self.waiter.clone())
+        (self.stake == Stake::Lost).then(|| self.waiter.clone())
     }
 
     /// Ends the claim without undoing anything, because its lock is now among the holds. Returns
     /// the id.
     pub fn keep(mut self) -> Text {
-        (self.state, self.is_in_own_way) = (State::Nothing, false);
+        (self.stake, self.is_in_own_way) = (Stake::Nothing, false);
         self.waiter.id.clone()
     }
 
     /// Gives back what it may have, in the background, and continues under a new id. Returns what ends once
     /// that is done.
     pub fn give_back(&mut self) -> Undone {
-        let lost = self.state == State::Lost;
-        self.state = State::Nothing;
+        let lost = self.stake == Stake::Lost;
+        self.stake = Stake::Nothing;
         // Undoing this attempt must not undo a later one.
         let waiter = self.renew_id();
         self.waiting.undo_for(self.order, &self.key, waiter, lost)
@@ -367,8 +368,8 @@ impl<B: Backend> Claim<B> {
     }
 }
 
-/// The error for a lock that nobody heard of before its lease was over.
-pub fn too_late() -> Error {
+/// The error for a stale grant: a lock that nobody heard of before its lease was over.
+pub fn stale_grant() -> Error {
     Error::Unknown(Cause::new("none within the ttl"))
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Claim, State};
+use super::{Claim, Stake};
 use crate::backend::{Backend, Text, Waiter};
 use crate::rules::line::Order;
 use crate::waiting::Waiting;
@@ -17,7 +17,7 @@ impl<B: Backend> Claim<B> {
         attempts: u64,
     ) -> Self {
         let mut claim = Claim::of(waiting, key, waiter, order, true);
-        (claim.state, claim.attempts) = (State::Pending, attempts);
+        (claim.stake, claim.attempts) = (Stake::Pending, attempts);
         (claim.is_taken, claim.was_taken, claim.has_queued) = (true, true, true);
         claim
     }
@@ -33,7 +33,7 @@ impl<B: Backend> Claim<B> {
                 waiter: _,
                 attempts: _,
                 order: _,
-                state: State::Pending,
+                stake: Stake::Pending,
                 asked: None,
                 is_patient: true,
                 is_taken: true,
@@ -41,13 +41,13 @@ impl<B: Backend> Claim<B> {
                 has_queued: true,
                 is_undone: false,
                 is_in_own_way: false,
-                was_late: false,
+                was_stale: false,
             }
         )
     }
 
     /// Leaves nothing to undo, because another claim will go on [with its place](Self::with_place).
     pub fn pass_on(&mut self) {
-        (self.state, self.has_queued) = (State::Nothing, false);
+        (self.stake, self.has_queued) = (Stake::Nothing, false);
     }
 }

@@ -1,6 +1,6 @@
 //! Claims on several locks, to get all of them in one step or none.
 
-use super::{Claim, State};
+use super::{Claim, Stake};
 use crate::backend::{AcquiredAll, Backend};
 use crate::clock::Moment;
 use crate::error::Result;
@@ -31,12 +31,12 @@ impl<B: Backend> Claim<B> {
         }
     }
 
-    /// Returns `None` if the answer came late.
+    /// Returns `None` if the grant was stale.
     async fn ask_for_all(claims: &mut [Self], waiting: &Waiting<B>) -> Result<Option<Attempts>> {
         let wanted: Vec<_> =
             claims.iter().map(|claim| (claim.key.clone(), claim.waiter.clone())).collect();
         let sent = Moment::now();
-        let before: Vec<State> = claims.iter_mut().map(|claim| claim.asks(sent)).collect();
+        let before: Vec<Stake> = claims.iter_mut().map(|claim| claim.asks(sent)).collect();
         let answer = waiting.backend().acquire_all(&wanted).await;
         if let Ok(answer) = &answer {
             let is_taken = !matches!(answer, AcquiredAll::Held(_));
@@ -51,13 +51,13 @@ impl<B: Backend> Claim<B> {
             }
             Ok(AcquiredAll::Taken(number)) => Ok(Some(Attempts::Taken(number))),
             Ok(AcquiredAll::TakenForNow(number)) => {
-                claims.iter_mut().for_each(|claim| claim.state = State::Lost);
+                claims.iter_mut().for_each(|claim| claim.stake = Stake::Lost);
                 return Ok(Some(Attempts::Taken(number)));
             }
             Err(error) => Err(error),
         };
         for (claim, before) in claims.iter_mut().zip(before) {
-            claim.state = match &answer {
+            claim.stake = match &answer {
                 Ok(_) => before,
                 Err(error) => before.after(error),
             };

@@ -3,7 +3,7 @@
 //!
 //! **When callers tie, one of them wins.** Callers that ask a majority at the same moment may
 //! prevent one another. One that is refused, and finds that nobody has a majority, asks again after
-//! a random pause; its range starts with the time an answer takes, and doubles. That settles it in
+//! a random pause; its range starts with the time an answer takes, and doubles. That decides it in
 //! a few round trips, and `retryDelay` needs no jitter.
 
 use std::time::Duration;

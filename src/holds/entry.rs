@@ -10,7 +10,7 @@ use super::agenda::Turn;
 use crate::backend::{Text, Token};
 use crate::clock::Moment;
 use crate::lease::Grant;
-use crate::rules::ends::Step;
+use crate::rules::ends::TtlStep;
 use crate::rules::hold::{End, Hold};
 
 /// Keeps a lease alive for as long as its holder lives.
@@ -46,7 +46,7 @@ pub struct Due {
     /// Its key.
     pub key: Text,
     /// The step that sets the ttl.
-    pub step: Step,
+    pub step: TtlStep,
     /// The longest time the lock may be held, if this is the last renewal before that ends.
     pub ends_with: Option<Duration>,
 }

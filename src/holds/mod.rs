@@ -65,7 +65,7 @@ struct Table {
     /// Locks that were taken away and are not in the table, or not yet.
     thefts: Thefts,
     /// The ids of locks that may have been taken away unnoticed, by key.
-    doubted: BTreeMap<Text, Vec<Text>>,
+    to_look_up: BTreeMap<Text, Vec<Text>>,
     /// When another server took over, if one ever did.
     moved: Option<Moment>,
 }
@@ -85,14 +85,14 @@ impl Holds {
         let Table { agenda, awake_by, .. } = &mut *table;
         self.plan(agenda, *awake_by, id, &mut entry);
         // The server that was asked before another one took over may have granted it.
-        let is_doubted = table.moved.is_some_and(|moved| entry.hold.known_since() <= moved);
-        let doubted = is_doubted.then(|| (entry.key.clone(), id.clone()));
+        let needs_look = table.moved.is_some_and(|moved| entry.hold.known_since() <= moved);
+        let to_look_up = needs_look.then(|| (entry.key.clone(), id.clone()));
         table.by_id.insert(id.clone(), Box::new(entry));
         drop(table);
         if is_stolen {
             self.end(id, End::Gone);
         }
-        self.look_up(doubted);
+        self.look_up(to_look_up);
     }
 
     /// Changes what the holder of a lock may believe, if it is held here under this id and `key`. Otherwise

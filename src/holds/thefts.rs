@@ -8,7 +8,7 @@ use crate::clock::Moment;
 use crate::id_hash::BuildIdHasher;
 
 /// How long after the message that takes a lock away the answer that grants it may still arrive.
-const LATE: Duration = Duration::from_secs(60);
+const KEPT: Duration = Duration::from_secs(60);
 /// From this many on, old ones are forgotten.
 const MOST: usize = 1024;
 
@@ -20,7 +20,7 @@ impl Thefts {
     /// Notes that a lock was taken away that is not held here, or not yet.
     pub fn note(&mut self, Handed { id, token }: &Handed) {
         if self.0.len() >= MOST {
-            self.0.retain(|_, (_, heard)| !(*heard + LATE).is_over());
+            self.0.retain(|_, (_, heard)| !(*heard + KEPT).is_over());
         }
         self.0.insert(id.clone(), (*token, Moment::now()));
     }

@@ -14,14 +14,14 @@ impl Holds {
     /// messages may have failed to reach this process, if ever.
     pub fn watch(&self, id: &Text, on_end: OnEnd, missed: impl FnOnce() -> Option<Moment>) {
         let mut on_end = Some(on_end);
-        let doubted = self.change(id, |entry, now| {
+        let to_look_up = self.change(id, |entry, now| {
             entry.hold.is_held(now);
             entry.on_end.extend(on_end.take());
             // The lock is watched from now on, so it is checked whenever messages may have been missed.
             let missed = missed().is_some_and(|missed| entry.hold.known_since() < missed);
             missed.then(|| (entry.key.clone(), id.clone()))
         });
-        self.look_up(doubted.flatten());
+        self.look_up(to_look_up.flatten());
         // Nobody remembers how it ended.
         on_end.into_iter().for_each(|on_end| on_end(End::Over));
     }
@@ -38,25 +38,25 @@ impl Holds {
     }
 
     /// These of the locks that are held may have been taken away unnoticed.
-    pub fn doubt(&self, is_meant: impl Fn(&Entry) -> bool) {
+    pub fn look_up_those(&self, is_meant: impl Fn(&Entry) -> bool) {
         self.look_up(self.open(is_meant));
     }
 
     /// Another server took over, which may not know the locks that are held, or about to be.
     pub fn moved(&self) {
         self.table().moved = Some(Moment::now());
-        self.doubt(|_| true);
+        self.look_up_those(|_| true);
     }
 
     pub(super) fn look_up(&self, locks: impl IntoIterator<Item = (Text, Text)>) {
         for (key, id) in locks {
-            self.table().doubted.entry(key).or_default().push(id);
+            self.table().to_look_up.entry(key).or_default().push(id);
             self.changed.notify_one();
         }
     }
 
     /// Takes a key, and the ids of the locks to look up there.
-    pub fn take_doubted(&self) -> Option<(Text, Vec<Text>)> {
-        self.table().doubted.pop_first()
+    pub fn next_to_look_up(&self) -> Option<(Text, Vec<Text>)> {
+        self.table().to_look_up.pop_first()
     }
 }

@@ -34,10 +34,10 @@ impl<B: Backend, L: Deref<Target = Locker<B>> + Clone + Send + Sync + Unpin> AtL
 /// The future of [`Locker::acquire`]. Dropping it gives up.
 pub struct Acquiring<'a, L: AtLocker> {
     locker: L,
-    state: State<'a>,
+    phase: Phase<'a>,
 }
 
-enum State<'a> {
+enum Phase<'a> {
     Goes(BoxFuture<'a, Stop<Outcome, (Row, Option<Instant>)>>),
     Rests { row: Row, _wakes_in_time: Timer },
     HasEnded,
@@ -50,7 +50,7 @@ impl<'a, L: AtLocker + 'a> Acquiring<'a, L> {
         let (waiting, key) = (locker.waiting.clone(), request.key.clone());
         let claim = Claim::new(waiting, key, waiter, request.schedule.waits());
         let call = request.call(claim.order(), locker.patience);
-        Acquiring { state: State::go(locker.clone(), request, call, claim), locker }
+        Acquiring { phase: Phase::go(locker.clone(), request, call, claim), locker }
     }
 
     /// The locker that makes it.
@@ -63,23 +63,23 @@ impl<'a, L: AtLocker + 'a> Future for Acquiring<'a, L> {
     type Output = Outcome;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
-        let Acquiring { locker, state } = self.get_mut();
+        let Acquiring { locker, phase } = self.get_mut();
         loop {
             // Whatever has woken a row, the rules say what that means.
-            if let Some(row) = state.take_row() {
+            if let Some(row) = phase.take_row() {
                 let (request, call) = (Box::new(row.request()), row.call(locker));
-                *state = State::go(locker.clone(), request, call, row.claim(locker));
+                *phase = Phase::go(locker.clone(), request, call, row.claim(locker));
             }
-            let State::Goes(going) = state else { return Poll::Pending };
+            let Phase::Goes(going) = phase else { return Poll::Pending };
             match ready!(going.as_mut().poll(context)) {
                 Stop::Ends(outcome) => {
-                    *state = State::HasEnded;
+                    *phase = Phase::HasEnded;
                     return Poll::Ready(outcome);
                 }
                 Stop::Rests((row, until)) => {
                     let mut timer = Timer::default();
                     let is_due = timer.poll(until, context);
-                    *state = State::Rests { row, _wakes_in_time: timer };
+                    *phase = Phase::Rests { row, _wakes_in_time: timer };
                     ready!(is_due);
                 }
             }
@@ -90,21 +90,21 @@ impl<'a, L: AtLocker + 'a> Future for Acquiring<'a, L> {
 impl<L: AtLocker> Drop for Acquiring<'_, L> {
     /// A row gives up as any caller does.
     fn drop(&mut self) {
-        if let Some(row) = self.state.take_row() {
+        if let Some(row) = self.phase.take_row() {
             let (mut call, mut claim) = (row.call(&self.locker), row.claim(&self.locker));
             drop(Caller::new(&self.locker, &mut claim, &mut call));
         }
     }
 }
 
-impl<'a> State<'a> {
+impl<'a> Phase<'a> {
     fn go<L: AtLocker + 'a>(
         locker: L,
         mut request: Box<Acquire>,
         mut call: Call,
         mut claim: Claim<L::Backend>,
     ) -> Self {
-        State::Goes(Box::pin(async move {
+        Phase::Goes(Box::pin(async move {
             let granted = if request.steal {
                 let stolen = locker.steal(&mut claim, call.schedule(), request.lines_up);
                 Box::pin(stolen).await.map(|grant| Some((grant, 1)))
@@ -122,8 +122,8 @@ impl<'a> State<'a> {
     }
 
     fn take_row(&mut self) -> Option<Row> {
-        match std::mem::replace(self, State::HasEnded) {
-            State::Rests { row, .. } => Some(row),
+        match std::mem::replace(self, Phase::HasEnded) {
+            Phase::Rests { row, .. } => Some(row),
             other => {
                 *self = other;
                 None

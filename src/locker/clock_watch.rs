@@ -7,8 +7,8 @@ use crate::backend::Token;
 use crate::clock::Moment;
 use crate::mutex::lock;
 
-/// The smallest step to notice, on top of the error of a reading.
-const STEP: Duration = Duration::from_secs(1);
+/// The smallest jump to notice, on top of the error of a reading.
+const JUMP: Duration = Duration::from_secs(1);
 
 /// A grant that took longer than this says too little about when its token was given out.
 const EXACT: Duration = Duration::from_millis(200);
@@ -49,10 +49,10 @@ impl ClockWatch {
         let theirs = Duration::from_micros(token.saturating_sub(told));
         let forward = theirs > ours;
         let by = if part == of { theirs.abs_diff(ours) } else { Duration::ZERO };
-        if by >= STEP + EXACT || ours >= RENEWED {
+        if by >= JUMP + EXACT || ours >= RENEWED {
             *before = Some((part, since, token));
         }
-        (by >= STEP + EXACT).then_some(ClockStep { by, forward })
+        (by >= JUMP + EXACT).then_some(ClockStep { by, forward })
     }
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::setting::Setting;
+use super::extending::Extending;
 use super::{Lock, Locker};
 use crate::backend::{Backend, Text, Waiter, is_time};
 use crate::clock::Moment;
@@ -96,11 +96,11 @@ impl<B: Backend> Locker<B> {
             if self.holds.of(key, id, |hold, now| hold.state(now)) == Some(State::Released) {
                 return Ok(false);
             }
-            let extending = |hold: &mut Hold, now| hold.extending(ttl, now);
-            let step = if is_refused { None } else { self.holds.of(key, id, extending) };
-            let setting = Setting { waiting: &self.waiting, holds: &self.holds, key, id, step };
+            let sets = |hold: &mut Hold, now| hold.extending(ttl, now);
+            let step = if is_refused { None } else { self.holds.of(key, id, sets) };
+            let extending = Extending { waiting: &self.waiting, holds: &self.holds, key, id, step };
             let asked = Instant::now();
-            match setting.to(milliseconds).await {
+            match extending.to(milliseconds).await {
                 // Until the next try, the lock has to be renewed.
                 Err(error) => patience.bear(error, asked).await?,
                 is_extended => return is_extended,
@@ -109,7 +109,7 @@ impl<B: Backend> Locker<B> {
     }
 
     /// Whether the lease of a lock is over by `now`, when its caller is about to get it.
-    pub fn is_late(&self, lock: &Lock, now: Moment) -> bool {
+    pub fn is_stale(&self, lock: &Lock, now: Moment) -> bool {
         lock.valid_until <= now && self.holds.remaining(&lock.id).is_zero()
     }
 

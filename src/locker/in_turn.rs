@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{Acquire, Lock, Locker};
 use crate::backend::{Backend, Text};
-use crate::claim::too_late;
+use crate::claim::stale_grant;
 use crate::clock::Moment;
 use crate::error::Result;
 use crate::holds::Renewal;
@@ -40,7 +40,7 @@ impl<B: Backend> Locker<B> {
         let mut answered: Option<Instant> = None;
         // Whether others had one of them since the call began.
         let mut was_taken = false;
-        let mut was_late = false;
+        let mut was_stale = false;
         loop {
             let mut taken = Taken { locker: self, ttl: request.ttl, locks: HashMap::new() };
             for key in &in_order {
@@ -76,9 +76,9 @@ impl<B: Backend> Locker<B> {
                 return Ok(Some(locks.map(hand_over).collect()));
             }
             // Their time was over before we heard that we have them, as it may be each time.
-            let is_late = Moment::now() - asked >= lease(ttl);
-            if is_late && std::mem::replace(&mut was_late, true) {
-                return Err(too_late());
+            let is_stale = Moment::now() - asked >= lease(ttl);
+            if is_stale && std::mem::replace(&mut was_stale, true) {
+                return Err(stale_grant());
             }
         }
     }

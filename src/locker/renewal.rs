@@ -19,8 +19,8 @@ use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
+use super::extending::Extending;
 use super::pace::Pace;
-use super::setting::Setting;
 use crate::backend::{Backend, Sharing, Text};
 use crate::clock::LOOK;
 use crate::error::Result;
@@ -49,9 +49,9 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
             told.push(Together { number, renewals: renewals.collect() }.some_answered());
         }
         while looks.len() < MOST_LOOKS
-            && let Some(doubted) = holds.take_doubted()
+            && let Some(to_look_up) = holds.next_to_look_up()
         {
-            looks.push(unknown(&holds, &waiting, doubted));
+            looks.push(unknown(&holds, &waiting, to_look_up));
         }
         let look = holds.next_due().map(|next| Instant::now() + next.left().min(LOOK));
         select! {
@@ -63,7 +63,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
             }
             () = waiting.subscription.missed() => {
                 let missed = waiting.subscription.missed_until();
-                holds.doubt(|entry| Some(entry.hold.known_since()) < missed);
+                holds.look_up_those(|entry| Some(entry.hold.known_since()) < missed);
             }
             Some((key, unknown)) = looks.next() => {
                 for id in unknown {
@@ -112,9 +112,9 @@ async fn renew<B: Backend>(holds: &Holds, waiting: &Arc<Waiting<B>>, due: Due) {
     }
     let Due { id, key, step, .. } = &due;
     let milliseconds = step.ttl.as_millis() as f64;
-    let setting = Setting { waiting, holds, key, id, step: Some(*step) };
+    let extending = Extending { waiting, holds, key, id, step: Some(*step) };
     // The hold hears of it.
-    let _ = setting.to(milliseconds).await;
+    let _ = extending.to(milliseconds).await;
 }
 
 /// The key, and the ids that the store does not know as its holders; none if their leases end before it

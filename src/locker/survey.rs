@@ -78,7 +78,7 @@ impl<B: Backend> Locker<B> {
                 answer => answer.map(Ok),
             }
         });
-        self.holds().doubt(|entry| entry.key == *key);
+        self.holds().look_up_those(|entry| entry.key == *key);
         self.waiting.callers.call(key);
         released
     }

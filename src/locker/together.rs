@@ -45,7 +45,7 @@ impl<B: Backend> Locker<B> {
         let granted = match within(deadline, self.granted_all(&mut claims, &mut several)).await {
             Some(granted) => granted?,
             None => {
-                several.too_late(self.waiting.settling(), Instant::now());
+                several.time_is_over(self.waiting.settling(), Instant::now());
                 self.granted_all(&mut claims, &mut several).await?
             }
         };

@@ -1,5 +1,5 @@
 -- How long a waiter that is granted the lock by message may hold it without confirming (ms).
-local CLAIM = 2000
+local OFFER = 2000
 -- A process is assumed to be alive for this long after its last beat (ms).
 local ALIVE = 3000
 -- Who joins the queue need not say that its process is alive if that was said no longer ago (ms).

@@ -55,7 +55,7 @@ end
 -- returns nothing if something is unusual. Any command may also fail, and then the rest is left to the
 -- code below, too: what was done until then is noted in `at` and `freed`, or may be done again. What is
 -- only read is handed in, which costs less than to reach for it from inside.
-local function usual(met_version_2, seen, CLAIM, ALIVE, RECENT, KEPT, LONG)
+local function usual(met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
   local lock, queue, process, step = KEYS[2], KEYS[3], ARGV[1], ARGV[at]
   local is_turn = #KEYS == 5 and KEYS[4] == lock and step == 'release' and ARGV[at + 2] == 'acquire'
   if #KEYS ~= 3 and not is_turn then return end
@@ -131,7 +131,7 @@ local function usual(met_version_2, seen, CLAIM, ALIVE, RECENT, KEPT, LONG)
   if waiter and not here then
     local alive = -(call('ZSCORE', queue, theirs) or 0) - now
     if alive <= 0 or alive > 2 * ALIVE then return end
-    if tonumber(ttl) > CLAIM then ttl = CLAIM end
+    if tonumber(ttl) > OFFER then ttl = OFFER end
   end
 
   -- The token of who gets the lock, and the ticket of who joins the queue. The same as next_number, with a
@@ -190,5 +190,5 @@ local function usual(met_version_2, seen, CLAIM, ALIVE, RECENT, KEPT, LONG)
   return freed and { freed, answer } or answer
 end
 
-local done, answer = pcall(usual, met_version_2, seen, CLAIM, ALIVE, RECENT, KEPT, LONG)
+local done, answer = pcall(usual, met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
 if done and answer then return answer end

@@ -120,10 +120,10 @@ async fn acquire_all(
 }
 
 /// JavaScript was about to get a lock whose lease is over: gives it back and asks again, once.
-pub fn acquire_again(mut late: Granted) -> Task {
+pub fn acquire_again(mut stale: Granted) -> Task {
     complete(async move {
-        let (locker, again) = (late.locker.clone(), late.again.take());
-        late.undo(next_order());
+        let (locker, again) = (stale.locker.clone(), stale.again.take());
+        stale.undo(next_order());
         let in_time = |mut request: Box<Acquire>| {
             request.schedule = request.schedule.or_once();
             request
@@ -133,7 +133,7 @@ pub fn acquire_again(mut late: Granted) -> Task {
             Some(Work::AcquireAll { keys, request, in_turn }) => {
                 acquire_all(locker, keys, in_time(request), in_turn).await?
             }
-            _ => return Err(claim::too_late()),
+            _ => return Err(claim::stale_grant()),
         };
         Ok(match outcome {
             Outcome::Granted(grant) => Outcome::Granted(Granted { again: None, ..grant }),

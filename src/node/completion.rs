@@ -127,9 +127,9 @@ impl Granted {
         once(&self.lock).chain(self.others.iter().flatten().map(|(_, lock)| lock))
     }
 
-    /// [`Locker::is_late`], for any of the locks.
-    pub fn is_late(&self, now: Moment) -> bool {
-        self.locks().any(|lock| self.locker.is_late(lock, now))
+    /// [`Locker::is_stale`], for any of the locks.
+    pub fn is_stale(&self, now: Moment) -> bool {
+        self.locks().any(|lock| self.locker.is_stale(lock, now))
     }
 
     /// Releases the lock in the background, since nobody is there to take it. Whoever asks for it from now on

@@ -101,8 +101,8 @@ impl Environment {
     /// call goes on.
     fn in_time(&self, completion: Completion, now: Moment) -> Option<Completion> {
         match completion {
-            Completion { call, outcome: Outcome::Granted(late) } if late.is_late(now) => {
-                self.calls.begin_elsewhere(call, acquire_again(late));
+            Completion { call, outcome: Outcome::Granted(stale) } if stale.is_stale(now) => {
+                self.calls.begin_elsewhere(call, acquire_again(stale));
                 None
             }
             Completion { call, outcome: Outcome::Granted(mut granted) } => {

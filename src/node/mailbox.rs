@@ -29,7 +29,7 @@ pub type Waker = ThreadsafeFunction<(), (), (), Status, false>;
 /// The mailbox of one JavaScript environment.
 pub struct Mailbox {
     waker: Waker,
-    state: Mutex<State>,
+    contents: Mutex<Contents>,
     /// How many calls JavaScript waits for; while there are any, the process stays alive.
     pending: AtomicU32,
     /// Notified when an environment that was closed has no calls left.
@@ -39,7 +39,7 @@ pub struct Mailbox {
 }
 
 #[derive(Default)]
-struct State {
+struct Contents {
     closed: bool,
     /// JavaScript is about to drain it, and need not be woken.
     is_watched: bool,
@@ -56,7 +56,7 @@ impl Mailbox {
     pub fn new(env: &Env, waker: Waker) -> Arc<Self> {
         let mailbox = Mailbox {
             waker,
-            state: Mutex::default(),
+            contents: Mutex::default(),
             pending: AtomicU32::new(0),
             quiet: Notify::new(),
             on_the_way: AtomicUsize::new(0),
@@ -71,7 +71,7 @@ impl Mailbox {
     /// Tells JavaScript that the lock it watches under `number` has ended.
     pub fn ended(self: &Arc<Self>, number: u32, end: End) {
         let completion = Completion { call: number, outcome: Outcome::Ended(end) };
-        self.post(lock(&self.state), completion);
+        self.post(lock(&self.contents), completion);
     }
 
     /// JavaScript waits for the completions of `count` more calls.
@@ -90,14 +90,14 @@ impl Mailbox {
 
     /// Notes that JavaScript is about to drain the mailbox, and need not be woken.
     pub fn watch(&self) {
-        lock(&self.state).is_watched = true;
+        lock(&self.contents).is_watched = true;
     }
 
     /// Ends a call. It completes with [`Outcome::Cancelled`] or, if it had ended already, as it
     /// did, except that a lock goes straight back. Returns `false` if it is still under way, and has to be
     /// ended. If it `is_under_way` for sure, its end is not looked for: thousands may be cancelled in one go.
     pub fn cancel(&self, call: u32, is_under_way: impl FnOnce() -> bool) -> bool {
-        let mut mailbox = lock(&self.state);
+        let mut mailbox = lock(&self.contents);
         let is_its_end = |completion: &&mut Completion| {
             completion.call == call && completion.outcome.is_end_of_call()
         };
@@ -119,7 +119,7 @@ impl Mailbox {
     /// Takes out up to `most` completions. Nobody has to wait while they are written. If there are as many,
     /// JavaScript drains again.
     pub fn take(&self, most: usize) -> VecDeque<Completion> {
-        let mut mailbox = lock(&self.state);
+        let mut mailbox = lock(&self.contents);
         let next = if mailbox.full.len() <= most {
             // A burst must not keep its memory.
             std::mem::take(&mut mailbox.full)
@@ -137,12 +137,12 @@ impl Mailbox {
 
     /// Takes nothing from now on: a lock that is acquired would belong to nobody.
     pub fn shut(&self) {
-        lock(&self.state).closed = true;
+        lock(&self.contents).closed = true;
     }
 
     /// Gives back what nobody will take any more.
     pub fn empty(&self) {
-        let mut mailbox = lock(&self.state);
+        let mut mailbox = lock(&self.contents);
         mailbox.asked.clear();
         for completion in mailbox.full.drain(..) {
             self.discard(completion);
@@ -169,7 +169,7 @@ impl Mailbox {
     /// Whether nobody waits for a call any more: it was cancelled, or it would acquire a lock for an
     /// environment that has ended.
     pub fn is_cancelled(&self, call: u32, is_acquire: bool) -> bool {
-        let mailbox = lock(&self.state);
+        let mailbox = lock(&self.contents);
         mailbox.cancelled.contains(&call) || (mailbox.closed && is_acquire)
     }
 
@@ -189,7 +189,7 @@ impl Mailbox {
         shown: Option<Shown>,
     ) -> oneshot::Receiver<Result<Option<Login>>> {
         let (answer, answered) = oneshot::channel();
-        let mut mailbox = lock(&self.state);
+        let mut mailbox = lock(&self.contents);
         let request = mailbox.next_request;
         mailbox.next_request = request.wrapping_add(1);
         mailbox.asked.insert(request, answer);
@@ -199,7 +199,7 @@ impl Mailbox {
 
     /// JavaScript's answer.
     pub fn answer(&self, request: u32, login: Result<Option<Login>>) {
-        if let Some(answer) = lock(&self.state).asked.remove(&request) {
+        if let Some(answer) = lock(&self.contents).asked.remove(&request) {
             // The caller may have given up.
             let _ = answer.send(login);
         }
@@ -207,12 +207,12 @@ impl Mailbox {
 
     /// Tells JavaScript that a direct link is open and has to be attached.
     pub fn opened(self: &Arc<Self>, link: u32) {
-        self.post(lock(&self.state), Completion { call: link, outcome: Outcome::Opened });
+        self.post(lock(&self.contents), Completion { call: link, outcome: Outcome::Opened });
     }
 
     /// Notes how a call ended, for JavaScript to hear of.
     pub fn complete(self: &Arc<Self>, call: u32, outcome: Outcome) {
-        let mut mailbox = lock(&self.state);
+        let mut mailbox = lock(&self.contents);
         let outcome = if mailbox.cancelled.remove(&call) {
             outcome.give_back();
             Outcome::Cancelled
@@ -224,11 +224,11 @@ impl Mailbox {
 
     /// Hands JavaScript a part of a long answer.
     pub fn tell(self: &Arc<Self>, call: u32, part: String) {
-        self.post(lock(&self.state), Completion { call, outcome: Outcome::Part(part) });
+        self.post(lock(&self.contents), Completion { call, outcome: Outcome::Part(part) });
     }
 
     /// Puts a completion into the mailbox and wakes JavaScript if it was empty.
-    fn post(self: &Arc<Self>, mut mailbox: MutexGuard<'_, State>, completion: Completion) {
+    fn post(self: &Arc<Self>, mut mailbox: MutexGuard<'_, Contents>, completion: Completion) {
         if mailbox.closed {
             return self.discard(completion);
         }

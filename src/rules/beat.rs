@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::backend::{CLAIM, Held, View};
+use crate::backend::{Held, OFFER, View};
 use crate::error::Error;
 use crate::patience::{FIRST_PAUSE, LONGEST_PAUSE, Trouble};
 
@@ -26,7 +26,7 @@ pub struct Rhythm {
 impl Rhythm {
     /// The rhythm of one waiter with this `ttl`, which would poll every `delay` if there were no queue.
     pub fn of(ttl: Duration, delay: Duration) -> Self {
-        Rhythm { interval: ttl.min(CLAIM) / 2, delay }
+        Rhythm { interval: ttl.min(OFFER) / 2, delay }
     }
 
     /// A rhythm that is fast enough for both.

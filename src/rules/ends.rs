@@ -27,7 +27,7 @@ pub struct Ends {
 
 /// A step that sets the ttl in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Step {
+pub struct TtlStep {
     /// Larger than the numbers of all earlier steps for the same lock.
     pub number: u32,
     /// The new ttl.
@@ -40,7 +40,7 @@ pub struct Step {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Sent {
-    step: Step,
+    step: TtlStep,
     /// The number of its answer; zero while it is under way.
     answer: u32,
     /// When it was clear that it has none.
@@ -49,7 +49,7 @@ struct Sent {
 
 impl Sent {
     /// Whether it may be carried out after a `later` step that was answered.
-    fn may_be_late(&self, later: &Step) -> bool {
+    fn may_be_late(&self, later: &TtlStep) -> bool {
         self.lost.is_some_and(|lost| later.sent < lost + LATE)
     }
 }
@@ -57,12 +57,12 @@ impl Sent {
 impl Ends {
     /// A lock that was granted for `ttl`, no earlier than `since`.
     pub fn new(ttl: Duration, since: Moment) -> Self {
-        let step = Step { number: 0, ttl, sent: since, extends: true };
+        let step = TtlStep { number: 0, ttl, sent: since, extends: true };
         Ends { known: Sent { step, answer: 1, lost: None }, others: Vec::new(), events: 1 }
     }
 
     /// The earliest moment that is so long after the step that counts.
-    pub fn earliest(&self, after: impl Fn(&Step) -> Duration) -> Moment {
+    pub fn earliest(&self, after: impl Fn(&TtlStep) -> Duration) -> Moment {
         let known = self.known.step;
         // If another one counts, it was carried out after the known one was sent.
         let other = |other: &Sent| other.step.sent.max(known.sent) + after(&other.step);
@@ -76,7 +76,7 @@ impl Ends {
 
     /// From when on another step can tell if the lock has this `ttl`, if only that can.
     pub fn unsure_until(&self, ttl: Duration) -> Option<Moment> {
-        let Step { number, sent, ttl: known, .. } = self.known.step;
+        let TtlStep { number, sent, ttl: known, .. } = self.known.step;
         let differs = |other: &&Sent| other.step.ttl != ttl || known != ttl;
         let others = self.others.iter().filter(|other| other.answer > 0).filter(differs);
         let lost = |other: &Sent| other.lost.filter(|_| other.answer <= number);
@@ -90,14 +90,14 @@ impl Ends {
     }
 
     /// A step that sets the ttl is sent at `sent`.
-    pub fn sending(&mut self, ttl: Duration, sent: Moment, extends: bool) -> Step {
-        let step = Step { number: self.next(), ttl, sent, extends };
+    pub fn sending(&mut self, ttl: Duration, sent: Moment, extends: bool) -> TtlStep {
+        let step = TtlStep { number: self.next(), ttl, sent, extends };
         self.others.push(Sent { step, answer: 0, lost: None });
         step
     }
 
     /// The step was carried out. `lost`: but one of several stores may do so yet, of which that is clear since then.
-    pub fn done(&mut self, step: Step, lost: Option<Moment>) {
+    pub fn done(&mut self, step: TtlStep, lost: Option<Moment>) {
         self.not_done(step);
         let mut other = Sent { step, answer: self.next(), lost };
         if step.sent >= self.known.step.sent {
@@ -112,14 +112,14 @@ impl Ends {
     }
 
     /// The step was carried out or not, or may be yet: it is clear `now` that there is no answer.
-    pub fn maybe_done(&mut self, step: Step, now: Moment) {
+    pub fn maybe_done(&mut self, step: TtlStep, now: Moment) {
         let answer = self.next();
         let sent = self.others.iter_mut().find(|other| other.step == step);
         sent.into_iter().for_each(|sent| (sent.answer, sent.lost) = (answer, Some(now)));
     }
 
     /// The step was refused or never sent.
-    pub fn not_done(&mut self, step: Step) {
+    pub fn not_done(&mut self, step: TtlStep) {
         self.others.retain(|other| other.step != step);
     }
 

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::ends::{Ends, Step};
+use super::ends::{Ends, TtlStep};
 use crate::clock::Moment;
 use crate::error::Result;
 use crate::lease::{Grant, lease};
@@ -215,7 +215,7 @@ impl Hold {
     }
 
     /// Its holder is about to set its ttl.
-    pub fn extending(&mut self, ttl: Duration, now: Moment) -> Step {
+    pub fn extending(&mut self, ttl: Duration, now: Moment) -> TtlStep {
         self.longest_ttl = self.longest_ttl.max(ttl);
         self.ends.sending(ttl, now, true)
     }
@@ -242,7 +242,7 @@ impl Hold {
             return None;
         }
         // The last renewals have less and less, but come no more often.
-        let ttl = |step: &Step| if step.extends { step.ttl } else { self.ttl };
+        let ttl = |step: &TtlStep| if step.extends { step.ttl } else { self.ttl };
         let renewal = self.ends.earliest(|step| period(ttl(step))) - self.early;
         let planned = unsure.map_or(renewal, |until| until.min(renewal));
         Some(self.failed.map_or(planned, |(_, pause_ends)| pause_ends))
@@ -254,7 +254,7 @@ impl Hold {
     }
 
     /// The step that tells the store its ttl. `None`: it is renewed no more.
-    pub fn renewing(&mut self, now: Moment) -> Option<Step> {
+    pub fn renewing(&mut self, now: Moment) -> Option<TtlStep> {
         let ttl = self.renewed_until.map_or(self.ttl, |until| self.ttl.min(until - now));
         if ttl < Duration::from_millis(1) {
             self.renewed_until = None;
@@ -265,13 +265,13 @@ impl Hold {
     }
 
     /// Whether this renewal leaves no time for another one.
-    pub fn is_last(&self, renewal: Step) -> bool {
+    pub fn is_last(&self, renewal: TtlStep) -> bool {
         renewal.ttl <= period(self.ttl)
     }
 
     /// What became of a step that sets its ttl. Returns whether the lock is held. No error is final: a renewal may
     /// work again before the lease is over.
-    pub fn answered(&mut self, step: Step, answer: Answer, now: Moment) -> bool {
+    pub fn answered(&mut self, step: TtlStep, answer: Answer, now: Moment) -> bool {
         match answer {
             Answer::Done => self.done(step, None),
             Answer::DoneByMost => self.done(step, Some(now)),
@@ -286,7 +286,7 @@ impl Hold {
         self.is_held(now)
     }
 
-    fn done(&mut self, step: Step, lost: Option<Moment>) {
+    fn done(&mut self, step: TtlStep, lost: Option<Moment>) {
         self.ends.done(step, lost);
         (self.failed, self.early) = (None, Duration::ZERO);
         if step.extends && step.number > self.extended {

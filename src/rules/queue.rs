@@ -43,7 +43,7 @@ pub enum Handover {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Queue {
     /// By id.
-    waiters: BTreeMap<Text, State>,
+    waiters: BTreeMap<Text, Entry>,
     /// How many of them know that they are in the queue.
     places: usize,
     /// Those of the last who joined; most callers of a lock have the same.
@@ -56,7 +56,7 @@ pub struct Queue {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum State {
+enum Entry {
     /// It may be in the queue, and does not know it; or it has left, and that is not done yet.
     Asks,
     /// The same, and it was granted the lock.
@@ -96,7 +96,7 @@ impl Queue {
 
     /// A caller is about to ask for a place under this id.
     pub fn asks(&mut self, id: &Text) {
-        self.waiters.entry(id.clone()).or_insert(State::Asks);
+        self.waiters.entry(id.clone()).or_insert(Entry::Asks);
     }
 
     /// The caller with this number has a place, with this `ticket`. The next beat is `due` then.
@@ -111,13 +111,13 @@ impl Queue {
     ) {
         self.beats.due_by(due);
         match self.waiters.get(&waiter.id) {
-            Some(State::Early(how)) if how.token() > ticket => {
+            Some(Entry::Early(how)) if how.token() > ticket => {
                 let news = how.news(waiter.ttl);
-                self.waiters.insert(waiter.id.clone(), State::Told(Box::new(news)));
+                self.waiters.insert(waiter.id.clone(), Entry::Told(Box::new(news)));
                 return;
             }
             // It had a place when it asked again, and may have been granted the lock after this answer.
-            Some(State::Told(news)) if news.is_later_than(ticket) => return,
+            Some(Entry::Told(news)) if news.is_later_than(ticket) => return,
             _ => {}
         }
         // It may have asked again though it had a place.
@@ -127,14 +127,14 @@ impl Queue {
         let same = self.terms.take().filter(|last| **last == terms);
         let terms = self.terms.insert(same.unwrap_or_else(|| Arc::new(terms))).clone();
         self.places += 1;
-        self.waiters.insert(id, State::Waits(Place { ticket, began: now, order, terms }));
+        self.waiters.insert(id, Entry::Waits(Place { ticket, began: now, order, terms }));
     }
 
     /// Takes the news for a waiter, which is in the queue no more.
     pub fn news(&mut self, id: &Text) -> Option<News> {
-        let state = self.waiters.get_mut(id).filter(|state| matches!(state, State::Told(_)))?;
-        match std::mem::replace(state, State::Asks) {
-            State::Told(news) => Some(*news),
+        let entry = self.waiters.get_mut(id).filter(|entry| matches!(entry, Entry::Told(_)))?;
+        match std::mem::replace(entry, Entry::Asks) {
+            Entry::Told(news) => Some(*news),
             _ => None,
         }
     }
@@ -163,8 +163,8 @@ impl Queue {
         {
             return true;
         }
-        if let Some(state @ (State::Asks | State::Early(_))) = self.waiters.get_mut(id) {
-            *state = State::Early(Box::new(how));
+        if let Some(entry @ (Entry::Asks | Entry::Early(_))) = self.waiters.get_mut(id) {
+            *entry = Entry::Early(Box::new(how));
         }
         self.waiters.contains_key(id)
     }
@@ -191,7 +191,7 @@ impl Queue {
     /// Whether a waiter seems to have queued again after it was granted the lock with this token, since somebody has
     /// taken the lock away from it. It has to ask: a store that lost its last number may give out smaller ones.
     fn queued_after(&self, id: &Text, token: Token) -> bool {
-        matches!(self.waiters.get(id), Some(State::Waits(place)) if token < place.ticket)
+        matches!(self.waiters.get(id), Some(Entry::Waits(place)) if token < place.ticket)
     }
 
     /// The store has named this one as the holder. If it still waits, it has to ask.
@@ -216,14 +216,14 @@ impl Queue {
     /// Takes a waiter's place and gives it news instead. Returns `false` if it has no place.
     fn tell(&mut self, id: &Text, news: impl FnOnce(&Place) -> News) -> bool {
         let Some(place) = self.take(id) else { return false };
-        self.waiters.insert(id.clone(), State::Told(Box::new(news(&place))));
+        self.waiters.insert(id.clone(), Entry::Told(Box::new(news(&place))));
         self.woken.push(place.order);
         true
     }
 
     fn take(&mut self, id: &Text) -> Option<Place> {
-        let state = self.waiters.get_mut(id).filter(|state| matches!(state, State::Waits(_)))?;
-        let State::Waits(place) = std::mem::replace(state, State::Asks) else { return None };
+        let entry = self.waiters.get_mut(id).filter(|entry| matches!(entry, Entry::Waits(_)))?;
+        let Entry::Waits(place) = std::mem::replace(entry, Entry::Asks) else { return None };
         self.places -= 1;
         if self.places == 0 {
             self.beats.stop();
@@ -233,15 +233,15 @@ impl Queue {
     }
 
     fn places(&self) -> impl Iterator<Item = (&Text, &Place)> {
-        self.waiters.iter().filter_map(|(id, state)| match state {
-            State::Waits(place) => Some((id, place)),
+        self.waiters.iter().filter_map(|(id, entry)| match entry {
+            Entry::Waits(place) => Some((id, place)),
             _ => None,
         })
     }
 
     /// Whether a waiter is still there.
     pub fn has(&self, id: &Text) -> bool {
-        matches!(self.waiters.get(id), Some(State::Waits(_)))
+        matches!(self.waiters.get(id), Some(Entry::Waits(_)))
     }
 
     /// How often the store has to be told that they wait; `None` if nobody does.

@@ -202,7 +202,7 @@ impl Several {
     }
 
     /// Its time is over. `trouble`: what keeps the store from granting locks, if anything does.
-    pub fn too_late(&mut self, trouble: Option<Error>, now: Instant) {
+    pub fn time_is_over(&mut self, trouble: Option<Error>, now: Instant) {
         let is_silent = self.asked.is_some_and(|asked| now - asked >= LEAST);
         let is_taken = (self.is_taken && !is_silent) || !self.keeps(Rule::Answer);
         let trouble = self.patience.error().or(trouble);

@@ -5,7 +5,7 @@
 //! waiter, so there is no gap in which anybody could barge in, and a grant costs one command. A
 //! waiter in the releaser's process learns of it from the reply to the release, and has its whole ttl.
 //!
-//! **A message grants nothing.** It may be late. And what is granted by message lasts for a _claim_ of 2 seconds, the most
+//! **A message grants nothing.** It may be late. And what is granted by message lasts for an _offer_ of 2 seconds, the most
 //! that a process that died unnoticed can cost. So whoever is named in a message asks, as after any other loss of its place,
 //! and has its whole ttl before its caller begins to work: a server that is busy soon after takes the lock from nobody.
 

@@ -1,6 +1,6 @@
 //! Brings the waiters of this process their news, in one task.
 //!
-//! **A message is only a hint.** One beat per process and key, every half claim, says that the
+//! **A message is only a hint.** One beat per process and key, every half offer, says that the
 //! process is alive, learns of a grant whose message was lost, and finds out if the queue forgot a
 //! waiter. The beat is what waiters rely on; messages only bring the news sooner. A beat asks for
 //! one waiter, so a process keeps its waiters in the store's order, by their tickets: the first in
@@ -15,7 +15,7 @@ use tokio::select;
 use tokio::time::{Instant, sleep};
 
 use super::Waiting;
-use super::subscription::State;
+use super::subscription::Progress;
 use crate::backend::{Backend, Beat, Handed, Held, Message, Messages, Text, Waiter};
 use crate::error::{Error, Result};
 use crate::patience::{FIRST_PAUSE, LONGEST_PAUSE};
@@ -50,7 +50,7 @@ impl<B: Backend> Waiting<B> {
                         }
                         // The server may be gone: find out.
                         self.beat_now();
-                        self.subscription.set(State::Wanted(None));
+                        self.subscription.set(Progress::Wanted(None));
                         // Until messages come again, those who queue have to ask by themselves.
                         self.callers.with_each(|callers| callers.queue.wake_all());
                     }
@@ -60,7 +60,7 @@ impl<B: Backend> Waiting<B> {
                     Ok(opened) => {
                         opened_at = Instant::now();
                         messages = Some(opened);
-                        self.subscription.set(State::Ready);
+                        self.subscription.set(Progress::Ready);
                         self.callers.with_each(|callers| {
                             callers.line.wake_all();
                             callers.queue.expects_no_message();
@@ -70,10 +70,10 @@ impl<B: Backend> Waiting<B> {
                         self.subscription.may_have_missed();
                     }
                     Err(error) if error.is_passing() => {
-                        self.subscription.set(State::Wanted(Some(error)));
+                        self.subscription.set(Progress::Wanted(Some(error)));
                     }
                     Err(error) => {
-                        self.subscription.set(State::Refused(error, Instant::now()));
+                        self.subscription.set(Progress::Refused(error, Instant::now()));
                     }
                 },
                 () = pause_until(next) => {}

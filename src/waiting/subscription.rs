@@ -29,8 +29,8 @@ const EXPECTED: Duration = Duration::from_secs(1);
 /// Whether messages reach this process, and who waits to know.
 #[derive(Debug, Default)]
 pub struct Subscription {
-    state: Mutex<State>,
-    /// Wakes those who wait for the state to change, in the order they came.
+    progress: Mutex<Progress>,
+    /// Wakes those who wait for the progress to change, in the order they came.
     changed: Notify,
     /// Whether subscribing has taken longer than expected.
     is_overdue: AtomicBool,
@@ -40,7 +40,7 @@ pub struct Subscription {
 
 /// How far the subscription is.
 #[derive(Debug, Default)]
-pub enum State {
+pub enum Progress {
     /// Nobody has needed messages yet.
     #[default]
     None,
@@ -55,31 +55,31 @@ pub enum State {
 impl Subscription {
     /// Whether messages reach us.
     pub fn is_ready(&self) -> bool {
-        matches!(*self.state(), State::Ready)
+        matches!(*self.progress(), Progress::Ready)
     }
 
     /// Whether messages are needed, but do not reach us yet.
     pub fn is_wanted(&self) -> bool {
-        matches!(*self.state(), State::Wanted(_))
+        matches!(*self.progress(), Progress::Wanted(_))
     }
 
     /// Notes that messages are needed. Returns whether the task that subscribes has to be woken.
     pub fn want(&self) -> bool {
-        let mut state = self.state();
-        let is_new = match &*state {
-            State::None => true,
-            State::Refused(_, at) => at.elapsed() >= ASK_AGAIN,
-            State::Wanted(_) | State::Ready => false,
+        let mut progress = self.progress();
+        let is_new = match &*progress {
+            Progress::None => true,
+            Progress::Refused(_, at) => at.elapsed() >= ASK_AGAIN,
+            Progress::Wanted(_) | Progress::Ready => false,
         };
         if is_new {
-            *state = State::Wanted(None);
+            *progress = Progress::Wanted(None);
         }
         is_new
     }
 
-    /// Sets the state, and wakes those who wait for that.
-    pub fn set(&self, state: State) {
-        *self.state() = state;
+    /// Sets the progress, and wakes those who wait for that.
+    pub fn set(&self, progress: Progress) {
+        *self.progress() = progress;
         self.is_overdue.store(false, Ordering::Relaxed);
         self.changed.notify_waiters();
     }
@@ -87,17 +87,17 @@ impl Subscription {
     /// Waits until it is known whether messages reach us. Returns `false` if they do not, for now
     /// or for good.
     pub async fn known(&self) -> bool {
-        let known = || match &*self.state() {
-            State::Ready => Some(true),
-            State::Refused(..) | State::Wanted(Some(_)) => Some(false),
-            State::None | State::Wanted(None) => None,
+        let known = || match &*self.progress() {
+            Progress::Ready => Some(true),
+            Progress::Refused(..) | Progress::Wanted(Some(_)) => Some(false),
+            Progress::None | Progress::Wanted(None) => None,
         };
         until(&self.changed, known).await
     }
 
     /// Whether messages do not reach us yet, but may in a moment.
     pub fn is_expected(&self) -> bool {
-        let is_open = matches!(*self.state(), State::None | State::Wanted(None));
+        let is_open = matches!(*self.progress(), Progress::None | Progress::Wanted(None));
         is_open && !self.is_overdue.load(Ordering::Relaxed)
     }
 
@@ -126,14 +126,14 @@ impl Subscription {
 
     /// Why messages do not reach us, if it is known that they do not.
     pub fn refusal(&self) -> Option<Error> {
-        match &*self.state() {
-            State::Wanted(error) => error.clone(),
-            State::Refused(error, _) => Some(error.clone()),
-            State::None | State::Ready => None,
+        match &*self.progress() {
+            Progress::Wanted(error) => error.clone(),
+            Progress::Refused(error, _) => Some(error.clone()),
+            Progress::None | Progress::Ready => None,
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        lock(&self.progress)
     }
 }

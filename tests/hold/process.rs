@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dist_lock::clock::Moment;
 use dist_lock::lease::{Grant, lease};
-use dist_lock::rules::ends::Step;
+use dist_lock::rules::ends::TtlStep;
 use dist_lock::rules::hold::{Answer, End, Hold, State};
 
 use super::{Held, Move, Plan, TTL, Without};
@@ -14,8 +14,8 @@ use super::{Held, Move, Plan, TTL, Without};
 pub enum Asks {
     Acquire,
     /// `None`: the step was not noted before it was sent, because that rule is missing.
-    Extend(Option<Step>, Duration),
-    Renew(Step),
+    Extend(Option<TtlStep>, Duration),
+    Renew(TtlStep),
     Release,
 }
 

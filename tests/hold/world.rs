@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dist_lock::clock::Moment;
 use dist_lock::lease::lease;
-use dist_lock::rules::ends::Step;
+use dist_lock::rules::ends::TtlStep;
 use dist_lock::rules::hold::Answer;
 
 #[path = "process.rs"]
@@ -254,7 +254,7 @@ impl World {
                 self.store = Some(held);
                 true
             }
-            Asks::Extend(_, ttl) | Asks::Renew(Step { ttl, .. }) => {
+            Asks::Extend(_, ttl) | Asks::Renew(TtlStep { ttl, .. }) => {
                 if let Some(held) = self.store.as_mut().filter(|_| is_its) {
                     (held.ends, held.lease) = (self.now + ttl, step.at + lease(ttl));
                 }

@@ -113,7 +113,7 @@ impl World {
         let caller = &mut self.processes[p].callers[who];
         let end = caller.wish.schedule().deadline().unwrap_or_else(now);
         if let (None, Some(several)) = (&caller.call, &mut caller.several) {
-            several.too_late(None, end);
+            several.time_is_over(None, end);
             caller.claims.iter_mut().for_each(|claim| claim.is_open |= take(&mut claim.asks));
         }
         self.go_on(p, who, end)

@@ -91,7 +91,7 @@ impl Run {
             self.witness.breaks("who agrees is not refused", format!("call {name}: {error}"));
         }
         let Ok(Some(locks)) = answer else { return self.witness.ended(call) };
-        if locks.iter().any(|lock| locker.is_late(lock, Moment::now())) {
+        if locks.iter().any(|lock| locker.is_stale(lock, Moment::now())) {
             // Its thread had no time for the answer.
             let give_back =
                 |(key, lock): (&Text, Lock)| locker.give_back(key.clone(), lock.id, ttl);

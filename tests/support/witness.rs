@@ -26,7 +26,7 @@ const TICK: Duration = Duration::from_millis(5);
 /// be on the way.
 const FORGOTTEN: Duration = Duration::from_secs(4);
 
-/// The longest ttl whose claim is shorter than the others'.
+/// The longest ttl whose offer is shorter than the others'.
 const SHORT: Duration = Duration::from_secs(2);
 
 /// What was promised and not kept, and how much was seen.

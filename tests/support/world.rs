@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dist_lock::Backend;
 use dist_lock::backend::{
-    Acquired, AcquiredAll, Beat, CLAIM, Handed, Held, Holder, Listing, Message, Messages, Queued,
+    Acquired, AcquiredAll, Beat, Handed, Held, Holder, Listing, Message, Messages, OFFER, Queued,
     Released, Sharing, Text, View, Wait, Waiter,
 };
 use dist_lock::error::{Error, Result};
@@ -46,8 +46,8 @@ fn id(number: usize) -> Text {
 }
 
 fn caller(number: usize) -> Waiter {
-    // One is shorter than the claim, and one is even and long.
-    let ttl = if number % IDS == 1 { CLAIM - Duration::from_millis(500) } else { TTL };
+    // One is shorter than the offer, and one is even and long.
+    let ttl = if number % IDS == 1 { OFFER - Duration::from_millis(500) } else { TTL };
     let sharing = match number % IDS {
         4 => Sharing::Shared,
         // They do not all agree.

@@ -20,7 +20,7 @@ use super::end::after;
 use super::locks::{Entry, Lock};
 use super::queue::{LONGEST_TURN, tidy, window};
 use super::step::Step;
-use crate::backend::{CLAIM, Handed, Held, Message, Released, Text};
+use crate::backend::{Handed, Held, Message, OFFER, Released, Text};
 
 const TURNS: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(100);
@@ -138,13 +138,13 @@ impl Step<'_> {
                 }
                 // As in Lua, the share is written down before its holder is told, and taken back.
                 if let (Some(lock), Some(_)) = (lock, capacity) {
-                    lock.write_share(&waiter, token, waiter.ttl.min(CLAIM));
+                    lock.write_share(&waiter, token, waiter.ttl.min(OFFER));
                     lock.take_back(&waiter.id);
                 }
                 continue;
             }
             queue.remove(&waiter);
-            let ttl = if here { waiter.ttl } else { waiter.ttl.min(CLAIM) };
+            let ttl = if here { waiter.ttl } else { waiter.ttl.min(OFFER) };
             match lock {
                 Some(lock) if capacity.is_some() => lock.write_share(&waiter, token, ttl),
                 _ => *lock = Some(Lock::held_by(&waiter, token, Some(queued), ttl)),

@@ -307,9 +307,9 @@ impl Step<'_> {
             lock.queued = Some(1);
             // A window for a long `retryDelay` takes time from those who queue, who get it back.
             let taken = queue.theirs.map_or(Duration::ZERO, |since| since.elapsed());
-            let late = taken.saturating_sub(DELAY * 5 / 4);
-            if !late.is_zero() {
-                queue.shut = after((late * 3 / 2).min(LONGEST_TURN));
+            let excess = taken.saturating_sub(DELAY * 5 / 4);
+            if !excess.is_zero() {
+                queue.shut = after((excess * 3 / 2).min(LONGEST_TURN));
             }
             (queue.window, queue.theirs, queue.pause) = (None, None, Duration::ZERO);
         }

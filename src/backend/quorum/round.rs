@@ -19,7 +19,7 @@ use crate::task::{in_background, passed};
 pub struct Round<B: Backend, T> {
     members: Arc<[Arc<Member<B>>]>,
     /// Those that have not answered, each with its step.
-    asked: Vec<(usize, Step<T>)>,
+    asked: Vec<(usize, Answering<T>)>,
     /// Answers that have not been returned yet.
     answers: VecDeque<(usize, Result<T>)>,
     /// How many of those that have not answered were reported as failed, because the time is over.
@@ -29,7 +29,7 @@ pub struct Round<B: Backend, T> {
     started: Instant,
 }
 
-type Step<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
+type Answering<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
 
 impl<B: Backend, T: Send + 'static> Round<B, T> {
     /// Carries out `step` on each of `members`. Waits for answers for as long as `limit`; a member
@@ -43,7 +43,7 @@ impl<B: Backend, T: Send + 'static> Round<B, T> {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let ask = |(number, member): (usize, &Arc<Member<B>>)| -> (usize, Step<T>) {
+        let ask = |(number, member): (usize, &Arc<Member<B>>)| -> (usize, Answering<T>) {
             (number, Box::pin(step(member.clone())))
         };
         let asked = members.iter().enumerate().map(ask).collect();

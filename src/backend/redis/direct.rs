@@ -48,11 +48,11 @@ mod busy;
 mod here;
 mod last_answers;
 mod link;
-mod state;
+mod traffic;
 
 pub use here::{poll_for, put};
 use link::Link;
-use state::{Phase, State, close_if_done, lose};
+use traffic::{Phase, Traffic, close_if_done, lose};
 
 /// Tells the thread that its link is open and has to be [attached](Direct::attach).
 pub type Opened = Box<dyn Fn() + Send + Sync>;
@@ -69,7 +69,7 @@ pub struct Direct {
     opened: Opened,
     /// Takes messages, which the tokio thread hears, too.
     ear: Ear,
-    state: Mutex<State>,
+    traffic: Mutex<Traffic>,
 }
 
 impl Direct {
@@ -81,54 +81,54 @@ impl Direct {
             background,
             opened,
             ear,
-            state: Mutex::new(State::new()),
+            traffic: Mutex::new(Traffic::new()),
         })
     }
 
     /// Whether no step is under way here.
     pub fn is_quiet(&self) -> bool {
-        self.state().is_quiet()
+        self.traffic().is_quiet()
     }
 
     /// Whether there is a connection now.
     pub fn is_open(&self) -> bool {
-        matches!(self.state().phase, Phase::Open(..))
+        matches!(self.traffic().phase, Phase::Open(..))
     }
 
     /// Whether it is closed for good.
     pub fn is_gone(&self) -> bool {
-        let state = self.state();
-        state.is_retired && matches!(state.phase, Phase::Closed)
+        let traffic = self.traffic();
+        traffic.is_retired && matches!(traffic.phase, Phase::Closed)
     }
 
     /// Puts a step behind those of the same locks that are under way here, or returns it if there
     /// are none.
     pub(super) fn follow(self: &Arc<Self>, locks: &[Text], pending: Pending) -> Option<Pending> {
-        let mut state = self.state();
-        if !locks.iter().any(|lock| state.concerns(lock)) {
+        let mut traffic = self.traffic();
+        if !locks.iter().any(|lock| traffic.concerns(lock)) {
             return Some(pending);
         }
-        state.outbox.push(pending);
-        drop(state);
+        traffic.outbox.push(pending);
+        drop(traffic);
         self.flush();
         None
     }
 
     /// Sends what was put on the link, and opens it first if necessary.
     pub fn flush(self: &Arc<Self>) {
-        let mut state = self.state();
-        if state.outbox.is_empty() {
+        let mut traffic = self.traffic();
+        if traffic.outbox.is_empty() {
             return;
         }
-        if state.watch.as_ref().is_none_or(Task::has_ended) {
-            state.watch = Some(Task::start(busy::watch(Arc::downgrade(self))));
+        if traffic.watch.as_ref().is_none_or(Task::has_ended) {
+            traffic.watch = Some(Task::start(busy::watch(Arc::downgrade(self))));
         }
-        match &state.phase {
+        match &traffic.phase {
             Phase::Open(line) if !line.wire.takes_more(self.opener.terms()) => {}
-            Phase::Open(line) if !line.is_spent(self.opener.terms()) => self.send(state),
+            Phase::Open(line) if !line.is_spent(self.opener.terms()) => self.send(traffic),
             Phase::Open(..) | Phase::Closed => {
                 // The thread that reads from the old connection closes it when that ends.
-                if let Phase::Open(spent) = std::mem::replace(&mut state.phase, Phase::Opening) {
+                if let Phase::Open(spent) = std::mem::replace(&mut traffic.phase, Phase::Opening) {
                     spent.socket.shut_down();
                 }
                 tokio::spawn(self.clone().open());
@@ -140,7 +140,7 @@ impl Direct {
 
     async fn open(self: Arc<Self>) {
         let fail = |error: &Error, age| {
-            let failed = pending::older_than(age, &mut self.state().outbox);
+            let failed = pending::older_than(age, &mut self.traffic().outbox);
             pending::fail(failed, error);
         };
         let opened = self.opener.open(false, fail).await.and_then(|opened| {
@@ -149,17 +149,17 @@ impl Direct {
             let handover = handover.inspect_err(|error| fail(error, Duration::ZERO))?;
             Ok(Phase::Waiting(handover, opened.is_replica, opened.left))
         });
-        let mut state = self.state();
+        let mut traffic = self.traffic();
         match opened {
             Ok(waiting) => {
-                state.phase = waiting;
-                drop(state);
+                traffic.phase = waiting;
+                drop(traffic);
                 (self.opened)();
             }
             Err(_) => {
-                state.phase = Phase::Closed;
-                let is_retired = state.is_retired;
-                drop(state);
+                traffic.phase = Phase::Closed;
+                let is_retired = traffic.is_retired;
+                drop(traffic);
                 // Those who came during the attempt are still there.
                 self.flush();
                 if is_retired {
@@ -173,40 +173,40 @@ impl Direct {
     /// Takes over the link that was opened, and returns the number of the descriptor to read from,
     /// which the caller has to close. `None`: the link is not needed any more, or has to be opened again.
     pub fn attach(self: &Arc<Self>) -> Option<i32> {
-        let mut state = self.state();
-        let phase = std::mem::replace(&mut state.phase, Phase::Closed);
+        let mut traffic = self.traffic();
+        let phase = std::mem::replace(&mut traffic.phase, Phase::Closed);
         let Phase::Waiting(handover, is_replica, mut left) = phase else {
-            state.phase = phase;
+            traffic.phase = phase;
             return None;
         };
-        if state.is_done() {
+        if traffic.is_done() {
             return None;
         }
         // The server was replaced since: what it grants is lost.
         if left.until().now_or_never().is_some() {
-            drop(state);
+            drop(traffic);
             self.flush();
             return None;
         }
         let (descriptor, socket) = handover.split();
         let wire = Wire::new(false, is_replica, Moment::now());
-        state.phase = Phase::Open(Link { wire, socket, is_to_hear: false });
-        state.leaving = Some(Task::start(leave(Arc::downgrade(self), left)));
-        self.send(state);
+        traffic.phase = Phase::Open(Link { wire, socket, is_to_hear: false });
+        traffic.leaving = Some(Task::start(leave(Arc::downgrade(self), left)));
+        self.send(traffic);
         Some(descriptor)
     }
 
     /// Takes bytes that were read, and hands out the answers and the grants in them.
     pub fn receive(self: &Arc<Self>, bytes: &[u8]) {
-        let mut state = self.state();
-        state.looked = Instant::now();
+        let mut traffic = self.traffic();
+        traffic.looked = Instant::now();
         // It would say nothing of a step that was sent since it began.
-        state.probe = None;
-        let Phase::Open(line) = &mut state.phase else { return };
+        traffic.probe = None;
+        let Phase::Open(line) = &mut traffic.phase else { return };
         let (messages, is_left) = match line.receive(bytes, &self.opener) {
             Ok(received) => received,
             Err(cause) => {
-                drop(state);
+                drop(traffic);
                 return self.hang_up(cause);
             }
         };
@@ -214,10 +214,10 @@ impl Direct {
             tokio::spawn(self.clone().send_on());
         }
         let wakes_in_vain = !messages.is_empty() && !self.background.serves_one_thread();
-        if state.is_done() || wakes_in_vain && state.is_quiet() {
-            lose(state, Cause::new("the connection was closed"));
+        if traffic.is_done() || wakes_in_vain && traffic.is_quiet() {
+            lose(traffic, Cause::new("the connection was closed"));
         } else {
-            drop(state);
+            drop(traffic);
         }
         for message in messages.iter().filter_map(|text| answer::message(text)) {
             (self.ear)(message);
@@ -226,18 +226,18 @@ impl Direct {
 
     /// Notes that the connection is gone; steps that are under way fail.
     pub fn hang_up(&self, cause: Cause) {
-        let state = self.state();
-        if matches!(state.phase, Phase::Open(..)) {
+        let traffic = self.traffic();
+        if matches!(traffic.phase, Phase::Open(..)) {
             self.opener.lost(&cause);
-            lose(state, cause);
+            lose(traffic, cause);
         }
     }
 
     /// Whether a reply seems to be overdue, or the server is silent for suspiciously long. Only the link's own thread asks.
     pub fn is_overdue(&self) -> bool {
-        let mut state = self.state();
-        state.looked = Instant::now();
-        let Phase::Open(Link { wire, .. }) = &state.phase else { return false };
+        let mut traffic = self.traffic();
+        traffic.looked = Instant::now();
+        let Phase::Open(Link { wire, .. }) = &traffic.phase else { return false };
         let (limit, now) = (self.opener.settings.command_timeout, Moment::now());
         wire.is_silent(now) || wire.check(limit, now).is_err()
     }
@@ -245,53 +245,53 @@ impl Direct {
     /// Gives the connection up if there is nothing to wait for any more, or finds out whether the server
     /// answers over a new one. Only for a thread that has read all that has arrived.
     pub fn check(self: &Arc<Self>) {
-        let mut state = self.state();
-        let Phase::Open(Link { wire, .. }) = &state.phase else { return };
+        let mut traffic = self.traffic();
+        let Phase::Open(Link { wire, .. }) = &traffic.phase else { return };
         let now = Moment::now();
         if let Err(cause) = wire.check(self.opener.settings.command_timeout, now) {
-            drop(state);
+            drop(traffic);
             self.hang_up(cause);
-        } else if wire.is_silent(now) && state.probe.as_ref().is_none_or(Task::has_ended) {
-            state.probe = Some(Task::start(probe(self.clone())));
+        } else if wire.is_silent(now) && traffic.probe.as_ref().is_none_or(Task::has_ended) {
+            traffic.probe = Some(Task::start(probe(self.clone())));
         }
     }
 
     /// Notes that no more calls will use the link: it closes with its last answer.
     pub fn retire(&self) {
-        let mut state = self.state();
-        state.is_retired = true;
-        close_if_done(state);
+        let mut traffic = self.traffic();
+        traffic.is_retired = true;
+        close_if_done(traffic);
     }
 
-    fn send(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        let steps = std::mem::take(&mut state.outbox);
-        let Phase::Open(line) = &mut state.phase else { return };
+    fn send(self: &Arc<Self>, mut traffic: MutexGuard<'_, Traffic>) {
+        let steps = std::mem::take(&mut traffic.outbox);
+        let Phase::Open(line) = &mut traffic.phase else { return };
         if line.send(steps, &self.background) {
             tokio::spawn(self.clone().send_on());
         }
         // The callers of all these steps may have given up.
-        close_if_done(state);
+        close_if_done(traffic);
     }
 
     /// Sends what the system did not take at once.
     async fn send_on(self: Arc<Self>) {
         loop {
-            let writable = match &self.state().phase {
+            let writable = match &self.traffic().phase {
                 Phase::Open(line) => line.socket.writable(),
                 _ => return,
             };
             // If this fails, the reply becomes overdue in the end.
             let Ok(writable) = writable else { return };
             let _ = writable.await;
-            let Phase::Open(line) = &mut self.state().phase else { return };
+            let Phase::Open(line) = &mut self.traffic().phase else { return };
             if !line.send_on() {
                 return;
             }
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+    fn traffic(&self) -> MutexGuard<'_, Traffic> {
+        lock(&self.traffic)
     }
 }
 
@@ -299,7 +299,7 @@ impl Direct {
 async fn leave(direct: Weak<Direct>, mut left: Left) {
     left.until().await;
     // What a server refuses, it refuses by itself.
-    let is_refused = |direct: &Direct| matches!(&direct.state().phase, Phase::Open(line) if line.wire.is_refused());
+    let is_refused = |direct: &Direct| matches!(&direct.traffic().phase, Phase::Open(line) if line.wire.is_refused());
     if let Some(direct) = direct.upgrade().filter(|direct| !is_refused(direct)) {
         direct.hang_up(Cause::new("another server is the primary now"));
     }
@@ -308,7 +308,7 @@ async fn leave(direct: Weak<Direct>, mut left: Left) {
 /// Finds out whether the server answers over a new connection.
 async fn probe(direct: Arc<Direct>) {
     if direct.opener.answers().await
-        && let Phase::Open(line) = &mut direct.state().phase
+        && let Phase::Open(line) = &mut direct.traffic().phase
     {
         line.wire.answers_others(Moment::now());
     }

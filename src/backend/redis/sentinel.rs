@@ -102,9 +102,9 @@ impl Sentinel {
     /// Where the primary is according to this sentinel, and what it [announces](Self::announced) from
     /// then on.
     pub async fn listen(&self, sentinel: &Endpoint) -> Result<(Nominee, Pushes)> {
-        let late = |_| Err(Error::Unreachable(Cause::timeout("no answer", self.limit)));
+        let silence = |_| Err(Error::Unreachable(Cause::timeout("no answer", self.limit)));
         let answer = timeout(self.limit, self.ask(sentinel.clone(), true)).await;
-        let answer = answer.unwrap_or_else(late);
+        let answer = answer.unwrap_or_else(silence);
         if answer.is_err() {
             lock(&self.named).remove(sentinel);
         }

@@ -160,7 +160,7 @@ end
 local function grant(lock, queued, shared, waiter, token, here)
   local id, process, terms, owner = parts(waiter)
   local ttl, capacity = parse(terms)
-  if not here then ttl = math.min(ttl, CLAIM) end
+  if not here then ttl = math.min(ttl, OFFER) end
   if shared then
     add_share(lock, id, owner, ttl, token)
   elseif capacity then

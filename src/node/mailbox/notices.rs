@@ -8,7 +8,7 @@ use crate::notice::{Event, Listen, Notice};
 
 impl Listen for Mailbox {
     fn notice(self: Arc<Self>, notice: &Notice) -> bool {
-        let mailbox = lock(&self.state);
+        let mailbox = lock(&self.contents);
         let is_open = !mailbox.closed;
         let outcome = Outcome::Notice(notice.clone());
         self.post(mailbox, Completion { call: 0, outcome });
@@ -17,6 +17,6 @@ impl Listen for Mailbox {
 
     fn event(self: Arc<Self>, event: &Event) {
         let outcome = Outcome::Event(event.clone());
-        self.post(lock(&self.state), Completion { call: 0, outcome });
+        self.post(lock(&self.contents), Completion { call: 0, outcome });
     }
 }

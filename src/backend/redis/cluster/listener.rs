@@ -73,14 +73,14 @@ impl Ear {
 #[derive(Debug)]
 pub struct Listener {
     ear: Arc<Ear>,
-    state: watch::Receiver<State>,
-    /// Lets those who wait for the state go on in the order they came, which `watch` does not.
+    progress: watch::Receiver<Progress>,
+    /// Lets those who wait for the progress go on in the order they came, which `watch` does not.
     line: tokio::sync::Mutex<()>,
     _task: Task,
 }
 
 #[derive(Debug)]
-enum State {
+enum Progress {
     Opening,
     Open,
     Failed(Error),
@@ -89,7 +89,7 @@ enum State {
 impl Listener {
     /// Listens to the server that `background` leads to.
     pub fn start(background: Arc<Background>, ear: Arc<Ear>) -> Self {
-        let (told, state) = watch::channel(State::Opening);
+        let (told, progress) = watch::channel(Progress::Opening);
         let _task = Task::start({
             let ear = ear.clone();
             async move {
@@ -99,7 +99,7 @@ impl Listener {
                 }
             }
         });
-        Listener { ear, state, line: tokio::sync::Mutex::default(), _task }
+        Listener { ear, progress, line: tokio::sync::Mutex::default(), _task }
     }
 
     /// Whether it passes messages on to this `ear`.
@@ -109,35 +109,36 @@ impl Listener {
 
     /// Whether it fails to connect to its node, but may succeed later.
     pub fn is_in_trouble(&self) -> bool {
-        matches!(&*self.state.borrow(), State::Failed(error) if error.is_transient())
+        matches!(&*self.progress.borrow(), Progress::Failed(error) if error.is_transient())
     }
 
     /// Waits until it is known whether the messages of this node reach us. An error says why they
     /// do not.
     pub async fn hears(&self) -> Result<()> {
         let _turn = self.line.lock().await;
-        let mut state = self.state.clone();
-        match state.wait_for(|state| !matches!(state, State::Opening)).await.as_deref() {
-            Ok(State::Failed(error)) => Err(error.clone()),
+        let mut progress = self.progress.clone();
+        match progress.wait_for(|progress| !matches!(progress, Progress::Opening)).await.as_deref()
+        {
+            Ok(Progress::Failed(error)) => Err(error.clone()),
             Ok(_) => Ok(()),
             Err(_) => Err(Error::Unreachable(Cause::new("nobody listens any more"))),
         }
     }
 }
 
-async fn listen(background: &Background, ear: &Ear, told: &watch::Sender<State>) {
+async fn listen(background: &Background, ear: &Ear, told: &watch::Sender<Progress>) {
     let mut pause = FIRST_PAUSE;
     loop {
         match messages::subscribe(background).await {
             Ok(mut messages) => {
                 let opened = Instant::now();
-                told.send_replace(State::Open);
+                told.send_replace(Progress::Open);
                 // What was published before the subscription is lost.
                 ear.hear(Message::Missed);
                 while let Some(message) = messages.recv().await {
                     ear.hear(message);
                 }
-                told.send_replace(State::Opening);
+                told.send_replace(Progress::Opening);
                 // The node may be gone: a beat finds out.
                 ear.hear(Message::Missed);
                 if opened.elapsed() >= LONGEST_PAUSE {
@@ -147,7 +148,7 @@ async fn listen(background: &Background, ear: &Ear, told: &watch::Sender<State>)
                 // A node may let us subscribe only to hang up.
             }
             Err(error) => {
-                told.send_replace(State::Failed(error));
+                told.send_replace(Progress::Failed(error));
             }
         }
         sleep(pause).await;
@@ -185,10 +186,10 @@ mod tests {
 
     #[tokio::test]
     async fn who_waits_to_be_heard_goes_on_in_the_order_they_came_and_before_who_comes_later() {
-        let (told, state) = watch::channel(State::Opening);
+        let (told, progress) = watch::channel(Progress::Opening);
         let _task = Task::start(async {});
         let ear = Arc::new(Ear::new(unbounded_channel().0));
-        let listener = Arc::new(Listener { ear, state, line: Default::default(), _task });
+        let listener = Arc::new(Listener { ear, progress, line: Default::default(), _task });
         let order = Arc::<Mutex<Vec<u32>>>::default();
         let ask = |number| {
             let (listener, order) = (listener.clone(), order.clone());
@@ -201,7 +202,7 @@ mod tests {
         tokio::task::yield_now().await;
 
         let late = ask(30);
-        told.send_replace(State::Open);
+        told.send_replace(Progress::Open);
 
         for asked in waiting {
             asked.await.unwrap();

@@ -102,7 +102,7 @@ impl Cluster {
                 }
             };
             let took = asked.elapsed();
-            if answer.is_ok() && node.was_late(took) && !self.topology.is_replaced(slot, &node) {
+            if answer.is_ok() && node.was_slow(took) && !self.topology.is_replaced(slot, &node) {
                 // It may have been replaced meanwhile, and not know that yet.
                 node.was_silent();
                 let _ = self.topology.look().await;

@@ -23,7 +23,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 
 /// A node that took this long to answer, and twice as long as before, may have hung, and have been replaced
 /// without knowing it yet.
-pub const LATE: Duration = Duration::from_millis(100);
+pub const SLOW: Duration = Duration::from_millis(100);
 
 /// One node of a Cluster. Dropping it closes its connections once the steps that are under way are
 /// answered.
@@ -88,8 +88,8 @@ impl Node {
     }
 
     /// Whether an answer took so long that the node may have hung. One that is far away always takes long.
-    pub fn was_late(&self, took: Duration) -> bool {
-        took >= (2 * self.seen().took).clamp(LATE, SILENCE)
+    pub fn was_slow(&self, took: Duration) -> bool {
+        took >= (2 * self.seen().took).clamp(SLOW, SILENCE)
     }
 
     /// Notes how long an answer took that counts.

@@ -47,7 +47,7 @@ impl Fake {
                     Value::BulkString(name) if name == b"EVALSHA" => {
                         if let Some((others, successor)) = &self.successor {
                             others.store(*successor, Ordering::SeqCst);
-                            sleep(node::LATE).await;
+                            sleep(node::SLOW).await;
                         }
                         self.answer.into()
                     }
@@ -199,7 +199,7 @@ async fn those_who_ask_one_after_the_other_are_refused_together() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_late_is_not_asked_whether_it_was_replaced() {
+async fn a_node_that_was_slow_is_not_asked_whether_it_was_replaced() {
     // Nodes are asked in random order.
     let tries = (0..8).map(|_| ask(acquire(), "$1\r\n7\r\n", ":0\r\n", false));
 

@@ -33,9 +33,9 @@ pub async fn watch(direct: Weak<Direct>) {
 impl Direct {
     /// For how long its thread has been too busy to read the answers that are under way.
     pub fn unread_for(&self) -> Duration {
-        let state = self.state();
-        let unread = state.looked.elapsed();
-        if state.is_quiet() || unread < BUSY { Duration::ZERO } else { unread }
+        let traffic = self.traffic();
+        let unread = traffic.looked.elapsed();
+        if traffic.is_quiet() || unread < BUSY { Duration::ZERO } else { unread }
     }
 
     /// If the link's own thread is busy, sends over the tokio thread's connection what only that thread could
@@ -44,28 +44,28 @@ impl Direct {
     /// looks at it now.
     /// Returns whether any step is under way here.
     fn relieve(&self) -> bool {
-        let mut state = self.state();
-        if state.is_quiet() || state.looked.elapsed() < BUSY {
-            return !state.is_quiet();
+        let mut traffic = self.traffic();
+        if traffic.is_quiet() || traffic.looked.elapsed() < BUSY {
+            return !traffic.is_quiet();
         }
         let is_alone = self.background.serves_one_thread();
         // Nobody needs a lock before the thread that asks for it can use it. But what comes behind a release
         // stays there.
         let is_urgent = |pending: &Pending| !is_alone || !pending.step.acquires();
-        let first = state.outbox.iter().position(is_urgent).unwrap_or(state.outbox.len());
-        for pending in state.outbox.split_off(first) {
+        let first = traffic.outbox.iter().position(is_urgent).unwrap_or(traffic.outbox.len());
+        for pending in traffic.outbox.split_off(first) {
             tokio::spawn(self.background.ask_again(pending, false, None));
         }
-        let relieved = state.relieved;
-        if let Phase::Open(line) = &mut state.phase
+        let relieved = traffic.relieved;
+        if let Phase::Open(line) = &mut traffic.phase
             && !is_alone
         {
             for (pending, first) in line.wire.take_over(relieved) {
                 tokio::spawn(self.background.ask_again(pending, true, first));
             }
             let freed = line.wire.freed_since(relieved);
-            state.relieved = Moment::now();
-            drop(state);
+            traffic.relieved = Moment::now();
+            drop(traffic);
             // Only the answers here say to whom of this process these locks went.
             freed.into_iter().for_each(|key| (self.ear)(Message::Look(key)));
         }

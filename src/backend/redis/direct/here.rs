@@ -29,9 +29,9 @@ pub fn poll_for<T>(caller: ThreadId, poll: impl FnOnce() -> T) -> T {
 pub fn put(pending: Pending) -> Option<Pending> {
     HERE.with_borrow(|here| match here {
         Some(direct) => {
-            let mut state = direct.state();
-            state.looked = Instant::now();
-            state.outbox.push(pending);
+            let mut traffic = direct.traffic();
+            traffic.looked = Instant::now();
+            traffic.outbox.push(pending);
             None
         }
         None => Some(pending),

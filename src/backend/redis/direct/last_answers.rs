@@ -20,14 +20,14 @@ impl Direct {
     /// The link's own thread has ended. Reads in its place what is still to come, for a moment, and closes the
     /// link: a step that undoes something would be repeated over other connections if its answer were lost.
     pub async fn finish(self: Arc<Self>) {
-        let stream = match &self.state().phase {
+        let stream = match &self.traffic().phase {
             Phase::Open(line) => line.socket.stream().ok(),
             _ => None,
         };
         if let Some(stream) = stream {
             let _ = timeout(LAST_ANSWERS, self.read_on(stream)).await;
         }
-        lose(self.state(), Cause::new("the thread that asked has ended"));
+        lose(self.traffic(), Cause::new("the thread that asked has ended"));
     }
 
     async fn read_on(self: &Arc<Self>, mut stream: TcpStream) {

@@ -7,21 +7,21 @@ use crate::backend::{Backend, Text, Waiter};
 use crate::clock::Moment;
 use crate::error::Result;
 use crate::holds::Holds;
-use crate::rules::ends::Step;
+use crate::rules::ends::TtlStep;
 use crate::rules::hold::{Answer, Hold};
 use crate::waiting::Waiting;
 
 /// A step under way that sets the ttl of a lock. If this is dropped, nobody knows whether it was carried out.
-pub struct Setting<'a, B: Backend> {
+pub struct Extending<'a, B: Backend> {
     pub waiting: &'a Arc<Waiting<B>>,
     pub holds: &'a Holds,
     pub key: &'a Text,
     pub id: &'a Text,
     /// `None`: the lock is not held here, or the store will refuse.
-    pub step: Option<Step>,
+    pub step: Option<TtlStep>,
 }
 
-impl<B: Backend> Setting<'_, B> {
+impl<B: Backend> Extending<'_, B> {
     /// Sets it to `milliseconds` from now. Returns whether the lock is held.
     pub async fn to(mut self, milliseconds: f64) -> Result<bool> {
         let sent = self.step.map_or_else(Moment::now, |step| step.sent);
@@ -42,7 +42,7 @@ impl<B: Backend> Setting<'_, B> {
     }
 }
 
-impl<B: Backend> Drop for Setting<'_, B> {
+impl<B: Backend> Drop for Extending<'_, B> {
     fn drop(&mut self) {
         self.hears(Answer::Unknown);
     }

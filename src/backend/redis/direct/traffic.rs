@@ -12,7 +12,7 @@ use crate::clock::Moment;
 use crate::error::{Cause, Error};
 use crate::task::Task;
 
-pub struct State {
+pub struct Traffic {
     pub phase: Phase,
     /// Steps that leave at the next flush, or once the link is open.
     pub outbox: Vec<Pending>,
@@ -40,9 +40,9 @@ pub enum Phase {
     Open(Link),
 }
 
-impl State {
+impl Traffic {
     pub fn new() -> Self {
-        State {
+        Traffic {
             phase: Phase::Closed,
             outbox: Vec::new(),
             is_retired: false,
@@ -79,22 +79,22 @@ impl State {
 }
 
 /// Closes the connection if nothing will need it again.
-pub fn close_if_done(state: MutexGuard<'_, State>) {
-    if state.is_done() {
-        lose(state, Cause::new("the connection was closed"));
+pub fn close_if_done(traffic: MutexGuard<'_, Traffic>) {
+    if traffic.is_done() {
+        lose(traffic, Cause::new("the connection was closed"));
     }
 }
 
 /// Gives up the connection; all steps fail.
-pub fn lose(mut state: MutexGuard<'_, State>, cause: Cause) {
-    let phase = match &state.phase {
+pub fn lose(mut traffic: MutexGuard<'_, Traffic>, cause: Cause) {
+    let phase = match &traffic.phase {
         // The attempt to open it ends by itself.
         Phase::Opening => Phase::Opening,
         _ => Phase::Closed,
     };
-    let phase = std::mem::replace(&mut state.phase, phase);
-    let outbox = std::mem::take(&mut state.outbox);
-    drop(state);
+    let phase = std::mem::replace(&mut traffic.phase, phase);
+    let outbox = std::mem::take(&mut traffic.outbox);
+    drop(traffic);
     if let Phase::Open(Link { wire, socket, .. }) = phase {
         if !wire.is_quiet() {
             socket.forget_unsent();
