@@ -1,7 +1,7 @@
 import type * as index from './index'
 
 /**
- * Why a call has no answer, by its `code`: mostly, Redis failed or could not be reached. A taken lock is never an
+ * A failed call; `code` says why. Mostly, Redis failed or could not be reached. A taken lock is never an
  * error.
  *
  * @example
@@ -38,8 +38,8 @@ export interface LockError extends Error {
 }
 
 /**
- * - `ERR_LOCK_UNREACHABLE`: no connection within `connectTimeout` or `timeout`, or none that is safe, because
- *   the server has no valid certificate; nothing was sent.
+ * - `ERR_LOCK_UNREACHABLE`: no connection within `connectTimeout` or `timeout`, or the server has no valid
+ *   certificate; nothing was sent.
  * - `ERR_LOCK_UNKNOWN`: sent, but the reply never came, so the outcome is unknown. That is also so for a call in
  *   the queue that cannot hear whether it was handed the lock. An acquire that ends like this is undone as soon
  *   as Redis answers again.

@@ -12,12 +12,10 @@ import type * as web from './web-locks'
  * use the same Redis. A resource is any name that they agree on, such as `invoice:42`.
  *
  * Nothing connects before the first call. Commands never go through the client you pass: its settings are
- * read, and the manager opens connections of its own. Managers with equal settings share them: one for each
- * thread, and one for many calls at a time, for background work and for messages while somebody waits. Before
+ * read, and the manager opens connections of its own. Managers with equal settings share them: one per
+ * thread, and a common one for bursts of calls, background work and Pub/Sub messages to waiters. Before
  * Redis 6, messages take another one.
- *
- * If Redis may evict locks when its memory is full, the process gets one warning: a `DistLockWarning` with
- * the code `DIST_LOCK_EVICTION`.
+ * If Redis may evict locks, the process gets one `DistLockWarning` with the code `DIST_LOCK_EVICTION`.
  *
  * Throws a `TypeError` for a source that cannot be read. Options are checked by the calls that use
  * them.
@@ -66,14 +64,14 @@ declare namespace distLock {
     readonly LockLostError: LockLostErrorClass
   }
 
-  /** A lock manager. Its methods also work when taken off it. */
+  /** A lock manager. Its methods also work detached from it. */
   interface DistLock extends web.WebLocks {
     /**
      * Acquires the lock of a resource, waiting while somebody else holds it. Waiters are handed the lock in
      * order of arrival, across all processes.
      *
      * Returns the lock, or `false` if it was still taken after `maxRetries` or `timeout`; without these limits
-     * it waits as long as it takes. `owner` is free text for people to read, `''` by default. A call that does
+     * it waits as long as it takes. A string as second argument is the `owner`. A call that does
      * not return a lock leaves none behind.
      *
      * Errors: an `Error` for a bad argument, a `TypeError` or `RangeError` for a bad option, a
@@ -150,8 +148,7 @@ declare namespace distLock {
 
     /**
      * Sets the remaining time of a lock, given its id, to `milliseconds` from now. A holder in another process
-     * is not told: it relies on its own time, so do not shorten that, and if it renews the lock, it sets its own
-     * ttl again.
+     * is not told, so do not shorten its time. If it renews the lock, it sets its own ttl again.
      *
      * Returns `true`, or `false` if the lock with this id is over: released or expired. Somebody else may then
      * hold the resource already.
@@ -243,14 +240,13 @@ declare namespace distLock {
     stats(): Stats
 
     /**
-     * Closes the manager. Waiting and later calls fail with `ERR_LOCK_CLOSED`, and its locks are no longer
-     * renewed: they end with their `ttl`, unless `release` is set. Running requests keep their locks until
-     * their callbacks end, for which this does not wait. If the manager was made from a client, close that client
-     * only afterwards.
+     * Closes the manager. Waiting and later calls fail with `ERR_LOCK_CLOSED`. Locks from `acquire` are no longer
+     * renewed, and end with their `ttl`. Running requests keep their locks until their callbacks end; this does not
+     * wait for them. With `release`, all are released, and running requests reject with `ERR_LOCK_CLOSED`. If the
+     * manager was made from a client, close that client only afterwards.
      *
-     * The promise is fulfilled when that is done, and rejects with a {@link LockError} if a release failed. With
-     * `release`, earlier releases have ended by then, too. A second call does what the first left undone, except for
-     * releases that are being retried in the background.
+     * Rejects with a {@link LockError} if a release failed. With `release`, it also waits for earlier releases. A
+     * second call does what the first left undone, except for releases that are being retried in the background.
      *
      * @example
      * ```js

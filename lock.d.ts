@@ -51,7 +51,7 @@ export interface LockDetails {
   extend(milliseconds: number, callback: index.Callback<boolean>): void
   extend(milliseconds: number, callback: index.ErrorCallback): void
 
-  /** The resource that was given to `acquire` or `getAcquiredLock`. Not enumerable, like what follows. */
+  /** The resource that was given to `acquire` or `getAcquiredLock`. Not enumerable, like the next two. */
   readonly resource: string
 
   /** Its fencing token; `undefined` where version 2 holds the lock, or there is no queue. */
@@ -83,10 +83,10 @@ export interface Lock extends index.LockDetails {
   readonly ttl: number | undefined
 
   /**
-   * For how many more milliseconds the lock is certainly yours; 0 when it is over. Counted from before the
-   * request that proved it was sent, less 1 % and 2 ms. Correct even right after the event loop was blocked or
-   * the machine slept. If somebody takes the lock away, the process hears of that from a moment after it first asks
-   * for this, `state` or `signal`; so ask once when the work begins.
+   * For how many more milliseconds the lock is certainly yours; 0 when it is over. Counted from when the
+   * last successful acquire or extension was sent, less 1 % and 2 ms. Correct even right after the event loop was
+   * blocked or the machine slept. Read this, `state` or `signal` when the work begins: only from a moment later
+   * does the process hear if somebody takes the lock away.
    */
   readonly remaining: number
 
@@ -94,15 +94,15 @@ export interface Lock extends index.LockDetails {
    * - `held`: proven to be yours.
    * - `suspect`: the last renewal failed or its answer is overdue, but there is time left.
    * - `lost`: taken away or expired. Somebody else may hold the resource.
-   * - `released`: by `release`; at least until its first ttl is over, also by `close`, and by `releaseLock` of a manager
-   *   in this process that shares the connection.
+   * - `released`: by `release`. Also by `close`, or `releaseLock` of a manager that shares the connection; that is
+   *   certain only until its first ttl is over.
    */
   readonly state: 'held' | 'suspect' | 'lost' | 'released'
 
   /**
    * Aborts with a {@link index.LockLostError} when the lock is lost, at the latest when `remaining` reaches 0, even
-   * without a network. Does not abort on release. Pass it to the work that the lock guards. Its listeners find the
-   * `AsyncLocalStorage` of whoever read it first.
+   * without a network. Does not abort on release. Pass it to the work that the lock guards. Its listeners run in the
+   * `AsyncLocalStorage` context of whoever read it first.
    *
    * @example
    * ```js

@@ -28,8 +28,8 @@ export interface Options {
   maxRetries?: number
 
   /**
-   * The prefix of the resource in the name of its key. If the source has a key prefix, too, that comes before this.
-   * Only managers with the same prefixes exclude each other. Not `dist-lock:`, with which the keys beside locks begin.
+   * The prefix of every lock's key, after that of the source if it has one. Only managers with the same prefixes
+   * exclude each other. Do not use `dist-lock:`, which begins the library's own keys.
    * @default 'lock:'
    */
   keyPrefix?: string
@@ -79,7 +79,7 @@ export interface Options {
   /**
    * How long replicas may take to confirm a lock, in milliseconds.
    * Longer tolerates slow replicas; shorter fails sooner and holds up fewer calls behind it.
-   * With a list of servers, those of each have at most half of `nodeTimeout`.
+   * With a list of servers, at most half of `nodeTimeout`.
    * @default 1000
    */
   replicaTimeout?: number
@@ -101,7 +101,7 @@ export interface Options {
   maxHold?: number
 }
 
-/** The options of one `acquire`; the first five default to those of the manager. */
+/** The options of one `acquire`; those that a manager has, too, default to its values. */
 export interface AcquireOptions extends Pick<
   index.Options,
   'ttl' | 'retryDelay' | 'maxRetries' | 'autoExtend' | 'maxHold'
@@ -136,8 +136,8 @@ export interface AcquireOptions extends Pick<
   timeout?: number
 
   /**
-   * Aborts the call, which then fails with the signal's reason. To limit the time, `timeout` is better: where more
-   * want the lock than can have it, such a call makes way for the next just in time.
+   * Aborts the call, which then fails with the signal's reason. To limit the time, `timeout` is better: the call
+   * then leaves the queue early enough not to be handed a lock as it gives up.
    * @default none
    */
   signal?: index.Signal

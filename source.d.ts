@@ -1,16 +1,15 @@
 /**
  * Where the locks are: one server, or a list of independent ones.
  *
- * With a list, a lock is held by whoever has it on a majority of the servers, so it survives the loss of the
- * others. Use an odd number: four servers tolerate the loss of one, just as three do. The servers must not
- * replicate each other, and a server that restarts must either keep its data or stay away for the longest
+ * With a list, a lock is held by whoever has it on a majority of the servers, so use an odd number. They must
+ * not replicate each other, and one that restarts must either keep its data or stay away for the longest
  * `ttl`. There is no queue and no fencing token. The manager closes when so many of its clients are closed that
  * the rest are no majority.
  */
 export type Source = SourceOfOne | readonly SourceOfOne[]
 
 /**
- * One server: a client, a URL or settings. It has to be named: only a client has a default.
+ * One server: a client, a URL or settings. Only a client may leave out the address.
  *
  * - `redis://[[username]:password@]host[:port][/db]`, or `valkey://…`
  * - `rediss://…`, `valkeys://…`: the same with TLS
@@ -28,12 +27,16 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * A client object, connected or not: node_redis 0.8 to 3, `redis` and `@redis/client` 4 to 6,
  * ioredis 3 to 6 (also with `sentinels`), or iovalkey; for a Cluster, a cluster client of one of these, except
  * that of `redis` 4. The options of that one, and of a client made by `createSentinel`, cannot be read: pass them
- * as settings. The server, database, credentials, TLS settings and key prefix of a client are read when they are
+ * as settings.
+ *
+ * The server, database, credentials, TLS settings and key prefix of a client are read when they are
  * needed, so they may change until then. While the client is closed, so is the manager; but running requests keep their
- * locks until their callbacks end. With one client of node_redis up to 3 or of ioredis, a release follows the commands
- * that the client keeps until it is connected, which may have been given to it under the lock; it waits for them for
- * `connectTimeout` at most, and for earlier releases. Until then, other calls find the lock held. That is not so with
- * `enableAutoPipelining`, a cluster client or a list of clients: there, await your commands before you release.
+ * locks until their callbacks end.
+ *
+ * node_redis up to 3 and ioredis buffer commands until they are connected. Those may be writes under the lock, so a
+ * release waits for them (`connectTimeout` at most), and for earlier releases. Until then, other calls find the lock
+ * held. It does not wait with `enableAutoPipelining`, a cluster client or a list of clients: there, await your
+ * commands before you release.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient
 

@@ -18,8 +18,8 @@ export interface WebLocks {
    * `AbortError` (a `DOMException`) as soon as the lock is stolen or lost, whatever the callback does then; a
    * `TimeoutError` if the lock is still taken after `timeout`; a `NotSupportedError` for a name that starts with `-`
    * or options that exclude each other; a `TypeError` or `RangeError` for a bad option; a {@link index.LockError}
-   * when Redis fails or cannot be reached. A release that fails is no error. One without an answer, or that Redis refuses
-   * only for now, is retried in the background; after any other refusal (`NOPERM`, …) the lock stays until its `ttl` is over.
+   * when Redis fails or cannot be reached. A failed release is not reported. It is retried as that of
+   * {@link index.LockDetails.release} is; after a lasting refusal (`NOPERM`, …) the lock stays until its `ttl` is over.
    *
    * @example
    * ```js
