@@ -143,7 +143,10 @@ test('sentinels have credentials of their own', async (t) => {
 
   await assertLocks({ ...settings, sentinelPassword: 'hush' }, one.servers[0])
   await assertLocks(`${one.url}&sentinelPassword=hush`, one.servers[0])
-  await assert.rejects(distLock(settings).acquire('a'), code('NOAUTH'))
+  await assert.rejects(distLock(settings).acquire('a'), {
+    redisCode: 'NOAUTH',
+    message: /a sentinel says so: check .*sentinelPassword/,
+  })
   await assert.rejects(
     distLock({ ...settings, sentinelPassword: 'wrong' }).acquire('a'),
     code('WRONGPASS'),

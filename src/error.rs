@@ -58,6 +58,15 @@ pub enum Error {
         message: String,
     },
 
+    /// A sentinel does not let us in.
+    #[error("{code} {message} (a sentinel says so: check sentinelUsername and sentinelPassword)")]
+    Sentinel {
+        /// The first word of the answer.
+        code: String,
+        /// The rest of the answer.
+        message: String,
+    },
+
     /// The store lacks something that the step needs: a command, or a queue.
     #[error("this Redis does not support it: {0}")]
     Unsupported(Cause),
@@ -108,7 +117,9 @@ impl Error {
             | Error::Encrypted(_)
             | Error::Foreign(_) => "ERR_LOCK_UNREACHABLE",
             Error::Unknown(_) => "ERR_LOCK_UNKNOWN",
-            Error::Redis { .. } | Error::Credentials { .. } => "ERR_LOCK_REDIS",
+            Error::Redis { .. } | Error::Credentials { .. } | Error::Sentinel { .. } => {
+                "ERR_LOCK_REDIS"
+            }
             Error::CrossSlot => "ERR_LOCK_CROSS_SLOT",
             Error::Permits(_) => "ERR_LOCK_PERMITS",
             Error::Unsupported(_) => "ERR_LOCK_UNSUPPORTED",
@@ -121,7 +132,9 @@ impl Error {
     /// The first word of what Redis answered, if it answered.
     pub fn redis_code(&self) -> Option<&str> {
         match self {
-            Error::Redis { code, .. } | Error::Credentials { code, .. } => Some(code),
+            Error::Redis { code, .. }
+            | Error::Credentials { code, .. }
+            | Error::Sentinel { code, .. } => Some(code),
             _ => None,
         }
     }
@@ -162,6 +175,7 @@ impl Error {
             | Error::Refused(_)
             | Error::Encrypted(_)
             | Error::Foreign(_)
+            | Error::Sentinel { .. }
             | Error::CrossSlot
             | Error::Permits(_)
             | Error::Unsupported(_)

@@ -13,9 +13,11 @@ const { allowLocks } = require('./rights.js')
  * @param {Record<string, any>} values   of the options that chose the server
  * @returns {string | undefined}
  */
-function advice({ code, redisCode }, values) {
+function advice({ code, redisCode, message }, values) {
   if (code === 'ERR_LOCK_UNREACHABLE') return aboutServer(values)
   if (redisCode === 'NOPERM') return allowLocks(printable(connect(values).keyOf('')))
+  // What sentinels want is said already, and goes into the URL.
+  if (message.includes('sentinelPassword')) return
   if (['NOAUTH', 'WRONGPASS'].includes(redisCode)) return aboutPassword(values)
 }
 

@@ -292,9 +292,9 @@ fn number(token: Option<Token>) -> f64 {
 /// underneath.
 fn detail(error: &Error) -> (Option<&str>, Option<&str>) {
     match error {
-        Error::Redis { code, message } | Error::Credentials { code, message } => {
-            (Some(code), Some(message))
-        }
+        Error::Redis { code, message }
+        | Error::Credentials { code, message }
+        | Error::Sentinel { code, message } => (Some(code), Some(message)),
         Error::Unreachable(cause)
         | Error::Unknown(cause)
         | Error::Untrusted(cause)

@@ -118,7 +118,9 @@ impl Ballot {
     fn explained(&self, error: &Error) -> Error {
         let mut error = error.clone();
         match &mut error {
-            Error::Redis { message, .. } | Error::Credentials { message, .. } => {
+            Error::Redis { message, .. }
+            | Error::Credentials { message, .. }
+            | Error::Sentinel { message, .. } => {
                 *message = format!("{message} ({})", self.listed());
             }
             error => {
@@ -173,6 +175,7 @@ fn cause(error: &mut Error) -> Option<&mut Cause> {
         | Error::NotReplicated { cause, .. } => Some(cause),
         Error::Redis { .. }
         | Error::Credentials { .. }
+        | Error::Sentinel { .. }
         | Error::CrossSlot
         | Error::Permits(_)
         | Error::Closed

@@ -181,7 +181,7 @@ impl Primary {
 impl Named {
     async fn find(self: &Arc<Self>) -> Result<Candidate> {
         let before = self.at.borrow().clone();
-        // Only those whom we listen to are known to name still what they named last.
+        // Only those whom we listen to would have told us if they had named another one since.
         let found = self.sentinel.find(before.as_ref().filter(|_| self.listening.get().is_some()));
         // One that could not be reached is tried every other time.
         let asked = if before.is_some() && !self.is_doubted.swap(false, Ordering::Relaxed) {

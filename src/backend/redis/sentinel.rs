@@ -49,7 +49,7 @@ pub struct Sentinel {
     order: Mutex<Vec<Endpoint>>,
     /// The primary that was replaced last, and when we heard of it.
     replaced: Mutex<Option<(Endpoint, Instant)>>,
-    /// Which primary each sentinel named last, unless it could not be listened to since.
+    /// Which primary each sentinel named last, unless it could not be listened to since, or has named none.
     named: Mutex<HashMap<Endpoint, Endpoint>>,
 }
 
@@ -164,9 +164,13 @@ impl Sentinel {
         let login = self.settings.login.as_ref();
         let mut arrived = Replies::default();
         let greeting = admission::log_in(&mut *stream, login, then, &mut arrived);
-        let replies = self.transport.greet(&sentinel, greeting).await?;
+        let refused = |error| match (admission::is_not_let_in(&error), error) {
+            (true, Error::Redis { code, message }) => Error::Sentinel { code, message },
+            (_, error) => error,
+        };
+        let replies = self.transport.greet(&sentinel, greeting).await.map_err(refused)?;
         let mut replies = replies.into_iter();
-        let primary = match answer::reply(replies.next().unwrap_or(Value::Nil))? {
+        let primary = match answer::reply(replies.next().unwrap_or(Value::Nil)).map_err(refused)? {
             Value::Array(words) => match words.as_slice() {
                 [Value::BulkString(host), Value::BulkString(port)] => {
                     let (host, port) =
@@ -177,6 +181,9 @@ impl Sentinel {
             },
             _ => None,
         };
+        if primary.is_none() {
+            lock(&self.named).remove(&sentinel);
+        }
         let primary = primary.filter(|primary| !self.is_replaced(primary));
         // Without the right to hear of promotions, we hear of the new primary later.
         replies.next().map(answer::reply).transpose()?;

@@ -1,3 +1,4 @@
+use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -14,6 +15,8 @@ const NEW: u16 = 2000;
 struct Fake {
     /// Whether it has heard of that one.
     knows: bool,
+    /// Whether it was told to forget the primary.
+    has_forgotten: AtomicBool,
     /// Announces it in the same packet as the reply to `SUBSCRIBE`.
     at_once: bool,
     announce: Notify,
@@ -43,7 +46,9 @@ impl Fake {
             if said.contains("SETNAME") {
                 replies += "+OK\r\n";
             }
-            if said.contains("GET-MASTER") {
+            if said.contains("GET-MASTER") && self.has_forgotten.load(Ordering::SeqCst) {
+                replies += "*-1\r\n";
+            } else if said.contains("GET-MASTER") {
                 let port = if self.knows { NEW } else { OLD };
                 replies += &reply(&["127.0.0.1", &port.to_string()]);
             }
@@ -169,6 +174,22 @@ async fn a_sentinel_that_is_cut_off_does_not_lead_back_once_most_have_named_the_
     let found = primary.find().await.unwrap();
     assert_eq!(found.endpoint, at(OLD));
     timeout(LIMIT, use_it(&primary, found).until()).await.unwrap();
+
+    assert_eq!(primary.find().await.unwrap().endpoint, at(NEW));
+}
+
+#[tokio::test]
+async fn sentinels_that_name_no_primary_any_more_outvote_nobody() {
+    let fakes = [false, false, true].map(|knows| Arc::new(Fake { knows, ..Fake::default() }));
+    let primary = primary(join_all(fakes.iter().map(Fake::start)).await);
+    let _left = use_it(&primary, primary.find().await.unwrap());
+    for fake in &fakes[..2] {
+        fake.subscribed.notified().await;
+        fake.has_forgotten.store(true, Ordering::SeqCst);
+    }
+    // What they said has arrived once the other is asked again.
+    fakes[2].subscribed.notified().await;
+    fakes[2].subscribed.notified().await;
 
     assert_eq!(primary.find().await.unwrap().endpoint, at(NEW));
 }
