@@ -316,6 +316,36 @@ test('a holder that calls nothing hears that its node was started again without 
   await cluster.settled('cluster_state:ok')
 })
 
+test('whatever has the address of a node grants no locks in its place', async (t) => {
+  const [node] = cluster.primaries
+  const [name] = await cluster.namesOn([node])
+  const alone = await require('./support/redis.js').startRedis(t)
+  const web = require('node:http').createServer().listen(0, '127.0.0.1')
+  t.after(() => web.close())
+  await require('node:events').once(web, 'listening')
+
+  for (const [port, message] of [
+    [alone.port, /cannot reach Redis: .* no node of the Cluster any more/],
+    [web.address().port, /cannot reach Redis: .* web server/],
+  ]) {
+    const natMap = { [`${node.host}:${node.port}`]: { host: '127.0.0.1', port } }
+    const locks = distLock({ cluster: cluster.source.cluster.slice(1), natMap })
+
+    await assert.rejects(locks.acquire(name, { timeout: 700 }), { message })
+  }
+})
+
+test('info fails once the password is no longer right', async () => {
+  const each = (...words) => Promise.all(cluster.nodes.map((node) => node.command(...words)))
+  await each('ACL', 'SETUSER', 'changing', 'on', '>old', '~*', '&*', '+@all')
+  const locks = distLock({ ...cluster.source, username: 'changing', password: 'old' })
+  await locks.info()
+
+  await each('ACL', 'DELUSER', 'changing')
+
+  await assert.rejects(locks.info(), { redisCode: 'WRONGPASS' })
+})
+
 test('a server that is no node of a Cluster is named as such', async (t) => {
   const alone = await require('./support/redis.js').startRedis(t)
   const toCluster = distLock({ cluster: [{ host: alone.host, port: alone.port }] })

@@ -13,7 +13,7 @@ use super::server::Server;
 use super::settings::Login;
 use super::stream::Stream;
 use super::{answer, script};
-use crate::error::{Error, Result};
+use crate::error::{Cause, Error, Result};
 use crate::key::LAST_SLOT;
 use crate::mutex::lock;
 
@@ -67,6 +67,9 @@ impl Greeting<'_> {
         for load in script::load() {
             greeting.add_command(load);
         }
+        if slot.is_some() {
+            greeting.cmd("CLUSTER").arg("SLOTS");
+        }
         greeting
             .add_command(script::find_version_2())
             .add_command(script::probe(self.process, slot))
@@ -74,6 +77,11 @@ impl Greeting<'_> {
 
         let mut replies = log_in(stream, self.login, greeting, &mut Replies::default()).await?;
         let (mut run, mut probed, found) = (replies.pop(), replies.pop(), replies.pop());
+        if slot.is_some() && replies.last().is_some_and(answer::is_of_no_cluster) {
+            // It would grant any lock.
+            let other = format!("{}: no node of the Cluster any more", self.found.endpoint);
+            return Err(Error::Unreachable(Cause::new(other)));
+        }
         let mut replies = replies.into_iter();
         let refused = |reply| matches!(reply, redis::Value::ServerError(_));
         let hears = self.hears && !replies.next().is_none_or(refused);

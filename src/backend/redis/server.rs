@@ -2,7 +2,8 @@
 //!
 //! **Whether there can be a queue is tried out when connecting**, with the commands, the keys and
 //! the channel that a queue takes. So everything that a server or a user's rights can refuse is
-//! found before a lock depends on it, and is reported all at once.
+//! found before a lock depends on it, and is reported all at once. A node of a Cluster that is down cannot say, and is taken
+//! to have a queue until the next connection.
 //!
 //! **One address may stand for a whole Cluster.** It refuses the first trial, whose keys lie in
 //! different slots. Then the trial is repeated with keys of the first and the last slot, and steps

@@ -29,6 +29,7 @@ mod slots;
 mod topology;
 mod watch;
 
+use super::admission;
 use super::opener::Opener;
 use super::servers::{Servers, list_by_slot};
 use super::step::{Route, Step};
@@ -73,6 +74,8 @@ impl Cluster {
             Error::Redis { code, message } if code == "MOVED" || code == "ASK" => {
                 Error::Unreachable(Cause::new(format!("{code} {message}")))
             }
+            // It has the address of a node that is gone.
+            Error::Foreign(cause) => Error::Unreachable(cause),
             error => error,
         }
     }
@@ -224,6 +227,7 @@ impl Servers for Cluster {
 /// How waiting works with one node; connects to find out.
 async fn mode(node: &Node) -> Result<Mode> {
     match node.look().await {
+        Err(error) if admission::is_not_let_in(&error) => Err(error),
         // Whether it is allowed does not matter.
         Ok(()) | Err(Error::Redis { .. }) => Ok(node.opener().server().mode()),
         Err(error) => Err(error),

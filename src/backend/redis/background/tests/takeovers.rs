@@ -28,7 +28,7 @@ async fn a_node_that_was_started_again_is_noticed_though_it_does_not_serve_the_s
     for refusal in ["CLUSTERDOWN for now", "MOVED 0 127.0.0.1:1", "ASK 0 127.0.0.1:1"] {
         let (listener, opener) = opener().await;
         opener.server().slot = Some(0);
-        for (run, refuses, count) in [(1, None, GREETING - 1), (2, Some(refusal), GREETING + 1)] {
+        for (run, refuses, count) in [(1, None, GREETING), (2, Some(refusal), GREETING + 2)] {
             let greets = async {
                 let (mut server, _) = listener.accept().await.unwrap();
                 serve_unless(refuses, run, &mut server, count).await;
