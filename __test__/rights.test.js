@@ -232,7 +232,7 @@ test('a right is found to be missing also while the server refuses all writes', 
   await redis.command('CONFIG', 'SET', 'min-replicas-to-write', 1)
   const locks = await locksOf([...WITH_QUEUE, '+hmset'], '+zadd')
 
-  assert.match((await locks.info()).reason, /ZADD/)
+  assert.match((await locks.info()).reason, /to run ZADD$/)
 })
 
 test('changed rights count once the connection was made anew', async () => {

@@ -1,5 +1,5 @@
 -- Do what the steps do, on keys of our own, to find out whether this server and this user's rights
--- allow it. Go on after a command that is refused, so that the answer names all of them.
+-- allow it. Go on after a command that is refused, so that the answer names more than one.
 -- KEYS the fence, a queue   ARGV our process
 -- returns 1 | an error: what scripts cannot do here, or else the commands that are refused, or else
 --   the first that failed
@@ -12,6 +12,9 @@ local function try(command, ...)
   local says = function(text) return string.find(reply.err, text, 1, true) end
   if says('non deterministic') then
     lacks = 'ERR no script of this server may write after non deterministic commands, such as TIME'
+  elseif says('NOREPLICAS ') or says('MISCONF ') or says('READONLY ') then
+    -- Nothing can be written for now, but rights are looked at before that.
+    passing = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
   elseif refused then
     refused = refused .. ', ' .. command
   elseif says('Unknown') then
@@ -21,13 +24,7 @@ local function try(command, ...)
   else
     -- Redis before 7 begins with the place in the script.
     local text = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
-    local code = string.match(text, '^(%u+) ')
-    -- Nothing can be written for now, but rights are looked at before that.
-    if code == 'NOREPLICAS' or code == 'MISCONF' or code == 'READONLY' then
-      passing = text
-    else
-      failed = failed or code and text or 'ERR ' .. text
-    end
+    failed = failed or string.find(text, '^%u+ ') and text or 'ERR ' .. text
   end
 end
 
