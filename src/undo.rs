@@ -39,9 +39,9 @@ impl Undo {
         Undo { ends, ttl, lost, found: FIRST_PAUSE, failed: FIRST_PAUSE }
     }
 
-    /// What is to be undone lasts for its ttl from now on.
-    pub fn prolong(&mut self) {
-        self.ends = Instant::now().checked_add(self.ttl);
+    /// Makes one step, whatever comes of it.
+    pub fn once() -> Self {
+        Undo::new(Duration::ZERO, false)
     }
 
     /// Takes the outcome of a step, which has undone something, found nothing, or failed. Returns

@@ -122,3 +122,17 @@ async fn a_lock_that_another_process_has_extended_outlasts_the_lease_of_the_one_
         assert!(second.has(&id).await, "{fate:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_is_tried_again_after_the_lease_takes_nothing_from_another_process() {
+    let [first, second] = processes();
+    let id = first.take(seconds(1), None).await;
+    assert_eq!(second.extend(&id, TTL).await, Ok(true));
+    sleep(milliseconds(1500)).await;
+    first.store.set_for("extend", [Fate::NotSent]);
+
+    first.extend(&id, TTL).await.unwrap();
+    sleep(seconds(1)).await;
+
+    assert!(second.has(&id).await);
+}

@@ -266,3 +266,20 @@ async fn a_writer_who_gives_up_in_an_outage_longer_than_its_ttl_keeps_no_reader_
 
     assert!(wait_of(reader).await <= 2 * BEAT);
 }
+
+#[tokio::test(start_paused = true)]
+async fn such_a_writer_keeps_no_reader_waiting_who_comes_after_the_outage() {
+    let [first, second] = processes();
+    first.holds_as(SHARED).await;
+    second.listens().await;
+    let writer = second.asks_as(EXCLUSIVE, BEAT / 2, None);
+    sleep(BEAT / 10).await;
+
+    second.store.set_always(Fate::NotSent);
+    writer.abort();
+    sleep(2 * BEAT).await;
+    second.store.set_always(Fate::Answered);
+
+    let reader = second.asks_as(SHARED, TTL, Some(2 * BEAT));
+    assert!(reader.await.unwrap().unwrap().is_some());
+}

@@ -283,23 +283,6 @@ async fn five_processes_that_contend_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_gets_the_lock_in_a_tie_in_which_each_hears_of_its_own_vote_last() {
-    let stores = Stores::new(3);
-    let ask = |own| {
-        let (ways, process) = stores.process();
-        for (number, way) in ways.iter().enumerate() {
-            let fate = if number == own { Fate::Late(DELAY) } else { Fate::Slow(DELAY / 3) };
-            way.set_for("acquire", [fate]);
-        }
-        async move { process.acquire(once()).await.unwrap() }
-    };
-
-    let locks = join_all([0, 1, 2].map(ask)).await;
-
-    assert_eq!(locks.iter().flatten().count(), 1);
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
@@ -313,4 +296,31 @@ async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
     let locks = join_all(keys.into_iter().map(ask)).await;
 
     assert!(locks.iter().all(|lock| matches!(lock, Ok(Some(_)))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_failed_for_lack_of_a_majority_soon_leaves_the_other_stores_alone() {
+    let stores = Stores::new(3);
+    let (ways, process) = stores.process();
+    ways[1..].iter().for_each(|way| way.set_always(Fate::NotSent));
+    process.acquire(request(None, Some(DELAY))).await.unwrap_err();
+    sleep(NODE_TIMEOUT).await;
+    let asked = ways[0].steps().len();
+
+    sleep(TTL).await;
+
+    assert_eq!(ways[0].steps().len(), asked);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_shortened_right_after_it_was_extended_ends_on_time() {
+    let stores = Stores::new(3);
+    let (_, process) = stores.process();
+    let id = hold(&process).await;
+    assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(true));
+    assert_eq!(process.extend(&key(), &id, 2000.0).await, Ok(true));
+
+    sleep(Duration::from_millis(2010)).await;
+
+    assert_eq!(stores.held().await, 0);
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use crate::backend::{Acquired, Backend, Text, Ticket, View, Wait, Waiter};
+use crate::backend::{Acquired, Backend, KEPT, Text, Ticket, View, Wait, Waiter};
 use crate::clock::{LOOK, Moment};
 use crate::error::{Cause, Error, Result};
 use crate::id;
@@ -29,6 +29,7 @@ use crate::lease::Grant;
 use crate::notice::{self, Notice};
 use crate::patience::LEAST;
 use crate::rules::line::Order;
+use crate::undo::Undo;
 use crate::waiting::callers::next_order;
 use crate::waiting::{Undone, Waiting};
 
@@ -353,11 +354,18 @@ impl<B: Backend> Claim<B> {
     /// Gives back what it may have, in the background, and continues under a new id. Returns what ends once
     /// that is done.
     pub fn give_back(&mut self) -> Undone {
-        let lost = self.stake == Stake::Lost;
+        let (ttl, lost) = (self.waiter.ttl, self.stake == Stake::Lost);
+        let undo = match (self.is_undone, self.has_queued) {
+            // The store sees to it. This only makes later calls wait until it has.
+            (true, _) => Undo::once(),
+            // A place in the queue does not end with the ttl.
+            (false, true) => Undo::new(ttl.max(KEPT), lost),
+            (false, false) => Undo::new(ttl, lost),
+        };
         self.stake = Stake::Nothing;
         // Undoing this attempt must not undo a later one.
         let waiter = self.renew_id();
-        self.waiting.undo_for(self.order, &self.key, waiter, lost)
+        self.waiting.undo_for(self.order, &self.key, waiter, undo)
     }
 
     /// Continues under a new id. Returns the waiter with the old one.
@@ -375,7 +383,6 @@ pub fn stale_grant() -> Error {
 
 impl<B: Backend> Drop for Claim<B> {
     fn drop(&mut self) {
-        // Though the store undoes a failed attempt itself, later calls have to wait for that.
         if self.is_open() || self.is_in_own_way {
             self.give_back();
         } else if self.has_queued {

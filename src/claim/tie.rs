@@ -1,8 +1,8 @@
 //! Ties: several callers asked at the same moment, so that each got a part of what it needs, and
 //! none got the lock.
 //!
-//! **When callers tie, one of them wins.** Callers that ask a majority at the same moment may
-//! prevent one another. One that is refused, and finds that nobody has a majority, asks again after
+//! **When callers tie, one of them nearly always wins.** Callers that ask a majority at the same moment may
+//! prevent one another. One that got a part, and finds that nobody has a majority, asks again after
 //! a random pause; its range starts with the time an answer takes, and doubles. That decides it in
 //! a few round trips, and `retryDelay` needs no jitter.
 

@@ -19,6 +19,8 @@ pub struct Extending<'a, B: Backend> {
     pub id: &'a Text,
     /// `None`: the lock is not held here, or the store will refuse.
     pub step: Option<TtlStep>,
+    /// Whether the lock is given back if it counts as lost by the time the store says that it was kept.
+    pub gives_back: bool,
 }
 
 impl<B: Backend> Extending<'_, B> {
@@ -27,7 +29,7 @@ impl<B: Backend> Extending<'_, B> {
         let sent = self.step.map_or_else(Moment::now, |step| step.sent);
         let answer = self.waiting.extend(self.key, self.id, milliseconds, sent).await;
         let is_held = self.hears(self.waiting.understood(&answer));
-        if answer? && !is_held {
+        if answer? && !is_held && self.gives_back {
             // Its holder was already told that it is lost.
             let ttl = Duration::try_from_secs_f64(milliseconds / 1000.0).unwrap_or_default();
             self.waiting.undo(self.key, Waiter::only(self.id.clone(), ttl), false);

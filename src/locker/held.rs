@@ -21,7 +21,7 @@ use crate::lease::SHORTEST_TTL;
 use crate::patience::{Patience, Trouble};
 use crate::rules::hold::{Answer, Hold};
 use crate::rules::line::Order;
-use crate::undo::RELEASE_FOR;
+use crate::undo::{RELEASE_FOR, Undo};
 use crate::waiting::callers::next_order;
 
 impl<B: Backend> Locker<B> {
@@ -84,10 +84,12 @@ impl<B: Backend> Locker<B> {
         if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
             return self.release(key, id).await;
         }
-        // What its holder was told stays true. But another process may have extended it, so it is left alone.
+        // What its holder was told stays true.
         if self.holds.of(key, id, |hold, _| hold.ended()).flatten().is_some() {
             return Ok(false);
         }
+        // If a lock outlasts its lease by itself, another process has extended it, and relies on it.
+        let gives_back = self.holds.of(key, id, |hold, now| hold.state(now)) != Some(State::Lost);
         // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
         self.look_after_holds();
         let mut patience = Patience::new(self.patience);
@@ -98,7 +100,8 @@ impl<B: Backend> Locker<B> {
             }
             let sets = |hold: &mut Hold, now| hold.extending(ttl, now);
             let step = if is_refused { None } else { self.holds.of(key, id, sets) };
-            let extending = Extending { waiting: &self.waiting, holds: &self.holds, key, id, step };
+            let extending =
+                Extending { waiting: &self.waiting, holds: &self.holds, key, id, step, gives_back };
             let asked = Instant::now();
             match extending.to(milliseconds).await {
                 // Until the next try, the lock has to be renewed.
@@ -121,7 +124,7 @@ impl<B: Backend> Locker<B> {
     /// The same for the call with this number: all later ones wait until it is done.
     pub fn give_back_for(&self, order: Order, key: Text, id: Text, ttl: Duration) {
         self.holds.released(&key, &id, Answer::Done);
-        self.waiting.undo_for(order, &key, Waiter::only(id, ttl), false);
+        self.waiting.undo_for(order, &key, Waiter::only(id, ttl), Undo::new(ttl, false));
     }
 
     /// Undoes an attempt for a lock that was never answered, once that lock has ended: it may still be carried
@@ -161,7 +164,12 @@ impl<B: Backend> Drop for Unfinished<'_, B> {
     fn drop(&mut self) {
         let Unfinished { locker, key, id, order } = self;
         let ttl = locker.holds.of(key, id, |hold, _| hold.longest_ttl()).unwrap_or(RELEASE_FOR);
-        locker.waiting.undo_for(*order, key, Waiter::only((*id).clone(), ttl), false);
+        locker.waiting.undo_for(
+            *order,
+            key,
+            Waiter::only((*id).clone(), ttl),
+            Undo::new(ttl, false),
+        );
         locker.holds.released(key, id, Answer::Unknown);
     }
 }

@@ -45,6 +45,8 @@ struct Sent {
     answer: u32,
     /// When it was clear that it has none.
     lost: Option<Moment>,
+    /// Whether most of several stores have carried it out, so that only the others may do so yet.
+    is_done_by_most: bool,
 }
 
 impl Sent {
@@ -58,7 +60,11 @@ impl Ends {
     /// A lock that was granted for `ttl`, no earlier than `since`.
     pub fn new(ttl: Duration, since: Moment) -> Self {
         let step = TtlStep { number: 0, ttl, sent: since, extends: true };
-        Ends { known: Sent { step, answer: 1, lost: None }, others: Vec::new(), events: 1 }
+        Ends {
+            known: Sent { step, answer: 1, lost: None, is_done_by_most: false },
+            others: Vec::new(),
+            events: 1,
+        }
     }
 
     /// The earliest moment that is so long after the step that counts.
@@ -77,7 +83,10 @@ impl Ends {
     /// From when on another step can tell if the lock has this `ttl`, if only that can.
     pub fn unsure_until(&self, ttl: Duration) -> Option<Moment> {
         let TtlStep { number, sent, ttl: known, .. } = self.known.step;
-        let differs = |other: &&Sent| other.step.ttl != ttl || known != ttl;
+        // A few of several stores cannot make it last longer.
+        let is_harmless =
+            |other: &Sent| other.is_done_by_most && other.answer <= number && other.step.ttl > ttl;
+        let differs = |other: &&Sent| other.step.ttl != ttl && !is_harmless(other) || known != ttl;
         let others = self.others.iter().filter(|other| other.answer > 0).filter(differs);
         let lost = |other: &Sent| other.lost.filter(|_| other.answer <= number);
         others.map(|other| lost(other).map_or(sent, |lost| lost + LATE)).min()
@@ -92,14 +101,14 @@ impl Ends {
     /// A step that sets the ttl is sent at `sent`.
     pub fn sending(&mut self, ttl: Duration, sent: Moment, extends: bool) -> TtlStep {
         let step = TtlStep { number: self.next(), ttl, sent, extends };
-        self.others.push(Sent { step, answer: 0, lost: None });
+        self.others.push(Sent { step, answer: 0, lost: None, is_done_by_most: false });
         step
     }
 
     /// The step was carried out. `lost`: but one of several stores may do so yet, of which that is clear since then.
     pub fn done(&mut self, step: TtlStep, lost: Option<Moment>) {
         self.not_done(step);
-        let mut other = Sent { step, answer: self.next(), lost };
+        let mut other = Sent { step, answer: self.next(), lost, is_done_by_most: lost.is_some() };
         if step.sent >= self.known.step.sent {
             std::mem::swap(&mut self.known, &mut other);
         }

@@ -9,7 +9,6 @@ use tokio::time::{Instant, timeout};
 use super::Waiting;
 use super::callers::next_order;
 use crate::backend::{Backend, Text, Waiter};
-use crate::error::Error;
 use crate::patience::{LEAST, Trouble};
 use crate::rules::line::Order;
 use crate::task::in_background;
@@ -20,28 +19,28 @@ pub type Undone = oneshot::Receiver<()>;
 
 impl<B: Backend> Waiting<B> {
     /// Leaves the queue for `key`, and releases the lock if it was granted. This goes on in the
-    /// background until it is confirmed, or the ttl is over and nobody here waits for `key`.
+    /// background until it is confirmed or the ttl is over.
     ///
     /// `lost`: an attempt was never answered, so it may still be carried out after a step that found
     /// nothing to undo, or after another attempt.
     pub fn undo(self: &Arc<Self>, key: &Text, waiter: Waiter, lost: bool) -> Undone {
-        self.undo_for(next_order(), key, waiter, lost)
+        let undo = Undo::new(waiter.ttl, lost);
+        self.undo_for(next_order(), key, waiter, undo)
     }
 
-    /// The same for the call with this number: all later ones wait until it is done.
+    /// The same for the call with this number, and for as long as `undo` goes on: all later ones wait until it is done.
     pub fn undo_for(
         self: &Arc<Self>,
         order: Order,
         key: &Text,
         waiter: Waiter,
-        lost: bool,
+        mut undo: Undo,
     ) -> Undone {
         let (waiting, key) = (self.clone(), key.clone());
         let (tell, undone) = oneshot::channel::<()>();
         let mut untried = Some(self.callers.untried().subscribe());
         let mut leaving = Some((self.callers.undo(&key, order), tell));
         in_background(async move {
-            let mut undo = Undo::new(waiter.ttl, lost);
             let since = Instant::now();
             loop {
                 let mut step = pin!(waiting.abandon(&key, &waiter));
@@ -63,12 +62,6 @@ impl<B: Backend> Waiting<B> {
                         leaving.failed(Trouble { since, error: error.clone() });
                     }
                     _ => drop(leaving.take()),
-                }
-                // A place in the queue has no ttl: the beats of the other waiters here keep it.
-                if step.as_ref().is_err_and(Error::is_passing)
-                    && waiting.callers.with(&key, |of_key| of_key.queue.rhythm().is_some())
-                {
-                    undo.prolong();
                 }
                 if !undo.goes_on(step).await {
                     break;

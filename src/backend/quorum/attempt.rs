@@ -39,6 +39,17 @@ impl Vote {
     }
 }
 
+/// How an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// A majority granted it.
+    Won,
+    /// No member granted it.
+    Taken,
+    /// Some members granted it, but no majority.
+    Part,
+}
+
 impl<B: Backend> Attempt<B> {
     /// An attempt by `waiter` to take `key`, about which the members were asked in `round`.
     pub fn new(
@@ -50,8 +61,8 @@ impl<B: Backend> Attempt<B> {
         Attempt { members, round: Some(round), key, waiter, to_free: Vec::new(), is_won: false }
     }
 
-    /// Waits until enough members have answered. Returns whether a majority granted it.
-    pub async fn wins(mut self) -> Result<bool> {
+    /// Waits until enough members have answered.
+    pub async fn outcome(mut self) -> Result<Outcome> {
         let mut ballot = Ballot::new(self.members.len());
         while let Some(round) = &mut self.round
             && let Some((number, answer)) = round.next().await
@@ -67,9 +78,12 @@ impl<B: Backend> Attempt<B> {
             match ballot.verdict_on_attempt() {
                 Some(Verdict::Yes) => {
                     self.is_won = true;
-                    return Ok(true);
+                    return Ok(Outcome::Won);
                 }
-                Some(Verdict::No) => return Ok(false),
+                Some(Verdict::No) => {
+                    let is_granted = self.to_free.iter().any(|(_, vote)| *vote == Vote::Granted);
+                    return Ok(if is_granted { Outcome::Part } else { Outcome::Taken });
+                }
                 // The error names all that failed.
                 Some(Verdict::Open) | None => {}
             }

@@ -6,8 +6,8 @@
 //!
 //! **With a majority of stores, each attempt has an id of its own.** An attempt without a majority
 //! is undone in all stores, even if its outcome is unknown. That may happen after the next attempt,
-//! and must not free what that one got. The quorum undoes it, not the claim, because only the
-//! quorum knows which stores granted it. Where a majority was won, an unknown outcome is left
+//! and must not free what that one got. The quorum sees to that, because only it
+//! knows which stores granted it. Where a majority was won, an unknown outcome is left
 //! alone: to undo it later could take away a vote that an extension has counted.
 
 use std::cmp::Reverse;
@@ -30,7 +30,7 @@ mod ballot;
 mod member;
 mod round;
 
-use attempt::Attempt;
+use attempt::{Attempt, Outcome};
 use ballot::{Ballot, Verdict};
 use member::Member;
 use round::Round;
@@ -152,14 +152,15 @@ impl<B: Backend> Backend for Quorum<B> {
             async move { member.take(&key, &waiter).await }
         });
         let attempt = Attempt::new(self.members.clone(), round, key.clone(), waiter.clone());
-        if attempt.wins().await? {
-            return Ok(Acquired::Held(None));
-        }
-        // Those who refused may each have voted for another one.
-        match self.read(key).await {
-            Ok(Some(_)) => Ok(Acquired::NoQueue),
-            // Nobody has a majority, as far as can be told.
-            Ok(None) | Err(_) => Ok(Acquired::Tie),
+        match attempt.outcome().await? {
+            Outcome::Won => Ok(Acquired::Held(None)),
+            // They may each have voted for another one, but to find out would cost every refusal a second round trip.
+            Outcome::Taken => Ok(Acquired::NoQueue),
+            Outcome::Part => match self.read(key).await {
+                Ok(Some(_)) => Ok(Acquired::NoQueue),
+                // Nobody has a majority, as far as can be told.
+                Ok(None) | Err(_) => Ok(Acquired::Tie),
+            },
         }
     }
 
