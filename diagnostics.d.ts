@@ -109,7 +109,7 @@ export interface LostMessage {
 
 /** What is published on `dist-lock:connection`, in every thread, when a server's state changes. */
 export interface ConnectionMessage {
-  /** Its host and port, or its path. */
+  /** Its host and port, or its path; with sentinels, its name. In a Cluster, a node that has been asked for a lock. */
   server: string
 
   /** `disconnected`: a connection broke, or could not be opened; the next call that needs one tries again. */

@@ -150,8 +150,8 @@ declare namespace distLock {
      * Sets the remaining time of a lock, given its id, to `milliseconds` from now. A holder in another process
      * is not told, so do not shorten its time. If it renews the lock, it sets its own ttl again.
      *
-     * Returns `true`, or `false` if the lock with this id is over: released or expired. Somebody else may then
-     * hold the resource already.
+     * Returns `true`, or `false` if the lock with this id is over: released, expired, or known to be `lost` in
+     * this process. Somebody else may then hold the resource already.
      *
      * Errors: an `Error` for a bad argument, a {@link LockError} when Redis fails or cannot be
      * reached.
