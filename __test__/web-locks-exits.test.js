@@ -7,6 +7,7 @@ const { beforeEach, test } = require('node:test')
 const distLock = require('..')
 const { runChild } = require('./support/child.js')
 const { eventually } = require('./support/outcome.js')
+const { startProxy } = require('./support/proxy.js')
 const { sharedRedis } = require('./support/redis.js')
 const { LONG, requester } = require('./support/requester.js')
 
@@ -102,6 +103,35 @@ test('a thread that is terminated while a callback runs lets go of the lock', as
 
   const { said, errors } = await child
   assert.deepEqual(said, [['next']], errors)
+})
+
+test('a thread lets go of its lock also if it alone uses its Redis, right after another has waited for a slow one', async (t) => {
+  const slow = await startProxy(t, redis)
+  const data = { sources: [slow.url, redis.url], ttl: LONG }
+  const child = runChild(t, data, async ({ say, told, thread, sources, ttl }) => {
+    const start = (source, name) =>
+      thread({ source, name, ttl }, ({ distLock, say, source, name, ttl }) => {
+        distLock(source, { ttl }).request(name, () => {
+          say('holds')
+          return new Promise((resolve) => setTimeout(resolve, ttl))
+        })
+      })
+    const workers = sources.map((source, at) => start(source, `${at}`))
+    await Promise.all(workers.map((worker) => worker.heard('holds')))
+    say('ready')
+    await told('go')
+    await workers[0].terminate()
+    // Until the slow one has answered.
+    await new Promise((resolve) => setTimeout(resolve, 400))
+    await workers[1].terminate()
+    await told('never')
+  })
+  await child.heard('ready')
+  slow.delay.reply = 150
+
+  child.tell('go')
+
+  await eventually(async () => !(await redis.command('EXISTS', 'lock:1')), 'it is free')
 })
 
 test('a waiter that is killed holds up nobody, of either mode', async (t) => {

@@ -17,7 +17,9 @@ use tokio::time::Instant;
 use super::calls::Calls;
 use super::mailbox::Mailbox;
 use super::thread;
+use crate::backend::Store;
 use crate::backend::redis::direct::Direct;
+use crate::locker::Locker;
 use crate::mutex::lock;
 use crate::registry;
 
@@ -44,6 +46,8 @@ impl Ending {
     /// Gives back what nobody is left to take, and waits for a moment until that is done.
     pub fn finish(self) {
         let (done, is_done) = mpsc::channel::<()>();
+        // Now: this thread may be the last that uses one of them, and may not wait.
+        let lockers = registry::lockers();
         thread::spawn(async move {
             self.calls.close();
             self.calls.mailbox.empty();
@@ -51,7 +55,7 @@ impl Ending {
             self.links.into_iter().for_each(|link| thread::spawn(link.finish()));
             // And they leave before any other: a release would hand the lock to a waiter that is still in the queue.
             thread::spawn(async move {
-                give_back(&self.calls.mailbox, self.holder).await;
+                give_back(&lockers, &self.calls.mailbox, self.holder).await;
                 drop(done);
             });
         });
@@ -64,8 +68,7 @@ impl Ending {
     }
 }
 
-async fn give_back(mailbox: &Mailbox, holder: Arc<()>) {
-    let lockers = registry::lockers();
+async fn give_back(lockers: &[Arc<Locker<Store>>], mailbox: &Mailbox, holder: Arc<()>) {
     join_all(lockers.iter().map(|locker| locker.end_for(&holder))).await;
     // Others may always have something to undo, and the locks left are renewed until this is gone.
     drop(holder);
