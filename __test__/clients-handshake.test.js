@@ -72,6 +72,23 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
     await next(client, 'ready')
   })
 
+  test(`${name}: a login that the program makes at each connection outlasts one that is cut`, async (t) => {
+    const proxy = await startProxy(t, guarded)
+    const client = open(t, proxy, { db: 0, enableReadyCheck: false, protocol: 2 })
+    const source = toSource(client)
+    client.on('connect', () => client.auth('old').catch(() => {}))
+    await kind.ready(client)
+    proxy.mode = 'blackhole'
+    proxy.hangUp()
+    await next(client, 'connect')
+    await once(proxy, 'request')
+
+    proxy.hangUp()
+    await next(client, 'reconnecting')
+
+    assert.equal(source.settings().password, 'old')
+  })
+
   if (!kind.has('username')) continue
 
   test(`${name}: auth() back to the user of its options is followed`, async (t) => {

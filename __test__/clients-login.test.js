@@ -146,12 +146,18 @@ test('options of redis with a password and a provider are what they are to the c
   assert.deepEqual(await settings.credentials(), { username: 'ada', password: 'secret' })
 })
 
-test('a user without a password whom a function gives is not the default user', async () => {
-  const credentials = () => ({ username: 'ada' })
-  const locks = distLock(
-    { host: '127.0.0.1', port: redis.port, credentials },
-    { connectTimeout: 1000 },
-  )
+test('a function that gives no password logs nobody in, as where Redis needs none', async () => {
+  const settings = { host: '127.0.0.1', port: redis.port, username: 'ada' }
+  const locks = distLock({ ...settings, password: () => undefined })
 
-  await assert.rejects(locks.acquire('a'), /WRONGPASS/)
+  assert.equal(await (await locks.acquire('no password')).release(), true)
+})
+
+test('a login in the defaults of a Cluster is not mixed with one beside them', () => {
+  const rootNodes = [{ url: 'redis://127.0.0.1:1' }]
+  const input = { rootNodes, defaults: { password: 'pw' }, username: 'ada', password: 'secret' }
+
+  const { username, password } = toSource(input).settings()
+
+  assert.deepEqual([username, password], [undefined, 'pw'])
 })

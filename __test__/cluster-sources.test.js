@@ -208,14 +208,12 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     await eventually(async () => (await cluster.lockKeys()).length === 0, 'they are free')
   })
 
-  test(`${name}: a prefix in redisOptions counts only if the client uses it`, async (t) => {
+  test(`${name}: a prefix in redisOptions counts`, (t) => {
     const redisOptions = { password: PASSWORD, keyPrefix: 'mine:' }
-    const client = new Cluster(cluster.source.cluster, { redisOptions })
+    const client = new Cluster(cluster.source.cluster, { redisOptions, lazyConnect: true })
     t.after(() => client.disconnect())
 
-    const key = await client.eval('return KEYS[1]', 1, 'a')
-
-    assert.equal(`${toSource(client).prefix()}a`, key)
+    assert.equal(toSource(client).prefix(), 'mine:')
   })
 
   test(`${name}: natMap is followed, and what cannot be reproduced is refused`, (t) => {

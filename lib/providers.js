@@ -39,9 +39,8 @@ async function askForCredentials(native, request, number) {
       throw new TypeError(`Expected { username, password }; got ${shown(said)}`)
     }
     const { username, password } = said
-    const user = textOf('username', username) || undefined
-    // As in fixed settings, a user without a password has an empty one.
-    native.answer(request, user, textOf('password', password) ?? (user && ''))
+    const user = textOf('username', username)
+    native.answer(request, user || undefined, textOf('password', password))
   } catch (error) {
     native.answer(request, undefined, undefined, `no credentials: ${reasonIn(error)}`)
   }

@@ -39,8 +39,8 @@ module.exports = {
     }
   },
 
-  // Since 5 it copies that of `redisOptions` here; 3 and 4 ignore that one.
-  prefix: ({ options }) => options.keyPrefix || '',
+  // ioredis 3 and 4 ignore that of `redisOptions`, but all releases must use the same keys.
+  prefix: ({ options }) => options.keyPrefix || options.redisOptions?.keyPrefix || '',
 
   // Only once it is connected again does it forget that it was closed.
   closed: (client, memory) => client.status !== 'connecting' && closed(client, memory),

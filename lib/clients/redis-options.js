@@ -58,11 +58,15 @@ function namesServer(node) {
 }
 
 const OF_NODES = ['url', 'socket', 'credentialsProvider']
+const LOGIN = ['username', 'password', 'credentials']
 
 /** Our own settings apply where `defaults` says nothing. */
 function ofCluster(settings) {
   const said = redisCluster.read({ _options: settings })
-  for (const name in said) said[name] ??= settings[name] || undefined
+  const hasLogin = LOGIN.some((name) => said[name])
+  for (const name in said) {
+    if (!(hasLogin && LOGIN.includes(name))) said[name] ??= settings[name] || undefined
+  }
   return { ...settings, ...said }
 }
 

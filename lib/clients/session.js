@@ -210,7 +210,10 @@ class Told {
     }
   }
 
+  /** What was said last counts until it is forgotten with the connection. */
   expectNoAnswers() {
+    const said = this.#unanswered.at(-1)
+    if (said) this.#known = { ...said, believed: this.#believed() }
     this.#unanswered = []
   }
 
