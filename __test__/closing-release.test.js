@@ -83,6 +83,22 @@ test('close({ release: true }) does not overtake releases that wait for the clie
   assert.deepEqual(await Promise.all(releases), Array(20).fill(true))
 })
 
+test('close({ release: true }) is done when a release by id is that waited for the client', async (t) => {
+  const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
+  const client = kind.open(t, { port: redis.port, retryStrategy: () => 100 })
+  const { id } = await distLock(redis.url).acquire('of another')
+  const locks = distLock(client)
+  await redis.command('CLIENT', 'KILL', 'ID', await client.client('ID'))
+  await eventually(() => client.status === 'reconnecting', 'the client has lost its connection')
+  client.set('written', 'under a lock')
+  let isReleased
+  locks.releaseLock('of another', id, (_, done) => (isReleased = done))
+
+  await locks.close({ release: true })
+
+  assert.equal(isReleased, true)
+})
+
 test('close({ release: true }) does not free what somebody else has by now', async () => {
   const locks = distLock(redis.url)
   await locks.acquire('a')

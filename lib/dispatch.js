@@ -65,8 +65,14 @@ function start(call) {
  */
 function carryOut(call) {
   const { after } = call
-  if (after === undefined) submit(call)
-  else call.manager.keepOpenFor(engine.submitAfter(after, () => submit(call)))
+  if (after === undefined) return submit(call)
+  const { manager } = call
+  const submitted = engine.submitAfter(after, () => {
+    submit(call)
+    // `close` did not find it among the calls.
+    if (manager.released) manager.keepOpenFor(new Promise((resolve) => (call.ended = resolve)))
+  })
+  manager.keepOpenFor(submitted)
 }
 
 function submit(call) {
