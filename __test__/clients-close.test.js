@@ -175,3 +175,18 @@ test('a manager that is closed while it connects for a call leaves no connection
   const isAlone = async () => !/ name=dist-lock /.test(await server.command('CLIENT', 'LIST'))
   await eventually(isAlone, 'all are closed')
 })
+
+test('to look at a lock that is over opens no connection to the database that its client has left', async (t) => {
+  const client = new (require('ioredis-5'))(redis.port, redis.host, { db: 7 })
+  t.after(() => client.disconnect())
+  const locks = distLock(client)
+  const lock = await locks.acquire('over', { ttl: 200 })
+  await eventually(() => locks.stats().lost === 1, 'it is over')
+  await client.select(8)
+  await locks.getAcquiredLock('a')
+  const opened = t.mock.method(require('../lib/engine.js'), 'open')
+
+  assert.equal(lock.state, 'lost')
+
+  assert.equal(opened.mock.callCount(), 0)
+})

@@ -172,3 +172,14 @@ test('a connection that Node refuses to read is replaced, and nobody hears of it
 
   assert.deepEqual({ code, said, errors }, { code: 0, said: [['held', true, true]], errors: '' })
 })
+
+test('grants that were stale after a blocked event loop are not counted as lost', async () => {
+  const locks = distLock('memory:stale')
+  const calls = Array.from({ length: 20 }, (_, at) => locks.acquire(`${at}`, { ttl: 1000 }))
+  await new Promise(process.nextTick)
+
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
+  await Promise.all(calls)
+
+  assert.equal(locks.stats().lost, 0)
+})

@@ -84,15 +84,13 @@ test('query tells a request once that hears of its lock only after the answer', 
 
 test('query tells a request as waiting that gets its lock after the answer', async () => {
   const manager = new Manager(toSource('memory:soon'), withDefaults({}))
-  const lock = await manager.locks.acquire('a')
-  await lock.release()
-  await distLock('memory:soon').acquire('a', 'of another')
+  const { fencingToken } = await distLock('memory:soon').acquire('a', 'of another')
   const call = { locker: manager.locker() }
   const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
   manager.requests.add(request)
 
   const answer = query(manager)
-  request.lock = lock
+  request.lock = { fencingToken: fencingToken + 1 }
   const { held, pending } = await answer
 
   assert.deepEqual(
@@ -184,6 +182,21 @@ test('the lock of a request says that it is lost for as long as its callback goe
   await Promise.all(Array.from({ length: 200 }, (_, at) => locks.acquire(`other ${at}`)))
 
   assert.equal(lock.state, 'lost')
+})
+
+test('the signal of a request does not fire after its release, however many run at once', async () => {
+  const locks = distLock('memory:many')
+  const signals = []
+  const work = async (name) => {
+    for (let round = 0; round < 6; round++) {
+      await locks.request(name, async ({ signal }) => signals.push(signal))
+    }
+  }
+
+  await Promise.all(Array.from({ length: 500 }, (_, at) => work(`${at}`)))
+  await locks.query()
+
+  assert.equal(signals.filter(({ aborted }) => aborted).length, 0)
 })
 
 test('requests fail when the server lost its memory, and those who wait are served', async () => {
@@ -318,4 +331,45 @@ test('what a request fails with and nobody looks at is one unhandled rejection, 
     ['unhandled', 'rejected'],
     ['stolen', 'AbortError'],
   ])
+})
+
+test('a lock that is lost while its callback blocks says so, though other threads go on', async (t) => {
+  const { said, errors } = await runChild(t, {}, async ({ distLock, say, thread }) => {
+    const locks = distLock('memory:')
+    await locks.info()
+    const gate = new Int32Array(new SharedArrayBuffer(4))
+    const worker = thread({ gate }, ({ distLock, say, gate }) => {
+      const work = (lock) => {
+        say('holds')
+        Atomics.wait(gate, 0, 0)
+        say(lock.state)
+      }
+      distLock('memory:')
+        .request('a', { ttl: 100, maxHold: 100 }, work)
+        .catch(() => say('ended'))
+    })
+    await worker.heard('holds')
+    // By then it might be forgotten, in favour of others.
+    await new Promise((resolve) => setTimeout(resolve, 500))
+    await Promise.all(Array.from({ length: 200 }, (_, at) => locks.acquire(`other ${at}`)))
+    Atomics.store(gate, 0, 1)
+    Atomics.notify(gate, 0)
+    await worker.heard('lost')
+    say('told')
+  })
+
+  assert.deepEqual(said, [['told']], errors)
+})
+
+test('query tells a request once whose client has logged in anew since', async (t) => {
+  const client = new (require('ioredis-5'))(redis.port, redis.host)
+  t.after(() => client.disconnect())
+  const locks = distLock(client)
+  await openLocks().acquire('a', { ttl: 60_000 })
+  locks.request('a', () => {}).catch(() => {})
+  await eventually(() => redis.command('EXISTS', 'dist-lock:queue:{lock:a}'), 'it waits')
+
+  await client.auth('administrator', 'administrator')
+
+  assert.equal((await locks.query()).pending.length, 1)
 })

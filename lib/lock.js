@@ -94,6 +94,11 @@ class Lock {
     collected.register(lock, { locker: lock.#locker, id: lock.#id })
   }
 
+  /** Nobody will ask any more how it has ended. */
+  static forget(lock) {
+    if (!lock.#isReleased) engine.forget(lock.#locker.number, lock.#id)
+  }
+
   get resource() {
     return this.#resource
   }
@@ -151,7 +156,9 @@ class Lock {
 
   /** Calls `listener` once, with how the lock ended. */
   static onEnd(lock, listener) {
-    engine.watch(lock.#locker.number, lock.#id, listener)
+    // Of a lock that was released before it was watched, the core only knows that it is over.
+    const tell = (how) => listener(how === 'over' && lock.state === 'released' ? 'released' : how)
+    engine.watch(lock.#locker.number, lock.#id, tell)
   }
 
   [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
@@ -175,8 +182,15 @@ class Lock {
 
   /** Has its process hear if it is taken away, also if its client was closed and opened again. */
   #rely() {
-    const manager = this.#manager
-    engine.rely((manager.isClosed ? this.#locker : manager.reopen(this.#locker)).number)
+    let locker = this.#locker
+    if (
+      locker.isClosed &&
+      !this.#manager.isClosed &&
+      engine.remaining(locker.number, this.#id) > 0
+    ) {
+      locker = this.#manager.reopen(locker)
+    }
+    engine.rely(locker.number)
   }
 
   async #release() {
@@ -204,12 +218,10 @@ class Lock {
     if (this.#isReleased) return controller
     // Whoever reads the signal relies on the lock. As this refers to it, it is not collected, and so renewed, until it
     // ends, even if the program keeps nothing but a listener.
-    engine.watch(this.#locker.number, this.#id, (reason) => {
+    Lock.onEnd(this, (reason) => {
       this.#isReleased ||= reason === 'released'
       if (!this.#isReleased) controller.abort(new LockLostError(this.#resource, reason))
     })
-    // Released meanwhile, by another thread: then nobody knows how it ended.
-    this.#isReleased ||= Lock.isOver(this)
     return controller
   }
 }

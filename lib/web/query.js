@@ -3,6 +3,7 @@
 const { List, Query } = require('../calls.js')
 const { performance, sleep } = require('../clock.js')
 const { dispatch } = require('../dispatch.js')
+const engine = require('../engine.js')
 const { decode } = require('./name.js')
 
 /** The keys that lie beside those of locks: found, too, if the names of locks have no prefix. */
@@ -25,10 +26,11 @@ async function query(manager, prefix = '') {
   const { snapshot, positions, add } = collect(nameOf)
   const call = new Query(manager, prefix, add)
   const answered = dispatch(call)
-  // The client may have been in another database, and may be in another when the answer comes.
+  // The client may have had another database or user, and may have another when the answer comes.
   const { clientId } = manager
-  const databaseOf = ({ locker }) => locker?.settings.db
-  const asked = before.filter((request) => databaseOf(request.call) === databaseOf(call))
+  const isHere = ({ locker }) =>
+    locker && (locker === call.locker || engine.client(locker.number, manager.number) === clientId)
+  const asked = before.filter((request) => isHere(request.call))
   await answered
   sort(snapshot)
   const missing = await missingOf(snapshot, clientId, asked, (request) => {

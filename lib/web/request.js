@@ -50,6 +50,7 @@ async function request(manager, args) {
     }
     if (!ifAvailable) throw new DOMException(`'${printable(name)}' is still taken`, 'TimeoutError')
   } finally {
+    if (entry.lock) Lock.forget(entry.lock)
     manager.requests.delete(entry)
     manager.letGo()
   }

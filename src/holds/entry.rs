@@ -174,10 +174,8 @@ impl Entry {
     /// nobody can know in advance how a lock ends that is renewed, so that is remembered while somebody has
     /// its handle.
     pub fn is_forgotten(&self, now: Moment) -> bool {
-        // A request is told how its lock ends, and remembers that itself.
-        let renewal = self.renewal.as_ref().filter(|renewal| !renewal.is_scoped);
         self.hold.valid_until() + 2 * self.hold.longest_ttl() <= now
-            && renewal.is_none_or(|renewal| renewal.holder.strong_count() == 0)
+            && self.renewal.as_ref().is_none_or(|renewal| renewal.holder.strong_count() == 0)
     }
 }
 

@@ -258,6 +258,12 @@ impl Holds {
         past
     }
 
+    /// The same for a lock that no caller got: nobody will ask about it, and it was not lost to anybody.
+    pub fn given_back(&self, key: &Text, id: &Text) {
+        self.released(key, id, Answer::Done);
+        self.table().by_id.remove(id);
+    }
+
     /// Changes an entry, if there is one, plans the next look at it, and tells of its end.
     fn change<T>(&self, id: &Text, change: impl FnOnce(&mut Entry, Moment) -> T) -> Option<T> {
         let now = Moment::now();

@@ -123,7 +123,7 @@ impl<B: Backend> Locker<B> {
 
     /// The same for the call with this number: all later ones wait until it is done.
     pub fn give_back_for(&self, order: Order, key: Text, id: Text, ttl: Duration) {
-        self.holds.released(&key, &id, Answer::Done);
+        self.holds.given_back(&key, &id);
         self.waiting.undo_for(order, &key, Waiter::only(id, ttl), Undo::new(ttl, false));
     }
 
