@@ -82,3 +82,16 @@ test('a command that cannot be started can be stopped, as when its lock is lost 
   // What goes wrong after that fails this test.
   await turn()
 })
+
+test('what was just starting when the command was killed is killed, too', async (t) => {
+  const signal = t.mock.method(Family.prototype, 'signal', () => {})
+  const kills = () => signal.mock.calls.filter((call) => call.arguments[0] === 'SIGKILL').length
+  let looks = 0
+  t.mock.method(Family.prototype, 'hasSurvivors', () => kills() < 2 && ++looks < 50)
+  const child = new Child(['true'], process.env)
+
+  child.stop(0)
+  await child.ended
+
+  assert.equal(kills(), 2)
+})

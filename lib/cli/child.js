@@ -24,11 +24,15 @@ const INTERVAL = 20
  */
 const LOOK_INTERVAL = 2000
 
+/** Milliseconds that a full-screen program has after Ctrl-Z to restore the terminal. */
+const PAUSE_DELAY = 200
+
 /** A running command, with our input and output. */
 class Child {
   /** The command with all that it has started, as long as we wait for it. */
   #family
   #isSignalled = false
+  #isKilled = false
   #killing
 
   /** `undefined` if the command could not be started. */
@@ -48,10 +52,11 @@ class Child {
    * @param {Record<string, string | undefined>} env
    */
   constructor([file, ...args], env) {
-    // While we are stopped, nobody renews the lock, so all must stop, even those that the key did not reach.
+    // While we are stopped, nobody renews the lock, so all must stop, even those that ignore the key or did not get it.
     onPause(
-      () => this.#family?.signal('SIGSTOP', true),
-      () => this.#family?.signal('SIGCONT', true),
+      () => this.#family?.signal('SIGSTOP'),
+      () => this.#family?.signal('SIGCONT'),
+      hasTerminal ? PAUSE_DELAY : 0,
     )
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
@@ -88,7 +93,10 @@ class Child {
    */
   stop(killAfter) {
     this.#signal('SIGTERM')
-    this.#killing ??= setTimeout(() => this.#signal('SIGKILL'), killAfter)
+    this.#killing ??= setTimeout(() => {
+      this.#isKilled = true
+      this.#signal('SIGKILL')
+    }, killAfter)
     return this.#family?.isInReach() ?? true
   }
 
@@ -104,6 +112,8 @@ class Child {
     for (;;) {
       const started = performance.now()
       if (!this.#family.hasSurvivors()) break
+      // What was just starting has missed it.
+      if (this.#isKilled) this.#family.signal('SIGKILL')
       // To look takes longer where there are many processes.
       await sleep(Math.max(INTERVAL, 10 * (performance.now() - started)))
     }

@@ -23,18 +23,31 @@ function onSignal(listener) {
 /**
  * Calls `before` when Ctrl-Z is about to stop us, and `after` when we go on.
  *
+ * @param {number} [delay]   milliseconds from the key to `before`; if we are told to go on by then, nothing happens
  * @returns {() => void} ends that
  */
-function onPause(before, after) {
+function onPause(before, after, delay = 0) {
+  let timer
+  const plan = () => (timer ??= setTimeout(pause, delay))
+  const cancel = () => {
+    clearTimeout(timer)
+    timer = undefined
+  }
+  const listen = () => process.on('SIGTSTP', plan).on('SIGCONT', cancel)
+  const ignore = () => {
+    cancel()
+    process.off('SIGTSTP', plan).off('SIGCONT', cancel)
+  }
   const pause = () => {
     before()
+    ignore()
     // Stops us here, as we do not listen now, unless there is no shell that could continue us.
     process.kill(process.pid, 'SIGTSTP')
+    listen()
     after()
-    process.once('SIGTSTP', pause)
   }
-  process.once('SIGTSTP', pause)
-  return () => process.removeListener('SIGTSTP', pause)
+  listen()
+  return ignore
 }
 
 /**
