@@ -31,7 +31,7 @@ async function endCutOff(t, ...args) {
   return { proxy, running }
 }
 
-test('a lock that expires while its release is held up was not lost to the command', async (t) => {
+test('a lock that expires while its release is held up does not count as lost', async (t) => {
   const { proxy, running } = await endCutOff(t, '--ttl', '2s', 'late')
 
   await eventually(async () => (await redis.command('EXISTS', 'lock:late')) === 0, 'it expires')
@@ -39,10 +39,10 @@ test('a lock that expires while its release is held up was not lost to the comma
 
   const { code, stderr } = await running
   assert.equal(code, 3)
-  assert.match(stderr, /: the lock was gone after the command had ended\n$/)
+  assert.match(stderr, /: the lock was already gone; since when is not known\n$/)
 })
 
-test('nor was one that is taken away in the last second of --min-hold', async (t) => {
+test('nor does one that is taken away in the last second of --min-hold', async (t) => {
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
   await running.said('works')
@@ -103,4 +103,26 @@ test('when its terminal is closed, it ends with the exit code of the command', a
   const code = () => fs.readFileSync(FILE, { encoding: 'utf8', flag: 'a+' })
   await eventually(() => code() !== '', 'it ends')
   assert.equal(code(), '3\n')
+})
+
+test('Ctrl-Z lets a command restore the terminal, and stops it even if it would go on', async (t) => {
+  if (!hasTerminals || !fs.existsSync('/proc/self/stat')) return t.skip('only on Linux')
+  const running = shellOnTerminal(t, 'run pause -- "$NODE" -e "$JOB"; read line; fg', {
+    DIST_LOCK_URL: redis.url,
+    JOB: `process.on('SIGTSTP', () => console.log('restored')).on('SIGCONT', () => process.exit())
+      setTimeout(() => {}, 20000)
+      console.log('is ' + process.pid + ' of ' + process.ppid + '.')`,
+  })
+  let said = ''
+  running.child.stdout.on('data', (text) => (said += text))
+  await running.said(/of \d+\./)
+  const [, ...both] = /is (\d+) of (\d+)/.exec(said)
+  const isStopped = (pid) => fs.readFileSync(`/proc/${pid}/stat`, 'latin1').includes(') T ')
+
+  running.child.stdin.write('\x1a')
+
+  await running.said('restored')
+  await eventually(() => both.every(isStopped), 'both are stopped')
+  running.child.stdin.write('go on\n')
+  assert.equal((await running).code, 0)
 })

@@ -105,14 +105,19 @@ test('a run that waits for the one that has started it says so', async (t) => {
   assert.match(stderr, /^dist-lock: a: waits for ada, which waits for this command to end\n/)
 })
 
-test('a run that needs replicas does not say that it waits for itself', async (t) => {
-  // As its own lock looks while the replicas have not answered.
+test('a run that needs replicas says that it waits for another of the same owner', async (t) => {
   await locks.acquire('a', 'ada')
   const options = ['--owner', 'ada', '--wait', '1500ms', '--min-replicas', '1']
 
   const { stderr } = await run(t, [...options, 'a', '--', 'true'])
 
-  assert.equal(stderr, 'dist-lock: a: still taken after 1.5 s\n')
+  assert.match(stderr, /^dist-lock: a: waits for ada\n/)
+})
+
+test('it does not say that it waits for itself while replicas have not answered', async (t) => {
+  const running = run(t, ['--min-replicas', '1', '--wait', '1500ms', 'a', '--', 'true'])
+
+  assert.doesNotMatch((await running).stderr, /waits for/)
 })
 
 test('with --wait it waits in the queue, and says when that was in vain', async (t) => {

@@ -175,7 +175,7 @@ async function wait(locks, resource, request, signal, tell) {
       if (!error.redisCode) throw error
     })
     await Promise.race([answered, aborted(signal)])
-    sayForWhom(locks, resource, request, waiting.signal, tell)
+    sayForWhom(locks, resource, waiting.signal, tell)
     const options = { timeout, ttl, owner, signal, autoExtend: true, ...sharing }
     return await locks.acquire(resource, options)
   } catch (error) {
@@ -188,14 +188,14 @@ async function wait(locks, resource, request, signal, tell) {
 }
 
 /** Says who has the lock if we still wait for it after a second. */
-async function sayForWhom(locks, resource, request, waiting, tell) {
+async function sayForWhom(locks, resource, waiting, tell) {
   try {
     await sleep(1000, undefined, { signal: waiting })
     const holder = await locks.getAcquiredLock(resource)
     if (!holder || waiting.aborted) return
     const { key, owner } = holder
     // While we wait for replicas, the lock is ours.
-    if (request.minReplicas > 0 && owner === request.owner) return
+    if (holder.id.startsWith(locks.clientId)) return
     const { DIST_LOCK_KEY: outerKey, DIST_LOCK_OWNER: outerOwner } = process.env
     const isInside = key === outerKey && owner === outerOwner
     const advice = isInside ? ', which waits for this command to end' : ''
@@ -254,7 +254,7 @@ async function hold(lock, child, command, request, tell, signal) {
 
 /**
  * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself, since nobody
- * renews it once we have ended. Returns whether it may have been gone before the command had ended. A failure does not
+ * renews it once we have ended. Returns whether it counts as gone before the command had ended. A failure does not
  * make the command fail: the ttl ends the lock.
  */
 async function letGo(lock, left, { ttl }, tell, signal) {
@@ -275,7 +275,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
       await sleep(Math.max(0, ended + left - performance.now()))
       isHeld = await inTime(lock.release())
     }
-    const message = 'the lock was gone after the command had ended'
+    const message = 'the lock was already gone; since when is not known'
     if (!isHeld) tell('not-released', { message }, message, 'trouble')
     else if (isKept) tell('kept', { remaining: left }, `kept for ${inWords(left)}`)
     else tell('released', {}, 'released')
