@@ -44,6 +44,21 @@ test('of the primaries of a Cluster, the worst is reported with its address', as
   assert.match(replication.message, /^no replicas/)
 })
 
+test('primaries that are unsafe in different ways are all named', async (t) => {
+  for (const [at, policy] of ['allkeys-lru', 'volatile-lru'].entries()) {
+    await nodes[at].command('CONFIG', 'SET', 'maxmemory-policy', policy)
+    await nodes[at].command('CONFIG', 'SET', 'maxmemory', '100mb')
+    t.after(() => nodes[at].command('CONFIG', 'SET', 'maxmemory', '0'))
+  }
+  const url = `redis+cluster://${addressOf(nodes[0])}`
+
+  const { stdout } = await cliHere(['doctor', '--samples', '1', '--url', url])
+
+  for (const node of nodes.slice(0, 2))
+    assert.ok(stdout.includes(`${addressOf(node)}: when memory`))
+  assert.equal(stdout.match(/^✓ server/gm).length, 1)
+})
+
 test('a primary that refuses to say what it is, is named, and locks are tried all the same', async (t) => {
   await nodes[2].command('ACL', 'SETUSER', 'default', '-info')
   t.after(() => nodes[2].command('ACL', 'SETUSER', 'default', '+info'))

@@ -43,10 +43,14 @@ function check({ servers, ...facts }) {
     const all = servers.map((server) => ({ name, ...check({ ...facts, ...server }) }))
     const worst = all.reduce((worst, next) => (gravity(next) > gravity(worst) ? next : worst))
     if (worst.level === undefined) return []
-    const meant = servers.filter((_, at) => all[at].message === worst.message)
-    if (meant.length === servers.length) return worst
-    const addresses = meant.map(({ address }) => address).join(', ')
-    return { ...worst, message: `${addresses}: ${worst.message}` }
+    // Of what is in order, one example is enough.
+    const shown = worst.level === 'ok' ? [worst] : all.filter(({ level }) => level === worst.level)
+    return [...new Map(shown.map((one) => [one.message, one])).values()].map((finding) => {
+      const meant = servers.filter((_, at) => all[at].message === finding.message)
+      if (meant.length === servers.length) return finding
+      const addresses = meant.map(({ address }) => address).join(', ')
+      return { ...finding, message: `${addresses}: ${finding.message}` }
+    })
   })
 }
 
