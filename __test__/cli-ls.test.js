@@ -119,7 +119,7 @@ test('show tells the holder and the waiters in order, or with 1 that there are n
     ],
   )
   assert.equal(none.code, 1)
-  assert.match(none.stdout, /Nobody holds it\./)
+  assert.match(none.stdout, /No holder was found\./)
   await lock.release()
   await (await second).release()
   await (await third).release()
@@ -150,7 +150,7 @@ test('release with a token frees that holder only, and says what it did', async 
 
   const { released, held } = JSON.parse(right.stdout)
   assert.deepEqual([right.code, released, held[0].owner], [0, true, 'ada'])
-  assert.deepEqual([nobody.code, nobody.stdout], [1, 'nobody holds a\n'])
+  assert.deepEqual([nobody.code, nobody.stdout], [1, 'found no holder of a\n'])
 })
 
 test('release frees a lock from all who share it, but not if only one of them is meant', async (t) => {

@@ -24,6 +24,15 @@ test('of many who held a lock, some are named, and with --json all', async () =>
   assert.equal(released.stdout, 'released shop, which a, b, c, d, e and 2 more held\n')
 })
 
+test('without a queue, it is not said that nobody holds a lock that cannot be seen', async (t) => {
+  const servers = await Promise.all([startRedis(t), startRedis(t)])
+  for (const server of servers) await server.command('SET', 'lock:a', 'text')
+  const ask = (command) => cliHere([command, '--url', servers.map(({ url }) => url).join(' '), 'a'])
+
+  assert.match((await ask('show')).stdout, /^No holder was found\.$/m)
+  assert.equal((await ask('release')).stdout, 'found no holder of a\n')
+})
+
 test('a lock that has no owner is released without naming one', async (t) => {
   const redis = await startRedis(t)
   await redis.command('SET', 'lock:a', 'text')

@@ -58,7 +58,7 @@ async function execute({ values, positionals }) {
 
 /** Says why the lock is not to be released, if it is not. */
 function refuse(name, held, token) {
-  if (held.length === 0) return `nobody holds ${shown(name)}`
+  if (held.length === 0) return `found no holder of ${shown(name)}`
   if (token === undefined) return
   const tokens = held.map(({ fencingToken }) => fencingToken)
   if (!tokens.includes(token)) return `held with another token: ${inWords(held, 'fencingToken')}`

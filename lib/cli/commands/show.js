@@ -44,7 +44,7 @@ async function execute({ values, positionals }) {
 function* draw({ name, held, pending, mode }) {
   yield style(stdout).bold(shown(name))
   yield ''
-  if (held.length === 0) yield 'Nobody holds it.'
+  if (held.length === 0) yield 'No holder was found.'
   else yield* layOut(['HELD BY', 'MODE', 'TOKEN', 'ENDS IN'], held, cellsOfHolder)
   yield ''
   if (pending.length > 0) yield* layOut(['', 'WAITING', 'MODE', 'FOR'], pending, cellsOfWaiter)
