@@ -277,6 +277,7 @@ async fn simulate(mut chance: Chance) -> Result<usize, String> {
 }
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn who_is_alone_with_its_lock_always_gets_it() {
     for seed in seeds(FIXED_SEEDS) {
         let mut clock = tokio::runtime::Builder::new_current_thread();

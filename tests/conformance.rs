@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::support::server::Server;
 use crate::support::waiter;
@@ -18,8 +19,11 @@ const CASES: u32 = 120;
 const TRIES: usize = 4;
 /// The same for one that must be clear.
 const TRIES_ALONE: usize = 20;
+/// How much longer each step takes in one try than in the one before.
+const SLOWER: Duration = Duration::from_micros(400);
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn redis_answers_and_tells_in_every_sequence_of_steps_what_the_memory_store_does() {
     let server = Server::start_without_version_3();
     let stage = Stage::new(&server);
@@ -78,8 +82,10 @@ fn a_step_that_has_a_script_to_itself_leaves_the_data_that_it_leaves_beside_anot
 /// early.
 fn compare(stage: &Stage, steps: &[Step], tries: usize) -> Outcome {
     let mut clearest = None;
-    for _ in 0..tries {
-        clearest = Some(match (clearest.take(), stage.compare(steps)) {
+    for number in 0..tries {
+        // What is computed from the time between two steps may differ at just this pace.
+        let pause = SLOWER * (number % TRIES) as u32;
+        clearest = Some(match (clearest.take(), stage.compare(steps, pause)) {
             (_, Outcome::Same) => return Outcome::Same,
             (Some(Outcome::Unclear(one)), Outcome::Unclear(other)) => {
                 Outcome::Unclear(one.max(other))

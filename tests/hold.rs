@@ -73,7 +73,7 @@ const WORLDS: [Scope; 8] = [
     STOLEN,
 ];
 
-/// Some minutes' work: `LONG=1 cargo test --release hold::in_every_order`.
+/// Some minutes' work: `LONG=1 cargo test --release hold::in_every_order -- --include-ignored`.
 const LARGE_WORLDS: [Scope; 4] = [
     Scope { faults: 1, ..STOLEN },
     Scope { faults: 1, ..RENEWED },
@@ -82,6 +82,7 @@ const LARGE_WORLDS: [Scope; 4] = [
 ];
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn in_every_order_of_events_who_believes_in_a_lock_has_it() {
     let mut states = 0;
     let large = LARGE_WORLDS.iter().filter(|_| env::var_os("LONG").is_some());

@@ -90,7 +90,7 @@ const WORLDS: [Scope; 17] = [
     Scope { plans: &[plan(&[TRIES, WAITS, TRIES], FromTheStart)], stops: 1, ..CALM },
 ];
 
-/// A minute's work or more: `LONG=1 cargo test --release line::in_every_order`.
+/// A minute's work or more: `LONG=1 cargo test --release line::in_every_order -- --include-ignored`.
 const LARGE_WORLDS: [Scope; 10] = [
     Scope {
         plans: &[plan(&[WAITS, WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
@@ -109,6 +109,7 @@ const LARGE_WORLDS: [Scope; 10] = [
 ];
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn in_every_order_of_events_callers_are_served_in_theirs_and_told_the_truth() {
     let mut states = 0;
     let large = LARGE_WORLDS.iter().filter(|_| env::var_os("LONG").is_some());
@@ -123,6 +124,7 @@ fn in_every_order_of_events_callers_are_served_in_theirs_and_told_the_truth() {
 }
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn without_any_of_the_rules_somebody_is_passed_or_told_what_is_not_so() {
     for (without, says) in [
         (Without::Rule(Rule::Order), "passes"),

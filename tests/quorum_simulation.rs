@@ -2,7 +2,7 @@
 //! late, and stores that are started again without their data, on a clock that is paused: no two believe at
 //! the same time that they hold the lock, every call ends in time, and in the end nothing is left.
 //!
-//! `SEED=7 cargo test quorum_simulation` runs one seed again, `SEEDS=1000` so many of them.
+//! `SEED=7 cargo test quorum_simulation -- --include-ignored` runs one seed again, `SEEDS=1000` so many of them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -181,6 +181,7 @@ async fn run(seed: u64) -> (usize, usize) {
 }
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn no_two_processes_believe_at_once_whatever_the_networks_do() {
     let of = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds = match of("SEED") {

@@ -77,6 +77,7 @@ const WORLDS: [Scope; 15] = [
 ];
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn in_every_order_of_events_callers_get_all_locks_or_none() {
     let mut states = 0;
     for scope in WORLDS {

@@ -1,7 +1,7 @@
 //! Several processes, callers and faults at random, on a clock that is paused: what the design
 //! promises is checked at every step the store carries out.
 //!
-//! `SEED=7 cargo test simulation` runs one seed again; `SEEDS=1000` runs so many new ones, and
+//! `SEED=7 cargo test simulation -- --include-ignored` runs one seed again; `SEEDS=1000` runs so many new ones, and
 //! with `TRACE=1 … -- --nocapture` it prints every step. What the product draws itself (its ids, the
 //! jitter of its pauses) is not repeated, so a rare failure may take a few runs.
 
@@ -242,6 +242,7 @@ fn steps_of(seeds: &[u64]) -> usize {
 }
 
 #[test]
+#[ignore = "npm run test:checker"]
 fn the_promises_are_kept_over_connections_that_break() {
     let one = |seed: &u64| {
         let report = simulate(*seed, Plan::over_connections);

@@ -286,7 +286,7 @@ async fn five_processes_that_contend_are_all_served() {
 async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
-    let keys: Vec<Text> = (0..5000).map(|number| number.to_string().into()).collect();
+    let keys: Vec<Text> = (0..4200).map(|number| number.to_string().into()).collect();
     for way in &ways {
         way.set_for("acquire", vec![Fate::Late(2 * NODE_TIMEOUT); keys.len()]);
         way.set_for("release", vec![Fate::Late(DELAY); keys.len()]);

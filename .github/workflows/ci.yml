@@ -89,8 +89,8 @@ jobs:
           - { platform: darwin-x64, host: macos-15-intel }
           - { platform: darwin-arm64, host: macos-latest }
           # There is no redis-server, so only the package itself is tested.
-          - { platform: win32-x64-msvc, host: windows-latest, files: '{package,types}' }
-          - { platform: win32-arm64-msvc, host: windows-11-arm, files: '{package,types}' }
+          - { platform: win32-x64-msvc, host: windows-latest, files: 'installed/{package,types}' }
+          - { platform: win32-arm64-msvc, host: windows-11-arm, files: 'installed/{package,types}' }
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v6
@@ -102,7 +102,7 @@ jobs:
         run: sudo apt-get update && sudo apt-get install -y redis-server
       - if: runner.os == 'macOS'
         run: brew install redis
-      - run: node --test __test__/${{ matrix.files || '*' }}.test.js
+      - run: node --test __test__/${{ matrix.files || '{*,installed/*}' }}.test.js
         env: { TARBALLS: dist }
 
   test-musl:
@@ -124,7 +124,7 @@ jobs:
         with: { name: '${{ matrix.platform }}' }
       - run: >
           docker run --rm --volume "$PWD:/work" --workdir /work --env TARBALLS=dist node:${{ matrix.node }}-alpine
-          sh -c 'apk add git openssl redis util-linux && npm ci --ignore-scripts && node --test __test__/*.test.js'
+          sh -c 'apk add git openssl redis util-linux && npm ci --ignore-scripts && node --test __test__/*.test.js __test__/installed/*.test.js'
 
   publish:
     name: Publish

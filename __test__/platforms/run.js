@@ -20,14 +20,18 @@ const LOGS = path.join(TESTS, '../target/platforms')
 const SENSITIVE = [
   ...['await-using', 'binding', 'binding-credentials', 'binding-leaks', 'cli-run', 'cli-stop'],
   ...['clients-live', 'direct', 'dropin-callbacks', 'errors-abort', 'runtimes', 'signals'],
-  ...['tls-like-node', 'types', 'workers', 'workers-memory'],
+  ...['tls-like-node', 'installed/types', 'workers', 'workers-memory'],
 ]
 /** Emulated, it takes seconds to start a process: these start few, and none has a limit of time that is short. */
 const QUICK = [
   ...['await-using', 'deadlines', 'direct', 'dropin-callbacks', 'errors-abort'],
   ...['locks-many', 'runtimes', 'web-locks'],
 ]
-const ALL = fs.readdirSync(TESTS).flatMap((file) => /^(.+)\.test\.js$/.exec(file)?.[1] ?? [])
+const ALL = ['', 'installed/'].flatMap((folder) =>
+  fs
+    .readdirSync(path.join(TESTS, folder))
+    .flatMap((file) => /^(.+)\.test\.js$/.exec(folder + file)?.[1] ?? []),
+)
 
 const NEWEST = VERSIONS.at(-2)
 

@@ -57,14 +57,15 @@ impl Stage {
         }
     }
 
-    /// Carries out `steps` on all stores.
-    pub fn compare(&self, steps: &[Step]) -> Outcome {
+    /// Carries out `steps` on all stores, each after a `pause`.
+    pub fn compare(&self, steps: &[Step], pause: Duration) -> Outcome {
         let Stage { bounds, runtime, hand, processes } = self;
         let mut real = runtime.block_on(World::new(hand, processes));
         let mut specified = bounds.each_ref().map(|Specification { runtime, hand, processes }| {
             (runtime, runtime.block_on(World::new(hand, processes)))
         });
         for (number, step) in steps.iter().enumerate() {
+            std::thread::sleep(pause);
             let began = hand.time();
             let mut says = runtime.block_on(real.take(step));
             let ended = hand.time();

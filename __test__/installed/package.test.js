@@ -7,10 +7,10 @@ const os = require('node:os')
 const path = require('node:path')
 const { promisify } = require('node:util')
 const { after, before, describe, test } = require('node:test')
-const { platformName } = require('../lib/platform.js')
-const { packMain } = require('../scripts/tarballs.js')
-const { VERSIONS, nodeBinary } = require('./support/nodes.js')
-const { packAll, filesIn, install, npm } = require('./support/packing.js')
+const { platformName } = require('../../lib/platform.js')
+const { packMain } = require('../../scripts/tarballs.js')
+const { VERSIONS, nodeBinary } = require('../support/nodes.js')
+const { packAll, filesIn, install, npm } = require('../support/packing.js')
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-package-'))
 const project = path.join(directory, 'project')
@@ -21,7 +21,7 @@ before(() => {
   packed = packAll(directory)
   install(project, packed.main, packed.addon)
   install(bare, packed.main)
-  fs.cpSync(path.join(__dirname, 'package'), project, { recursive: true })
+  fs.cpSync(path.join(__dirname, '../package'), project, { recursive: true })
 })
 
 after(() => fs.rmSync(directory, { recursive: true, force: true }))
@@ -58,7 +58,7 @@ test('the package for a platform is its addon', () => {
 })
 
 test('a process can load several copies of the addon, as of several versions', async () => {
-  const addon = path.join(__dirname, '..', `dist-lock.${platformName()}.node`)
+  const addon = path.join(__dirname, '../..', `dist-lock.${platformName()}.node`)
   const copies = [1, 2, 3, 4, 5].map((number) => path.join(directory, `${number}.node`))
   for (const copy of copies) fs.copyFileSync(addon, copy)
 

@@ -7,9 +7,9 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { test } = require('node:test')
-const { freePort, startRedis } = require('./support/redis.js')
+const { freePort, startRedis } = require('../support/redis.js')
 
-const EXAMPLES = path.join(__dirname, '../examples')
+const EXAMPLES = path.join(__dirname, '../../examples')
 
 /** Starts an example; `ended()` resolves with its exit code and all that it printed. */
 function start(args, env) {

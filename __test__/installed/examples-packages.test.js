@@ -5,12 +5,12 @@ const { spawn, spawnSync } = require('node:child_process')
 const { once } = require('node:events')
 const path = require('node:path')
 const { before, describe, test } = require('node:test')
-const { installPackages } = require('../scripts/packages.js')
-const { sharedRedis } = require('./support/redis.js')
+const { installPackages } = require('../../scripts/packages.js')
+const { sharedRedis } = require('../support/redis.js')
 
 /** The examples that show dist-lock in a program of some size, most of them with another package. */
 
-const EXAMPLES = path.join(__dirname, '../examples')
+const EXAMPLES = path.join(__dirname, '../../examples')
 const redis = sharedRedis()
 const tooOld = Number.parseInt(process.versions.node) < 20 && 'needs Node 20'
 

@@ -8,11 +8,11 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { after, before, beforeEach, test } = require('node:test')
-const { platformName } = require('../lib/platform.js')
-const manifest = require('../package.json')
-const { npm } = require('./support/packing.js')
+const { platformName } = require('../../lib/platform.js')
+const manifest = require('../../package.json')
+const { npm } = require('../support/packing.js')
 
-const ROOT = path.join(__dirname, '..')
+const ROOT = path.join(__dirname, '../..')
 const ADDON = `dist-lock.${platformName()}.node`
 const SOURCES = ['.cargo', 'Cargo.lock', 'Cargo.toml', 'build.rs', 'src']
 

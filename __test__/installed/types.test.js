@@ -7,7 +7,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, before, describe, test } = require('node:test')
 
-const TYPES = path.join(__dirname, 'types')
+const TYPES = path.join(__dirname, '../types')
 
 /** Checks how the declarations are used, and not again whether they are right in themselves. */
 const QUICK = ['--skipLibCheck']
@@ -60,7 +60,7 @@ after(() => fs.rmSync(EXAMPLES, { recursive: true, force: true }))
 
 function examples() {
   const manual = ['index.d.ts', 'lock.d.ts', 'errors.d.ts', 'web-locks.d.ts']
-    .map((file) => fs.readFileSync(path.join(__dirname, '..', file), 'utf8'))
+    .map((file) => fs.readFileSync(path.join(__dirname, '../..', file), 'utf8'))
     .join('\n')
   const blocks = [...manual.matchAll(/```js\n(.*?)```/gs)]
   assert.ok(blocks.length > 5)
