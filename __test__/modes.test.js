@@ -174,3 +174,9 @@ test('a user who loses the right to the queue while waiting waits on, or is told
   else assert.equal(await outcome.release(), true)
   assert.ok(await distLock(redis.url).acquire('a', { timeout: 10000 }), 'it was kept')
 })
+
+test('info() fails where no connection gets as far as a lock', async () => {
+  const locks = distLock({ host: redis.host, port: redis.port, db: 99 })
+
+  await assert.rejects(locks.info(), { code: 'ERR_LOCK_REDIS', message: /DB index/ })
+})

@@ -328,7 +328,7 @@ impl Opener {
     fn note<T>(&self, opened: &Result<T>) {
         match opened {
             Ok(_) => self.reach.answers(),
-            Err(Error::Redis { .. }) => {}
+            Err(Error::Redis { .. } | Error::Credentials { .. }) => {}
             Err(error) => self.reach.lost(error),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! **A sentinel may be out of date, and an announcement is not.** So what a sentinel says when
 //! asked moves nothing before the server itself has said that it is the primary, and one that was
-//! wrong is asked last from then on. If none of them names a primary, the last known one is tried:
+//! wrong is asked last from then on. If none of them answers, or knows a primary, the last known one is tried:
 //! it may be fine, and its role is checked as always.
 //!
 //! **One of them may be cut off together with the old primary**, which goes on granting locks. So we

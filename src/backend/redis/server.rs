@@ -2,7 +2,7 @@
 //!
 //! **Whether there can be a queue is tried out when connecting**, with the commands, the keys and
 //! the channel that a queue takes. So everything that a server or a user's rights can refuse is
-//! found before a lock depends on it, and is reported all at once. A node of a Cluster that is down cannot say, and is taken
+//! found before a lock depends on it. A node of a Cluster that is down cannot say, and is taken
 //! to have a queue until the next connection.
 //!
 //! **One address may stand for a whole Cluster.** It refuses the first trial, whose keys lie in
@@ -37,6 +37,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 pub struct Server {
     /// One of its slots, if it is a node of a Cluster; the probe needs a key that the node has.
     pub slot: Option<Slot>,
+    /// Whether a greeting has ever come to its end.
+    pub is_greeted: bool,
     /// Whether processes of version 2 have used it.
     pub met_version_2: bool,
     /// Whether it was a replica when a connection was last opened.

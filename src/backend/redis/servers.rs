@@ -122,19 +122,10 @@ impl Servers for Connection {
     }
 
     async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
-        // Any step connects; whether it is allowed does not matter. But a replica refuses even to release what nobody
-        // holds.
+        // Any step connects. A replica refuses even to release what nobody holds.
         let nobody = &self.opener().process;
         let step = Step::new(nobody.clone(), Action::Release { id: nobody.clone() });
-        match self.ask(step).await {
-            // Nobody was let in, so nothing is known.
-            Err(error) if admission::is_not_let_in(&error) => Err(error),
-            Err(error) if error.redis_code() == Some("READONLY") => Err(error),
-            Ok(_) | Err(Error::Redis { .. } | Error::Unsupported(_)) => {
-                Ok(self.opener().server().mode())
-            }
-            Err(error) => Err(error),
-        }
+        mode_after(self.opener(), self.ask(step).await.map(drop))
     }
 
     async fn describe(&self) -> Result<String> {
@@ -147,6 +138,18 @@ impl Servers for Connection {
 
     fn settles_until(&self) -> Option<Moment> {
         self.opener().server().succession.settles_until()
+    }
+}
+
+/// [`Servers::mode`] of a server, once some `step` was sent to it. Whether that one is allowed does not matter.
+pub fn mode_after(opener: &Opener, step: Result<()>) -> Result<Mode> {
+    let server = opener.server();
+    match step {
+        // Nobody was let in, so nothing is known.
+        Err(error) if !server.is_greeted || admission::is_not_let_in(&error) => Err(error),
+        Err(error) if error.redis_code() == Some("READONLY") => Err(error),
+        Ok(()) | Err(Error::Redis { .. } | Error::Unsupported(_)) => Ok(server.mode()),
+        Err(error) => Err(error),
     }
 }
 

@@ -29,9 +29,8 @@ mod slots;
 mod topology;
 mod watch;
 
-use super::admission;
 use super::opener::Opener;
-use super::servers::{Servers, list_by_slot};
+use super::servers::{Servers, list_by_slot, mode_after};
 use super::step::{Route, Step};
 use crate::backend::{Messages, Mode, Text};
 use crate::clock::Moment;
@@ -226,12 +225,7 @@ impl Servers for Cluster {
 
 /// How waiting works with one node; connects to find out.
 async fn mode(node: &Node) -> Result<Mode> {
-    match node.look().await {
-        Err(error) if admission::is_not_let_in(&error) => Err(error),
-        // Whether it is allowed does not matter.
-        Ok(()) | Err(Error::Redis { .. }) => Ok(node.opener().server().mode()),
-        Err(error) => Err(error),
-    }
+    mode_after(node.opener(), node.look().await)
 }
 
 /// Whether `answer` says that `step` has changed who holds a lock.
