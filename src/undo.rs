@@ -15,8 +15,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// told.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long to go on with a release where nobody knows the ttl of the lock, which another process may
-/// have set.
+/// How long to go on where nobody knows when it ends by itself: a lock whose ttl another process may have set, or a
+/// place in a queue.
 pub const RELEASE_FOR: Duration = Duration::from_secs(60);
 
 /// The undoing of one attempt.

@@ -124,6 +124,24 @@ async fn a_lock_that_another_process_has_extended_outlasts_the_lease_of_the_one_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_that_is_extended_after_its_lease_is_given_back_if_its_holder_hears_that_it_is_lost()
+{
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    sleep(TTL - milliseconds(100)).await;
+    process.store.set_for("extend", [Fate::Late(LATE)]);
+
+    let look = async {
+        yield_now().await;
+        process.believes(&id)
+    };
+    let told = tokio::join!(process.extend(&id, TTL), look);
+    sleep(LATE).await;
+
+    assert_eq!((told, process.has(&id).await), ((Ok(false), false), false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_extension_that_is_tried_again_after_the_lease_takes_nothing_from_another_process() {
     let [first, second] = processes();
     let id = first.take(seconds(1), None).await;

@@ -324,3 +324,16 @@ async fn a_lock_that_is_shortened_right_after_it_was_extended_ends_on_time() {
 
     assert_eq!(stores.held().await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_refuses_a_release_is_soon_left_alone() {
+    let stores = Stores::new(3);
+    let (ways, process) = stores.process();
+    ways[0].set_always(Fate::Refused);
+    let id = hold(&process).await;
+
+    assert_eq!(process.release(&key(), &id).await, Ok(true));
+    sleep(TTL).await;
+
+    assert!(ways[0].count("release") <= 2, "{:?}", ways[0].steps());
+}

@@ -35,9 +35,6 @@ pub type Ticket = u64;
 /// died unnoticed costs the others this long.
 pub const OFFER: Duration = Duration::from_secs(2);
 
-/// A queue ends this long after the last beat of any process.
-pub const KEPT: Duration = Duration::from_secs(10);
-
 /// Who asks for a lock: the same in every step of one acquire call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Waiter {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use crate::backend::{Acquired, Backend, KEPT, Text, Ticket, View, Wait, Waiter};
+use crate::backend::{Acquired, Backend, Text, Ticket, View, Wait, Waiter};
 use crate::clock::{LOOK, Moment};
 use crate::error::{Cause, Error, Result};
 use crate::id;
@@ -29,7 +29,7 @@ use crate::lease::Grant;
 use crate::notice::{self, Notice};
 use crate::patience::LEAST;
 use crate::rules::line::Order;
-use crate::undo::Undo;
+use crate::undo::{RELEASE_FOR, Undo};
 use crate::waiting::callers::next_order;
 use crate::waiting::{Undone, Waiting};
 
@@ -356,10 +356,10 @@ impl<B: Backend> Claim<B> {
     pub fn give_back(&mut self) -> Undone {
         let (ttl, lost) = (self.waiter.ttl, self.stake == Stake::Lost);
         let undo = match (self.is_undone, self.has_queued) {
-            // The store sees to it. This only makes later calls wait until it has.
+            // The store sees to it. This only makes later calls wait for one step behind that.
             (true, _) => Undo::once(),
             // A place in the queue does not end with the ttl.
-            (false, true) => Undo::new(ttl.max(KEPT), lost),
+            (false, true) => Undo::new(ttl.max(RELEASE_FOR), lost),
             (false, false) => Undo::new(ttl, lost),
         };
         self.stake = Stake::Nothing;

@@ -3,7 +3,8 @@
 //!
 //! 1. **The earliest end.** A holder relies on the earliest of all possible ends of its lock (`ends.rs`).
 //! 2. **What was told stays true.** Once somebody was told that the lease is over, no late answer brings it back.
-//! 3. **Giving back.** If a late answer says that the lock was kept all the same, it is given back.
+//! 3. **Giving back.** If a late answer says that the lock was kept all the same, it is given back; unless
+//!    it had expired when it was extended, so that another process must have kept it.
 //! 4. **Once more.** Where only another step can tell when the lock ends, the store is told its ttl once more.
 //! 5. **Letting go.** From when its holder releases it, nobody believes in it, and the store is told no ttl. A
 //!    release without an answer goes on in the background, so the lock counts as released.
@@ -88,8 +89,9 @@ pub struct Hold {
     extended: u32,
     /// The longest ttl that it may have had.
     longest_ttl: Duration,
-    /// Until when it is renewed, if it is.
+    /// Until when it is renewed, or was to be: no renewal makes it last longer.
     renewed_until: Option<Moment>,
+    is_stopped: bool,
     /// By how much its first renewal comes early.
     early: Duration,
     /// The pause after the last renewal, if that failed, and when it ends.
@@ -109,6 +111,7 @@ impl Hold {
             extended: 0,
             longest_ttl: grant.ttl,
             renewed_until,
+            is_stopped: false,
             early: Duration::ZERO,
             failed: None,
             releases: 0,
@@ -119,6 +122,11 @@ impl Hold {
     /// Until when its holder may believe in it, unless it has ended.
     pub fn valid_until(&self) -> Moment {
         self.ends.earliest(|step| lease(step.ttl))
+    }
+
+    /// When the store ends it at the earliest, a little after its lease.
+    pub fn expires(&self) -> Moment {
+        self.ends.earliest(|step| step.ttl)
     }
 
     /// For how long its holder may still believe in it.
@@ -199,7 +207,7 @@ impl Hold {
     /// Its holder is about to release it: from now on it may be somebody else's.
     pub fn releasing(&mut self) {
         self.releases += 1;
-        self.renewed_until = None;
+        self.is_stopped = true;
     }
 
     /// What became of a release. One without an answer goes on in the background, so the lock counts as released.
@@ -222,12 +230,13 @@ impl Hold {
 
     /// Renews it until then, or no more.
     pub fn renew_until(&mut self, until: Option<Moment>) {
-        self.renewed_until = until;
+        self.is_stopped = until.is_none();
+        self.renewed_until = until.or(self.renewed_until);
     }
 
     /// Whether it is renewed.
     pub fn is_renewed(&self) -> bool {
-        self.is_open() && self.renewed_until.is_some()
+        self.is_open() && !self.is_stopped && self.renewed_until.is_some()
     }
 
     /// Brings the first renewal forward by this share of the usual time.

@@ -111,3 +111,20 @@ async fn a_lock_is_kept_where_one_store_is_told_a_shorter_time_late_and_another_
     assert_eq!(process.holds().state(&id), State::Held);
     assert_eq!(stores.held().await, 3);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_whose_renewal_is_stopped_does_not_outlast_its_longest_hold() {
+    let stores = Stores::new(3);
+    let (_, process) = stores.process();
+    let (ttl, max_hold, holder) =
+        (Duration::from_millis(1500), Duration::from_secs(2), Arc::new(()));
+    let renewal =
+        Renewal { max_hold: Some(max_hold), holder: Arc::downgrade(&holder), is_scoped: false };
+    let lock = process.acquire(Acquire { ttl, renewal: Some(renewal), ..once() }).await;
+    sleep(Duration::from_millis(1200)).await;
+
+    process.holds().stop_renewal(&lock.unwrap().unwrap().id);
+    sleep(Duration::from_millis(850)).await;
+
+    assert_eq!(stores.held().await, 0);
+}

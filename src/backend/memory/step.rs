@@ -9,14 +9,15 @@ use super::locks::{Entry, Lock, Locks};
 use super::queue::{DELAY, LONGEST_TURN, Queue, SEEN, met_version_2, tidy};
 use super::shares::must_agree;
 use crate::backend::{
-    Acquired, AcquiredAll, Beat, Handed, Held, KEPT, Listing, Message, Queued, Released, Sharing,
-    Text, Token, View, Wait, Waiter, is_time,
+    Acquired, AcquiredAll, Beat, Handed, Held, Listing, Message, Queued, Released, Sharing, Text,
+    Token, View, Wait, Waiter, is_time,
 };
 use crate::error::{Error, Result};
 
 const ALIVE: Duration = Duration::from_secs(3);
 /// Who joins the queue need not say that its process is alive if that was said no longer ago.
 const RECENT: Duration = Duration::from_millis(250);
+const KEPT: Duration = Duration::from_secs(10);
 
 /// One step of one process.
 pub struct Step<'a> {
