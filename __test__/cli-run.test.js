@@ -95,6 +95,16 @@ test('who waits for longer than a second is told for whom', async (t) => {
   assert.deepEqual([code, stdout, stderr], [0, 'runs\n', 'dist-lock: a: waits for ada\n'])
 })
 
+test('who waits for a key of another program is told so', async (t) => {
+  await redis.command('SET', 'lock:a', 'of redlock', 'PX', 60_000)
+
+  const waiting = run(t, ['a', '--', 'true'])
+  await waiting.said('waits for a key that another program has written')
+  await redis.command('DEL', 'lock:a')
+
+  assert.equal((await waiting).code, 0)
+})
+
 test('a run that waits for the one that has started it says so', async (t) => {
   const program = path.join(__dirname, '../bin/dist-lock.js')
   const inner = [process.execPath, program, 'run', '--wait', '3s', 'a', '--', 'true']

@@ -24,8 +24,8 @@ const INTERVAL = 20
  */
 const LOOK_INTERVAL = 2000
 
-/** Milliseconds that a full-screen program has after Ctrl-Z to restore the terminal. */
-const PAUSE_DELAY = 200
+/** Milliseconds that a program has after Ctrl-Z to restore the terminal, and stop. */
+const TO_STOP = 2000
 
 /** A running command, with our input and output. */
 class Child {
@@ -52,11 +52,11 @@ class Child {
    * @param {Record<string, string | undefined>} env
    */
   constructor([file, ...args], env) {
-    // While we are stopped, nobody renews the lock, so all must stop, even those that ignore the key or did not get it.
+    // While we are stopped, nobody renews the lock, so all must stop, even those that did not get the key.
     onPause(
       () => this.#family?.signal('SIGSTOP'),
       () => this.#family?.signal('SIGCONT'),
-      hasTerminal ? PAUSE_DELAY : 0,
+      () => this.#stopsByItself(),
     )
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
@@ -98,6 +98,19 @@ class Child {
       this.#signal('SIGKILL')
     }, killAfter)
     return this.#family?.isInReach() ?? true
+  }
+
+  /** Whether all that got Ctrl-Z stop for it. If one does not, all go on: we must not stop while it works. */
+  async #stopsByItself() {
+    const end = performance.now() + TO_STOP
+    while (hasTerminal && this.#family?.ignoresKey()) {
+      if (performance.now() > end) {
+        this.#family.signal('SIGCONT')
+        return false
+      }
+      await sleep(INTERVAL)
+    }
+    return true
   }
 
   #signal(name, isKey) {

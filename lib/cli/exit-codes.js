@@ -6,7 +6,7 @@
  */
 module.exports = {
   OK: 0,
-  /** The answer is no: nobody holds the lock, or a check of doctor failed. */
+  /** The answer is no: no holder was found, or a check of doctor failed. */
   NO: 1,
   /** The command line is wrong (EX_USAGE). */
   USAGE: 64,

@@ -50,6 +50,14 @@ class Family {
     return [...this.#known.keys()].every((pid) => send(pid, 0) !== 'EPERM')
   }
 
+  /** Returns whether one of those that get the keys of the terminal is not stopped. */
+  ignoresKey() {
+    this.#look()
+    return [...this.#known.values()].some(
+      ({ group, isStopped }) => group === this.#ours && !isStopped,
+    )
+  }
+
   /** Returns whether anything has outlived the command, which has ended. */
   hasSurvivors() {
     // Its id may be that of another process by now.
@@ -109,7 +117,7 @@ function exists(pid) {
 }
 
 /**
- * @typedef {{ hasEnded: boolean, parent: number, group: number, started: string }} Seen
+ * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, started: string }} Seen
  * @returns {Map<number, Seen> | undefined} all processes by their ids, if they can be listed: on Windows, they cannot
  */
 function processes() {
@@ -117,7 +125,11 @@ function processes() {
   const rows = fs.existsSync('/proc/self/stat') ? fromProc() : fromPs()
   const all = rows.map(([pid, state, parent, group, ...started]) => {
     const hasEnded = /^[ZX]/.test(state)
-    return [+pid, { hasEnded, parent: +parent, group: +group, started: started.join(' ') }]
+    const isStopped = /^[Tt]/.test(state)
+    return [
+      +pid,
+      { hasEnded, isStopped, parent: +parent, group: +group, started: started.join(' ') },
+    ]
   })
   const list = new Map(all)
   return list.has(process.pid) ? list : undefined

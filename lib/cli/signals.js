@@ -23,22 +23,19 @@ function onSignal(listener) {
 /**
  * Calls `before` when Ctrl-Z is about to stop us, and `after` when we go on.
  *
- * @param {number} [delay]   milliseconds from the key to `before`; if we are told to go on by then, nothing happens
+ * @param {() => Promise<boolean>} [mayStop]   is asked first
  * @returns {() => void} ends that
  */
-function onPause(before, after, delay = 0) {
-  let timer
-  const plan = () => (timer ??= setTimeout(pause, delay))
-  const cancel = () => {
-    clearTimeout(timer)
-    timer = undefined
-  }
-  const listen = () => process.on('SIGTSTP', plan).on('SIGCONT', cancel)
-  const ignore = () => {
-    cancel()
-    process.off('SIGTSTP', plan).off('SIGCONT', cancel)
-  }
-  const pause = () => {
+function onPause(before, after, mayStop) {
+  let isAsking = false
+  const listen = () => process.on('SIGTSTP', pause)
+  const ignore = () => void process.off('SIGTSTP', pause)
+  async function pause() {
+    if (isAsking) return
+    isAsking = true
+    const stops = !mayStop || (await mayStop())
+    isAsking = false
+    if (!stops) return
     before()
     ignore()
     // Stops us here, as we do not listen now, unless there is no shell that could continue us.

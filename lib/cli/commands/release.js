@@ -29,7 +29,7 @@ Options:
 
 Exit codes:
   0    released
-  ${exitCodes.NO}    nobody holds it, or not only with that token
+  ${exitCodes.NO}    no holder was found, or not only one with that token
   ${exitCodes.REDIS}   Redis cannot be reached or refuses
 `
 

@@ -200,8 +200,16 @@ async function sayForWhom(locks, resource, waiting, tell) {
     const isInside = key === outerKey && owner === outerOwner
     const advice = isInside ? ', which waits for this command to end' : ''
     tell('waiting', { owner }, `waits for ${printable(owner || 'its holder')}${advice}`, 'trouble')
-  } catch {
-    // The wait is over, or will fail for the same reason.
+  } catch (error) {
+    // Otherwise the wait is over, or will fail for the same reason.
+    if (error.redisCode === 'WRONGTYPE' && !waiting.aborted) {
+      tell(
+        'waiting',
+        { owner: null },
+        'waits for a key that another program has written',
+        'trouble',
+      )
+    }
   }
 }
 

@@ -1,0 +1,50 @@
+'use strict'
+
+// Ctrl-Z for `dist-lock run`, where its command has ideas of its own about that.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { hasTerminals, shellOnTerminal } = require('./support/cli.js')
+const { sharedRedis } = require('./support/redis.js')
+
+const redis = sharedRedis()
+const skip = !hasTerminals && 'there is no script(1) here'
+
+/** Runs a program of Node under a lock, and presses Ctrl-Z once it has said that it runs. */
+async function paused(t, name, program, then) {
+  const running = shellOnTerminal(t, `run ${name} -- "$NODE" -e "$WORK"; ${then}`, {
+    DIST_LOCK_URL: redis.url,
+    WORK: `(${program})(); console.log('runs')`,
+  })
+  await running.said('runs')
+  running.child.stdin.write('\x1a')
+  return { running }
+}
+
+test('a command that takes its time to stop goes on after fg', { skip }, async (t) => {
+  const slow = () => {
+    const alive = setInterval(() => {}, 1000)
+    process.once('SIGTSTP', async () => {
+      for (let turn = 0; turn < 4; turn++) await new Promise((go) => setTimeout(go, 100))
+      process.kill(process.pid, 'SIGTSTP')
+      clearInterval(alive)
+    })
+  }
+
+  const { running } = await paused(t, 'slow', slow, 'fg; echo ended with $?')
+
+  await running.said('ended with 0')
+  assert.equal(await redis.command('EXISTS', 'lock:slow'), 0)
+})
+
+test('run does not stop while its command works on', { skip }, async (t) => {
+  const deaf = () => {
+    setInterval(() => {}, 1000)
+    process.on('SIGTSTP', () => {}).on('SIGCONT', () => process.exit(7))
+  }
+
+  const { running } = await paused(t, 'deaf', deaf, 'echo ended with $?')
+
+  await running.said(/ended with \d/)
+  assert.match((await running).stdout, /ended with 7/)
+})
