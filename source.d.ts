@@ -294,6 +294,7 @@ export interface CommonSettings {
 
 export interface Credentials {
   username?: string
+  /** Without it, nobody logs in; for a user who needs none, return any text. */
   password?: string
 }
 

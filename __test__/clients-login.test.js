@@ -161,3 +161,11 @@ test('a login in the defaults of a Cluster is not mixed with one beside them', (
 
   assert.deepEqual([username, password], [undefined, 'pw'])
 })
+
+test('what the options of redis would ignore in a Cluster is refused', () => {
+  const nodes = [{ url: 'redis://127.0.0.1:1' }]
+  const defaults = { socket: { tls: true } }
+
+  assert.throws(() => toSource({ cluster: ['127.0.0.1:1'], defaults }), /`defaults` is for/)
+  assert.throws(() => toSource({ rootNodes: nodes, database: 3 }), /no `database`/)
+})

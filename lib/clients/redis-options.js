@@ -19,6 +19,8 @@ module.exports = {
     }
     const misplaced = rootNodes && OF_NODES.find((name) => input[name])
     if (misplaced) return `\`${misplaced}\` belongs into \`rootNodes\` or \`defaults\``
+    if (rootNodes && database) return 'a Cluster has no `database`'
+    if (defaults && !rootNodes) return '`defaults` is for `rootNodes`'
     if (rootNodes) return redisCluster.refuse({ _options: { rootNodes, defaults } })
     if (socket && typeof socket !== 'object') return '`socket` must be an object'
     // The client would ignore it.
@@ -60,7 +62,7 @@ function namesServer(node) {
 const OF_NODES = ['url', 'socket', 'credentialsProvider']
 const LOGIN = ['username', 'password', 'credentials']
 
-/** Our own settings apply where `defaults` says nothing. */
+/** Our own settings apply where `defaults` says nothing; a login is taken as a whole. */
 function ofCluster(settings) {
   const said = redisCluster.read({ _options: settings })
   const hasLogin = LOGIN.some((name) => said[name])
