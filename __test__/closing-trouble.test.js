@@ -6,6 +6,7 @@ const assert = require('node:assert/strict')
 const { subscribe, unsubscribe } = require('node:diagnostics_channel')
 const { beforeEach, test } = require('node:test')
 const distLock = require('..')
+const { eventually } = require('./support/outcome.js')
 const { startProxy } = require('./support/proxy.js')
 const { sharedRedis, startRedis } = require('./support/redis.js')
 
@@ -57,4 +58,34 @@ test('close({ release: true }) waits for the lock that an aborted request gives 
 
   assert.deepEqual(await redis.lockKeys(), [])
   assert.equal(locks.stats().waiting, 0)
+})
+
+test('close({ release: true }) tells a running request before Redis answers', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const locks = distLock(proxy.url)
+  let request
+  const { signal } = await new Promise((held) => {
+    request = locks.request('a', (lock) => new Promise(() => held(lock)))
+  })
+  let answer
+  proxy.delay.reply = new Promise((resolve) => (answer = resolve))
+
+  const closing = locks.close({ release: true })
+
+  assert.equal(signal.aborted, true)
+  await assert.rejects(request, { code: 'ERR_LOCK_CLOSED' })
+  answer()
+  await closing
+  assert.deepEqual(await redis.lockKeys(), [])
+})
+
+test('close({ release: true }) leaves a lock whose time is over here to who has extended it', async () => {
+  const locks = distLock(redis.url)
+  const { id } = await locks.acquire('a', { ttl: 1000 })
+  await distLock(redis.url, { commandTimeout: 4000 }).extendLock('a', id, 60_000)
+  await eventually(() => locks.stats().lost === 1, 'it is over')
+
+  await locks.close({ release: true })
+
+  assert.deepEqual(await redis.lockKeys(), ['lock:a'])
 })

@@ -5,7 +5,9 @@
 const assert = require('node:assert/strict')
 const { getEventListeners } = require('node:events')
 const { test } = require('node:test')
+const distLock = require('..')
 const { eventually } = require('./support/outcome.js')
+const { startRedis } = require('./support/redis.js')
 const { onRedis, hold, isFree } = require('./support/web.js')
 
 onRedis(({ open, openTwo }) => {
@@ -209,4 +211,17 @@ onRedis(({ open, openTwo }) => {
     await assert.rejects(request, (error) => error === 'crossed')
     await eventually(() => isFree(other, 'a'), 'given back')
   })
+})
+
+test('a loss that only the release finds reaches the signal, too', async (t) => {
+  const server = await startRedis(t)
+  let held
+  const request = distLock(server.url).request('a', (lock) => {
+    held = lock
+    return server.command('DEL', 'lock:a')
+  })
+
+  await assert.rejects(request, { name: 'AbortError' })
+
+  assert.deepEqual([held.signal.aborted, held.state], [true, 'lost'])
 })

@@ -22,6 +22,8 @@ async function close(manager, options) {
   const releaseRest = () => end(manager, true)
   // Once that is done, nothing is left, and a listener of `beforeExit` would be called again after each new call.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
+  // Before the releases leave: their answers may come long after the next holders have begun.
+  for (const request of manager.requests) request.end?.isReleasedForIt()
   await manager.released
 }
 
@@ -42,12 +44,10 @@ function end(manager, release) {
       if (known.has(id)) continue
       known.add(id)
       if (release || !ofRequests.has(id)) engine.stopRenewal(locker.number, id)
-      if (!release) continue
-      const isOver = engine.remaining(locker.number, id) === 0
-      const released = releaseOne(manager, locker, key, id)
-      // It was lost before, so nobody needs to know whether that succeeds.
-      if (isOver) released.catch(() => {})
-      else releases.push(released)
+      // One that is over here may have been extended by another process.
+      if (release && engine.remaining(locker.number, id) > 0) {
+        releases.push(releaseOne(manager, locker, key, id))
+      }
     }
   }
   return all([manager.keepOpenFor(all(releases)), finish(manager)])

@@ -74,6 +74,16 @@ class End {
     })
   }
 
+  /** Its manager is about to release the lock, while the callback may be at work. */
+  isReleasedForIt() {
+    if (this.look() === undefined && !this.isReleasing) this.#tell('released')
+  }
+
+  /** Our release has found that it was gone. */
+  wasGone() {
+    this.#tell('gone')
+  }
+
   #tell(how) {
     this.how = how
     this.#told?.(how)

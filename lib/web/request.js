@@ -5,7 +5,7 @@ const { Acquire, Release } = require('../calls.js')
 const { dispatchAcquire } = require('../diagnostics/tracing.js')
 const { carryOut } = require('../dispatch.js')
 const engine = require('../engine.js')
-const { LockLostError, closed } = require('../errors.js')
+const { closed } = require('../errors.js')
 const { shown } = require('../guarded.js')
 const { Lock } = require('../lock.js')
 const { OPERATIONS } = require('../outbox.js')
@@ -36,7 +36,7 @@ async function request(manager, args) {
   if (signal?.aborted) throw reasonOf(signal)
 
   const call = new AcquireForRequest(manager, encode(name), owner, request)
-  const entry = { name, mode, permits, ifAvailable, owner, call, lock: undefined }
+  const entry = { name, mode, permits, ifAvailable, owner, call, lock: undefined, end: undefined }
   manager.requests.add(entry)
   try {
     const lock = await dispatchAcquire(call)
@@ -45,7 +45,7 @@ async function request(manager, args) {
     if (call.isCancelled) throw call.reason
     if (lock !== false) {
       entry.lock = lock
-      const work = () => hold(manager, lock, name, mode, callback)
+      const work = () => hold(manager, entry, callback)
       return await Lock.whereIs(lock).locker.during(lock.id, work)
     }
     if (!ifAvailable) throw new DOMException(`'${printable(name)}' is still taken`, 'TimeoutError')
@@ -73,8 +73,9 @@ class AcquireForRequest extends Acquire {
 }
 
 /** Runs the callback while holding the lock; rejects as soon as the lock is lost. */
-async function hold(manager, lock, name, mode, callback) {
-  const end = new End(name, lock)
+async function hold(manager, entry, callback) {
+  const { name, mode, lock } = entry
+  const end = (entry.end = new End(name, lock))
   let work
   try {
     work = callback(WebLock.of(name, mode, lock, end))
@@ -101,7 +102,8 @@ async function hold(manager, lock, name, mode, callback) {
   if (wasOurs !== false) return value
   // A release by `close` shows in the lock's state only once it has been sent.
   if (manager.released) throw closed(name, 'the manager')
-  throw aborted(new LockLostError(name, 'gone'))
+  end.wasGone()
+  throw aborted(end.loss)
 }
 
 /** Reads `then` only once; it may throw. */

@@ -20,7 +20,7 @@ pub struct Renewal {
     pub max_hold: Option<Duration>,
     /// Gone when nobody is left that could release the lock.
     pub holder: Weak<()>,
-    /// Whether the lock is useless once `holder` is gone, because nobody else can have its id.
+    /// Whether the lock is useless once `holder` is gone, because its id was not given out.
     pub is_scoped: bool,
 }
 

@@ -1,7 +1,7 @@
 //! The end of an environment. What nobody is left to take is given back, and the thread waits for a
 //! moment until that is done, because the process may be about to end.
 //!
-//! **The lock of a request ends with its thread.** Nobody else can have its id, so nobody could
+//! **The lock of a request ends with its thread.** It does not tell its id, so nobody would
 //! release it later. A lock from `acquire` stays until its ttl is over, because its id may have
 //! been given to another process. When a thread ends, its waiters leave the queue first, or the
 //! release would hand them the lock; then it waits up to 100 ms until everything is given back,
