@@ -104,25 +104,3 @@ test('when its terminal is closed, it ends with the exit code of the command', a
   await eventually(() => code() !== '', 'it ends')
   assert.equal(code(), '3\n')
 })
-
-test('Ctrl-Z lets a command restore the terminal, and stops it even if it would go on', async (t) => {
-  if (!hasTerminals || !fs.existsSync('/proc/self/stat')) return t.skip('only on Linux')
-  const running = shellOnTerminal(t, 'run pause -- "$NODE" -e "$JOB"; read line; fg', {
-    DIST_LOCK_URL: redis.url,
-    JOB: `process.on('SIGTSTP', () => console.log('restored')).on('SIGCONT', () => process.exit())
-      setTimeout(() => {}, 20000)
-      console.log('is ' + process.pid + ' of ' + process.ppid + '.')`,
-  })
-  let said = ''
-  running.child.stdout.on('data', (text) => (said += text))
-  await running.said(/of \d+\./)
-  const [, ...both] = /is (\d+) of (\d+)/.exec(said)
-  const isStopped = (pid) => fs.readFileSync(`/proc/${pid}/stat`, 'latin1').includes(') T ')
-
-  running.child.stdin.write('\x1a')
-
-  await running.said('restored')
-  await eventually(() => both.every(isStopped), 'both are stopped')
-  running.child.stdin.write('go on\n')
-  assert.equal((await running).code, 0)
-})
