@@ -11,7 +11,7 @@ use crate::error::Result;
 const GROWTH: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The longest pause while there is no answer at all: whoever asks for the lock waits for a server that is back to be
+/// The longest pause while there is no answer, or a refusal that passes: whoever asks for the lock waits for a server that is back to be
 /// told.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
@@ -50,6 +50,8 @@ impl Undo {
         let pause = match step {
             Ok(_) if !self.lost => return false,
             Ok(_) => &mut self.found,
+            // A refusal that will not pass by itself is worth no more than a look now and then.
+            Err(error) if !error.is_passing() => &mut self.found,
             Err(_) => {
                 // If the connection broke, the attempt may have been on it, too, and be carried out
                 // late.

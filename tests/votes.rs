@@ -326,7 +326,7 @@ async fn a_lock_that_is_shortened_right_after_it_was_extended_ends_on_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_refuses_a_release_is_soon_left_alone() {
+async fn a_store_that_refuses_a_release_is_asked_ever_more_seldom() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[0].set_always(Fate::Refused);
@@ -335,5 +335,18 @@ async fn a_store_that_refuses_a_release_is_soon_left_alone() {
     assert_eq!(process.release(&key(), &id).await, Ok(true));
     sleep(TTL).await;
 
-    assert!(ways[0].count("release") <= 2, "{:?}", ways[0].steps());
+    assert!(ways[0].count("release") <= 10, "{:?}", ways[0].steps());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_refuses_a_release_for_a_moment_carries_it_out_afterwards() {
+    let stores = Stores::new(3);
+    let (ways, process) = stores.process();
+    let id = hold(&process).await;
+    ways[0].set_for("release", [Fate::Refused; 3]);
+
+    assert_eq!(process.release(&key(), &id).await, Ok(true));
+    sleep(Duration::from_secs(1)).await;
+
+    assert_eq!(stores.held().await, 0);
 }

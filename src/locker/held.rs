@@ -88,7 +88,7 @@ impl<B: Backend> Locker<B> {
         if self.holds.of(key, id, |hold, _| hold.ended()).flatten().is_some() {
             return Ok(false);
         }
-        // If a lock outlasts its ttl, another process has extended it, and relies on it.
+        // If a lock outlasts its ttl, another process may have extended it, and rely on it.
         let gives_back = self.holds.of(key, id, |hold, now| now < hold.expires()) == Some(true);
         // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
         self.look_after_holds();

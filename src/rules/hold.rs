@@ -4,7 +4,7 @@
 //! 1. **The earliest end.** A holder relies on the earliest of all possible ends of its lock (`ends.rs`).
 //! 2. **What was told stays true.** Once somebody was told that the lease is over, no late answer brings it back.
 //! 3. **Giving back.** If a late answer says that the lock was kept all the same, it is given back; unless
-//!    it had expired when it was extended, so that another process must have kept it.
+//!    its ttl was over when it was extended, so that another process may have kept it.
 //! 4. **Once more.** Where only another step can tell when the lock ends, the store is told its ttl once more.
 //! 5. **Letting go.** From when its holder releases it, nobody believes in it, and the store is told no ttl. A
 //!    release without an answer goes on in the background, so the lock counts as released.

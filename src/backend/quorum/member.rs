@@ -132,11 +132,7 @@ impl<B: Backend> Member<B> {
             loop {
                 self.is_well().await;
                 let released = self.ask(self.store.release(&key, &id)).await;
-                // One that refuses would be asked for each lock again and again.
-                let is_refused = released.as_ref().is_err_and(is_answer);
-                if is_refused
-                    || !undo.goes_on(released.map(|released| released != Released::No)).await
-                {
+                if !undo.goes_on(released.map(|released| released != Released::No)).await {
                     return;
                 }
             }
