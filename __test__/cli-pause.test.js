@@ -37,14 +37,25 @@ test('a command that takes its time to stop goes on after fg', { skip }, async (
   assert.equal(await redis.command('EXISTS', 'lock:slow'), 0)
 })
 
-test('run does not stop while its command works on', { skip }, async (t) => {
+test('a command that ignores it is stopped all the same', { skip }, async (t) => {
   const deaf = () => {
     setInterval(() => {}, 1000)
     process.on('SIGTSTP', () => {}).on('SIGCONT', () => process.exit(7))
   }
 
-  const { running } = await paused(t, 'deaf', deaf, 'echo ended with $?')
+  const { running } = await paused(t, 'deaf', deaf, 'echo stopped; fg; echo ended with $?')
 
-  await running.said(/ended with \d/)
+  assert.match((await running).stdout, /stopped.*ended with 7/s)
+})
+
+test('run does not stop if its command ends instead', { skip }, async (t) => {
+  const ending = () => {
+    setInterval(() => {}, 1000)
+    process.on('SIGTSTP', () => setTimeout(process.exit, 100, 7))
+  }
+
+  const { running } = await paused(t, 'ending', ending, 'echo ended with $?')
+
   assert.match((await running).stdout, /ended with 7/)
+  assert.equal(await redis.command('EXISTS', 'lock:ending'), 0)
 })

@@ -52,11 +52,11 @@ class Child {
    * @param {Record<string, string | undefined>} env
    */
   constructor([file, ...args], env) {
-    // While we are stopped, nobody renews the lock, so all must stop, even those that did not get the key.
+    // While we are stopped, nobody renews the lock, so all must stop, even those that ignore the key or did not get it.
     onPause(
       () => this.#family?.signal('SIGSTOP'),
       () => this.#family?.signal('SIGCONT'),
-      () => this.#stopsByItself(),
+      () => this.#hasStopped(),
     )
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
@@ -100,17 +100,12 @@ class Child {
     return this.#family?.isInReach() ?? true
   }
 
-  /** Whether all that got Ctrl-Z stop for it. If one does not, all go on: we must not stop while it works. */
-  async #stopsByItself() {
+  /** Leaves those who got Ctrl-Z a moment to stop by themselves. Returns whether anything is left to stop. */
+  async #hasStopped() {
     const end = performance.now() + TO_STOP
-    while (hasTerminal && this.#family?.ignoresKey()) {
-      if (performance.now() > end) {
-        this.#family.signal('SIGCONT')
-        return false
-      }
+    while (hasTerminal && this.#family?.ignoresKey() && performance.now() < end)
       await sleep(INTERVAL)
-    }
-    return true
+    return !hasTerminal || Boolean(this.#family?.isThere())
   }
 
   #signal(name, isKey) {

@@ -58,6 +58,11 @@ class Family {
     )
   }
 
+  /** Returns whether any of them had not ended at the last look. */
+  isThere() {
+    return this.#known.size > 0
+  }
+
   /** Returns whether anything has outlived the command, which has ended. */
   hasSurvivors() {
     // Its id may be that of another process by now.
