@@ -19,7 +19,7 @@ module.exports = {
     }
     const misplaced = rootNodes && OF_NODES.find((name) => input[name])
     if (misplaced) return `\`${misplaced}\` belongs into \`rootNodes\` or \`defaults\``
-    if (rootNodes && database) return 'a Cluster has no `database`'
+    if (rootNodes && Number(database)) return 'a Cluster has no `database`'
     if (defaults && !rootNodes) return '`defaults` is for `rootNodes`'
     if (rootNodes) return redisCluster.refuse({ _options: { rootNodes, defaults } })
     if (socket && typeof socket !== 'object') return '`socket` must be an object'
