@@ -89,3 +89,19 @@ test('close({ release: true }) leaves a lock whose time is over here to who has 
 
   assert.deepEqual(await redis.lockKeys(), ['lock:a'])
 })
+
+test('close({ release: true }) tells all requests before it sends the first release', async (t) => {
+  const locks = distLock(redis.url)
+  const hold = (_, at) =>
+    new Promise((held) => {
+      locks.request(`${at}`, ({ signal }) => new Promise(() => held(signal))).catch(() => {})
+    })
+  const signals = await Promise.all(Array.from({ length: 3 }, hold))
+  const begun = t.mock.method(require('../lib/engine.js'), 'begin')
+  const before = []
+  for (const signal of signals) signal.onabort = () => before.push(begun.mock.callCount())
+
+  await locks.close({ release: true })
+
+  assert.deepEqual(before, [0, 0, 0])
+})

@@ -19,11 +19,12 @@ async function close(manager, options) {
   if (typeof options === 'object') option.mustBeKnown('close', ['release'], options)
   const { release = false } = options ?? {}
   if (!option.boolean('release', release)) return void (await end(manager, false))
+  // First: the next holders may begin long before the releases are answered.
+  manager.isClosed = true
+  for (const request of manager.requests) request.end?.isReleasedForIt()
   const releaseRest = () => end(manager, true)
   // Once that is done, nothing is left, and a listener of `beforeExit` would be called again after each new call.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
-  // Before the releases leave: their answers may come long after the next holders have begun.
-  for (const request of manager.requests) request.end?.isReleasedForIt()
   await manager.released
 }
 
