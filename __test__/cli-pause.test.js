@@ -59,3 +59,21 @@ test('run does not stop if its command ends instead', { skip }, async (t) => {
   assert.match((await running).stdout, /ended with 7/)
   assert.equal(await redis.command('EXISTS', 'lock:ending'), 0)
 })
+
+test(
+  'run does not stop if Ctrl-C follows, however long the command then cleans up',
+  { skip },
+  async (t) => {
+    const tidy = () => {
+      setInterval(() => {}, 1000)
+      process.on('SIGTSTP', () => console.log('ignored'))
+      process.on('SIGINT', () => setTimeout(process.exit, 2500, 7))
+    }
+    const { running } = await paused(t, 'tidy', tidy, 'echo ended with $?')
+    await running.said('ignored')
+
+    running.child.stdin.write('\x03')
+
+    assert.match((await running).stdout, /ended with 7/)
+  },
+)

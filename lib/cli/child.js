@@ -34,6 +34,8 @@ class Child {
   #isSignalled = false
   #isKilled = false
   #killing
+  /** How often it was told to go on. */
+  #wakings = 0
 
   /** `undefined` if the command could not be started. */
   pid
@@ -56,8 +58,9 @@ class Child {
     onPause(
       () => this.#family?.signal('SIGSTOP'),
       () => this.#family?.signal('SIGCONT'),
-      () => this.#hasStopped(),
+      () => this.#mayPause(),
     )
+    if (hasTerminal) process.on('SIGCONT', () => (this.#wakings += 1))
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
     this.ended = new Promise((resolve, reject) => {
@@ -100,16 +103,23 @@ class Child {
     return this.#family?.isInReach() ?? true
   }
 
-  /** Leaves those who got Ctrl-Z a moment to stop by themselves. Returns whether anything is left to stop. */
-  async #hasStopped() {
+  /**
+   * Leaves those who got Ctrl-Z a moment to stop by themselves. Returns whether the pause is still wanted then: not after
+   * `fg`, another signal, or the end of the command.
+   */
+  async #mayPause() {
+    if (!hasTerminal) return true
     const end = performance.now() + TO_STOP
-    while (hasTerminal && this.#family?.ignoresKey() && performance.now() < end)
+    const before = this.#wakings
+    while (this.#wakings === before && this.#family?.ignoresKey() && performance.now() < end) {
       await sleep(INTERVAL)
-    return !hasTerminal || Boolean(this.#family?.isThere())
+    }
+    return this.#wakings === before && Boolean(this.#family?.isThere())
   }
 
   #signal(name, isKey) {
     this.#isSignalled = true
+    this.#wakings += 1
     this.#family?.signal(name, isKey)
     // What has been stopped, as for reading from a terminal that is not its own, hears nothing before it goes on.
     this.#family?.signal('SIGCONT')
