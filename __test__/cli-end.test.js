@@ -8,7 +8,6 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { test } = require('node:test')
-const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('..')
 const { cli, hasTerminals, shellOnTerminal } = require('./support/cli.js')
 const { eventually } = require('./support/outcome.js')
@@ -46,9 +45,13 @@ test('nor does one that is taken away in the last second of --min-hold', async (
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
   await running.said('works')
+  const id = await redis.command('HGET', 'lock:short', 'id')
+  // Redis is asked about the lock as soon as the command has ended.
+  const asked = new Promise((resolve) =>
+    proxy.on('request', (bytes) => bytes.includes(id) && resolve(once(proxy, 'reply'))),
+  )
   running.child.stdin.end('end\n')
-  // The lock is asked for at once. If it is not, this goes on before the second is over.
-  await Promise.race([once(proxy, 'reply'), sleep(700)])
+  await asked
 
   await distLock(redis.url).forceRelease('short')
 

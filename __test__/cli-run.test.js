@@ -117,11 +117,12 @@ test('a run that waits for the one that has started it says so', async (t) => {
 
 test('a run that needs replicas says that it waits for another of the same owner', async (t) => {
   await locks.acquire('a', 'ada')
-  const options = ['--owner', 'ada', '--wait', '1500ms', '--min-replicas', '1']
 
-  const { stderr } = await run(t, [...options, 'a', '--', 'true'])
+  const waiting = run(t, ['--owner', 'ada', '--min-replicas', '1', 'a', '--', 'true'])
+  await waiting.said('waits for')
+  waiting.child.kill('SIGTERM')
 
-  assert.match(stderr, /^dist-lock: a: waits for ada\n/)
+  assert.match((await waiting).stderr, /^dist-lock: a: waits for ada\n/)
 })
 
 test('it does not say that it waits for itself while replicas have not answered', async (t) => {
