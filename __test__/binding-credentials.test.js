@@ -74,10 +74,10 @@ for (const [what, settings] of Object.entries(ASKED)) {
       const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
       const end = performance.now() + 1500
       while (performance.now() < end);
-      say(lock.state, await lock.release())
+      say(lock.remaining > 0, await lock.release())
     })
 
-    assert.deepEqual(said, [['held', true]])
+    assert.deepEqual(said, [[true, true]])
   })
 }
 

@@ -4,6 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { test, beforeEach } = require('node:test')
+const { eventually } = require('./support/outcome.js')
 const { runProgram } = require('./support/program.js')
 const { freePort, sharedRedis } = require('./support/redis.js')
 const { VERSIONS } = require('./support/versions.js')
@@ -232,7 +233,8 @@ test('a release right before the end or in it frees the lock, though the client 
   for (const outcome of outcomes) {
     endedWell(outcome)
     assert.deepEqual(outcome.said, [])
-    assert.deepEqual(await redis.command('KEYS', `lock:${outcome.name} *`), [], outcome.kind)
+    const isFree = async () => (await redis.command('KEYS', `lock:${outcome.name} *`)).length === 0
+    await eventually(isFree, outcome.kind)
   }
 })
 

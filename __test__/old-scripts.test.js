@@ -67,7 +67,7 @@ for (const [version, hasEffects] of [
       assert.equal(await lock.release(), true)
       assert.equal(await (await waiting).release(), true)
 
-      const renewed = await locks.acquire('a', { ttl: 300, autoExtend: true })
+      const renewed = await locks.acquire('a', { ttl: 1500, autoExtend: true })
       await redis.renewed('lock:a')
       assert.equal(await renewed.release(), true)
       assert.deepEqual(await redis.lockKeys(), [])

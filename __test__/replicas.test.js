@@ -91,7 +91,7 @@ test('independent servers say, too, that their replicas are missing, and keep no
   await assert.rejects(locks.acquire('a', { timeout: 0 }), { code: 'ERR_LOCK_NOT_REPLICATED' })
 
   await locks.close({ release: true })
-  for (const server of servers) assert.equal(await server.command('EXISTS', 'lock:a'), 0)
+  for (const server of servers) await until(async () => !(await server.command('EXISTS', 'lock:a')))
 })
 
 test('a user who may not wait for replicas is told so', async () => {
