@@ -65,17 +65,17 @@ for (const [what, before] of Object.entries({
   test(`a request keeps its lock until its callback ends, though its client ${what}`, async (t) => {
     const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
     const client = kind.open(t, { port: redis.port })
-    const locks = distLock(client, { ttl: 400 })
+    const locks = distLock(client, { ttl: 1500 })
 
-    const state = await locks.request('a', async (lock) => {
+    const isHeld = await locks.request('a', async (lock) => {
       await before(client, locks)
       await client.quit()
       // Longer than its ttl.
-      await sleep(600)
-      return lock.state
+      await sleep(1700)
+      return lock.remaining > 0
     })
 
-    assert.equal(state, 'held')
+    assert.equal(isHeld, true)
     assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
     await eventually(async () => (await connections()).length === 0, 'nothing is left open')
   })

@@ -6,6 +6,7 @@ const assert = require('node:assert/strict')
 const { test, before, after } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../index.js')
+const { eventually } = require('./support/outcome.js')
 const { startProxy } = require('./support/proxy.js')
 const { startRedis } = require('./support/redis.js')
 const { startSentinels, until } = require('./support/sentinels.js')
@@ -91,7 +92,8 @@ test('independent servers say, too, that their replicas are missing, and keep no
   await assert.rejects(locks.acquire('a', { timeout: 0 }), { code: 'ERR_LOCK_NOT_REPLICATED' })
 
   await locks.close({ release: true })
-  for (const server of servers) await until(async () => !(await server.command('EXISTS', 'lock:a')))
+  for (const server of servers)
+    await eventually(async () => !(await server.command('EXISTS', 'lock:a')), 'it is free')
 })
 
 test('a user who may not wait for replicas is told so', async () => {
