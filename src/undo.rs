@@ -22,8 +22,10 @@ pub const RELEASE_FOR: Duration = Duration::from_secs(60);
 /// The undoing of one attempt.
 #[derive(Debug)]
 pub struct Undo {
-    ends: Option<Instant>,
+    since: Instant,
     ttl: Duration,
+    /// For how long steps that fail are tried again.
+    tried_for: Duration,
     lost: bool,
     found: Duration,
     failed: Duration,
@@ -35,8 +37,13 @@ impl Undo {
     /// `lost`: an attempt was never answered, so it may still be carried out after a step that
     /// found nothing to undo, or after another attempt.
     pub fn new(ttl: Duration, lost: bool) -> Self {
-        let ends = Instant::now().checked_add(ttl);
-        Undo { ends, ttl, lost, found: FIRST_PAUSE, failed: FIRST_PAUSE }
+        let since = Instant::now();
+        Undo { since, ttl, tried_for: ttl, lost, found: FIRST_PAUSE, failed: FIRST_PAUSE }
+    }
+
+    /// The same for one who may have a place in the queue, which does not end with the ttl.
+    pub fn of_place(ttl: Duration, lost: bool) -> Self {
+        Undo { tried_for: ttl.max(RELEASE_FOR), ..Undo::new(ttl, lost) }
     }
 
     /// Makes one step, whatever comes of it.
@@ -47,6 +54,7 @@ impl Undo {
     /// Takes the outcome of a step, which has undone something, found nothing, or failed. Returns
     /// whether another one is needed, after the pause before it.
     pub async fn goes_on(&mut self, step: Result<bool>) -> bool {
+        let limit = if step.is_ok() { self.ttl } else { self.tried_for };
         let pause = match step {
             Ok(_) if !self.lost => return false,
             Ok(_) => &mut self.found,
@@ -59,7 +67,7 @@ impl Undo {
                 &mut self.failed
             }
         };
-        if self.ends.is_some_and(|ends| ends <= Instant::now()) {
+        if self.since.elapsed() >= limit {
             return false;
         }
         sleep(*pause).await;

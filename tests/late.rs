@@ -154,3 +154,18 @@ async fn an_extension_that_is_tried_again_after_the_lease_takes_nothing_from_ano
 
     assert!(second.has(&id).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_whose_question_was_lost_is_looked_for_no_longer_than_its_ttl() {
+    let process = Process::new();
+    process.listens().await;
+    process.store.set_for("acquire", [Fate::LostUnsent, Fate::NeverSent]);
+    assert!(process.asks(seconds(1), Some(LATE)).await.unwrap().is_err());
+    sleep(seconds(3)).await;
+    let looks = process.store.count("abandon");
+
+    sleep(TTL).await;
+
+    assert!(looks > 1, "it was not looked for again");
+    assert_eq!(process.store.count("abandon"), looks);
+}

@@ -29,7 +29,7 @@ use crate::lease::Grant;
 use crate::notice::{self, Notice};
 use crate::patience::LEAST;
 use crate::rules::line::Order;
-use crate::undo::{RELEASE_FOR, Undo};
+use crate::undo::Undo;
 use crate::waiting::callers::next_order;
 use crate::waiting::{Undone, Waiting};
 
@@ -358,8 +358,7 @@ impl<B: Backend> Claim<B> {
         let undo = match (self.is_undone, self.has_queued) {
             // The store sees to it. This only makes later calls wait for one step behind that.
             (true, _) => Undo::once(),
-            // A place in the queue does not end with the ttl.
-            (false, true) => Undo::new(ttl.max(RELEASE_FOR), lost),
+            (false, true) => Undo::of_place(ttl, lost),
             (false, false) => Undo::new(ttl, lost),
         };
         self.stake = Stake::Nothing;
