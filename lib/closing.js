@@ -21,7 +21,7 @@ async function close(manager, options) {
   if (!option.boolean('release', release)) return void (await end(manager, false))
   // First: the next holders may begin long before the releases are answered.
   manager.isClosed = true
-  for (const request of manager.requests) request.end?.isReleasedForIt()
+  for (const request of manager.requests) request.end?.tellClosing()
   const releaseRest = () => end(manager, true)
   // Once that is done, nothing is left, and a listener of `beforeExit` would be called again after each new call.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
@@ -56,9 +56,7 @@ function end(manager, release) {
 
 /** Keeps a manager open until releases among these calls have ended, and what earlier ones have given up is undone. */
 function waitFor(calls, manager) {
-  for (const call of calls.filter((call) => call instanceof Change)) {
-    manager.keepOpenFor(new Promise((resolve) => (call.ended = resolve)))
-  }
+  for (const call of calls) if (call instanceof Change) manager.keepOpenDuring(call)
   for (const locker of manager.lockers) {
     manager.keepOpenFor(carriedOut(new Undone(manager, ''), { locker, name: '' }))
   }

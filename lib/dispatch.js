@@ -70,7 +70,7 @@ function carryOut(call) {
   const submitted = engine.submitAfter(after, () => {
     submit(call)
     // `close` did not find it among the calls.
-    if (manager.released) manager.keepOpenFor(new Promise((resolve) => (call.ended = resolve)))
+    if (manager.released) manager.keepOpenDuring(call)
   })
   manager.keepOpenFor(submitted)
 }

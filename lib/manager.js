@@ -86,6 +86,11 @@ class Manager {
     })
   }
 
+  /** The same until a call has ended that has no signal. */
+  keepOpenDuring(call) {
+    this.keepOpenFor(new Promise((resolve) => (call.ended = resolve)))
+  }
+
   /** Lets go of its lockers if it is closed and has nothing left to release. */
   letGo() {
     if (!this.isClosed || this.unfinished.size > 0 || this.requests.size > 0) return

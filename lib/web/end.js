@@ -75,12 +75,12 @@ class End {
   }
 
   /** Its manager is about to release the lock, while the callback may be at work. */
-  isReleasedForIt() {
+  tellClosing() {
     if (this.look() === undefined && !this.isReleasing) this.#tell('released')
   }
 
   /** Our release has found that it was gone. */
-  wasGone() {
+  tellGone() {
     this.#tell('gone')
   }
 

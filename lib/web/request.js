@@ -102,7 +102,7 @@ async function hold(manager, entry, callback) {
   if (wasOurs !== false) return value
   // A release by `close` shows in the lock's state only once it has been sent.
   if (manager.released) throw closed(name, 'the manager')
-  end.wasGone()
+  end.tellGone()
   throw aborted(end.loss)
 }
 

@@ -84,12 +84,14 @@ impl<B: Backend> Locker<B> {
         if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
             return self.release(key, id).await;
         }
-        // What its holder was told stays true.
-        if self.holds.of(key, id, |hold, _| hold.ended()).flatten().is_some() {
-            return Ok(false);
-        }
-        // If a lock outlasts its ttl, another process may have extended it, and rely on it.
-        let gives_back = self.holds.of(key, id, |hold, now| now < hold.expires()) == Some(true);
+        let gives_back =
+            match self.holds.of(key, id, |hold, now| (hold.ended(), now < hold.expires())) {
+                // What its holder was told stays true.
+                Some((Some(_), _)) => return Ok(false),
+                // If a lock outlasts its ttl, another process may have extended it, and rely on it.
+                Some((None, is_within_ttl)) => is_within_ttl,
+                None => false,
+            };
         // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
         self.look_after_holds();
         let mut patience = Patience::new(self.patience);

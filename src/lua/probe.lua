@@ -9,12 +9,14 @@ local lacks, refused, failed, passing
 local function try(command, ...)
   local reply = redis.pcall(command, ...)
   if type(reply) ~= 'table' or not reply.err then return reply end
-  local says = function(text) return string.find(reply.err, text, 1, true) end
+  local says = function(words) return string.find(reply.err, words, 1, true) end
+  -- Redis before 7 begins with the place in the script.
+  local text = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
   if says('non deterministic') then
     lacks = 'ERR no script of this server may write after non deterministic commands, such as TIME'
   elseif says('NOREPLICAS ') or says('MISCONF ') or says('READONLY ') then
     -- Nothing can be written for now, but rights are looked at before that.
-    passing = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
+    passing = text
   elseif refused then
     refused = refused .. ', ' .. command
   elseif says('Unknown') then
@@ -22,8 +24,6 @@ local function try(command, ...)
   elseif says("can't run this command") or says('no permissions to run') then
     refused = 'NOPERM no permission to run ' .. command
   else
-    -- Redis before 7 begins with the place in the script.
-    local text = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
     failed = failed or string.find(text, '^%u+ ') and text or 'ERR ' .. text
   end
 end

@@ -77,8 +77,8 @@ pub fn info(reply: Value) -> Option<String> {
 }
 
 /// Whether this refuses a question about the Cluster because the server is in none.
-pub fn is_of_no_cluster(reply: &Value) -> bool {
-    matches!(reply, Value::ServerError(error) if error.details().is_some_and(|details| details.contains("cluster support disabled")))
+pub fn is_of_no_cluster(error: &Error) -> bool {
+    matches!(error, Error::Redis { message, .. } if message.contains("cluster support disabled"))
 }
 
 /// Whether this refuses a script because its keys lie in different slots. Not every gateway says so as

@@ -77,7 +77,10 @@ impl Greeting<'_> {
 
         let mut replies = log_in(stream, self.login, greeting, &mut Replies::default()).await?;
         let (mut run, mut probed, found) = (replies.pop(), replies.pop(), replies.pop());
-        if slot.is_some() && replies.last().is_some_and(answer::is_of_no_cluster) {
+        if slot.is_some()
+            && let Some(Err(error)) = replies.pop().map(answer::reply)
+            && answer::is_of_no_cluster(&error)
+        {
             // It would grant any lock.
             let other = format!("{}: no node of the Cluster any more", self.found.endpoint);
             return Err(Error::Unreachable(Cause::new(other)));

@@ -15,9 +15,9 @@ use super::node::Node;
 use super::settings::{Address, Settings};
 use super::slots::{self, Range};
 use crate::backend::Text;
-use crate::backend::redis::attempts;
 use crate::backend::redis::opener::Opener;
 use crate::backend::redis::settings::Endpoint;
+use crate::backend::redis::{answer, attempts};
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
 use crate::key::Slot;
@@ -268,7 +268,7 @@ fn gravest(mut failures: Vec<Error>) -> Error {
 /// What an error in reply to the question for slots means.
 fn explain(error: Error) -> Error {
     match error {
-        Error::Redis { code, message } if message.contains("cluster support disabled") => {
+        Error::Redis { code, .. } if answer::is_of_no_cluster(&error) => {
             let message = "this server is not a node of a Redis Cluster: \
                 make the manager from its URL or { host, port }";
             Error::Redis { code, message: message.into() }
