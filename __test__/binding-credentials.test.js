@@ -240,6 +240,7 @@ test('a credentials function that never answers does not stop a call from ending
   ])
 
   for (const { code } of errors) assert.equal(code, 'ERR_LOCK_UNREACHABLE')
+  assert.match(errors[0].message, /the function for credentials has not returned any/)
 })
 
 test('calls succeed once a credentials function that failed gives what it should', async () => {

@@ -180,3 +180,14 @@ test('info() fails where no connection gets as far as a lock', async () => {
 
   await assert.rejects(locks.info(), { code: 'ERR_LOCK_REDIS', message: /DB index/ })
 })
+
+test('info() fails once no connection gets as far as a lock any more', async (t) => {
+  const server = await startRedis(t, { users: { ada: 'on >secret ~* &* +@all' } })
+  const locks = distLock(`redis://ada:secret@${server.host}:${server.port}/3`)
+  await locks.info()
+
+  await server.command('ACL', 'SETUSER', 'ada', '-select')
+  await server.command('CLIENT', 'KILL', 'USER', 'ada')
+
+  await assert.rejects(locks.info(), { redisCode: 'NOPERM' })
+})

@@ -131,7 +131,7 @@ impl Greeting<'_> {
         if let Some(probed) = probed {
             server.probed(probed)?;
         }
-        (server.is_greeted, server.is_replica) = (true, is_replica);
+        server.is_replica = is_replica;
         // Behind one address for several nodes, each connection may hear of another one.
         let run = run.filter(|_| !server.is_divided && !is_replica);
         let (endpoint, is_doubted) = (&self.found.endpoint, self.found.is_doubted());

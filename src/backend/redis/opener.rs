@@ -14,7 +14,6 @@
 //! would make the server busier, until nobody gets in.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -75,8 +74,19 @@ pub struct Opener {
     failed: Mutex<Option<(Instant, Error)>>,
     /// Locked while somebody finds out whether the server answers.
     probing: tokio::sync::Mutex<()>,
-    /// Whether it has accepted a connection since somebody last began to open one.
-    has_accepted: AtomicBool,
+    /// How far it has come since somebody last began to open a connection.
+    progress: Mutex<Progress>,
+}
+
+/// What an attempt to connect waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The program's function for credentials.
+    Credentials,
+    /// That the server accepts a connection.
+    Connection,
+    /// Its answer over a connection that it has accepted.
+    Answer,
 }
 
 /// A connection for steps.
@@ -132,7 +142,7 @@ impl Opener {
             server: Mutex::default(),
             failed: Mutex::default(),
             probing: tokio::sync::Mutex::default(),
-            has_accepted: AtomicBool::default(),
+            progress: Mutex::new(Progress::Connection),
         }
     }
 
@@ -275,7 +285,7 @@ impl Opener {
     /// Opens a stream to the server at `endpoint`.
     async fn stream(&self, endpoint: &Endpoint) -> Result<Box<dyn Stream>> {
         let plain = Plain::open(endpoint).await?;
-        self.has_accepted.store(true, Ordering::Relaxed);
+        *lock(&self.progress) = Progress::Answer;
         self.transport.encrypt(endpoint, plain).await
     }
 
@@ -293,17 +303,23 @@ impl Opener {
     }
 
     fn has_accepted(&self) -> bool {
-        self.has_accepted.load(Ordering::Relaxed)
+        *lock(&self.progress) == Progress::Answer
     }
 
     /// The error for an attempt that took too long.
     fn no_connection(&self) -> Error {
-        let what = match self.has_accepted() {
-            true => "it accepts connections, but does not answer",
-            false => "no connection",
+        let what = match *lock(&self.progress) {
+            Progress::Credentials => "the function for credentials has not returned any",
+            Progress::Connection => "no connection",
+            Progress::Answer => "it accepts connections, but does not answer",
         };
         let message = format!("{}: {what}", self.settings.target);
         Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message })
+    }
+
+    /// Whether the latest connection has failed with this `error`, and none was opened since.
+    pub fn has_failed_with(&self, error: &Error) -> bool {
+        lock(&self.failed).as_ref().is_some_and(|(_, failure)| failure == error)
     }
 
     /// Notes that an open connection has failed.
@@ -339,10 +355,12 @@ impl Opener {
         &self,
         open: impl FnOnce(Option<Login>) -> F,
     ) -> Result<T> {
-        self.has_accepted.store(false, Ordering::Relaxed);
+        *lock(&self.progress) = Progress::Credentials;
         let credentials = &self.settings.credentials;
         let opened = timeout(self.settings.connect_timeout, async {
-            let mut opens = pin!(open(credentials.login().await?));
+            let login = credentials.login().await?;
+            *lock(&self.progress) = Progress::Connection;
+            let mut opens = pin!(open(login));
             loop {
                 match timeout(self.settings.attempt_timeout(), &mut opens).await {
                     Ok(opened) => return opened,

@@ -37,8 +37,6 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 pub struct Server {
     /// One of its slots, if it is a node of a Cluster; the probe needs a key that the node has.
     pub slot: Option<Slot>,
-    /// Whether a greeting has ever come to its end.
-    pub is_greeted: bool,
     /// Whether processes of version 2 have used it.
     pub met_version_2: bool,
     /// Whether it was a replica when a connection was last opened.

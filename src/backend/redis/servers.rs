@@ -4,7 +4,6 @@ use futures_util::TryFutureExt;
 use futures_util::future::try_join_all;
 use redis::Value;
 
-use super::admission;
 use super::answer::{self, explain};
 use super::connection::Connection;
 use super::messages;
@@ -143,12 +142,11 @@ impl Servers for Connection {
 
 /// [`Servers::mode`] of a server, once some `step` was sent to it. Whether that one is allowed does not matter.
 pub fn mode_after(opener: &Opener, step: Result<()>) -> Result<Mode> {
-    let server = opener.server();
     match step {
-        // Nobody was let in, so nothing is known.
-        Err(error) if !server.is_greeted || admission::is_not_let_in(&error) => Err(error),
+        // It was the connection that was refused, so no step would get there.
+        Err(error) if opener.has_failed_with(&error) => Err(error),
         Err(error) if error.redis_code() == Some("READONLY") => Err(error),
-        Ok(()) | Err(Error::Redis { .. } | Error::Unsupported(_)) => Ok(server.mode()),
+        Ok(()) | Err(Error::Redis { .. } | Error::Unsupported(_)) => Ok(opener.server().mode()),
         Err(error) => Err(error),
     }
 }
