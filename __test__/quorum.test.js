@@ -97,6 +97,7 @@ describe('the list of servers', () => {
       [{ host: 'a', keyPrefix: 'x:' }, 'redis://b'],
       /the same key prefix.*; `source\[1\]` has another than/,
     ],
+    [Object.assign([], { 0: 'redis://a', 2: 'redis://b' }), /`source\[1\]`.*; got undefined/],
   ]
   for (const [list, message] of refused) {
     test(`${inspect(list).replace('hush', '…')} is refused`, () => {
@@ -343,4 +344,28 @@ test('clients are followed as they change, and the manager ends when no majority
   assert.equal((await failure(locks.acquire('c'), 0)).code, 'ERR_LOCK_CLOSED')
   await other.release()
   clients[2].disconnect()
+})
+
+test('a release that has to connect for longer than nodeTimeout does not say that the lock was lost', async (t) => {
+  const servers = await startServers(t, 3, { password: 'secret' })
+  let allowed = Promise.resolve()
+  const password = () => allowed.then(() => 'secret')
+  const list = () => servers.map(({ host, port }) => ({ host, port, password }))
+  const { id } = await managerFor(t, list(), LIMITS).acquire('a')
+  await holds(servers, id)
+  allowed = sleep(300)
+
+  const release = managerFor(t, list(), { ...LIMITS, nodeTimeout: 50 }).releaseLock('a', id)
+
+  assert.ok([true, 'ERR_LOCK_UNKNOWN'].includes(await release.catch(({ code }) => code)))
+  await holds(servers, null)
+})
+
+test('a command that the servers lack fails only the call that needs it', async (t) => {
+  const locks = manager(t, await startServers(t, 3, { args: ['--rename-command', 'SCAN', ''] }))
+  const lock = await locks.acquire('a')
+
+  await assert.rejects(locks.query(), { code: 'ERR_LOCK_UNSUPPORTED' })
+
+  assert.equal(await lock.release(), true)
 })

@@ -63,7 +63,7 @@ function toSourceOfOne(input) {
 
 function toSources(list) {
   if (list.length === 0) throw new TypeError(`${EXPECTED}; got an empty list`)
-  return list.map((input, number) => {
+  return Array.from(list, (input, number) => {
     try {
       return toSourceOfOne(input)
     } catch (error) {

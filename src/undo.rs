@@ -26,6 +26,8 @@ pub struct Undo {
     ttl: Duration,
     /// For how long steps that fail are tried again.
     tried_for: Duration,
+    /// The longest pause after a step that has failed.
+    longest_pause: Duration,
     lost: bool,
     found: Duration,
     failed: Duration,
@@ -37,13 +39,25 @@ impl Undo {
     /// `lost`: an attempt was never answered, so it may still be carried out after a step that
     /// found nothing to undo, or after another attempt.
     pub fn new(ttl: Duration, lost: bool) -> Self {
-        let since = Instant::now();
-        Undo { since, ttl, tried_for: ttl, lost, found: FIRST_PAUSE, failed: FIRST_PAUSE }
+        Undo {
+            since: Instant::now(),
+            ttl,
+            tried_for: ttl,
+            longest_pause: LONGEST_PAUSE,
+            lost,
+            found: FIRST_PAUSE,
+            failed: FIRST_PAUSE,
+        }
     }
 
     /// The same for one who may have a place in the queue, which does not end with the ttl.
     pub fn of_place(ttl: Duration, lost: bool) -> Self {
         Undo { tried_for: ttl.max(RELEASE_FOR), ..Undo::new(ttl, lost) }
+    }
+
+    /// The same at one of several stores, for which nobody waits: the others decide without it.
+    pub fn of_vote(ttl: Duration, lost: bool) -> Self {
+        Undo { longest_pause: ttl, ..Undo::new(ttl, lost) }
     }
 
     /// Makes one step, whatever comes of it.
@@ -71,8 +85,8 @@ impl Undo {
             return false;
         }
         sleep(*pause).await;
-        *pause = pause.saturating_mul(GROWTH).min(self.ttl);
-        self.failed = self.failed.min(LONGEST_PAUSE);
+        *pause = pause.saturating_mul(GROWTH).min(limit);
+        self.failed = self.failed.min(self.longest_pause);
         true
     }
 }

@@ -169,3 +169,17 @@ async fn a_waiter_whose_question_was_lost_is_looked_for_no_longer_than_its_ttl()
     assert!(looks > 1, "it was not looked for again");
     assert_eq!(process.store.count("abandon"), looks);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_refuses_to_undo_is_asked_less_and_less_however_short_the_ttl() {
+    let process = Process::new();
+    process.listens().await;
+    process.store.set_for("acquire", [Fate::LostUnsent, Fate::NeverSent]);
+    process.store.set_for("abandon", [Fate::Refused; 1000]);
+    assert!(process.asks(milliseconds(100), Some(LATE)).await.unwrap().is_err());
+
+    sleep(seconds(120)).await;
+
+    let asked = process.store.count("abandon");
+    assert!((2..12).contains(&asked), "asked {asked} times");
+}

@@ -79,6 +79,20 @@ async fn a_store_that_does_not_answer_is_left_alone_and_found_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_store_that_goes_on_refusing_a_release_is_asked_less_and_less() {
+    let stores = Stores::new(3);
+    let (ways, process) = stores.process();
+    let id = hold(&process).await;
+    ways[0].set_always(Fate::ReadOnly);
+
+    assert_eq!(process.release(&key(), &id).await, Ok(true));
+    sleep(Duration::from_secs(60)).await;
+
+    let asked = ways[0].count("release");
+    assert!((2..12).contains(&asked), "asked {asked} times");
+}
+
+#[tokio::test(start_paused = true)]
 async fn stores_that_go_through_many_keys_are_waited_for_and_not_taken_for_dead() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();

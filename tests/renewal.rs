@@ -146,6 +146,20 @@ async fn the_longest_hold_ends_renewal_and_with_it_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn renewal_goes_on_once_an_extension_beyond_the_longest_hold_is_taken_back() {
+    let process = Process::new();
+    let id = process.take(seconds(3), process.renewal(Some(seconds(20)))).await;
+    for milliseconds in [60_000.0, 3000.0] {
+        assert_eq!(process.locker.extend(&KEY.into(), &id, milliseconds).await, Ok(true));
+    }
+
+    sleep(seconds(19)).await;
+    assert!(process.believes(&id) && process.has(&id).await);
+    sleep(seconds(2)).await;
+    assert!(!process.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lock_whose_handle_is_gone_is_renewed_no_more() {
     let mut process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;

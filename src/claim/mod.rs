@@ -8,8 +8,8 @@
 //!
 //! **A failed call locks nobody out.** `Claim` knows whether an attempt may have been granted.
 //! Dropping it (after an error, a deadline, an abort, or the end of a worker) releases the id in
-//! the background until that is confirmed or the ttl is over. So there is only one way to stop
-//! waiting: drop the future.
+//! the background (`undo.rs` says for how long). So there is only one way to stop waiting: drop the
+//! future.
 //!
 //! **A grant that took longer than its lease counts as no answer.** So the caller asks once more,
 //! under the same id, which renews the lock. The lease is the ttl less 1 % and 2 ms, counted from

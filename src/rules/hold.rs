@@ -91,6 +91,8 @@ pub struct Hold {
     longest_ttl: Duration,
     /// Until when it is renewed, or was to be: no renewal makes it last longer.
     renewed_until: Option<Moment>,
+    /// Whether its holder has last asked to have it for longer than that, so that a renewal would shorten it.
+    outlasts_renewal: bool,
     is_stopped: bool,
     /// By how much its first renewal comes early.
     early: Duration,
@@ -111,6 +113,7 @@ impl Hold {
             extended: 0,
             longest_ttl: grant.ttl,
             renewed_until,
+            outlasts_renewal: false,
             is_stopped: false,
             early: Duration::ZERO,
             failed: None,
@@ -236,7 +239,11 @@ impl Hold {
 
     /// Whether it is renewed.
     pub fn is_renewed(&self) -> bool {
-        self.is_open() && !self.is_stopped && self.renewed_until.is_some()
+        self.is_open() && !self.is_stopped && self.renewal_ends().is_some()
+    }
+
+    fn renewal_ends(&self) -> Option<Moment> {
+        self.renewed_until.filter(|_| !self.outlasts_renewal)
     }
 
     /// Brings the first renewal forward by this share of the usual time.
@@ -264,7 +271,7 @@ impl Hold {
 
     /// The step that tells the store its ttl. `None`: it is renewed no more.
     pub fn renewing(&mut self, now: Moment) -> Option<TtlStep> {
-        let ttl = self.renewed_until.map_or(self.ttl, |until| self.ttl.min(until - now));
+        let ttl = self.renewal_ends().map_or(self.ttl, |until| self.ttl.min(until - now));
         if ttl < Duration::from_millis(1) {
             self.renewed_until = None;
             return None;
@@ -300,9 +307,8 @@ impl Hold {
         (self.failed, self.early) = (None, Duration::ZERO);
         if step.extends && step.number > self.extended {
             (self.extended, self.ttl) = (step.number, step.ttl);
-            // Its holder wants to have it for longer than it would be renewed.
             let ends = step.sent + step.ttl;
-            self.renewed_until = self.renewed_until.filter(|until| ends <= *until);
+            self.outlasts_renewal = self.renewed_until.is_some_and(|until| until < ends);
         }
     }
 }

@@ -50,6 +50,8 @@ pub enum Fate {
     Untrusted,
     /// The server is starting.
     Loading,
+    /// The server has become a replica.
+    ReadOnly,
 }
 
 /// A store whose next steps meet the fates that were set. Cloning is shallow.
@@ -216,6 +218,7 @@ impl Flaky {
             Fate::Untrusted => return Err(Error::Untrusted(Cause::new("unknown issuer"))),
             Fate::Refused => return Err(refusal("NOPERM")),
             Fate::Loading => return Err(refusal("LOADING")),
+            Fate::ReadOnly => return Err(refusal("READONLY")),
             Fate::LostUnsent => return Err(Error::Unknown(Cause::new("reset"))),
             Fate::LostUnsentLate(delay) => {
                 sleep(delay).await;

@@ -1,6 +1,6 @@
 //! One store of a quorum, and whether it is worth asking.
 //!
-//! **A member in trouble is only asked to extend locks.** Whether it refuses, hangs or answers too
+//! **A member in trouble is only asked to extend locks.** Whether it is down, hangs or answers too
 //! slowly, its vote counts as failed at once, and one look in the background at a time tells when
 //! it is back. So a dead server costs neither time nor a pile of steps. But if a firewall has
 //! forgotten all connections, the members are in trouble together, and an extension without an
@@ -126,7 +126,7 @@ impl<B: Backend> Member<B> {
     }
 
     async fn freeing(self: Arc<Self>, key: Text, id: Text, ttl: Duration, lost: bool) {
-        let mut undo = Undo::new(ttl, lost);
+        let mut undo = Undo::of_vote(ttl, lost);
         // After the ttl the lock has ended, whether or not the store is back.
         let _ = timeout(ttl, async {
             loop {
@@ -193,6 +193,7 @@ async fn look_after<B: Backend>(member: Weak<Member<B>>) {
 /// Whether the store itself answered with this error, rather than the network or a server that is
 /// not ready yet.
 fn is_answer(error: &Error) -> bool {
-    let is_said = matches!(error, Error::Redis { .. } | Error::NotReplicated { .. });
+    let is_said =
+        matches!(error, Error::Redis { .. } | Error::NotReplicated { .. } | Error::Unsupported(_));
     is_said && !error.is_transient()
 }

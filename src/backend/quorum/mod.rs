@@ -117,6 +117,13 @@ impl<B: Backend> Quorum<B> {
         let mut failed = Vec::new();
         while let Some((number, answer)) = round.next().await {
             let member = &self.members[number];
+            let answer = match answer {
+                // It still waits for a connection, and is sent once there is one.
+                Err(Error::Unreachable(cause)) if round.is_open(number) => {
+                    Err(Error::Unknown(cause))
+                }
+                answer => answer,
+            };
             if answer.is_err() && !round.is_open(number) {
                 failed.push(member);
             }
