@@ -106,6 +106,27 @@ test('while a slot is moved, a lock in it that is shared waits for the end of th
   await cluster.move(`lock:${name}`, cluster.primaries[1])
 })
 
+test('while a slot is moved, no step fails halfway though all keys of its lock are still there', async () => {
+  const [one, other] = cluster.twoManagers()
+  const [name] = await cluster.namesOn([cluster.primaries[1]])
+  const held = await one.acquire(name)
+  const reader = other.request(name, { mode: 'shared' }, () => 'read')
+  const queue = `dist-lock:queue:{lock:${name}}`
+  await eventually(() => cluster.primaries[1].command('EXISTS', queue), 'the reader waits')
+  const move = await cluster.beginMove(`lock:${name}`, cluster.spares[0])
+
+  const both = Promise.all([held.release(), one.getAcquiredLock(name)])
+  both.catch(() => {})
+  const isHeld = () => cluster.primaries[1].command('EXISTS', `lock:${name}`).catch(() => 0)
+  await eventually(async () => !(await isHeld()), 'it is released')
+  await move.moveKeys()
+  await move.end()
+
+  assert.equal((await both)[0], true)
+  assert.equal(await reader, 'read')
+  await cluster.move(`lock:${name}`, cluster.primaries[1])
+})
+
 test('while a slot is moved, however long that takes, those who wait for a lock that is held keep waiting', async () => {
   const managers = cluster.twoManagers({ connectTimeout: 1000 })
   const [name] = await cluster.namesOn([cluster.primaries[1]])

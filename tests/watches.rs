@@ -3,7 +3,7 @@
 use crate::support::flaky::Fate;
 use crate::support::holder::*;
 use crate::support::process::*;
-use dist_lock::backend::Text;
+use dist_lock::backend::{Backend, Text};
 use dist_lock::holds::{End, Holds, State};
 use dist_lock::lease::lease;
 use tokio::runtime::Handle;
@@ -168,4 +168,40 @@ async fn a_lock_that_is_watched_costs_no_more_each_time_its_connection_is_opened
     drop(process);
     sleep(TTL).await;
     assert_eq!(told.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_ends_in_time_if_the_server_that_takes_over_has_missed_its_extension() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
+    let told = process.watch(&id);
+
+    process.store.memory().clone().client().extend(&KEY.into(), &id, 5000.0).await.unwrap();
+    process.store.moves();
+
+    sleep(seconds(4)).await;
+    assert!(process.believes(&id));
+    sleep(seconds(1)).await;
+    assert!(matches!(told.lock().unwrap()[..], [(End::Over, _)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_crosses_an_extension() {
+    for (fate, extends) in [(Fate::Slow(seconds(3)), false), (Fate::Late(seconds(3)), true)] {
+        let process = Process::new();
+        let id = process.take(TTL, None).await;
+        process.store.set_for("read", [fate]);
+        process.store.moves();
+        sleep(seconds(1)).await;
+        if extends {
+            assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
+        }
+        let before = process.locker.holds().remaining(&id);
+
+        sleep(seconds(3)).await;
+
+        assert_eq!(process.store.count("read"), 1);
+        assert_eq!(process.locker.holds().remaining(&id), before - seconds(3), "{fate:?}");
+    }
 }

@@ -7,7 +7,7 @@
 //! event loop does not stop it. It looks at the clock once a second, because timers stand still
 //! while the machine sleeps, and the lease's clock does not.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
         while looks.len() < MOST_LOOKS
             && let Some(to_look_up) = holds.next_to_look_up()
         {
-            looks.push(unknown(&holds, &waiting, to_look_up));
+            looks.push(look_up(&holds, waiting.backend(), to_look_up));
         }
         let look = holds.next_due().map(|next| Instant::now() + next.left().min(LOOK));
         select! {
@@ -65,11 +65,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
                 let missed = waiting.subscription.missed_until();
                 holds.look_up_those(|entry| Some(entry.hold.known_since()) < missed);
             }
-            Some((key, unknown)) = looks.next() => {
-                for id in unknown {
-                    holds.of(&key, &id, |hold, _| hold.not_ours());
-                }
-            }
+            Some(()) = looks.next() => {}
             Some(together) = told.next() => {
                 pace.answered(together.number, together.renewals.len());
                 if !together.renewals.is_empty() {
@@ -117,27 +113,28 @@ async fn renew<B: Backend>(holds: &Holds, waiting: &Arc<Waiting<B>>, due: Due) {
     let _ = extending.to(milliseconds).await;
 }
 
-/// The key, and the ids that the store does not know as its holders; none if their leases end before it
-/// answers.
-async fn unknown<B: Backend>(
-    holds: &Holds,
-    waiting: &Waiting<B>,
-    (key, mut ids): (Text, Vec<Text>),
-) -> (Text, Vec<Text>) {
+/// Tells the holds with these ids what the store knows of them, unless their leases end before it answers.
+async fn look_up<B: Backend>(holds: &Holds, backend: &B, (key, ids): (Text, Vec<Text>)) {
     while ids.iter().any(|id| holds.lease(id).is_some_and(|left| !left.is_zero())) {
-        match holders(waiting.backend(), &key).await {
-            Ok(known) => {
-                ids.retain(|id| !known.contains(&**id));
-                return (key, ids);
-            }
-            Err(_) => sleep(BETWEEN_LOOKS).await,
+        let looking = |id| Some((id, holds.of(&key, id, |hold, now| hold.looking(now))?));
+        let looks: Vec<_> = ids.iter().filter_map(looking).collect();
+        let Ok(holders) = holders(backend, &key).await else {
+            sleep(BETWEEN_LOOKS).await;
+            continue;
+        };
+        for (id, look) in looks {
+            holds.of(&key, id, |hold, now| match holders.get(&**id) {
+                Some(Some(left)) => hold.seen(look, *left, now),
+                Some(None) => {}
+                None => hold.not_ours(),
+            });
         }
+        return;
     }
-    (key, Vec::new())
 }
 
-/// The ids of all who hold a key.
-async fn holders<B: Backend>(backend: &B, key: &Text) -> Result<HashSet<String>> {
+/// The ids of all who hold a key, each with the time that it has left, if that is known.
+async fn holders<B: Backend>(backend: &B, key: &Text) -> Result<HashMap<String, Option<Duration>>> {
     let holders = match backend.read(key).await? {
         // This is only one of several.
         Some(holder) if holder.sharing != Sharing::Exclusive => {
@@ -146,5 +143,5 @@ async fn holders<B: Backend>(backend: &B, key: &Text) -> Result<HashSet<String>>
         }
         one => Vec::from_iter(one),
     };
-    Ok(holders.into_iter().map(|holder| holder.id).collect())
+    Ok(holders.into_iter().map(|holder| (holder.id, holder.left)).collect())
 }

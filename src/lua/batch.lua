@@ -1,5 +1,5 @@
 -- Carry out the steps of a batch in order. Each answers, or fails, by itself.
--- KEYS the fence, then for each step its lock and its queue
+-- KEYS the fence, then for each step its lock and its queue; in a Cluster, last a key that does not exist
 -- ARGV our process, `version-2` if the server has met it, then runs of steps that are alike: their
 --   number if there are several, their name, what they have in common, then what each takes besides
 -- returns the steps' answers

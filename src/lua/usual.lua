@@ -16,7 +16,7 @@ local seen
 
 -- A lock that nobody else wants. Outside of a function, it costs a fifteenth less. If a command fails, all is done
 -- again below.
-if #KEYS == 3 then
+if #KEYS < 5 then
   local call, lock, step = redis.pcall, KEYS[2], ARGV[at]
   if step == 'release' then
     seen = call('HMGET', lock, 'id', 'queued')
@@ -57,8 +57,8 @@ end
 -- only read is handed in, which costs less than to reach for it from inside.
 local function usual(met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
   local lock, queue, process, step = KEYS[2], KEYS[3], ARGV[1], ARGV[at]
-  local is_turn = #KEYS == 5 and KEYS[4] == lock and step == 'release' and ARGV[at + 2] == 'acquire'
-  if #KEYS ~= 3 and not is_turn then return end
+  local is_turn = #KEYS < 7 and KEYS[4] == lock and step == 'release' and ARGV[at + 2] == 'acquire'
+  if #KEYS > 4 and not is_turn then return end
   local call = redis.call
 
   if step == 'extend' then

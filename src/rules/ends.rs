@@ -127,6 +127,13 @@ impl Ends {
         sent.into_iter().for_each(|sent| (sent.answer, sent.lost) = (answer, Some(now)));
     }
 
+    /// The store has said that the step that was known to be carried out lasts only until this `end`.
+    pub fn shorten(&mut self, end: Moment) {
+        let step = &mut self.known.step;
+        // It is renewed as if its holder had asked for no more.
+        (step.ttl, step.extends) = (step.ttl.min(end - step.sent), true);
+    }
+
     /// The step was refused or never sent.
     pub fn not_done(&mut self, step: TtlStep) {
         self.others.retain(|other| other.step != step);

@@ -79,6 +79,14 @@ pub enum End {
     Over,
 }
 
+/// A look at a lock in the store that is under way.
+#[derive(Debug, Clone, Copy)]
+pub struct Look {
+    asked: Moment,
+    /// [`Hold::known_since`] at that moment.
+    known_since: Moment,
+}
+
 /// One lock that is held, or was.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Hold {
@@ -204,6 +212,19 @@ impl Hold {
     pub fn not_ours(&mut self) {
         if self.is_open() {
             self.end(End::Gone);
+        }
+    }
+
+    /// The store is about to be asked for it.
+    pub fn looking(&self, now: Moment) -> Look {
+        Look { asked: now, known_since: self.known_since() }
+    }
+
+    /// The store says that it is ours, and has so much time `left`. A server that took over may have missed the
+    /// step on which the lease rests; one that was answered since the look began counts for more.
+    pub fn seen(&mut self, look: Look, left: Duration, now: Moment) {
+        if look.known_since == self.known_since() && now + left < self.valid_until() {
+            self.ends.shorten(look.asked + left);
         }
     }
 

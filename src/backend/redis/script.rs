@@ -257,11 +257,15 @@ pub fn command<'s>(
     command.arg(if in_full { "EVAL" } else { "EVALSHA" }).arg(name);
     if queue && !is_alone {
         let keys = || steps.iter().flat_map(|step| step.keys());
-        command.arg(1 + 2 * keys().count()).arg(&*fence(route.map(|route| route.slot)));
+        let slot = route.map(|route| route.slot);
+        // A node that moves the slot would fail the script halfway, at the first command for a key that it has deleted.
+        // With a key that never exists, it refuses all of it (`cluster/alone.rs`).
+        let missing = slot.map(|slot| key::trial(slot, ""));
+        command.arg(1 + 2 * keys().count() + missing.iter().count()).arg(&*fence(slot));
         for key in keys() {
             command.arg(&**key).arg(key::queue(key));
         }
-        command.arg(process);
+        command.arg(missing).arg(process);
         if met_version_2 {
             command.arg("version-2");
         }

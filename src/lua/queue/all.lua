@@ -4,7 +4,7 @@
 -- id for each lock.
 -- returns the token | −1 − the index, from 0 on, of the first lock that is taken
 function steps.all(values, at)
-  local owner, ttl, most = values[at], values[at + 1], (#KEYS - 1) / 2
+  local owner, ttl, most = values[at], values[at + 1], math.floor((#KEYS - 1) / 2)
   local token
   for number = 1, most do
     local lock, queue, found = KEYS[2 * number], KEYS[2 * number + 1]

@@ -1,8 +1,8 @@
 //! What can be done with nothing but a lock's own key, while its slot is being moved and some of its
 //! other keys are at another node.
 //!
-//! **While a slot is moved, a script is refused unless all its keys are on one side.** That is
-//! safe, but in a long move, renewed locks would be lost, and waiters fail. So a release, an
+//! **While a slot is moved, the usual scripts are refused**, since one of their keys is on neither side.
+//! That is safe, but in a long move, renewed locks would be lost, and waiters fail. So a release, an
 //! extension, a beat or a look that gets `TRYAGAIN` is sent again for the lock's key alone
 //! (`src/lua/alone.lua`). Such a look answers a query, and an acquire that does not wait. One that
 //! waits is told that it is in the queue, which tells it otherwise at the first beat after the

@@ -300,3 +300,18 @@ fn whatever_does_not_let_us_in_may_have_the_address_of_a_node_that_is_gone() {
     }
     assert!(!node::raises_doubt(&said("OOM")));
 }
+
+#[tokio::test]
+async fn the_nodes_of_the_settings_are_asked_in_time_though_all_that_are_known_are_silent() {
+    let mut settings = settings(0);
+    (settings.seeds, settings.node.connect_timeout) = (vec![down().await], Duration::from_secs(3));
+    let topology = Arc::new(Topology::new(id::process(), settings).unwrap());
+    let mut silent = Vec::new();
+    for slot in 0..20 {
+        silent.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let port = silent[usize::from(slot)].local_addr().unwrap().port();
+        topology.moved(slot, Address { host: "127.0.0.1".into(), port });
+    }
+
+    assert_eq!(topology.look().await, Ok(()));
+}

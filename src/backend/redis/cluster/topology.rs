@@ -29,6 +29,10 @@ pub const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
 /// If a node has not answered for this long, another one is asked as well.
 const ASK_ANOTHER: Duration = Duration::from_millis(250);
 
+/// So many nodes that are known are asked before those of the settings. If all have new addresses, a look would
+/// otherwise be over before it comes to these.
+const BEFORE_SEEDS: usize = 2;
+
 /// Which node has which slot, as far as is known.
 #[derive(Debug)]
 pub struct Topology {
@@ -216,16 +220,18 @@ impl Topology {
     }
 
     /// Which nodes to ask: those that are known, in random order, as one may know less than others;
-    /// then those of the settings, in their order; and last those that
+    /// after the first few of them, those of the settings, in their order; and last those that
     /// [may not know](Node::may_be_behind) that they were replaced.
     fn candidates(&self) -> Vec<Endpoint> {
         let mut nodes: Vec<Arc<Node>> = self.map().nodes().cloned().collect();
         nodes.shuffle(&mut rand::rng());
         let mut candidates: Vec<Endpoint> =
             nodes.iter().map(|node| node.endpoint().clone()).collect();
+        let mut at = candidates.len().min(BEFORE_SEEDS);
         for seed in &self.settings.seeds {
             if !candidates.contains(seed) {
-                candidates.push(seed.clone());
+                candidates.insert(at, seed.clone());
+                at += 1;
             }
         }
         nodes.retain(|node| node.may_be_behind());
