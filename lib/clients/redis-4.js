@@ -18,21 +18,22 @@ module.exports = {
   remember: watch,
 
   read(client, memory) {
-    const { options } = client
-    const socket = options?.socket
+    const address = addressOf(client, memory?.address)
+    if (memory) memory.address = address
+    const { path, host, port, family, tls } = address
     const { username, password, credentials } = memory
       ? memory.session.login.value
       : loginBy(client)
     return {
-      path: socket?.path,
-      host: socket?.host,
-      port: socket?.port,
-      family: socket?.family,
+      path,
+      host,
+      port,
+      family,
       db: memory ? memory.session.database.value : databaseOf(client),
       username,
       password,
       credentials,
-      tls: socket?.tls ? socket : undefined,
+      tls,
     }
   },
 
@@ -52,6 +53,20 @@ Object.assign(module.exports, { saysHello, refuseSocket })
 /** Whether it begins with HELLO, and not with AUTH: 5 does if the option `RESP` is set, 6 unless that is 2. */
 function saysHello(client, { RESP } = client.options ?? {}) {
   return '_keyPrefix' in client ? RESP !== 2 : Boolean(RESP)
+}
+
+/**
+ * Where it connects. Each client writes the address of its URL into its `socket`, which others may share, as duplicates
+ * do. So the URL goes first, and what is `known` counts until the client has another URL or `socket`: that is how 5 and 6
+ * move for maintenance.
+ */
+function addressOf({ options, constructor }, known) {
+  const url = options?.url
+  const socket = options?.socket
+  if (known && known.url === url && known.socket === socket) return known
+  const said = url ? constructor.parseURL(url).socket : undefined
+  const { path, host, port, family, tls } = { ...socket, ...said }
+  return { url, socket, path, host, port, family, tls: tls ? socket : undefined }
 }
 
 /** The database of its options. It selects none for `NaN`. */
@@ -79,6 +94,7 @@ function refuseSocket(socket) {
 function watch(client) {
   const memory = {
     opened: client.isOpen,
+    address: addressOf(client),
     /** The database that it selects again when it reconnects. */
     kept: selected(client) ?? databaseOf(client),
     session: new Session(
@@ -146,6 +162,10 @@ const always = () => true
 /** In 4, `select` and `auth` send by themselves; and in its legacy mode, the methods with promises are in `v4`. */
 function hearFour(client, memory) {
   const { session } = memory
+  // It reads its `socket` again for each connection.
+  client.on('connect', () => {
+    if (!client.options?.url) memory.address = addressOf(client)
+  })
   const isLegacy = client.options?.legacyMode
   const target = isLegacy ? client.v4 : client
   if (isLegacy) listen(client, 'sendCommand', (args) => hear(session, args.flat()))

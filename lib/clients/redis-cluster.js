@@ -54,8 +54,15 @@ function nodesOf(rootNodes) {
 }
 
 function nodeOf({ url: text, socket, username, password }) {
-  const { host, port, family } = socket ?? {}
-  const options = { host, port, family, username, password, tls: socket?.tls ? socket : undefined }
-  for (const name in options) if (options[name] === undefined) delete options[name]
-  return text === undefined ? options : { ...url.read(text), ...options }
+  const said = text === undefined ? {} : url.read(text)
+  return {
+    // The URL goes first: other clients may write their address into the same `socket`.
+    ...said,
+    host: said.host ?? socket?.host,
+    port: said.port ?? socket?.port,
+    family: socket?.family ?? said.family,
+    username: username ?? said.username,
+    password: password ?? said.password,
+    tls: socket?.tls ? socket : said.tls,
+  }
 }

@@ -1,0 +1,78 @@
+'use strict'
+
+// Clients write into their options, and into what they share with other clients. Their locks stay where they are.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { toSource } = require('../lib/source.js')
+const { clientKinds } = require('./support/clients.js')
+const { sharedRedis } = require('./support/redis.js')
+
+const redis = sharedRedis()
+
+const ONE = { host: 'one', port: 7000, db: 0 }
+const settingsOf = (input) => ({ ...toSource(input).settings() })
+
+for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.name))) {
+  const { createClient } = require(name)
+
+  test(`${name}: the URL of a client counts, though another has written into its socket`, () => {
+    const socket = { connectTimeout: 5000 }
+    const client = createClient({ url: 'redis://one:7000', socket })
+
+    createClient({ url: 'redis://two:7001', socket })
+
+    assert.deepEqual(settingsOf(client), ONE)
+  })
+
+  test(`${name}: a duplicate with another URL does not move the locks of a client`, () => {
+    for (const [options, url] of [
+      [{ url: 'redis://one' }, 'redis://two:7001'],
+      [{ url: 'redis://one', socket: { port: 7000 } }, 'redis://two:7001'],
+      [{ socket: { host: 'one' } }, 'rediss://two:7001'],
+    ]) {
+      const client = createClient(options)
+      const before = settingsOf(client)
+
+      client.duplicate({ url })
+
+      assert.deepEqual(settingsOf(client), before)
+    }
+  })
+
+  if (name === 'redis-4') continue
+
+  test(`${name}: a client is followed when it is moved for maintenance`, () => {
+    const byUrl = createClient({ url: 'redis://old' })
+    const bySocket = createClient({ socket: { host: 'old' } })
+    const both = () => [byUrl, bySocket].map(settingsOf)
+    both()
+
+    byUrl.options.url = 'redis://one:7000'
+    bySocket.options.socket = { host: 'one', port: 7000 }
+
+    assert.deepEqual(both(), [ONE, ONE])
+  })
+
+  test(`${name}: the URL of a root node counts, though another client has written into its socket`, () => {
+    const socket = {}
+    const rootNodes = [{ url: 'redis://one:7000', socket }]
+
+    createClient({ url: 'redis://two:7001', socket })
+
+    const { cluster } = settingsOf(require(name).createCluster({ rootNodes }))
+    assert.deepEqual(cluster.addresses, [{ host: 'one', port: 7000 }])
+  })
+}
+
+test('redis-4: a client without a URL is followed to where its socket says when it connects', async (t) => {
+  const client = require('redis-4').createClient({ socket: { host: 'one' } })
+  const source = toSource(client)
+  source.settings()
+
+  Object.assign(client.options.socket, { host: '127.0.0.1', port: redis.port })
+  await client.connect()
+  t.after(() => client.disconnect())
+
+  assert.equal(source.settings().port, redis.port)
+})
