@@ -40,6 +40,16 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
     }
   })
 
+  test(`${name}: with \`database\` beside a URL, it is known before connecting which one counts`, async (t) => {
+    const client = createClient({ url: `${redis.url}/0`, database: 2 })
+    const source = toSource(client)
+
+    await client.connect()
+    t.after(() => client.disconnect())
+
+    assert.equal(source.settings().db, (await client.clientInfo()).db)
+  })
+
   if (name === 'redis-4') continue
 
   test(`${name}: a client is followed when it is moved for maintenance`, () => {

@@ -236,11 +236,11 @@ function together(...all) {
 }
 
 /**
- * The database that an open client had selected before. Since 5.12 it is in the client's trace of a command,
+ * The database that a client has selected, or will when it connects. Since 5.12 it is in the client's trace of a command,
  * here one that is aborted before it is sent. Otherwise undefined.
  */
 function selected(client) {
-  if (!client.isOpen || client._self === undefined) return undefined
+  if (client._self === undefined) return undefined
   let database
   const trace = channel('tracing:node-redis:command:start')
   const listen = (context) => {
