@@ -86,3 +86,15 @@ test('redis-4: a client without a URL is followed to where its socket says when 
 
   assert.equal(source.settings().port, redis.port)
 })
+
+test('iovalkey: the family that it tries at the moment does not count', (t) => {
+  const Valkey = require('iovalkey-0.4')
+  const client = new Valkey({ host: 'localhost', port: redis.port }).on('error', () => {})
+  t.after(() => client.disconnect())
+
+  // As it does before every other attempt.
+  client.options.family = 6
+
+  assert.deepEqual(settingsOf(client), { host: 'localhost', port: redis.port, db: 0 })
+  assert.equal(settingsOf(client.options).port, redis.port)
+})

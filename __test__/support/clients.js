@@ -148,7 +148,7 @@ const clientKinds = [
   kind('ioredis-4', ioredis, [...ALL, 'username']),
   kind('ioredis-5', ioredis, [...ALL, ...USERS]),
   kind('ioredis-6', ioredis, [...ALL, ...USERS], 20),
-  kind('iovalkey-0.4', ioredis, [...ALL, ...USERS]),
+  kind('iovalkey-0.4', ioredis, [...ALL.filter((what) => what !== 'family'), ...USERS]),
   kind('redis-4', redis4, ['lazy', 'family', 'db', 'url', 'tls', ...USERS]),
   kind('redis-client-4', redis4, ['lazy', 'family', 'db', 'url', 'tls', ...USERS]),
   kind('redis-5', redis5, ['lazy', 'family', 'db', 'url', 'tls', 'keeps select', ...USERS]),

@@ -70,14 +70,20 @@ function knowsUsers({ constructor: { defaultOptions } }) {
   return defaultOptions === undefined || 'username' in defaultOptions
 }
 
-function server({ tls, path, host, port, family }) {
+/** While it reconnects, iovalkey tries both families in turn, and writes each into its options. */
+function familyOf({ family, familyFallback }) {
+  return familyFallback?.enabled ? undefined : (family ?? undefined)
+}
+
+function server(options) {
+  const { tls, path, host, port } = options
   return {
     // As in ioredis, an address in `tls` takes precedence.
     path: tls?.path ?? path ?? undefined,
     // To Node, '' is localhost.
     host: (tls?.host ?? host) || undefined,
     port: tls?.port ?? port ?? undefined,
-    family: tls?.family ?? family ?? undefined,
+    family: tls?.family ?? familyOf(options),
     tls: tls || undefined,
   }
 }
@@ -88,7 +94,7 @@ function sentinels(client) {
   return {
     sentinels: options.sentinels,
     name: options.name,
-    family: options.family ?? undefined,
+    family: familyOf(options),
     sentinelUsername: options.sentinelUsername ?? undefined,
     sentinelPassword: options.sentinelPassword ?? undefined,
     sentinelTLS: withoutProfile(options.sentinelTLS, client, withTls),

@@ -16,7 +16,7 @@ const IGNORED = new Set([
   ...['offlineQueue', 'preferredSlaves', 'readOnly', 'reconnectOnError', 'replyMapping'],
   ...['retryStrategy', 'role', 'sentinelCommandTimeout', 'sentinelMaxConnections'],
   ...['sentinelReconnectStrategy', 'sentinelRetryStrategy', 'showFriendlyErrorStack'],
-  ...['stringNumbers', 'updateSentinels'],
+  ...['familyFallback', 'stringNumbers', 'updateSentinels'],
 
   // Of redis 4 to 6.
   ...['RESP', 'clientSideCache', 'commandsQueueMaxLength', 'disableOfflineQueue'],
