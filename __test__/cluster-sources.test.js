@@ -93,6 +93,24 @@ test('what is said of one node goes for all', () => {
   assert.ok(settingsOf({ cluster: ['rediss://one'] }).tls)
 })
 
+test('a user in one place and a password in another are one login', async () => {
+  const [rootNodes, ada] = [[{ url: 'redis://one' }], { username: 'ada' }]
+  for (const source of [
+    { cluster: ['redis://ada@one'], password: 'pw' },
+    { cluster: ['redis://ada@one'], password: () => 'pw' },
+    { cluster: ['redis://:pw@one'], ...ada },
+    { rootNodes, defaults: ada, password: () => 'pw' },
+    { rootNodes, defaults: ada, credentials: () => ({ ...ada, password: 'pw' }) },
+    { rootNodes, defaults: { password: 'pw' }, ...ada },
+  ]) {
+    const settings = settingsOf(source)
+
+    const { username, password } = (await settings.credentials?.()) ?? settings
+
+    assert.deepEqual([username, password], ['ada', 'pw'])
+  }
+})
+
 for (const [source, message] of [
   [{ cluster: [] }, /Expected `cluster` to be a list of one node or more; got an array/],
   [{ cluster: 'redis://one' }, /Expected `cluster` to be a list .*; got a string/],

@@ -32,4 +32,21 @@ function startupNode(node) {
   )
 }
 
-module.exports = { startupNodes }
+/**
+ * The login of the first of these places that has a password, if any has. A user who is named without one completes it.
+ *
+ * @param {import('./settings.js').Read[]} places
+ */
+function loginAmong(places) {
+  const login = places.find(hasPassword)
+  if (!login) return undefined
+  const alone = places.find((place) => place.username && !hasPassword(place))
+  const { username, password, credentials } = login
+  return { username: username || alone?.username, password, credentials }
+}
+
+function hasPassword({ password, credentials }) {
+  return (credentials ?? password ?? '') !== ''
+}
+
+module.exports = { loginAmong, startupNodes }

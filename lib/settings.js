@@ -2,7 +2,7 @@
 
 const net = require('node:net')
 const { unquoted } = require('./clients/url.js')
-const { startupNodes } = require('./cluster.js')
+const { loginAmong, startupNodes } = require('./cluster.js')
 const { Guarded, shown } = require('./guarded.js')
 const { tlsSettings } = require('./tls.js')
 
@@ -17,7 +17,7 @@ const { tlsSettings } = require('./tls.js')
  * @property {string} [path]
  * @property {number | string} [db]
  * @property {string} [username]
- * @property {string} [password]
+ * @property {string | (() => unknown)} [password]
  * @property {() => unknown} [credentials]
  * @property {boolean | object} [tls]
  * @property {unknown} [cluster]
@@ -140,7 +140,6 @@ function sentinels(read) {
 function clusterSettings(read) {
   const nodes = startupNodes(read.cluster)
   const ofAny = (name) => nodes.find((node) => isSet(node[name]))?.[name]
-  const login = isSet(read.password) || isSet(read.credentials) ? read : nodes.find(hasPassword)
   if (database(read.db) !== 0) {
     throw new TypeError(`Expected \`db\` to be 0 in a Cluster; got ${shown(read.db)}`)
   }
@@ -150,13 +149,9 @@ function clusterSettings(read) {
       ...(isSet(read.natMap) && { natMap: addressMap(read.natMap) }),
     }),
     db: 0,
-    ...authentication(login ?? read),
+    ...authentication(loginAmong([read, ...nodes]) ?? read),
     ...encryption({ tls: read.tls ?? ofAny('tls') }),
   })
-}
-
-function hasPassword({ password }) {
-  return isSet(password) && password !== ''
 }
 
 /** @returns {Record<string, Address>} */
@@ -194,6 +189,7 @@ function database(value) {
 }
 
 function authentication({ username, password, credentials }) {
+  if (typeof password === 'function') return { credentials: withPassword(username, password) }
   if (isSet(credentials)) {
     if (typeof credentials === 'function') return { credentials }
     // A password in its place may be a number.
@@ -205,6 +201,18 @@ function authentication({ username, password, credentials }) {
   // A user may have an empty password; without a user, that means no password.
   if (user) return { username: user, password: secret }
   return secret ? { password: secret } : {}
+}
+
+const askers = new WeakMap()
+
+/** Turns a function that returns a password into `credentials`: always the same, so that managers share a connection. */
+function withPassword(username, password) {
+  if (!askers.has(password)) askers.set(password, new Map())
+  const byUser = askers.get(password)
+  if (!byUser.has(username)) {
+    byUser.set(username, async () => ({ username, password: await password() }))
+  }
+  return byUser.get(username)
 }
 
 function encryption({ tls, path }) {

@@ -68,13 +68,7 @@ module.exports = {
     for (const name of KNOWN) settings[name] = input[name]
     // As ioredis does.
     if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
-    const { username, password, credentials, ...others } = redisOptions.translate(settings)
-    return {
-      ...others,
-      ...(typeof password === 'function'
-        ? { credentials: withPassword(username, password) }
-        : { username, password, credentials }),
-    }
+    return redisOptions.translate(settings)
   },
 
   prefix: (input) => input.keyPrefix ?? '',
@@ -154,18 +148,6 @@ function refuseValues({ username, password, credentials, keyPrefix, tls, host })
   }
   // For ioredis it takes precedence.
   if (tls?.host && tls.host !== host) return '`tls` has another `host`: pass it as `host`'
-}
-
-const askers = new WeakMap()
-
-/** Turns a function that returns a password into `credentials`: always the same, so that managers share a connection. */
-function withPassword(username, password) {
-  if (!askers.has(password)) askers.set(password, new Map())
-  const byUser = askers.get(password)
-  if (!byUser.has(username)) {
-    byUser.set(username, async () => ({ username, password: await password() }))
-  }
-  return byUser.get(username)
 }
 
 function quoted(name) {

@@ -1,5 +1,6 @@
 'use strict'
 
+const { loginAmong } = require('../cluster.js')
 const { refuseSocket } = require('./redis-4.js')
 const redisCluster = require('./redis-cluster.js')
 const { loginOf } = require('./redis-login.js')
@@ -60,16 +61,13 @@ function namesServer(node) {
 }
 
 const OF_NODES = ['url', 'socket', 'credentialsProvider']
-const LOGIN = ['username', 'password', 'credentials']
 
-/** Our own settings apply where `defaults` says nothing; a login is taken as a whole. */
+/** Our own settings apply where `defaults` says nothing. */
 function ofCluster(settings) {
   const said = redisCluster.read({ _options: settings })
-  const hasLogin = LOGIN.some((name) => said[name])
-  for (const name in said) {
-    if (!(hasLogin && LOGIN.includes(name))) said[name] ??= settings[name] || undefined
-  }
-  return { ...settings, ...said }
+  const login = loginAmong([said, settings])
+  for (const name in said) said[name] ??= settings[name] || undefined
+  return { ...settings, ...said, ...login }
 }
 
 const OF_SOCKET = ['host', 'port', 'family', 'path', 'tls']
