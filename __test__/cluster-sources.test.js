@@ -111,6 +111,13 @@ test('a user in one place and a password in another are one login', async () => 
   }
 })
 
+test('a node with rediss: is spoken to with TLS, and with the options in its socket', () => {
+  const rootNodes = [{ url: 'rediss://one', socket: { servername: 'two' } }]
+
+  assert.equal(settingsOf({ rootNodes }).tls.servername, 'two')
+  assert.ok(settingsOf({ cluster: ['rediss://one'], tls: false }).tls)
+})
+
 for (const [source, message] of [
   [{ cluster: [] }, /Expected `cluster` to be a list of one node or more; got an array/],
   [{ cluster: 'redis://one' }, /Expected `cluster` to be a list .*; got a string/],

@@ -63,6 +63,6 @@ function nodeOf({ url: text, socket, username, password }) {
     family: socket?.family ?? said.family,
     username: username ?? said.username,
     password: password ?? said.password,
-    tls: socket?.tls ? socket : said.tls,
+    tls: socket?.tls || said.tls ? (socket ?? true) : undefined,
   }
 }
