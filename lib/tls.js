@@ -40,8 +40,8 @@ const REFUSED = {
   socket: 'pass `host` and `port`',
 }
 
-/** What `tls.connect` passes on itself, and so do some programs. */
-const DEFAULTS = { ciphers: tls.DEFAULT_CIPHERS, ecdhCurve: 'auto' }
+/** Values that mean to Node what it does anyway. */
+const DEFAULTS = { ciphers: [tls.DEFAULT_CIPHERS, ''], ecdhCurve: ['auto'], localAddress: [''] }
 
 /** What options mean that have been read: a client certificate takes milliseconds. */
 const known = new WeakMap()
@@ -84,6 +84,10 @@ function settingsOf(given) {
     rejectUnauthorized: process.env.NODE_TLS_REJECT_UNAUTHORIZED !== '0',
     ...given,
   }
+  // An empty list says nothing, except that of `ca`, with which Node trusts nobody.
+  for (const [name, value] of Object.entries(options)) {
+    if (name !== 'ca' && Array.isArray(value) && value.length === 0) options[name] = undefined
+  }
   refuse(options)
   const { ca, pfx, servername } = options
   // Of a `pfx`, nobody said that the certificates beside ours are authorities.
@@ -113,7 +117,7 @@ function refuse(options) {
   for (const name of Object.keys(REFUSED)) {
     const value = options[name]
     if (value === undefined || value === null || value === false) continue
-    if (value === DEFAULTS[name]) continue
+    if (DEFAULTS[name]?.includes(value)) continue
     throw new TypeError(`The TLS option \`${name}\` is not supported: ${REFUSED[name]}`)
   }
 }

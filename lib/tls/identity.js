@@ -22,13 +22,13 @@ const { readPfx } = require('./pfx.js')
  * @returns {Identity}
  */
 function identity({ cert, key, passphrase, pfx }, authorities) {
+  if (!cert && !key && !isSet(pfx)) return { authorities: [] }
   if (isSet(passphrase) && typeof passphrase !== 'string') {
     throw new TypeError(
       `Expected the TLS option \`passphrase\` to be a string; got ${typeof passphrase}`,
     )
   }
   if (isSet(pfx)) return readPfx(listOf(pfx).at(-1), passphrase)
-  if (!cert && !key) return { authorities: [] }
   if (!cert || !key) throw new TypeError('Expected the TLS options `cert` and `key` together')
 
   const chains = listOf(cert).map(chain)
