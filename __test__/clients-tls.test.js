@@ -312,3 +312,10 @@ test('a certificate that is none is refused, and so is half an identity', () => 
 test('TLS over a unix socket is refused', () => {
   assert.throws(() => toSource({ path: '/a', tls: true }), { name: 'TypeError', message: /unix/ })
 })
+
+test('a NaN among the options does not make them count as changed', () => {
+  const socket = { ...address(redis), tls: true, keepAliveInitialDelay: NaN }
+  const source = toSource(require('redis-5').createClient({ socket }))
+
+  assert.equal(source.settings(), source.settings())
+})
