@@ -5,11 +5,12 @@
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
-const { constants, createPrivateKey } = require('node:crypto')
+const { constants, createPrivateKey, X509Certificate } = require('node:crypto')
 const { after, before, test } = require('node:test')
 const tls = require('node:tls')
 
 const distLock = require('..')
+const { toSource } = require('../lib/source.js')
 const { certificates } = require('./support/certificates.js')
 const { startRedis } = require('./support/redis.js')
 const { answersNode, knowsPartialChains, takesAddresses } = require('./support/tls.js')
@@ -252,6 +253,17 @@ test('checkServerIdentity can follow the chain of a server, as in Node', async (
   assert.ok(await givesLock(redis.tlsPort, options))
 
   for (const chain of chains) assert.deepEqual(chain, ['server', 'dist-lock test ca'])
+})
+
+test('the default authorities are parsed once for all calls of checkServerIdentity', (t) => {
+  const { judge } = toSource({ host: 'one', tls: { checkServerIdentity() {} } }).settings().tls
+  const { mock } = t.mock.method(X509Certificate.prototype, 'checkIssued')
+  const lastAuthority = () => {
+    judge('one', new X509Certificate(server.cert).raw)
+    return mock.calls.at(-1).arguments[0]
+  }
+
+  assert.ok(lastAuthority() === lastAuthority())
 })
 
 test('a checkServerIdentity that throws refuses the server, and does not end the program', async () => {

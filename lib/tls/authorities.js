@@ -2,7 +2,7 @@
 
 const { readFileSync } = require('node:fs')
 const tls = require('node:tls')
-const { certificatesIn, textOf, whyNot } = require('./pem.js')
+const { certificatesIn, readAll, textOf, whyNot } = require('./pem.js')
 
 /**
  * The authorities that the option `ca` names, each as plain PEM.
@@ -38,7 +38,13 @@ function defaultAuthorities() {
   return last.settings
 }
 
-/** The authorities that Node trusts by default, as PEM texts. */
+/** The authorities that Node trusts by default. To parse them takes long, so that is done once for each list. */
+function defaultCertificates() {
+  defaultAuthorities()
+  return (last.certificates ??= readAll(trustedByDefault()))
+}
+
+/** The same as PEM texts. */
 function trustedByDefault() {
   return [...defaultList(), ...authoritiesIn(process.env.NODE_EXTRA_CA_CERTS)]
 }
@@ -71,4 +77,4 @@ function isChosen(list) {
   return !tls.rootCertificates.every((one) => kept.has(one))
 }
 
-module.exports = { authorities, defaultAuthorities, trustedByDefault }
+module.exports = { authorities, defaultAuthorities, defaultCertificates }

@@ -3,7 +3,7 @@
 const { X509Certificate } = require('node:crypto')
 const tls = require('node:tls')
 const { shown } = require('../guarded.js')
-const { trustedByDefault } = require('./authorities.js')
+const { defaultCertificates } = require('./authorities.js')
 const { issuersOf } = require('./chain.js')
 const { readAll } = require('./pem.js')
 
@@ -54,7 +54,7 @@ function described(certificates, trusted) {
     chain.push(new X509Certificate(rest))
   }
   const [own, ...others] = chain
-  const authorities = readAll(trusted.length > 0 ? trusted : trustedByDefault())
+  const authorities = trusted.length > 0 ? readAll(trusted) : defaultCertificates()
   const issuers = issuersOf(own, [...others, ...authorities])
   const all = [own, ...issuers].map((one) => one.toLegacyObject())
   all.forEach((one, at) => (one.issuerCertificate = all[at + 1] ?? one))
