@@ -20,6 +20,8 @@ export type Source = SourceOfOne | readonly SourceOfOne[]
  * - `redis+cluster://[[username]:password@]host[:port][,host[:port]…]`: a Cluster, found through some of its
  *   nodes; also `valkey+cluster:`, and with TLS `rediss+cluster:`, `valkeys+cluster:`
  * - `memory:` or `memory:name`: no server; locks between the threads of this process
+ *
+ * Special characters in a password are percent-encoded. In a parameter, so is `+`, which stands for a space there.
  */
 export type SourceOfOne = Client | Settings | ClientOptions | Url | string
 
@@ -272,17 +274,19 @@ export interface CommonSettings {
   username?: string
 
   /**
-   * The password, or a function that returns it, called for every connection: for tokens that expire.
+   * The password, or a function that returns it, called for every connection: for tokens that expire. It gets no
+   * `this`, so bind a method.
    * @default none
    */
-  password?: string | (() => string | Promise<string>)
+  password?: string | ((this: void) => string | Promise<string>)
 
   /**
    * Called for every connection; returns both user and password, instead of `username` and `password`. If Redis
-   * refuses them it is called again, until the deadline of the call that needs the connection.
+   * refuses them it is called again, until the deadline of the call that needs the connection. It gets no `this`, so bind
+   * a method.
    * @default none
    */
-  credentials?: () => Credentials | Promise<Credentials>
+  credentials?: (this: void) => Credentials | Promise<Credentials>
 
   /**
    * A prefix of every key that is not part of `lock.key`, like the key prefix of a client. Set it if other
