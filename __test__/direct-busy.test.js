@@ -157,3 +157,18 @@ test('a deadline ends a call whose reply the blocked event loop cannot read', as
   assert.ok([true, 'ERR_LOCK_UNKNOWN'].includes(outcome), String(outcome))
   await eventually(async () => (await redis.command('EXISTS', 'lock:deadline')) === 0, 'released')
 })
+
+test('a thread that is busy twice in a row does not take the server for silent', async () => {
+  const locks = distLock(redis.url, { commandTimeout: 1000 })
+  const held = await locks.acquire('twice')
+  await turn()
+
+  const first = locks.getAcquiredLock('twice')
+  await new Promise(process.nextTick)
+  block(700)
+  // By then, the first answer has been read and the release is sent.
+  setImmediate(block, 1100)
+  await first
+
+  assert.equal(await held.release(), true)
+})

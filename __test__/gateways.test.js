@@ -163,3 +163,28 @@ test('a server with a single database is asked for no other', async (t) => {
   })
   assert.match(error.message, /SELECT/)
 })
+
+test("a gateway's own error is no refusal by Redis: the call tries again", async (t) => {
+  let failures = 3
+  const fails = ([name]) => (name === 'EVALSHA' && failures-- > 0 ? 'upstream failure' : undefined)
+  const gateway = await startGateway(t, redis, fails)
+
+  const lock = await distLock(gateway.url).acquire('behind a gateway', { timeout: AT_ONCE })
+
+  assert.ok(failures < 0)
+  assert.equal(await lock.release(), true)
+})
+
+test('no step is sent to a replica that refused to say who it is, and may have taken over since', async (t) => {
+  const heard = []
+  const gateway = await startGateway(t, redis, ([name]) => {
+    heard.push(name)
+    const isReplica = name === 'EVAL' && heard.filter((one) => one === 'EVAL').length <= 2
+    return isReplica ? 'MASTERDOWN Link with MASTER is down' : undefined
+  })
+
+  await distLock(gateway.url).acquire('after a promotion')
+
+  const before = heard.slice(0, heard.indexOf('EVALSHA'))
+  assert.ok(before.filter((one) => one === 'EVAL').length > 2, before.join())
+})

@@ -8,7 +8,7 @@ use crate::backend::{
     Acquired, AcquiredAll, Beat, Handed, Held, Holder, Listing, Message, Queued, Released, Sharing,
     Text, Ticket, Token, View,
 };
-use crate::error::{Error, Result};
+use crate::error::{Cause, Error, Result};
 
 /// A reply, or the error the server sent in its place.
 pub fn reply(value: Value) -> Result<Value> {
@@ -30,6 +30,11 @@ fn refusal(error: &ServerError) -> Error {
         "PERMITS" => Error::Permits(Sharing::of(message.parse().unwrap_or_default())),
         "ERR" if FORBIDDEN.iter().any(|refusal| message.contains(refusal)) => {
             Error::Redis { code: "NOPERM".into(), message: message.to_owned() }
+        }
+        // Redis's codes are in capitals. A gateway that has no reply ("upstream failure") may have passed the step on,
+        // unlike one that does not know it ("unsupported command").
+        word if word.starts_with(char::is_lowercase) && !message.starts_with("command") => {
+            Error::Unknown(Cause::new(format!("a gateway said: {word} {message}")))
         }
         code => Error::Redis { code: code.to_owned(), message: message.to_owned() },
     }
@@ -60,7 +65,7 @@ pub fn explain(error: Error) -> Error {
 
 /// Whether the server refuses every script for now, whatever the keys are.
 pub fn is_not_ready(error: &Error) -> bool {
-    matches!(error.redis_code(), Some("LOADING" | "BUSY"))
+    matches!(error.redis_code(), Some("LOADING" | "BUSY" | "MASTERDOWN"))
 }
 
 /// Whether this message says that the server does not know a command.

@@ -35,7 +35,7 @@ pub async fn first<T, E, F: Future<Output = Result<T, E>>>(
 /// The first outcome, be it a failure. Another attempt begins when the first has taken `alone`, and then after pauses that
 /// double twice: the network may have lost what was sent, and be well again. The first and the latest ones go on.
 ///
-/// A server that `is_busy` has seven times as long for the first, and the pauses go on doubling.
+/// A server that `is_busy` has seven times as long for the first, and then pauses twice as long as others.
 pub async fn again<F: Future>(
     mut attempt: impl FnMut() -> F,
     alone: Duration,
@@ -54,9 +54,7 @@ pub async fn again<F: Future>(
             (outcome, ..) = select_all(&mut tried) => return outcome,
             () = sleep(pause) => pause *= 2,
         }
-        if !is_busy() {
-            pause = pause.min(4 * alone);
-        }
+        pause = pause.min(if is_busy() { 8 } else { 4 } * alone);
     }
 }
 
@@ -72,14 +70,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silent_server_is_asked_again_at_steady_times_and_a_busy_one_seldom() {
         let alone = Duration::from_secs(1);
-        for (is_busy, expected) in [(false, &[0, 1, 3, 7, 11, 15][..]), (true, &[0, 7, 15])] {
+        for (is_busy, expected) in
+            [(false, &[0, 1, 3, 7, 11, 15, 19, 23][..]), (true, &[0, 7, 15, 23])]
+        {
             let (began, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
                 times.push(began.elapsed().as_secs());
                 pending::<()>()
             };
 
-            assert!(timeout(16 * alone, again(attempt, alone, || is_busy)).await.is_err());
+            assert!(timeout(24 * alone, again(attempt, alone, || is_busy)).await.is_err());
 
             assert_eq!(times, expected);
         }

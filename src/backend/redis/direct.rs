@@ -236,18 +236,19 @@ impl Direct {
     /// Whether a reply seems to be overdue, or the server is silent for suspiciously long. Only the link's own thread asks.
     pub fn is_overdue(&self) -> bool {
         let mut traffic = self.traffic();
-        traffic.looked = Instant::now();
-        let Phase::Open(Link { wire, .. }) = &traffic.phase else { return false };
         let (limit, now) = (self.opener.settings.command_timeout, Moment::now());
+        (traffic.looked, traffic.judged) = (Instant::now(), now);
+        let Phase::Open(Link { wire, .. }) = &traffic.phase else { return false };
         wire.is_silent(now) || wire.check(limit, now).is_err()
     }
 
     /// Gives the connection up if there is nothing to wait for any more, or finds out whether the server
-    /// answers over a new one. Only for a thread that has read all that has arrived.
+    /// answers over a new one. Only for a thread that has read all that had arrived when it
+    /// [last asked](Self::is_overdue): it may have been blocked since.
     pub fn check(self: &Arc<Self>) {
         let mut traffic = self.traffic();
         let Phase::Open(Link { wire, .. }) = &traffic.phase else { return };
-        let now = Moment::now();
+        let now = traffic.judged;
         if let Err(cause) = wire.check(self.opener.settings.command_timeout, now) {
             drop(traffic);
             self.hang_up(cause);

@@ -53,6 +53,10 @@ const ALONE: Duration = Duration::from_millis(500);
 /// A server that has refused to write so lately does so still, if a new connection leads to it.
 const LATELY: Duration = Duration::from_secs(10);
 
+/// A connection that was silent for this long is replaced: load balancers forget it after four minutes.
+/// Keepalive prevents that, but not while a machine sleeps or a host freezes its programs.
+const FORGOTTEN: Duration = Duration::from_secs(200);
+
 /// Makes connections with the same settings.
 #[derive(Debug)]
 pub struct Opener {
@@ -167,6 +171,8 @@ impl Opener {
                 .filter(|at| !self.primary.is_named() && Moment::now() - *at < LATELY),
             is_divided: server.is_divided,
             replication: self.settings.replication.as_ref(),
+            // A renewal could not open another one while the event loop is blocked.
+            forgotten: (!self.settings.asks_program()).then_some(FORGOTTEN),
         }
     }
 

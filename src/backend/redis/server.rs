@@ -7,7 +7,7 @@
 //!
 //! **One address may stand for a whole Cluster.** It refuses the first trial, whose keys lie in
 //! different slots. Then the trial is repeated with keys of the first and the last slot, and steps
-//! use the same keys as in a Cluster (`by_slot` in `batch.rs`), so that processes share a queue
+//! use the same keys as in a Cluster (`by_slot` in `pending.rs`), so that processes share a queue
 //! whichever way they connect. We cannot subscribe to the nodes behind the address. So a message
 //! only makes a waiter ask, and scripts count now and then whether their node's messages reach us;
 //! if not, this process polls.

@@ -22,10 +22,6 @@ use crate::backend::Text;
 use crate::clock::Moment;
 use crate::error::{Cause, Error};
 
-/// A connection that was silent for this long is replaced: load balancers forget it after four minutes.
-/// Keepalive prevents that, but not while a machine sleeps or a host freezes its programs.
-const FORGOTTEN: Duration = Duration::from_secs(200);
-
 /// A server that is busy for a moment answers in this time. After it, and after twice the time that the last
 /// answer took, the connection may be dead; and after the longest in any case.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -81,6 +77,8 @@ pub struct Terms<'t> {
     pub is_divided: bool,
     /// How grants are proven, if they are.
     pub replication: Option<&'t Replication>,
+    /// After how long a silence a connection is replaced, if ever.
+    pub forgotten: Option<Duration>,
 }
 
 /// A command that has no reply yet.
@@ -299,9 +297,10 @@ impl Wire {
     }
 
     /// Whether nothing is under way, and the next step needs a new connection: the network may have
-    /// [forgotten](FORGOTTEN) this one, or it leads to a replica though a later one has found the primary.
+    /// [forgotten](Terms::forgotten) this one, or it leads to a replica though a later one has found the primary.
     pub fn is_spent(&self, terms: Terms<'_>, now: Moment) -> bool {
-        self.is_quiet() && (self.silence(now) >= FORGOTTEN || self.is_replica && !terms.is_replica)
+        let is_forgotten = terms.forgotten.is_some_and(|after| self.silence(now) >= after);
+        self.is_quiet() && (is_forgotten || self.is_replica && !terms.is_replica)
     }
 
     /// How long nothing was sent.

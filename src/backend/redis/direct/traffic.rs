@@ -24,6 +24,8 @@ pub struct Traffic {
     pub probe: Option<Task>,
     /// When the thread last looked at the link.
     pub looked: Instant,
+    /// When its thread last asked whether a reply is overdue.
+    pub judged: Moment,
     /// When others last asked in its place.
     pub relieved: Moment,
     /// Looks whether the thread is busy.
@@ -49,6 +51,7 @@ impl Traffic {
             leaving: None,
             probe: None,
             looked: Instant::now(),
+            judged: Moment::now(),
             relieved: Moment::now(),
             watch: None,
         }

@@ -16,19 +16,33 @@ impl Ask for Silent {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn credentials_that_never_come_do_not_keep_a_subscription_from_being_tried_again() {
+fn opener(credentials: Credentials) -> Opener {
     let settings = Settings {
         target: Target::Server(Endpoint::Unix("/nowhere".into())),
         database: 0,
-        credentials: Credentials::Asked(Provider(Arc::new(Silent))),
+        credentials,
         tls: None,
         connect_timeout: Duration::from_secs(5),
         command_timeout: Duration::from_secs(1),
         settle_time: Duration::ZERO,
         replication: None,
     };
-    let opener = Opener::new(settings).unwrap();
+    Opener::new(settings).unwrap()
+}
+
+fn asked() -> Credentials {
+    Credentials::Asked(Provider(Arc::new(Silent)))
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_kept_if_the_program_would_have_to_help_with_the_next() {
+    assert_eq!(opener(Credentials::None).terms().forgotten, Some(FORGOTTEN));
+    assert_eq!(opener(asked()).terms().forgotten, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_that_never_come_do_not_keep_a_subscription_from_being_tried_again() {
+    let opener = opener(asked());
 
     let subscribed = timeout(Duration::from_secs(6), opener.subscribed(redis::cmd("PING"))).await;
 

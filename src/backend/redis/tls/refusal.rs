@@ -129,7 +129,7 @@ pub fn of_issuer(
         UnsupportedSignatureAlgorithmContext(_)
         | UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
             "its certificate is signed in a way that is not supported: use RSA with 2048 bits or \
-             more, ECDSA with P-256 or P-384, or Ed25519, and SHA-256 or better"
+             more (without PSS), ECDSA with P-256 or P-384, or Ed25519, and SHA-256 or SHA-384"
                 .into()
         }
         other => format!("its certificate breaks the rules: {}", in_words(other)),

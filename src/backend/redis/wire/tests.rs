@@ -15,12 +15,26 @@ type Answer = Receiver<crate::Result<Value>>;
 
 fn terms(replication: Option<&Replication>) -> Terms<'_> {
     let dialect = Dialect { queue: true, met_version_2: false, in_full: false, process: "p" };
-    Terms { dialect, is_replica: false, refused: None, is_divided: false, replication }
+    Terms {
+        dialect,
+        is_replica: false,
+        refused: None,
+        is_divided: false,
+        replication,
+        forgotten: None,
+    }
 }
 
 const fn plain() -> Terms<'static> {
     let dialect = Dialect { queue: true, met_version_2: false, in_full: false, process: "p" };
-    Terms { dialect, is_replica: false, refused: None, is_divided: false, replication: None }
+    Terms {
+        dialect,
+        is_replica: false,
+        refused: None,
+        is_divided: false,
+        replication: None,
+        forgotten: None,
+    }
 }
 
 fn release(id: &str) -> (Vec<Pending>, Answer) {
@@ -53,7 +67,8 @@ fn a_connection_on_which_no_step_was_sent_is_forgotten_like_others() {
     drop(answer);
     wire.send(steps, Vec::new(), plain(), now);
 
-    assert_eq!(wire.silence(now + FORGOTTEN), FORGOTTEN);
+    let after = Duration::from_secs(200);
+    assert_eq!(wire.silence(now + after), after);
 }
 
 #[test]
@@ -175,6 +190,18 @@ fn a_connection_to_a_replica_is_spent_once_another_has_found_the_primary() {
     assert!(!wire.is_spent(Terms { is_replica: true, ..plain() }, now));
     assert!(wire.is_spent(plain(), now));
     assert!(!Wire::default().is_spent(Terms { is_replica: true, ..plain() }, now));
+}
+
+#[test]
+fn a_connection_is_spent_after_a_long_silence_unless_it_is_to_be_kept() {
+    let (mut wire, _answer, now) = asked();
+    wire.receive(b":1\r\n", plain(), now).unwrap();
+    let after = Duration::from_secs(200);
+    let forgets = Terms { forgotten: Some(after), ..plain() };
+
+    assert!(!wire.is_spent(forgets, now + after / 2));
+    assert!(wire.is_spent(forgets, now + after));
+    assert!(!wire.is_spent(plain(), now + after));
 }
 
 #[test]
