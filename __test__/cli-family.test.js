@@ -10,6 +10,7 @@ const { test } = require('node:test')
 const { setImmediate: turn } = require('node:timers/promises')
 const { Child } = require('../lib/cli/child.js')
 const { Family } = require('../lib/cli/family.js')
+const { eventually } = require('./support/outcome.js')
 
 /** Starts a shell that ends as the process does that it has started, and returns it with its family. */
 async function startFamily(t) {
@@ -94,4 +95,19 @@ test('what was just starting when the command was killed is killed, too', async 
   await child.ended
 
   assert.equal(kills(), 2)
+})
+
+test('without a terminal, what has left the process group and lost its parent is known', async (t) => {
+  if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
+  const script = `timeout 10 sh -c 'echo runs; exec sleep 10'; exit`
+  const child = spawn('sh', ['-c', script], { detached: true })
+  const family = new Family(child.pid, true)
+  await once(child.stdout, 'data')
+
+  child.kill()
+  await once(child, 'exit')
+
+  assert.ok(family.hasSurvivors())
+  family.signal('SIGKILL')
+  await eventually(() => !family.hasSurvivors(), 'all of it ends')
 })

@@ -9,7 +9,7 @@ const { onPause } = require('./signals.js')
 
 /** On a terminal, the command stays in our process group: only the one in front may read the keys. */
 const hasTerminal = [0, 1, 2].some((fd) => tty.isatty(fd))
-/** Elsewhere it gets a group of its own, so that signals reach what it is just starting, too. */
+/** Elsewhere it gets a group and a session of its own, so that signals reach what it is just starting, too. */
 const hasGroup = !hasTerminal && process.platform !== 'win32'
 
 /** Ctrl-C and Ctrl-\ reach the command by themselves, unless it has left our process group, as timeout(1) does. */

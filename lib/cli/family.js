@@ -12,6 +12,8 @@ class Family {
   #command
   /** The group that the command leads, until all in it have ended: then its id may be used again. */
   #group
+  /** The same for its session, in which those stay that only leave the group. Only Linux tells who is in it. */
+  #session
   /** Our own process group, which gets the keys of the terminal. */
   #ours
   /** What was last seen of each process, by its id. */
@@ -20,14 +22,15 @@ class Family {
 
   /**
    * @param {number} command   its process id
-   * @param {boolean} leadsGroup   whether it has a process group of its own
+   * @param {boolean} leadsGroup   whether it has a process group and a session of its own
    * @param {string} [mark]   a text that only its environment has: in our process group, that tells whose an orphan is
    */
   constructor(command, leadsGroup, mark) {
     this.#mark = mark
     this.#command = command
     this.#group = leadsGroup ? command : undefined
-    this.#known = new Map([[command, { group: this.#group }]])
+    this.#session = this.#group
+    this.#known = new Map([[command, { group: this.#group, session: this.#session }]])
   }
 
   /**
@@ -78,7 +81,9 @@ class Family {
     if (this.#group && !isAlive(this.#group, all)) this.#group = undefined
 
     const living = [...all].filter(([, { hasEnded }]) => !hasEnded)
-    const isKnown = ([pid, { group, started }]) => {
+    if (!living.some(([, { session }]) => session === this.#session)) this.#session = undefined
+    const isKnown = ([pid, { group, session, started }]) => {
+      if (this.#session && session === this.#session) return true
       const before = this.#known.get(pid)
       // Ids are used again.
       const isSame = before && (before.started ?? started) === started
@@ -122,19 +127,17 @@ function exists(pid) {
 }
 
 /**
- * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, started: string }} Seen
+ * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number, started: string }} Seen
  * @returns {Map<number, Seen> | undefined} all processes by their ids, if they can be listed: on Windows, they cannot
  */
 function processes() {
   if (process.platform === 'win32') return
   const rows = fs.existsSync('/proc/self/stat') ? fromProc() : fromPs()
-  const all = rows.map(([pid, state, parent, group, ...started]) => {
+  const all = rows.map(([pid, state, parent, group, session, ...started]) => {
     const hasEnded = /^[ZX]/.test(state)
     const isStopped = /^[Tt]/.test(state)
-    return [
-      +pid,
-      { hasEnded, isStopped, parent: +parent, group: +group, started: started.join(' ') },
-    ]
+    const ids = { parent: +parent, group: +group, session: +session }
+    return [+pid, { hasEnded, isStopped, ...ids, started: started.join(' ') }]
   })
   const list = new Map(all)
   return list.has(process.pid) ? list : undefined
@@ -157,7 +160,7 @@ function readStat(pid) {
     const stat = fs.readFileSync(`/proc/${pid}/stat`, 'latin1')
     // Before that comes the name of the program, which may contain anything.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return [[pid, ...fields.slice(0, 3), fields[19]]]
+    return [[pid, ...fields.slice(0, 4), fields[19]]]
   } catch {
     return []
   }
@@ -169,7 +172,9 @@ function fromPs() {
   const { status, stdout } = spawnSync('ps', args, { encoding: 'utf8' })
   // Ctrl-C may have ended it halfway.
   if (status !== 0) return []
-  return stdout.split('\n').map((line) => line.trim().split(/\s+/))
+  const rows = stdout.split('\n').map((line) => line.trim().split(/\s+/))
+  // The ps of macOS does not tell the id of a session.
+  return rows.map((row) => [...row.slice(0, 4), 0, ...row.slice(4)])
 }
 
 module.exports = { Family }
