@@ -9,7 +9,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { test } = require('node:test')
 const distLock = require('..')
-const { cli, hasTerminals, shellOnTerminal } = require('./support/cli.js')
+const { cli, cliOnTerminal, hasTerminals, shellOnTerminal } = require('./support/cli.js')
 const { eventually } = require('./support/outcome.js')
 const { startProxy } = require('./support/proxy.js')
 const { sharedRedis } = require('./support/redis.js')
@@ -17,6 +17,7 @@ const { sharedRedis } = require('./support/redis.js')
 const redis = sharedRedis()
 
 const WORK = ['sh', '-c', 'echo works; read end; exit 3']
+const [CTRL_S, CTRL_Q] = ['\x13', '\x11']
 
 /** Runs a command that ends while Redis cannot be reached. */
 async function endCutOff(t, ...args) {
@@ -107,3 +108,23 @@ test('when its terminal is closed, it ends with the exit code of the command', a
   await eventually(() => code() !== '', 'it ends')
   assert.equal(code(), '3\n')
 })
+
+for (const minHold of ['0', '2s']) {
+  test(`a terminal that takes no output does not keep the lock beyond --min-hold ${minHold}`, async (t) => {
+    if (!hasTerminals) return t.skip('there is no script(1) here')
+    const options = ['--verbose', '--url', redis.url, '--ttl', '1s', '--min-hold', minHold]
+    const running = cliOnTerminal(t, ['run', ...options, 'stalled', '--', ...WORK])
+    await running.said('works')
+
+    running.child.stdin.write(`${CTRL_S}end\n`)
+
+    await eventually(
+      async () => (await redis.command('EXISTS', 'lock:stalled')) === 0,
+      'it is free',
+    )
+    running.child.stdin.write(CTRL_Q)
+    const { code, stdout } = await running
+    assert.equal(code, 3)
+    assert.match(stdout, /the command ended with 3/)
+  })
+}

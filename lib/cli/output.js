@@ -23,13 +23,17 @@ const INTERVAL = 10
  * Writes to one of our outputs. Not through `process.stdout`, except on a terminal: Node makes a pipe non-blocking,
  * for everybody who writes to it. Most programs then lose what does not fit into it, and `run` shares its outputs with
  * a command, or with that of another `run`.
+ *
+ * On a terminal, Node's streams block this thread until the text is taken, which after Ctrl-S may be never. `run` must
+ * stop its command even then, so stderr uses one only on Windows, whose console does not take UTF-8.
  */
 class Output {
   /** Fulfilled when all has been written. */
   written = Promise.resolve()
   #fd
-  #name
   #failed
+  /** Node's own, if that is used. */
+  #stream
   /** What is not written yet. */
   #texts = []
   #hasEnded = false
@@ -41,10 +45,11 @@ class Output {
    */
   constructor(fd, name, failed) {
     this.#fd = fd
-    this.#name = name
     this.#failed = failed
     this.isTTY = tty.isatty(fd)
-    if (this.isTTY) process[name].on('error', failed)
+    if (this.isTTY && (name === 'stdout' || process.platform === 'win32')) {
+      this.#stream = process[name].on('error', failed)
+    }
   }
 
   /** Starts at once, if it can: a command that is run next may write to the same place. */
@@ -87,8 +92,7 @@ class Output {
   }
 
   async #write(text) {
-    if (this.isTTY)
-      return new Promise((resolve) => process[this.#name].write(text, () => resolve()))
+    if (this.#stream) return new Promise((resolve) => this.#stream.write(text, () => resolve()))
     let rest = Buffer.from(text)
     while (rest.length > 0) {
       try {

@@ -134,6 +134,8 @@ async function execute({ values, positionals, command }) {
     return await hold(lock, child, command, request, tell, interrupt.signal)
   } finally {
     restore()
+    // Ends renewal now: the exit waits until stderr is written, which may be never.
+    locks.close().catch(() => {})
   }
 }
 
@@ -261,8 +263,8 @@ async function hold(lock, child, command, request, tell, signal) {
 }
 
 /**
- * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself, since nobody
- * renews it once we have ended. Returns whether it counts as gone before the command had ended. A failure does not
+ * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself, once `execute`
+ * has closed the manager. Returns whether it counts as gone before the command had ended. A failure does not
  * make the command fail: the ttl ends the lock.
  */
 async function letGo(lock, left, { ttl }, tell, signal) {
