@@ -5,7 +5,9 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('..')
-const { cliHere } = require('./support/cli.js')
+const { cli, cliHere } = require('./support/cli.js')
+const { eventually } = require('./support/outcome.js')
+const { startProxy } = require('./support/proxy.js')
 const { startRedis } = require('./support/redis.js')
 
 test('of many who held a lock, some are named, and with --json all', async () => {
@@ -40,4 +42,16 @@ test('a lock that has no owner is released without naming one', async (t) => {
   const { stdout } = await cliHere(['release', '--url', redis.url, 'a'])
 
   assert.equal(stdout, 'released a\n')
+})
+
+test('of independent servers, one that is slower than the majority is told, too', async (t) => {
+  const [first, second, far] = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
+  for (const server of [first, second, far]) await server.command('HSET', 'lock:a', 'id', 'x')
+  const proxy = await startProxy(t, far)
+
+  const releasing = cli(t, ['release', '--url', `${first.url} ${second.url} ${proxy.url}`, 'a'])
+  proxy.delay.reply = releasing.said('released a')
+
+  assert.equal((await releasing).code, 0)
+  await eventually(async () => (await far.command('EXISTS', 'lock:a')) === 0, 'it is told')
 })

@@ -1,5 +1,6 @@
 'use strict'
 
+const { setTimeout: sleep } = require('node:timers/promises')
 const { printableJson } = require('../../printable.js')
 const { queryOne } = require('../../web/query.js')
 const { number } = require('../arguments.js')
@@ -35,6 +36,9 @@ Exit codes:
 
 const options = { ...CONNECTION_OPTIONS, token: { type: 'string' } }
 
+/** Milliseconds that the rest of independent servers get once a majority has answered: we may still be connecting. */
+const FOR_THE_REST = 1000
+
 /** @returns {Promise<number>} the exit code */
 async function execute({ values, positionals }) {
   const [name, ...others] = positionals
@@ -53,6 +57,7 @@ async function execute({ values, positionals }) {
     ? `released ${shown(name)}${whose}`
     : (refusal ?? `${shown(name)} has just been released`)
   stdout.writeLines([values.json ? printableJson({ name, released, held }, 2) : inLetters])
+  if (released && manager.source.settings().members) await sleep(FOR_THE_REST)
   return released ? exitCodes.OK : exitCodes.NO
 }
 
