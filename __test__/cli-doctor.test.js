@@ -326,3 +326,15 @@ test('without a command it lists them, with 64, and it knows its version', async
   assert.match(unknown.stderr, /there is no command "runn"/)
   assert.equal(its.stdout, `${version}\n`)
 })
+
+test('a Sentinel of Valkey, whose INFO has other names, is told from a server', async (t) => {
+  const info = '# Server\r\nvalkey_version:8.0.1\r\nserver_mode:sentinel\r\n'
+  const { url } = await startGateway(t, redis, ([name]) =>
+    name === 'INFO' ? ['ECHO', info] : undefined,
+  )
+
+  const { code, byName } = await findings(t, url)
+
+  assert.equal(code, 1)
+  assert.match(byName.role.message, /^this is a Sentinel/)
+})

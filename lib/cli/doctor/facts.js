@@ -67,6 +67,8 @@ async function describe(manager) {
 function readServer(text) {
   const address = /^# Primary (.+)/.exec(text)?.[1]
   const { refusal, silence, ...info } = fields(text)
+  // Valkey's name for it.
+  if (info.server_mode) info.redis_mode = info.server_mode
   return refusal || silence ? { address, refusal, silence } : { address, info }
 }
 
