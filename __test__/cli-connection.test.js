@@ -3,6 +3,7 @@
 // Which Redis `dist-lock` connects to, and as whom.
 
 const assert = require('node:assert/strict')
+const { execFile } = require('node:child_process')
 const { test } = require('node:test')
 const { advice } = require('../lib/cli/advice.js')
 const { address, connect } = require('../lib/cli/connection.js')
@@ -191,6 +192,22 @@ test('a server that wants a client certificate gets it from files', async (t) =>
   assert.match(missing.stderr, /^dist-lock: Expected --key to be a file that can be read/)
   assert.deepEqual([without.code, half.code, missing.code], [69, 64, 64])
   assert.deepEqual([right.code, right.stderr], [0, ''])
+})
+
+test('a key from a pipe serves several servers, and the advice after an error', async (t) => {
+  const { ca, server, client } = certificates()
+  const options = { password: 'hunter2', tls: { certificate: server, authClients: 'yes' } }
+  const servers = await Promise.all([startRedis(t, options), startRedis(t, options)])
+  const DIST_LOCK_URL = servers.map(({ tlsPort }) => `rediss://127.0.0.1:${tlsPort}`).join(' ')
+  const env = { ...process.env, NODE_EXTRA_CA_CERTS: ca.certFile, DIST_LOCK_URL }
+  const script = 'cat "$0" | "$@" --key /dev/stdin'
+  const ls = [process.execPath, require.resolve('../bin/dist-lock.js'), 'ls']
+  const args = ['-c', script, client.keyFile, ...ls, '--cert', client.certFile]
+
+  const { code, message } = await new Promise((resolve) => execFile('sh', args, { env }, resolve))
+
+  assert.equal(code, 69)
+  assert.match(message, /^The password for .* is read from DIST_LOCK_PASSWORD/m)
 })
 
 test('a client certificate for a server without TLS is a mistake', () => {

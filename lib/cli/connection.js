@@ -83,9 +83,13 @@ function certificate({ tls, sentinelTLS }, values) {
   return { tls: pair, sentinelTLS: sentinelTLS && pair }
 }
 
+/** What was read, by the name of the file: a pipe can be read only once. */
+const files = new Map()
+
 function readFile(name, file) {
   try {
-    return fs.readFileSync(file)
+    if (!files.has(file)) files.set(file, fs.readFileSync(file))
+    return files.get(file)
   } catch ({ code }) {
     throw new UsageError(`Expected --${name} to be a file that can be read (${code})`)
   }
