@@ -3,6 +3,7 @@
 // `locks.close()` ends a manager.
 
 const assert = require('node:assert/strict')
+const { subscribe, unsubscribe } = require('node:diagnostics_channel')
 const { once } = require('node:events')
 const { beforeEach, test } = require('node:test')
 const distLock = require('..')
@@ -331,6 +332,19 @@ test('close calls back when it is done, with and without options', async () => {
     called((callback) => distLock(redis.url).close({ relese: true }, callback)),
     TypeError,
   )
+})
+
+test('a release right before close({ release: true }) is published once', async (t) => {
+  const locks = distLock(redis.url)
+  const lock = await locks.acquire('a')
+  const outcomes = []
+  const listen = ({ outcome }) => outcomes.push(outcome)
+  subscribe('dist-lock:release', listen)
+  t.after(() => unsubscribe('dist-lock:release', listen))
+
+  await Promise.all([lock.release(), locks.close({ release: true })])
+
+  assert.deepEqual(outcomes, ['released'])
 })
 
 test('close refuses an option that it does not have, but takes the name of a signal', async () => {

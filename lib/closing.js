@@ -37,6 +37,7 @@ function end(manager, release) {
   if (release) waitFor(calls, manager)
   manager.isClosed = true
   const ofRequests = new Set([...manager.requests].map(({ lock }) => lock?.id))
+  const releasing = new Set(calls.filter((call) => call instanceof Release).map(({ id }) => id))
   const releases = []
   // Several lockers may know the same locks.
   const known = new Set()
@@ -47,7 +48,7 @@ function end(manager, release) {
       if (release || !ofRequests.has(id)) engine.stopRenewal(locker.number, id)
       // One that is over here may have been extended by another process.
       if (release && engine.remaining(locker.number, id) > 0) {
-        releases.push(releaseOne(manager, locker, key, id))
+        releases.push(releaseOne(releasing.has(id) ? Repeated : Release, manager, locker, key, id))
       }
     }
   }
@@ -67,10 +68,18 @@ async function finish({ unfinished }) {
   while (unfinished.size > 0) await Promise.allSettled(unfinished)
 }
 
+/** Follows a release that is under way and may fail. If that has freed the lock, there is nothing to tell. */
+class Repeated extends Release {
+  succeed(done) {
+    if (done) super.succeed(done)
+    else this.resolve(false)
+  }
+}
+
 /** Releases a lock of which only `name`, its key in Redis, is known. */
-function releaseOne(manager, heldIn, name, id) {
+function releaseOne(Kind, manager, heldIn, name, id) {
   const key = name.slice(manager.source.prefix().length)
-  const call = new Release(manager, manager.resourceOf(key), id)
+  const call = new Kind(manager, manager.resourceOf(key), id)
   return carriedOut(call, { key, name, locker: manager.reopen(heldIn) })
 }
 
