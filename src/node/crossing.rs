@@ -22,7 +22,8 @@
 //! which would move it there. More than 8 are better off on the tokio thread: with 100 in flight,
 //! the direct link made 1.06 times as many locks, but took 2.3 times as much of JavaScript's thread
 //! for each. What must not pass an earlier step over a direct link is put behind it there
-//! (`src/backend/redis/connection.rs`).
+//! (`src/backend/redis/connection.rs`). Releases never count as many while only the program could
+//! open the tokio thread's connection.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::HashMap;
@@ -120,9 +121,8 @@ impl Crossing {
             return;
         }
         let owner = self.environment.owner();
-        if count > MOST_DIRECT
-            && let Some(lockers) = self.quiet(submission::lockers(numbers))
-        {
+        let are_many = count > MOST_DIRECT && !self.must_not_connect(numbers);
+        if are_many && let Some(lockers) = self.quiet(submission::lockers(numbers)) {
             let calls = Submissions { numbers: numbers.to_vec(), texts, owner, lockers };
             return commands::send(self.environment.calls.clone(), vec![Command::Calls(calls)]);
         }
@@ -141,7 +141,7 @@ impl Crossing {
                 (Some(way), Some(locker))
                     if !elsewhere.iter().any(|link| Arc::ptr_eq(link, way))
                         && !self.is_behind(way, &locker, &work)
-                        && self.goes_direct(way, count, &commands) =>
+                        && self.goes_direct(way, are_many, &commands) =>
                 {
                     if let Some(last) = last.replace(way)
                         && !Arc::ptr_eq(last, way)
@@ -167,6 +167,15 @@ impl Crossing {
         if !commands.is_empty() {
             commands::send(self.environment.calls.clone(), commands);
         }
+    }
+
+    /// Whether one of these calls is a release for which the tokio thread would have to connect with the help
+    /// of the program, which may be about to end.
+    fn must_not_connect(&self, numbers: &[f64]) -> bool {
+        let lockers = self.lockers.borrow();
+        submission::releasing(numbers)
+            .filter_map(|number| lockers.get(&number)?.direct.as_ref())
+            .any(|direct| direct.background.needs_program())
     }
 
     /// The lockers with these numbers; `None` if something is under way over the direct link of
@@ -198,9 +207,8 @@ impl Crossing {
 
     /// Whether a call goes over the direct link. The way may change only while no call is under way
     /// on the other one: what was asked first must come first.
-    fn goes_direct(&self, direct: &Direct, count: u32, commands: &[Command]) -> bool {
-        !direct.is_quiet()
-            || (count <= MOST_DIRECT && commands.is_empty() && self.is_quiet_elsewhere(direct))
+    fn goes_direct(&self, direct: &Direct, are_many: bool, commands: &[Command]) -> bool {
+        !direct.is_quiet() || (!are_many && commands.is_empty() && self.is_quiet_elsewhere(direct))
     }
 
     /// Whether nothing is under way for this environment on the tokio thread, nor over its connection.

@@ -101,6 +101,12 @@ pub fn lockers(numbers: &[f64]) -> Vec<u32> {
     lockers
 }
 
+/// The number of the locker of each release in `numbers`.
+pub fn releasing(numbers: &[f64]) -> impl Iterator<Item = u32> {
+    let releases = numbers.chunks_exact(FIELDS).filter(|call| call[1] as u8 == operation::RELEASE);
+    releases.map(|call| call[2] as u32)
+}
+
 /// Reads the calls in `numbers`. Their texts follow each other in `texts`, each with a NUL behind
 /// it, so that half a character at the end of one cannot meet its other half at the start of the
 /// next.
