@@ -10,9 +10,10 @@ export interface WebLocks {
    * All requests for a name are served in order, whatever their `mode`. With `ifAvailable` the callback gets
    * `null` if the lock is not free or somebody is already waiting for it.
    *
-   * If the program ends or the worker is terminated while the callback runs, the lock is released. But it stays until
-   * its `ttl` is over if a signal ends the process: SIGKILL, or SIGTERM and SIGINT (Ctrl-C) where the program does not
-   * handle them. `process.once('SIGTERM', () => process.exit())` is enough.
+   * If the program ends or the worker is terminated while the callback runs, the lock is released, after the program's
+   * listeners of `exit`. But it stays until its `ttl` is over if that takes more than 100 ms, or if a signal ends the
+   * process: SIGKILL, or SIGTERM and SIGINT (Ctrl-C) where the program does not handle them.
+   * `process.once('SIGTERM', () => process.exit())` is enough.
    *
    * Errors: what the callback throws; the reason of `signal` if it is aborted before the lock is granted; an
    * `AbortError` (a `DOMException`) as soon as the lock is stolen or lost, whatever the callback does then; a

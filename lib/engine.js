@@ -239,8 +239,8 @@ function drop(locker) {
   native.dropLocker(locker)
 }
 
-/** What `submitAfter` has not submitted yet; `undefined` once the program has ended. */
-let delayed = new Set()
+/** What `submitAfter` has not submitted yet. */
+const delayed = new Set()
 
 /**
  * Calls `submit` once `before` is settled, or the program ends: then nothing comes any more that it could wait for.
@@ -249,29 +249,19 @@ let delayed = new Set()
  * @param {() => void} submit
  */
 async function submitAfter(before, submit) {
-  if (delayed === undefined) return submit()
   delayed.add(submit)
   await before
-  if (delayed?.delete(submit)) submit()
+  if (delayed.delete(submit)) submit()
 }
 
 /** What nobody is left to take, such as the locks of requests, is given back. */
 function end() {
-  delayed?.forEach((submit) => submit())
-  delayed = undefined
+  for (const submit of delayed) submit()
   for (const call of calls) if (call?.answer === GRANTED) cancel(call)
-  // Should the program go on all the same, nobody must get what was given back.
-  news.length = told = numbers[0] = 0
+  // So none is left for Rust to give back.
+  numbers[0] = 0
   outbox.flush()
   native.end()
-
-  // Later listeners may release locks, too, and there is no next tick.
-  const { submit } = outbox
-  outbox.submit = (count, texts) => {
-    submit(count, texts)
-    native.end()
-  }
-  outbox.hurry()
 }
 
 /** A holder asks about its lock: from a moment later on, this process hears if somebody takes one away. */

@@ -1,17 +1,58 @@
 'use strict'
 
-const { endsOf } = require('./lasting.js')
+// The locks of a program are given back after its last listener of `exit`: those may still work under a lock, or
+// release one. No listener can be sure to be the last, since another may be added right before the end, one may throw or
+// call `process.exit()`, which skips the rest, and those of signal-exit follow them all. So two methods of `process`
+// are wrapped, but only once the program is about to end.
 
-/** Several copies of this package in a thread (a test runner loads one per file) share one listener. */
-const ENDS = Symbol.for('dist-lock:ends')
+const { runInThisContext } = require('node:vm')
+
+/** Several copies of this package in a thread (a test runner loads one per file) share what is set up here. */
+const ENDS = Symbol.for('dist-lock:after-exit')
+
+/** Returns a set whose functions are called at the end, once. Made in the main context, see `lasting.js`. */
+const endsOf = runInThisContext(`(process) => {
+  const ends = new Set()
+  const end = () => ends.forEach((one) => ends.delete(one) && one())
+
+  // Also whatever is assigned later: signal-exit puts back what it once found, whenever its last user is done.
+  function wrap(name, wrapper) {
+    let method = process[name]
+    const get = () => wrapper(method)
+    Object.defineProperty(process, name, { configurable: true, get, set: (other) => (method = other) })
+  }
+
+  const endFirst = (exit) => (code) => {
+    end()
+    return exit.call(process, code)
+  }
+  const endAfter = (emit) => function (event, ...values) {
+    const result = emit.call(this, event, ...values)
+    if (event === 'exit') end()
+    return result
+  }
+
+  process.prependOnceListener('exit', () => {
+    // The last thing that process.exit() calls, unless a listener throws.
+    wrap('reallyExit', endFirst)
+    process.on('uncaughtExceptionMonitor', end)
+  })
+  // Any other end follows one of these. Bun then calls the listeners without process.emit.
+  for (const event of ['beforeExit', 'uncaughtExceptionMonitor']) {
+    if (process.versions.bun) process.on(event, () => process.off('exit', end).on('exit', end))
+    else process.once(event, () => wrap('emit', endAfter))
+  }
+  return ends
+}`)
 
 /**
- * Calls `end` when the program of this thread ends. Node cleans up after addons only in worker threads.
+ * Calls `end` when the program of this thread has ended. Node does not clean up after addons if a process exits.
  *
  * @param {() => void} end
  */
 function onExit(end) {
-  endsOf(process, ENDS).add(end)
+  if (process[ENDS] === undefined) Object.defineProperty(process, ENDS, { value: endsOf(process) })
+  process[ENDS].add(end)
 }
 
 module.exports = { onExit }

@@ -22,14 +22,4 @@ module.exports = runInThisContext(`({
     const weak = new WeakRef(listener)
     return Object.assign(() => weak.deref()?.(), { kept: undefined })
   },
-
-  /** The functions that are called when the program of this thread ends. */
-  endsOf(process, name) {
-    if (process[name] === undefined) {
-      const ends = new Set()
-      Object.defineProperty(process, name, { value: ends })
-      process.once('exit', () => ends.forEach((end) => end()))
-    }
-    return process[name]
-  },
 })`)

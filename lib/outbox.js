@@ -53,11 +53,6 @@ class Outbox {
     this.#most = half < FEWEST ? ROOM : Math.min(half, ROOM)
   }
 
-  /** From now on, each call crosses at once: there is no next tick. */
-  hurry() {
-    this.#most = 1
-  }
-
   acquire(call, operation, locker, key, owner, request, group) {
     const at = this.#put(call, operation, locker, key, owner)
     const numbers = this.numbers

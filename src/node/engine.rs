@@ -133,15 +133,10 @@ impl NativeEngine {
         self.closed.remove(&locker);
     }
 
-    /// Ends this JavaScript environment, and returns after a moment at most. To wait for calls that
-    /// are made after that, call it again.
+    /// Ends this JavaScript environment, and returns after a moment at most.
     #[napi(catch_unwind)]
-    pub fn end(&mut self) {
-        let _runtime = thread::enter();
+    pub fn end(&self) {
         self.crossing.close();
-        // Nobody reads from them any more.
-        self.has_direct_links = false;
-        self.crossing.lockers().values_mut().for_each(|opened| opened.direct = None);
     }
 
     /// Takes over a direct link that was opened. Returns the descriptor that JavaScript reads from

@@ -125,12 +125,9 @@ impl Environment {
         let _runtime = thread::enter();
         let drained = self.drained.take();
         drained.into_iter().rev().take(left).for_each(|completion| completion.outcome.give_back());
-        let holder = self.alive.take();
-        if holder.is_none() && self.mailbox.is_quiet() {
-            return;
-        }
+        let Some(holder) = self.alive.take() else { return };
         self.mailbox.shut();
-        let (links, holder) = (self.links().take(), holder.unwrap_or_default());
+        let links = self.links().take();
         Ending { calls: self.calls.clone(), links, holder }.finish();
     }
 }

@@ -130,11 +130,6 @@ impl Mailbox {
         next
     }
 
-    /// Whether JavaScript waits for no calls.
-    pub fn is_quiet(&self) -> bool {
-        self.pending.load(Ordering::SeqCst) == 0
-    }
-
     /// Takes nothing from now on: a lock that is acquired would belong to nobody.
     pub fn shut(&self) {
         lock(&self.contents).closed = true;

@@ -1,0 +1,66 @@
+'use strict'
+
+// The program's own listeners of `exit` come before its locks are given back.
+
+const assert = require('node:assert/strict')
+const { beforeEach, test } = require('node:test')
+const { runChild } = require('./support/child.js')
+const { eventually } = require('./support/outcome.js')
+const { sharedRedis } = require('./support/redis.js')
+const { LONG } = require('./support/requester.js')
+
+const redis = sharedRedis()
+beforeEach(() => redis.command('FLUSHALL'))
+
+const allAreFree = () => eventually(async () => (await redis.lockKeys()).length === 0, 'all free')
+
+/** The ways to end, right after `listener` was added. */
+const ENDS = {
+  'process.exit()': `process.on('exit', listener); process.exit()`,
+  'an error': `process.on('exit', listener); throw new Error('of the program')`,
+  'an empty event loop': `process.on('exit', listener)`,
+  'process.exit() in a listener': `process.on('exit', () => process.exit(listener()))`,
+  'an error in a listener': `process.on('exit', () => { throw listener() }); process.exit()`,
+  'process.exit() beside signal-exit, which puts methods back': `
+    process.on('exit', () => Object.assign(process, original)).on('exit', listener)
+    process.exit()`,
+  'an empty event loop, with signal-exit to call the listener': `
+    process.emit = (event, ...values) => {
+      const result = original.emit.call(process, event, ...values)
+      if (event === 'exit') listener()
+      return result
+    }`,
+}
+
+for (const [name, end] of Object.entries(ENDS)) {
+  test(`a request has its lock in the listeners, and not after them: ${name}`, async (t) => {
+    const main = `({ distLock, source, ttl, say }) => {
+      const original = { emit: process.emit, reallyExit: process.reallyExit }
+      distLock(source, { ttl }).request('a', (lock) => {
+        const listener = () => void say(lock.state)
+        setImmediate(() => { ${end} })
+        return new Promise(() => {})
+      })
+    }`
+
+    const { said, errors } = await runChild(t, { source: redis.url, ttl: LONG }, main)
+
+    assert.deepEqual(said, [['held']], errors)
+    await allAreFree()
+  })
+}
+
+for (const count of [1, 70]) {
+  test(`a listener releases ${count} without a new connection, for which nobody could give a password`, async (t) => {
+    const data = { host: redis.host, port: redis.port, ttl: LONG, count }
+
+    const { code } = await runChild(t, data, async ({ distLock, host, port, ttl, count }) => {
+      const locks = distLock({ host, port, credentials: () => ({}) }, { ttl })
+      for (let index = 0; index < count; index++) await locks.acquire(`${index}`)
+      process.on('exit', () => locks.close({ release: true }))
+    })
+
+    assert.equal(code, 0)
+    await allAreFree()
+  })
+}
