@@ -11,7 +11,7 @@ export interface WebLocks {
    * `null` if the lock is not free or somebody is already waiting for it.
    *
    * If the program ends or the worker is terminated while the callback runs, the lock is released, after the program's
-   * listeners of `exit`. But it stays until its `ttl` is over if that takes more than 100 ms, or if a signal ends the
+   * listeners of `exit`. But it stays until its `ttl` is over if Redis has not heard of that in 100 ms, or if a signal ends the
    * process: SIGKILL, or SIGTERM and SIGINT (Ctrl-C) where the program does not handle them.
    * `process.once('SIGTERM', () => process.exit())` is enough.
    *
