@@ -18,9 +18,9 @@ const LOGS = path.join(TESTS, '../target/platforms')
 
 /** What may differ from one Node to another: the binding, sockets, threads, callbacks, types and programs. */
 const SENSITIVE = [
-  ...['await-using', 'binding', 'binding-credentials', 'binding-leaks', 'cli-run', 'cli-stop'],
+  ...['await-using', 'binding', 'binding-credentials', 'leaks/managers', 'cli-run', 'cli-stop'],
   ...['clients-live', 'direct', 'dropin-callbacks', 'errors-abort', 'runtimes', 'signals'],
-  ...['tls-like-node', 'installed/types', 'workers', 'workers-memory'],
+  ...['tls-like-node', 'installed/types', 'workers', 'leaks/workers'],
 ]
 /** Emulated, it takes seconds to start a process: these start few, and none has a limit of time that is short. */
 const QUICK = [

@@ -4,10 +4,10 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
-const distLock = require('..')
-const { runChild } = require('./support/child.js')
-const { eventually } = require('./support/outcome.js')
-const { sharedRedis } = require('./support/redis.js')
+const distLock = require('../..')
+const { runChild } = require('../support/child.js')
+const { eventually } = require('../support/outcome.js')
+const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis({ args: ['--maxclients', '200'] })
 
@@ -234,7 +234,7 @@ test('a client that changes its database again and again does not make its manag
   t.after(() => client.disconnect())
   const locks = distLock(client)
   const held = await locks.acquire('held all along')
-  const looks = t.mock.method(require('../lib/engine.js'), 'census')
+  const looks = t.mock.method(require('../../lib/engine.js'), 'census')
   const change = async (at) => {
     await client.select(at % 2)
     looks.mock.resetCalls()

@@ -4,8 +4,8 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
-const distLock = require('../index.js')
-const { runChild } = require('./support/child.js')
+const distLock = require('../../index.js')
+const { runChild } = require('../support/child.js')
 
 /** Has a worker try to acquire what the main thread holds; whether it could. */
 async function acquiredInThread(t, mine, its) {
