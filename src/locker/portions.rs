@@ -4,8 +4,9 @@
 //! of them a command and could be wrong, and only people ask who holds what, and seldom. The names
 //! in one script are looked at in one moment. Where there are more, 100 go together: a script with
 //! 500 takes Redis about 5 ms, and with a million locks there would be thousands of them in a row.
-//! For the same reason, a script tells of 500 waiters at most, and the rest is asked for by its
-//! ticket. The answer crosses into JavaScript in parts, since a text there has a largest size.
+//! For the same reason, a script tells of 500 waiters at most. The next begins with the name whose
+//! waiters found no room; only where one name has more is the rest asked for by its ticket. The answer
+//! crosses into JavaScript in parts, since a text there has a largest size.
 
 use crate::backend::Text;
 

@@ -284,8 +284,8 @@ fn sharing(capacity: Option<Value>) -> Sharing {
     capacity.map_or(Sharing::Exclusive, Sharing::of)
 }
 
-/// The answer to [`super::step::Action::List`] about `key`, and the ticket of the last waiter in it if
-/// there may be more.
+/// The answer to [`super::step::Action::List`] about `key`, and the ticket to go on from if there
+/// are more waiters. That is 0 if the script had no room for them, and has not read the holders either.
 pub fn listing(key: Text, value: Value) -> Result<(Listing, Option<Ticket>)> {
     let Value::Array(parts) = value else { return Err(unexpected(&value)) };
     let Ok([Value::Array(holders), Value::Array(waiters), last]) = <[Value; 3]>::try_from(parts)

@@ -153,22 +153,29 @@ impl<S: Servers> Backend for Redis<S> {
     }
 
     async fn list(&self, keys: &[Text]) -> Result<Vec<Listing>> {
-        let answers = match self.servers.list(keys).await {
-            Err(Error::Redis { code, .. }) if code == script::UNSUPPORTED => {
-                return read_each(self, keys).await;
-            }
-            answers => answers?,
-        };
         let mut listings = Vec::with_capacity(keys.len());
-        for (key, answer) in keys.iter().zip(answers) {
-            let (mut listing, mut last) = answer::listing(key.clone(), answer)?;
-            while let Some(after) = last {
-                let answer = self.ask(key, Action::List { after }).await?;
-                let (more, its_last) = answer::listing(key.clone(), answer)?;
-                listing.waiters.extend(more.waiters);
-                last = its_last;
+        while listings.len() < keys.len() {
+            let unread = &keys[listings.len()..];
+            let answers = match self.servers.list(unread).await {
+                Err(Error::Redis { code, .. }) if code == script::UNSUPPORTED => {
+                    return read_each(self, keys).await;
+                }
+                answers => answers?,
+            };
+            for (key, answer) in unread.iter().zip(answers) {
+                let (mut listing, mut last) = answer::listing(key.clone(), answer)?;
+                if last == Some(0) {
+                    // The script had no room for its waiters: the next begins with it.
+                    break;
+                }
+                while let Some(after) = last {
+                    let answer = self.ask(key, Action::List { after }).await?;
+                    let (more, its_last) = answer::listing(key.clone(), answer)?;
+                    listing.waiters.extend(more.waiters);
+                    last = its_last;
+                }
+                listings.push(listing);
             }
-            listings.push(listing);
         }
         Ok(listings)
     }

@@ -32,13 +32,22 @@ function steps.read(lock)
   return holder_of(lock, first_id, first_share, string.format('%.0f', capacity))
 end
 
--- How many more waiters this batch tells of: each takes as long as a lock.
-local left_to_tell = 500
+-- How many waiters a batch tells of, and this one still does: each takes as long as a lock.
+local MOST_TOLD = 500
+local left_to_tell = MOST_TOLD
 
 -- Tell all there is to know of a lock: who holds it and who waits, from the ticket `after` on.
 -- returns the holders, as read.lua; the living waiters in order, each with its id, owner, capacity
---   (nil: alone) and how long it has waited (ms); and, if there may be more, the ticket to go on from
+--   (nil: alone) and how long it has waited (ms); and, if there are more, the ticket to go on from
+--   | nobody, and `after`: not read, since earlier steps of the batch have left no room for its waiters
 function steps.list(lock, queue, after)
+  local members = redis.pcall('ZRANGEBYSCORE', queue, '(' .. after, '+inf', 'WITHSCORES', 'LIMIT', 0, left_to_tell + 1)
+  local is_damaged = is_foreign(members)
+  local has_more = not is_damaged and #members / 2 > left_to_tell
+  if has_more and left_to_tell < MOST_TOLD then
+    left_to_tell = 0
+    return { {}, {}, after }
+  end
   local fields = redis.pcall('HMGET', lock, 'id', 'owner', 'fence', 'capacity')
   if is_foreign(fields) then fields = {} end
   local id, owner, token, shared = unpack(fields)
@@ -55,10 +64,9 @@ function steps.list(lock, queue, after)
   elseif call('EXISTS', lock) == 1 then
     holders[1] = { '', false, false, call('PTTL', lock), false }
   end
-  if left_to_tell == 0 then return { holders, waiters, after } end
-  local members = redis.pcall('ZRANGEBYSCORE', queue, '(' .. after, '+inf', 'WITHSCORES', 'LIMIT', 0, left_to_tell)
-  if is_foreign(members) then return { holders, { { '', DAMAGED, false, 0 } }, false } end
-  for at = 1, #members, 2 do
+  if is_damaged then return { holders, { { '', DAMAGED, false, 0 } }, false } end
+  local count = math.min(#members / 2, left_to_tell)
+  for at = 1, 2 * count, 2 do
     local id, process, terms, owner = parts(members[at])
     if id == '' then
       waiters[#waiters + 1] = { '', DAMAGED, false, 0 }
@@ -69,6 +77,6 @@ function steps.list(lock, queue, after)
       waiters[#waiters + 1] = { id, owner, asked and string.format('%.0f', asked) or false, waits }
     end
   end
-  left_to_tell = left_to_tell - #members / 2
-  return { holders, waiters, left_to_tell == 0 and members[#members] }
+  left_to_tell = left_to_tell - count
+  return { holders, waiters, has_more and members[2 * count] }
 end
