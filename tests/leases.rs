@@ -242,7 +242,6 @@ async fn whoever_frees_a_lock_by_force_believes_in_its_own_no_more() {
     let id = process.take(TTL, None).await;
 
     assert_eq!(process.locker.force_release(&KEY.into()).await, Ok(true));
-    sleep(milliseconds(1)).await;
 
     assert_eq!(process.state(&id), State::Lost);
 }

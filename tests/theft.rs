@@ -144,8 +144,21 @@ async fn a_thief_robs_its_own_process_though_messages_do_not_get_through() {
     process.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     let robbed = process.holds(TTL).await;
 
-    let stolen = id_of(process.steals()).await;
-    sleep(milliseconds(1)).await;
+    let stealing = Acquire { steal: true, ..request(TTL, None) };
+    let stolen = process.locker.acquire(stealing).await.unwrap().unwrap().id;
 
     assert_eq!((process.state(&robbed), process.state(&stolen)), (State::Lost, State::Held));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thief_whose_answer_is_late_takes_nothing_from_a_later_one() {
+    let [process] = processes();
+    process.store.set_for("steal", [Fate::Late(milliseconds(100))]);
+    let first = process.steals();
+    sleep(milliseconds(10)).await;
+
+    let second = id_of(process.steals()).await;
+    id_of(first).await;
+
+    assert_eq!(process.state(&second), State::Held);
 }

@@ -1,8 +1,9 @@
-//! Locks that were taken away before this process knew that it had them.
+//! Locks that were taken away: by this process itself, or before it knew that it had them.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
+use super::{Entry, Holds};
 use crate::backend::{Handed, Text, Token};
 use crate::clock::Moment;
 use crate::id_hash::BuildIdHasher;
@@ -11,6 +12,25 @@ use crate::id_hash::BuildIdHasher;
 const KEPT: Duration = Duration::from_secs(60);
 /// From this many on, old ones are forgotten.
 const MOST: usize = 1024;
+
+impl Holds {
+    /// The highest token with which `key` is held here.
+    pub fn last_token(&self, key: &Text) -> Option<Token> {
+        let table = self.table();
+        let open = table.by_id.values().filter(|entry| entry.key == *key && entry.hold.is_open());
+        open.filter_map(|entry| entry.token).max()
+    }
+
+    /// This process has taken `key` from its holders: from those with a token up to `last` for certain. The
+    /// others may have got it afterwards, and are looked up.
+    pub fn robbed(&self, key: &Text, last: Option<Token>) {
+        let is_older = |entry: &Entry| entry.token.is_some() && entry.token <= last;
+        for (_, id) in self.open(|entry| entry.key == *key && is_older(entry)) {
+            self.change(&id, |entry, _| entry.hold.not_ours());
+        }
+        self.look_up_those(|entry| entry.key == *key);
+    }
+}
 
 /// The tokens of locks that were taken away, by id, and when this process heard of it.
 #[derive(Debug, Default)]

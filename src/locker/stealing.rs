@@ -29,7 +29,7 @@ impl<B: Backend> Locker<B> {
                 let asked = Instant::now();
                 match claim.steal().await {
                     Ok(grant) => {
-                        self.holds().look_up_those(|entry| entry.key == *claim.key());
+                        self.holds().robbed(claim.key(), grant.token);
                         return Ok(grant);
                     }
                     Err(error) => patience.bear(error, asked).await?,

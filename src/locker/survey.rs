@@ -71,6 +71,7 @@ impl<B: Backend> Locker<B> {
 
     /// Frees a key, whoever holds it, and tells the holders. Returns `false` if nobody holds it.
     pub async fn force_release(&self, key: &Text) -> Result<bool> {
+        let last = self.holds().last_token(key);
         let released = patiently!(self, async {
             match self.waiting.force(key).await {
                 // A second try might take the lock from the waiter that got it by the first.
@@ -78,7 +79,7 @@ impl<B: Backend> Locker<B> {
                 answer => answer.map(Ok),
             }
         });
-        self.holds().look_up_those(|entry| entry.key == *key);
+        self.holds().robbed(key, last.filter(|_| released.is_ok()));
         self.waiting.callers.call(key);
         released
     }
