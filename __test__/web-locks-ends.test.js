@@ -111,6 +111,21 @@ onRedis(({ open, openTwo }) => {
     first.open()
   })
 
+  test('a request that was aborted no longer counts as waiting', async () => {
+    const locks = open()
+    const first = await hold(locks, 'a')
+    const controller = new AbortController()
+    const aborted = locks.request('a', { signal: controller.signal }, assert.fail)
+    await locks.query()
+
+    controller.abort()
+    await assert.rejects(aborted)
+
+    const { waiting } = locks.stats()
+    first.open()
+    assert.equal(waiting, 0)
+  })
+
   test('a signal may end many requests: nobody is warned, and nothing stays on it', async () => {
     const locks = open()
     const warnings = []

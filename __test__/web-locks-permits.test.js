@@ -53,8 +53,8 @@ onRedis(({ open, openTwo }) => {
     await assert.rejects(ask({ permits: 0 }), { name: 'RangeError', message: /`permits`/ })
     await assert.rejects(ask({ permits: '2' }), { name: 'TypeError', message: /`permits`/ })
     await assert.rejects(ask({ permits: 2, mode: 'shared' }), {
-      name: 'TypeError',
-      message: 'Expected `permits` or `mode`, not both',
+      name: 'NotSupportedError',
+      message: '`mode` and `permits` exclude each other',
     })
     await assert.rejects(ask({ permits: 2, steal: true }), { name: 'NotSupportedError' })
     end()

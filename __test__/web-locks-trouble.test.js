@@ -71,7 +71,7 @@ test('query tells a request once that hears of its lock only after the answer', 
   const manager = new Manager(toSource('memory:late'), withDefaults({}))
   const lock = await manager.locks.acquire('a')
   // What a request leaves there. It hears of its lock when it has been looked at three times.
-  const call = { locker: manager.locker() }
+  const call = { locker: manager.locker(), key: 'lock:a' }
   const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
   let looks = 0
   Object.defineProperty(request, 'lock', { get: () => (++looks > 3 ? lock : undefined) })
@@ -85,7 +85,7 @@ test('query tells a request once that hears of its lock only after the answer', 
 test('query tells a request as waiting that gets its lock after the answer', async () => {
   const manager = new Manager(toSource('memory:soon'), withDefaults({}))
   const { fencingToken } = await distLock('memory:soon').acquire('a', 'of another')
-  const call = { locker: manager.locker() }
+  const call = { locker: manager.locker(), key: 'lock:a' }
   const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
   manager.requests.add(request)
 
@@ -259,7 +259,8 @@ test('where there is no queue query tells the requests of its manager that wait,
       ['a', 'third', 2],
     ],
   )
-  await held.release()
+  const ages = eventually(async () => (await locks.query()).pending[0].age > 0, 'it has an age')
+  await ages.finally(() => held.release())
   await Promise.all(waiting)
 })
 

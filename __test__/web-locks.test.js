@@ -212,6 +212,24 @@ onRedis(({ open, source }) => {
     assert.equal(held.filter(({ name }) => name === '').length, 1)
   })
 
+  test('the lock without a name can be extended', async () => {
+    assert.equal(await open().request('', (lock) => lock.extend(5000)), true)
+  })
+
+  test('query lists no request that was made with a former keyPrefix', async () => {
+    const options = { keyPrefix: 'former:' }
+    const locks = distLock(source(), options)
+    const first = await hold(locks, 'a')
+    const waiting = locks.request('a', () => {})
+    options.keyPrefix = 'present:'
+
+    const told = await locks.query()
+
+    first.open()
+    await Promise.all([first.done, waiting])
+    assert.deepEqual(told, { held: [], pending: [] })
+  })
+
   test('the error of a request that waited in vain sends no commands to a terminal', async () => {
     const locks = open()
     const name = '\x1b[2J'

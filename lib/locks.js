@@ -68,7 +68,9 @@ function locksOf(manager) {
       // As in version 2, a callback in place of `milliseconds` does not count as one.
       if (typeof milliseconds === 'function') mustBeCallback(callback ?? null)
       mustBeCallback(callback)
-      if (!isText(resource)) return refuse(callback, new Error(NAME))
+      // The lock of a request may have the empty name.
+      const isNamed = isText(resource) || (resource === '' && Lock.asking(id) !== undefined)
+      if (!isNamed) return refuse(callback, new Error(NAME))
       if (!isText(id)) return refuse(callback, new Error(ID))
       if (!milliseconds || typeof milliseconds !== 'number') {
         return refuse(callback, new Error('milliseconds is required and must be a number'))

@@ -66,7 +66,7 @@ class Manager {
   }
 
   tellStats() {
-    const isOurs = (call) => call?.manager === this && call.waits
+    const isOurs = (call) => call?.manager === this && call.waits && !call.isCancelled
     const lockers = [...this.#lockers, ...this.#lockersBefore]
     return this.stats.tell(engine.calls.filter(isOurs).length, engine.census(lockers, this.number))
   }

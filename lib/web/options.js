@@ -20,7 +20,8 @@ function requestOptions(manager, options) {
   }
   // Read in this order, as the web does.
   const ifAvailable = !!options.ifAvailable
-  const mode = modeOf(options.mode)
+  const givenMode = options.mode
+  const mode = modeOf(givenMode)
   const signal = option.signal(options.signal)
   const steal = !!options.steal
   option.mustBeKnown('request', [...OPTIONS, ...OURS], options, manager)
@@ -34,11 +35,13 @@ function requestOptions(manager, options) {
   if (signal && (steal || ifAvailable)) {
     throw notSupported('`signal` is for requests that may have to wait')
   }
-  if (steal && permits !== undefined) throw notSupported('`steal` and `permits` exclude each other')
+  const isLimited = permits !== undefined
+  if (isLimited && (steal || givenMode !== undefined)) {
+    throw notSupported(`\`${steal ? 'steal' : 'mode'}\` and \`permits\` exclude each other`)
+  }
   const maxRetries = ifAvailable ? 0 : -1
   const ours = { ttl, retryDelay, maxRetries, timeout, autoExtend: true, maxHold, signal }
-  const isLimited = permits !== undefined
-  const asked = manager.requestOf({ ...ours, permits, mode: isLimited ? options.mode : mode })
+  const asked = manager.requestOf({ ...ours, permits, mode: isLimited ? undefined : mode })
   const request = steal ? { ...asked, sharing: option.STEAL } : asked
   // With permits, the lock is shared, but with so many only.
   return { mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, request }

@@ -4,7 +4,7 @@ const { List, Query } = require('../calls.js')
 const { performance, sleep } = require('../clock.js')
 const { dispatch } = require('../dispatch.js')
 const engine = require('../engine.js')
-const { decode } = require('./name.js')
+const { decode, encode } = require('./name.js')
 
 /** The keys that lie beside those of locks: found, too, if the names of locks have no prefix. */
 const SIDE_KEY = /^dist-lock:(?:fence$|fence:\{|queue:)/
@@ -30,16 +30,19 @@ async function query(manager, prefix = '') {
   const { clientId } = manager
   const isHere = ({ locker }) =>
     locker && (locker === call.locker || engine.client(locker.number, manager.number) === clientId)
-  const asked = before.filter((request) => isHere(request.call))
+  // And the manager may have had another `keyPrefix`.
+  const hasPrefix = ({ name, call }) => call.key === manager.keyOf(encode(name))
+  const asked = before.filter((request) => isHere(request.call) && hasPrefix(request))
   await answered
   sort(snapshot)
   const missing = await missingOf(snapshot, clientId, asked, (request) => {
     return waited.has(request) && manager.requests.has(request)
   })
-  for (const { name, mode, permits, owner } of missing) {
+  for (const { name, mode, permits, owner, call } of missing) {
     const info = { name, mode, clientId, owner }
     if (permits !== undefined) info.permits = permits
-    snapshot.pending.push({ ...info, position: next(positions, name), age: 0 })
+    const age = Math.floor(performance.now() - call.asked)
+    snapshot.pending.push({ ...info, position: next(positions, name), age })
   }
   return snapshot
 }

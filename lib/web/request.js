@@ -2,6 +2,7 @@
 
 const { reasonOf } = require('../abort.js')
 const { Acquire, Release } = require('../calls.js')
+const { performance } = require('../clock.js')
 const { dispatchAcquire } = require('../diagnostics/tracing.js')
 const { carryOut } = require('../dispatch.js')
 const engine = require('../engine.js')
@@ -62,6 +63,7 @@ class AcquireForRequest extends Acquire {
   /** It joins the queue with its first step. */
   operation = OPERATIONS.REQUEST
   isRequest = true
+  asked = performance.now()
 
   renews() {}
 
