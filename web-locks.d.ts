@@ -44,10 +44,15 @@ export interface WebLocks {
 
   /**
    * Lists who holds and who waits for the locks with this manager's `keyPrefix`, in all processes; waiters in
-   * order. Includes everything this manager has requested before. The names are found first, with `SCAN`, so one that
-   * is first taken during the query may be missing. Then up to 500 names of a server, or of one slot of a Cluster, are
-   * read at one moment; where there are more, a hundred at a time, so that others need not wait for long. It is for
-   * people and tools, not for every request of a web server.
+   * order. It is for people and tools, not for every request of a web server.
+   *
+   * The names are found first, with `SCAN`, so one that is first taken during the query may be missing. A query may
+   * overtake a request of this manager that Redis has not answered yet. It then lists that request as waiting, or not at
+   * all if it has `ifAvailable`.
+   *
+   * Up to 500 names of a server, or of one slot of a Cluster, are read at one moment if they have up to 500 waiters in
+   * all. More are read in parts, so that others need not wait for long. Each name is still read at one moment, except
+   * that its waiters beyond the first 500 are read later, when its holders may have changed.
    *
    * Errors: a {@link index.LockError} when Redis fails or cannot be reached.
    *
