@@ -35,6 +35,9 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * needed, so they may change until then. While the client is closed, so is the manager; but running requests keep their
  * locks until their callbacks end.
  *
+ * Give `redis` clients of different servers their own options, each with its own `socket`, also in `duplicate({ url, socket })`.
+ * They write the address of a `url` into that object, and the locks of one could go to the server of the other.
+ *
  * node_redis up to 3 and ioredis buffer commands until they are connected. Those may be writes under the lock, so a
  * release waits for them (`connectTimeout` at most), and for earlier releases. Until then, other calls find the lock
  * held. It does not wait with `enableAutoPipelining`, a cluster client or a list of clients: there, await your

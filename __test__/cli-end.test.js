@@ -128,3 +128,19 @@ for (const minHold of ['0', '2s']) {
     assert.match(stdout, /the command ended with 3/)
   })
 }
+
+test('--min-hold keeps the lock though a renewal crosses its extension', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const options = ['--ttl', '3s', '--min-hold', '1h']
+  const running = cli(t, ['run', '--url', proxy.url, ...options, 'crossed', '--', ...WORK])
+  await running.said('works')
+  // The answer to the extension comes after the next renewal, which is answered later still.
+  proxy.on('request', (bytes) => {
+    if (/\r\n359\d{4}\r\n/.test(bytes)) proxy.delay.reply ||= 1200
+  })
+
+  running.child.stdin.end('end\n')
+
+  assert.equal((await running).code, 3)
+  assert.ok((await redis.command('PTTL', 'lock:crossed')) > 3_000_000)
+})

@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { toSource } = require('../lib/source.js')
 const { clientKinds } = require('./support/clients.js')
-const { sharedRedis } = require('./support/redis.js')
+const { sharedRedis, startRedis } = require('./support/redis.js')
 
 const redis = sharedRedis()
 
@@ -16,22 +16,28 @@ const settingsOf = (input) => ({ ...toSource(input).settings() })
 for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.name))) {
   const { createClient } = require(name)
 
-  test(`${name}: the URL of a client counts, though another has written into its socket`, () => {
-    const socket = { connectTimeout: 5000 }
-    const client = createClient({ url: 'redis://one:7000', socket })
+  test(`${name}: locks are where a client connects, though another has written into its socket`, async (t) => {
+    const [socket, other] = [{}, await startRedis(t)]
+    const client = createClient({ url: redis.url, socket })
+    const source = toSource(client)
+    createClient({ url: other.url, socket })
+    const { port } = source.settings()
 
-    createClient({ url: 'redis://two:7001', socket })
+    await client.connect()
 
-    assert.deepEqual(settingsOf(client), ONE)
+    const info = await client.info('server').finally(() => client.disconnect())
+    assert.match(info, new RegExp(`tcp_port:${port}\\b`))
   })
 
-  test(`${name}: a duplicate with another URL does not move the locks of a client`, () => {
+  test(`${name}: a duplicate with another URL does not move the locks of a client`, async (t) => {
+    const { host, port } = redis
     for (const [options, url] of [
-      [{ url: 'redis://one' }, 'redis://two:7001'],
-      [{ url: 'redis://one', socket: { port: 7000 } }, 'redis://two:7001'],
-      [{ socket: { host: 'one' } }, 'rediss://two:7001'],
+      [{ url: redis.url }, 'redis://two:7001'],
+      [{ url: `redis://${host}`, socket: { port } }, 'redis://two:7001'],
+      [{ socket: { host, port } }, 'rediss://two:7001'],
     ]) {
-      const client = createClient(options)
+      const client = await createClient(options).connect()
+      t.after(() => client.disconnect())
       const before = settingsOf(client)
 
       client.duplicate({ url })

@@ -118,6 +118,10 @@ test('a node with rediss: is spoken to with TLS, and with the options in its soc
   assert.ok(settingsOf({ cluster: ['rediss://one'], tls: false }).tls)
 })
 
+test('a user without a password counts, though only a node names it', () => {
+  assert.equal(settingsOf({ cluster: ['redis://ada@one'] }).username, 'ada')
+})
+
 for (const [source, message] of [
   [{ cluster: [] }, /Expected `cluster` to be a list of one node or more; got an array/],
   [{ cluster: 'redis://one' }, /Expected `cluster` to be a list .*; got a string/],
@@ -269,6 +273,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
 
     assert.deepEqual(login(open(NODES[0])), ['eve', 'stale'])
     assert.deepEqual(login(open({ ...NODES[0], username: 'ada', password: 'pw' })), ['ada', 'pw'])
+    assert.deepEqual(login(open({ ...NODES[0], password: 'pw' })), ['eve', 'pw'])
     assert.deepEqual(login(open('redis://:pw@one:7000')), [undefined, 'pw'])
     assert.equal(open('rediss://one:7000').tls.ca.length, 1)
     assert.equal(open({ ...NODES[0], tls: { servername: 'two' } }).tls.servername, 'two')

@@ -21,6 +21,12 @@ const ENDS = {
   'an empty event loop': `process.on('exit', listener)`,
   'process.exit() in a listener': `process.on('exit', () => process.exit(listener()))`,
   'an error in a listener': `process.on('exit', () => { throw listener() }); process.exit()`,
+  'an error, and another in a listener': `process.on('exit', () => { throw listener() }); throw 1`,
+  'an empty event loop, after an error that was survived': `
+    process.once('uncaughtException', () => setTimeout(() => {
+      if (process.emit === original.emit) process.on('exit', listener)
+    }, 1))
+    setTimeout(() => { throw new Error('of the program') })`,
   'process.exit() beside signal-exit, which puts methods back': `
     process.on('exit', () => Object.assign(process, original)).on('exit', listener)
     process.exit()`,

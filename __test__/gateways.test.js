@@ -175,16 +175,18 @@ test("a gateway's own error is no refusal by Redis: the call tries again", async
   assert.equal(await lock.release(), true)
 })
 
-test('no step is sent to a replica that refused to say who it is, and may have taken over since', async (t) => {
-  const heard = []
-  const gateway = await startGateway(t, redis, ([name]) => {
-    heard.push(name)
-    const isReplica = name === 'EVAL' && heard.filter((one) => one === 'EVAL').length <= 2
-    return isReplica ? 'MASTERDOWN Link with MASTER is down' : undefined
+for (const error of ['MASTERDOWN Link with MASTER is down', 'no upstream host']) {
+  test(`no step is sent to a server of which nothing is known but ${error}`, async (t) => {
+    const heard = []
+    const gateway = await startGateway(t, redis, ([name]) => {
+      heard.push(name)
+      const isAway = name === 'EVAL' && heard.filter((one) => one === 'EVAL').length <= 2
+      return isAway ? error : undefined
+    })
+
+    await distLock(gateway.url).acquire(error)
+
+    const before = heard.slice(0, heard.indexOf('EVALSHA'))
+    assert.ok(before.filter((one) => one === 'EVAL').length > 2, before.join())
   })
-
-  await distLock(gateway.url).acquire('after a promotion')
-
-  const before = heard.slice(0, heard.indexOf('EVALSHA'))
-  assert.ok(before.filter((one) => one === 'EVAL').length > 2, before.join())
-})
+}

@@ -33,15 +33,13 @@ function startupNode(node) {
 }
 
 /**
- * The login of the first of these places that has a password, if any has. A user who is named without one completes it.
+ * The login of the first of these places that has a password, and a user who is named without one completes it.
  *
  * @param {import('./settings.js').Read[]} places
  */
 function loginAmong(places) {
-  const login = places.find(hasPassword)
-  if (!login) return undefined
   const alone = places.find((place) => place.username && !hasPassword(place))
-  const { username, password, credentials } = login
+  const { username, password, credentials } = places.find(hasPassword) ?? {}
   return { username: username || alone?.username, password, credentials }
 }
 

@@ -3,23 +3,28 @@
 // The locks of a program are given back after its last listener of `exit`: those may still work under a lock, or
 // release one. No listener can be sure to be the last, since another may be added right before the end, one may throw or
 // call `process.exit()`, which skips the rest, and those of signal-exit follow them all. So two methods of `process`
-// are wrapped, but only once the program is about to end.
+// are wrapped, but only while the program seems to be ending.
 
+const { setImmediate } = require('node:timers')
 const { runInThisContext } = require('node:vm')
 
 /** Several copies of this package in a thread (a test runner loads one per file) share what is set up here. */
 const ENDS = Symbol.for('dist-lock:after-exit')
 
 /** Returns a set whose functions are called at the end, once. Made in the main context, see `lasting.js`. */
-const endsOf = runInThisContext(`(process) => {
+const endsOf = runInThisContext(`(process, setImmediate) => {
   const ends = new Set()
   const end = () => ends.forEach((one) => ends.delete(one) && one())
+  const wrapped = new Set()
 
-  // Also whatever is assigned later: signal-exit puts back what it once found, whenever its last user is done.
+  // Also whatever is assigned meanwhile: signal-exit puts back what it once found, whenever its last user is done.
   function wrap(name, wrapper) {
-    let method = process[name]
-    const get = () => wrapper(method)
-    Object.defineProperty(process, name, { configurable: true, get, set: (other) => (method = other) })
+    if (wrapped.has(name)) return
+    let value = process[name]
+    Object.defineProperty(process, name, { configurable: true, get: () => wrapper(value), set: (other) => (value = other) })
+    wrapped.add(name)
+    // The program goes on after all.
+    setImmediate(() => wrapped.delete(name) && Object.defineProperty(process, name, { value, writable: true })).unref?.()
   }
 
   const endFirst = (exit) => (code) => {
@@ -27,9 +32,11 @@ const endsOf = runInThisContext(`(process) => {
     return exit.call(process, code)
   }
   const endAfter = (emit) => function (event, ...values) {
-    const result = emit.call(this, event, ...values)
-    if (event === 'exit') end()
-    return result
+    try {
+      return emit.call(this, event, ...values)
+    } finally {
+      if (event === 'exit') end()
+    }
   }
 
   process.prependOnceListener('exit', () => {
@@ -40,7 +47,7 @@ const endsOf = runInThisContext(`(process) => {
   // Any other end follows one of these. Bun then calls the listeners without process.emit.
   for (const event of ['beforeExit', 'uncaughtExceptionMonitor']) {
     if (process.versions.bun) process.on(event, () => process.off('exit', end).on('exit', end))
-    else process.once(event, () => wrap('emit', endAfter))
+    else process.on(event, () => wrap('emit', endAfter))
   }
   return ends
 }`)
@@ -51,7 +58,8 @@ const endsOf = runInThisContext(`(process) => {
  * @param {() => void} end
  */
 function onExit(end) {
-  if (process[ENDS] === undefined) Object.defineProperty(process, ENDS, { value: endsOf(process) })
+  if (process[ENDS] === undefined)
+    Object.defineProperty(process, ENDS, { value: endsOf(process, setImmediate) })
   process[ENDS].add(end)
 }
 

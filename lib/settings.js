@@ -149,7 +149,7 @@ function clusterSettings(read) {
       ...(isSet(read.natMap) && { natMap: addressMap(read.natMap) }),
     }),
     db: 0,
-    ...authentication(loginAmong([read, ...nodes]) ?? read),
+    ...authentication(loginAmong([read, ...nodes])),
     ...encryption({ tls: read.tls ?? ofAny('tls') }),
   })
 }

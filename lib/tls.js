@@ -41,7 +41,12 @@ const REFUSED = {
 }
 
 /** Values that mean to Node what it does anyway. */
-const DEFAULTS = { ciphers: [tls.DEFAULT_CIPHERS, ''], ecdhCurve: ['auto'], localAddress: [''] }
+const DEFAULTS = {
+  ciphers: [tls.DEFAULT_CIPHERS, ''],
+  ecdhCurve: ['auto'],
+  localAddress: [''],
+  localPort: [0],
+}
 
 /** What options mean that have been read: a client certificate takes milliseconds. */
 const known = new WeakMap()

@@ -26,14 +26,14 @@ module.exports = {
   // Its `dnsLookup` is ignored: names are resolved when connecting.
   read(client) {
     const { options } = client
-    const { nodes, haveLogin, haveTls } = nodesOf(client)
+    const { nodes, haveLogin, haveUser, haveTls } = nodesOf(client)
     const { family, username, password, tls } = options.redisOptions ?? {}
     return {
       cluster: nodes,
       natMap: options.natMap,
       family,
       // What a node says of itself goes before what is said of all.
-      username: haveLogin ? undefined : (username ?? undefined),
+      username: haveUser ? undefined : (username ?? undefined),
       password: haveLogin ? undefined : (password ?? undefined),
       tls: haveTls ? undefined : tlsOf(client, tls),
     }
@@ -67,9 +67,14 @@ function nodesOf(client) {
     // The client itself takes no `rediss:` in a text for TLS.
     const haveTls = startupNodes.some((node) => node?.tls)
     const withTls = (node) => (node?.tls ? { ...node, tls: tlsOf(client, node.tls) } : node)
+    const haveLogin = cluster.startupNodes(startupNodes).some(({ password }) => password)
     found = {
       nodes: haveTls ? startupNodes.map(withTls) : startupNodes,
-      haveLogin: cluster.startupNodes(startupNodes).some(({ password }) => password),
+      haveLogin,
+      // A URL with a password names a user, if only the default one.
+      haveUser:
+        haveLogin &&
+        startupNodes.some((node) => typeof node === 'string' || node.username !== undefined),
       haveTls,
     }
     known.set(startupNodes, found)

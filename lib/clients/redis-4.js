@@ -57,14 +57,16 @@ function saysHello(client, { RESP } = client.options ?? {}) {
 
 /**
  * Where it connects. Each client writes the address of its URL into its `socket`, which others may share, as duplicates
- * do. So the URL goes first, and what is `known` counts until the client has another URL or `socket`: that is how 5 and 6
- * move for maintenance.
+ * do. 4 reads that for each connection. 5 and 6 read it once, so their URL goes first, and what is `known` counts until
+ * they have another URL or `socket`: that is how they move for maintenance.
  */
-function addressOf({ options, constructor }, known) {
-  const url = options?.url
-  const socket = options?.socket
-  if (known && known.url === url && known.socket === socket) return known
-  const said = url ? constructor.parseURL(url).socket : undefined
+function addressOf(client, known) {
+  const isFour = client._self === undefined
+  const url = isFour ? undefined : client.options?.url
+  const socket = client.options?.socket
+  if (known && (isFour ? client.isReady : known.url === url && known.socket === socket))
+    return known
+  const said = url ? client.constructor.parseURL(url).socket : undefined
   const { path, host, port, family, tls } = { ...socket, ...said }
   return { url, socket, path, host, port, family, tls: tls ? socket : undefined }
 }
@@ -162,10 +164,7 @@ const always = () => true
 /** In 4, `select` and `auth` send by themselves; and in its legacy mode, the methods with promises are in `v4`. */
 function hearFour(client, memory) {
   const { session } = memory
-  // It reads its `socket` again for each connection.
-  client.on('connect', () => {
-    if (!client.options?.url) memory.address = addressOf(client)
-  })
+  client.on('connect', () => (memory.address = addressOf(client)))
   const isLegacy = client.options?.legacyMode
   const target = isLegacy ? client.v4 : client
   if (isLegacy) listen(client, 'sendCommand', (args) => hear(session, args.flat()))

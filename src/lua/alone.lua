@@ -1,4 +1,4 @@
--- Carry out steps on nothing but the lock's own key, while a Cluster moves its slot and has some of
+-- Carry out steps on nothing but the lock's own key, while a Cluster moves its slot and may have
 -- the lock's other keys at another node. A step that takes more keys is refused, as the Cluster
 -- does. So is a beat if nobody holds the lock, since it cannot be handed on.
 -- KEYS the lock of each step   ARGV for each step its name and what it takes besides the key

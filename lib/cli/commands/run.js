@@ -283,6 +283,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
       tell('lost', {}, 'the lock was gone before the command had ended', 'trouble')
       return true
     }
+    if (isHeld && isKept) isHeld = await inTime(lastsUntil(lock, ended + left))
     if (isHeld && left > 0 && !isKept) {
       await sleep(Math.max(0, ended + left - performance.now()))
       isHeld = await inTime(lock.release())
@@ -298,6 +299,15 @@ async function letGo(lock, left, { ttl }, tell, signal) {
     tell('not-released', { code: error.code, message: text }, message, 'trouble')
   }
   return false
+}
+
+/**
+ * Whether a lock that was extended to this `end` lasts about that long. A renewal that crossed the extension may have
+ * shortened it again: the core then sets it once more, unless we exit before.
+ */
+async function lastsUntil(lock, end) {
+  while (lock.remaining > 0 && lock.remaining < 0.95 * (end - performance.now())) await sleep(10)
+  return lock.remaining > 0
 }
 
 /** Whoever has sent a signal does not wait long for an answer of Redis. */

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use redis::{ServerError, Value};
 
+use super::gateway;
 use crate::backend::{
     Acquired, AcquiredAll, Beat, Handed, Held, Holder, Listing, Message, Queued, Released, Sharing,
     Text, Ticket, Token, View,
 };
-use crate::error::{Cause, Error, Result};
+use crate::error::{Error, Result};
 
 /// A reply, or the error the server sent in its place.
 pub fn reply(value: Value) -> Result<Value> {
@@ -30,11 +31,6 @@ fn refusal(error: &ServerError) -> Error {
         "PERMITS" => Error::Permits(Sharing::of(message.parse().unwrap_or_default())),
         "ERR" if FORBIDDEN.iter().any(|refusal| message.contains(refusal)) => {
             Error::Redis { code: "NOPERM".into(), message: message.to_owned() }
-        }
-        // Redis's codes are in capitals. A gateway that has no reply ("upstream failure") may have passed the step on,
-        // unlike one that does not know it ("unsupported command").
-        word if word.starts_with(char::is_lowercase) && !message.starts_with("command") => {
-            Error::Unknown(Cause::new(format!("a gateway said: {word} {message}")))
         }
         code => Error::Redis { code: code.to_owned(), message: message.to_owned() },
     }
@@ -105,6 +101,10 @@ pub fn without_script(message: &str) -> &str {
 
 /// The answers to a batch of `count` steps. The answer to a single one may come without a list.
 pub fn answers(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
+    if let Some(cause) = gateway::failure(&value) {
+        // It may have passed the script on.
+        return Err(Error::Unknown(cause));
+    }
     match reply(value)? {
         answer @ (Value::Int(_) | Value::BulkString(_)) if count == 1 => Ok(vec![Ok(answer)]),
         Value::Array(answers) if answers.len() == count => {

@@ -12,7 +12,7 @@ use super::reply::Replies;
 use super::server::Server;
 use super::settings::Login;
 use super::stream::Stream;
-use super::{answer, script};
+use super::{answer, gateway, script};
 use crate::error::{Cause, Error, Result};
 use crate::key::LAST_SLOT;
 use crate::mutex::lock;
@@ -77,6 +77,9 @@ impl Greeting<'_> {
 
         let mut replies = log_in(stream, self.login, greeting, &mut Replies::default()).await?;
         let (mut run, mut probed, found) = (replies.pop(), replies.pop(), replies.pop());
+        if let Some(cause) = probed.iter().chain(&run).find_map(gateway::failure) {
+            return Err(Error::Unreachable(cause));
+        }
         if slot.is_some()
             && let Some(Err(error)) = replies.pop().map(answer::reply)
             && answer::is_of_no_cluster(&error)

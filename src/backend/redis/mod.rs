@@ -25,6 +25,7 @@ pub mod cluster;
 mod connection;
 pub mod direct;
 mod eviction;
+mod gateway;
 mod greeting;
 pub mod login;
 mod messages;

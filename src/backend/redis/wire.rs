@@ -52,8 +52,8 @@ pub struct Wire {
     heard: Option<Moment>,
     /// How long the last answer took.
     took: Duration,
-    /// The server answers over another connection, and nothing has arrived here since.
-    answers_others: bool,
+    /// When the server answered over another connection, if nothing has arrived here since.
+    answers_others: Option<Moment>,
     is_refused: bool,
     /// Whether the server was a replica at the greeting.
     is_replica: bool,
@@ -188,7 +188,7 @@ impl Wire {
     /// Takes bytes that have arrived, hands out the answers in them, and returns the rest. An error says why the
     /// connection is of no more use.
     pub fn receive(&mut self, bytes: &[u8], terms: Terms<'_>, now: Moment) -> Result<Heard, Cause> {
-        (self.heard, self.answers_others) = (Some(now), false);
+        (self.heard, self.answers_others) = (Some(now), None);
         self.replies.add(bytes);
         let (mut heard, mut again) = (Heard::default(), Vec::new());
         let (oldest, count) = (self.in_flight.front().map(|sent| sent.at), self.in_flight.len());
@@ -353,9 +353,9 @@ impl Wire {
     }
 
     /// Notes that the server has just answered over another connection. What it said here before may have
-    /// arrived by now, and must be received before the next [check](Self::check).
+    /// arrived by now, so this counts only for a [check](Self::check) as of now or later.
     pub fn answers_others(&mut self, now: Moment) {
-        self.answers_others = self.is_silent(now);
+        self.answers_others = self.answers_others.or(self.is_silent(now).then_some(now));
     }
 
     /// An error says why there is nothing to wait for any more: a reply takes longer than `limit`, or the
@@ -366,8 +366,8 @@ impl Wire {
             return Err(Cause::timeout("no reply", limit));
         }
         match self.answers_others {
-            true => Err(Cause::new("no reply, though the server answers others")),
-            false => Ok(()),
+            Some(at) if at <= now => Err(Cause::new("no reply, though the server answers others")),
+            _ => Ok(()),
         }
     }
 

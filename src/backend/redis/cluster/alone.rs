@@ -1,5 +1,5 @@
-//! What can be done with nothing but a lock's own key, while its slot is being moved and some of its
-//! other keys are at another node.
+//! What can be done with nothing but a lock's own key, while its slot is being moved: its other keys may be
+//! at another node.
 //!
 //! **While a slot is moved, the usual scripts are refused**, since one of their keys is on neither side.
 //! That is safe, but in a long move, renewed locks would be lost, and waiters fail. So a release, an

@@ -226,6 +226,7 @@ fn a_connection_is_given_up_if_the_server_is_silent_on_it_and_answers_others() {
     assert!(wire.is_silent(late) && wire.check(LIMIT, late).is_ok());
 
     wire.answers_others(late);
+    assert!(wire.check(LIMIT, start).is_ok(), "a reply may have arrived since");
     assert!(wire.check(LIMIT, late).is_err());
     // Part of a reply is a sign of life.
     wire.receive(b"*1\r", plain(), late).unwrap();

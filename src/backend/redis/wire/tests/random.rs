@@ -153,7 +153,7 @@ impl Server {
 
     fn run(&mut self, in_full: bool, was_asked: bool, mood: Mood, words: &[String]) -> String {
         let keys: usize = words[0].parse().unwrap();
-        let keys = words[2..=keys].iter().step_by(2);
+        let keys = words[2..keys].iter().step_by(2);
         let numbers: Vec<usize> = keys.map(|key| key[1..].parse().unwrap()).collect();
         match mood {
             Mood::Refuses(said) if !in_full || !BY_NAME.contains(&said) => {

@@ -1,0 +1,14 @@
+//! What a gateway says in place of a reply from Redis.
+
+use redis::Value;
+
+use crate::error::Cause;
+
+/// What a gateway says if it has no reply to a script, such as Envoy's "upstream failure". Redis's errors begin with a
+/// code in capitals; and a gateway that speaks of the "command" refuses it for good.
+pub fn failure(reply: &Value) -> Option<Cause> {
+    let Value::ServerError(error) = reply else { return None };
+    let text = format!("{} {}", error.code(), error.details().unwrap_or_default());
+    let is_failure = text.starts_with(char::is_lowercase) && !text.contains("command");
+    is_failure.then(|| Cause::new(format!("a gateway said: {}", text.trim_end())))
+}
