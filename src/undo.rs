@@ -15,6 +15,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// told.
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
 
+/// The same at one of several stores, without which the others can decide.
+const LONGEST_PAUSE_OF_VOTE: Duration = Duration::from_secs(2);
+
 /// How long to go on where nobody knows when it ends by itself: a lock whose ttl another process may have set, or a
 /// place in a queue.
 pub const RELEASE_FOR: Duration = Duration::from_secs(60);
@@ -55,9 +58,9 @@ impl Undo {
         Undo { tried_for: ttl.max(RELEASE_FOR), ..Undo::new(ttl, lost) }
     }
 
-    /// The same at one of several stores, for which nobody waits: the others decide without it.
+    /// The same at one of several stores.
     pub fn of_vote(ttl: Duration, lost: bool) -> Self {
-        Undo { longest_pause: ttl, ..Undo::new(ttl, lost) }
+        Undo { longest_pause: LONGEST_PAUSE_OF_VOTE, ..Undo::new(ttl, lost) }
     }
 
     /// Makes one step, whatever comes of it.

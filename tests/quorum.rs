@@ -79,7 +79,7 @@ async fn a_store_that_does_not_answer_is_left_alone_and_found_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_goes_on_refusing_a_release_is_asked_less_and_less() {
+async fn a_store_that_goes_on_refusing_a_release_is_asked_every_two_seconds() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -89,7 +89,7 @@ async fn a_store_that_goes_on_refusing_a_release_is_asked_less_and_less() {
     sleep(Duration::from_secs(60)).await;
 
     let asked = ways[0].count("release");
-    assert!((2..12).contains(&asked), "asked {asked} times");
+    assert!((30..40).contains(&asked), "asked {asked} times");
 }
 
 #[tokio::test(start_paused = true)]

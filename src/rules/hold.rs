@@ -9,6 +9,9 @@
 //! 5. **Letting go.** From when its holder releases it, nobody believes in it, and the store is told no ttl. A
 //!    release without an answer goes on in the background, so the lock counts as released.
 //! 6. **Not ours.** The store's word that the lock is not ours ends it, unless a release may be the reason.
+//!
+//! Those rules rely on a store that forgets nothing. What a server says that took over is [`Hold::seen`], which
+//! `tests/watches.rs` tests by example.
 
 use std::time::Duration;
 
@@ -225,6 +228,7 @@ impl Hold {
     pub fn seen(&mut self, look: Look, left: Duration, now: Moment) {
         if look.known_since == self.known_since() && now + left < self.valid_until() {
             self.ends.shorten(look.asked + left);
+            self.outlasts_renewal = false;
         }
     }
 
