@@ -29,6 +29,15 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
     assert.match(info, new RegExp(`tcp_port:${port}\\b`))
   })
 
+  test(`${name}: the URL of a connected client counts, though it was duplicated before distLock()`, async (t) => {
+    const client = await createClient({ url: redis.url }).connect()
+    t.after(() => client.disconnect())
+
+    client.duplicate({ url: 'redis://two:7001' })
+
+    assert.equal(settingsOf(client).port, redis.port)
+  })
+
   test(`${name}: a duplicate with another URL does not move the locks of a client`, async (t) => {
     const { host, port } = redis
     for (const [options, url] of [

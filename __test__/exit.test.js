@@ -22,6 +22,7 @@ const ENDS = {
   'process.exit() in a listener': `process.on('exit', () => process.exit(listener()))`,
   'an error in a listener': `process.on('exit', () => { throw listener() }); process.exit()`,
   'an error, and another in a listener': `process.on('exit', () => { throw listener() }); throw 1`,
+  'an error that its listener throws again': `process.on('uncaughtException', (error) => { listener(); throw error }); throw 1`,
   'an empty event loop, after an error that was survived': `
     process.once('uncaughtException', () => setTimeout(() => {
       if (process.emit === original.emit) process.on('exit', listener)

@@ -175,6 +175,15 @@ test("a gateway's own error is no refusal by Redis: the call tries again", async
   assert.equal(await lock.release(), true)
 })
 
+test("nor does a gateway's own error end a query", async (t) => {
+  let failures = 3
+  const fails = ([name]) => (name === 'SCAN' && failures-- > 0 ? 'upstream failure' : undefined)
+  const gateway = await startGateway(t, redis, fails)
+
+  assert.deepEqual((await distLock(gateway.url).query()).pending, [])
+  assert.ok(failures < 0)
+})
+
 for (const error of ['MASTERDOWN Link with MASTER is down', 'no upstream host']) {
   test(`no step is sent to a server of which nothing is known but ${error}`, async (t) => {
     const heard = []

@@ -23,8 +23,9 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
     let value = process[name]
     Object.defineProperty(process, name, { configurable: true, get: () => wrapper(value), set: (other) => (value = other) })
     wrapped.add(name)
-    // The program goes on after all.
-    setImmediate(() => wrapped.delete(name) && Object.defineProperty(process, name, { value, writable: true })).unref?.()
+    const unwrap = () => wrapped.delete(name) && Object.defineProperty(process, name, { value, writable: true })
+    // The program may go on after all.
+    if (name === 'emit') setImmediate(unwrap)?.unref?.()
   }
 
   const endFirst = (exit) => (code) => {
@@ -34,6 +35,10 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
   const endAfter = (emit) => function (event, ...values) {
     try {
       return emit.call(this, event, ...values)
+    } catch (error) {
+      // Node then ends without \`exit\`.
+      if (event === 'uncaughtException') end()
+      throw error
     } finally {
       if (event === 'exit') end()
     }

@@ -207,15 +207,17 @@ async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_cros
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewal_goes_on_if_the_server_that_takes_over_has_missed_an_extension_beyond_the_longest_hold()
+async fn a_lock_whose_extension_beyond_the_longest_hold_was_missed_is_renewed_unless_that_shortens_it()
  {
-    let process = Process::new();
-    let id = process.take(TTL, process.renewal(Some(seconds(100)))).await;
-    assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
+    for (left, lasts) in [(5000.0, 90), (300_000.0, 290)] {
+        let process = Process::new();
+        let id = process.take(TTL, process.renewal(Some(seconds(100)))).await;
+        assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
 
-    process.store.memory().clone().client().extend(&KEY.into(), &id, 5000.0).await.unwrap();
-    process.store.moves();
+        process.store.memory().clone().client().extend(&KEY.into(), &id, left).await.unwrap();
+        process.store.moves();
 
-    sleep(seconds(90)).await;
-    assert!(process.believes(&id) && process.has(&id).await);
+        sleep(seconds(lasts)).await;
+        assert!(process.believes(&id) && process.has(&id).await, "{left} ms were left");
+    }
 }

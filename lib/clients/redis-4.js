@@ -57,12 +57,12 @@ function saysHello(client, { RESP } = client.options ?? {}) {
 
 /**
  * Where it connects. Each client writes the address of its URL into its `socket`, which others may share, as duplicates
- * do. 4 reads that for each connection. 5 and 6 read it once, so their URL goes first, and what is `known` counts until
- * they have another URL or `socket`: that is how they move for maintenance.
+ * do. So the URL goes first, except for 4 while it connects: that reads `socket` each time. For 5 and 6, what is `known`
+ * counts until they have another URL or `socket`: that is how they move for maintenance.
  */
 function addressOf(client, known) {
   const isFour = client._self === undefined
-  const url = isFour ? undefined : client.options?.url
+  const url = isFour && !client.isReady ? undefined : client.options?.url
   const socket = client.options?.socket
   if (known && (isFour ? client.isReady : known.url === url && known.socket === socket))
     return known

@@ -102,7 +102,7 @@ pub struct Hold {
     longest_ttl: Duration,
     /// Until when it is renewed, or was to be: no renewal makes it last longer.
     renewed_until: Option<Moment>,
-    /// Whether its holder has last asked to have it for longer than that, so that a renewal would shorten it.
+    /// Whether an extension makes it last longer than that, so that a renewal would shorten it.
     outlasts_renewal: bool,
     is_stopped: bool,
     /// By how much its first renewal comes early.
@@ -228,7 +228,7 @@ impl Hold {
     pub fn seen(&mut self, look: Look, left: Duration, now: Moment) {
         if look.known_since == self.known_since() && now + left < self.valid_until() {
             self.ends.shorten(look.asked + left);
-            self.outlasts_renewal = false;
+            self.outlasts_renewal &= self.renewal_ends_before(look.asked + left);
         }
     }
 
@@ -267,6 +267,10 @@ impl Hold {
         self.is_open() && !self.is_stopped && self.renewal_ends().is_some()
     }
 
+    fn renewal_ends_before(&self, end: Moment) -> bool {
+        self.renewed_until.is_some_and(|until| until < end)
+    }
+
     fn renewal_ends(&self) -> Option<Moment> {
         self.renewed_until.filter(|_| !self.outlasts_renewal)
     }
@@ -283,7 +287,8 @@ impl Hold {
             return None;
         }
         // The last renewals have less and less, but come no more often.
-        let ttl = |step: &TtlStep| if step.extends { step.ttl } else { self.ttl };
+        let is_of_this_ttl = |step: &TtlStep| !step.extends && step.number > self.extended;
+        let ttl = |step: &TtlStep| if is_of_this_ttl(step) { self.ttl } else { step.ttl };
         let renewal = self.ends.earliest(|step| period(ttl(step))) - self.early;
         let planned = unsure.map_or(renewal, |until| until.min(renewal));
         Some(self.failed.map_or(planned, |(_, pause_ends)| pause_ends))
@@ -332,8 +337,7 @@ impl Hold {
         (self.failed, self.early) = (None, Duration::ZERO);
         if step.extends && step.number > self.extended {
             (self.extended, self.ttl) = (step.number, step.ttl);
-            let ends = step.sent + step.ttl;
-            self.outlasts_renewal = self.renewed_until.is_some_and(|until| until < ends);
+            self.outlasts_renewal = self.renewal_ends_before(step.sent + step.ttl);
         }
     }
 }

@@ -19,6 +19,11 @@ pub fn reply(value: Value) -> Result<Value> {
     }
 }
 
+/// The same for a reply that a gateway may not have got, though it passed the step on.
+pub fn of_step(value: Value) -> Result<Value> {
+    gateway::failure(&value).map_or_else(|| reply(value), |cause| Err(Error::Unknown(cause)))
+}
+
 /// How a server refuses what the user may not do in a script, without a code of its own: 7.0 and older, then newer
 /// ones and Valkey.
 const FORBIDDEN: [&str; 2] = ["user executing the script can't", "ACL failure in script"];
@@ -101,11 +106,7 @@ pub fn without_script(message: &str) -> &str {
 
 /// The answers to a batch of `count` steps. The answer to a single one may come without a list.
 pub fn answers(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
-    if let Some(cause) = gateway::failure(&value) {
-        // It may have passed the script on.
-        return Err(Error::Unknown(cause));
-    }
-    match reply(value)? {
+    match of_step(value)? {
         answer @ (Value::Int(_) | Value::BulkString(_)) if count == 1 => Ok(vec![Ok(answer)]),
         Value::Array(answers) if answers.len() == count => {
             Ok(answers.into_iter().map(reply).collect())

@@ -190,7 +190,7 @@ impl Direct {
         }
         let (descriptor, socket) = handover.split();
         let wire = Wire::new(false, is_replica, Moment::now());
-        traffic.phase = Phase::Open(Link { wire, socket, is_to_hear: false });
+        traffic.phase = Phase::Open(Box::new(Link { wire, socket, is_to_hear: false }));
         traffic.leaving = Some(Task::start(leave(Arc::downgrade(self), left)));
         self.send(traffic);
         Some(descriptor)
@@ -238,8 +238,8 @@ impl Direct {
         let mut traffic = self.traffic();
         let (limit, now) = (self.opener.settings.command_timeout, Moment::now());
         (traffic.looked, traffic.judged) = (Instant::now(), now);
-        let Phase::Open(Link { wire, .. }) = &traffic.phase else { return false };
-        wire.is_silent(now) || wire.check(limit, now).is_err()
+        let Phase::Open(line) = &traffic.phase else { return false };
+        line.wire.is_silent(now) || line.wire.check(limit, now).is_err()
     }
 
     /// Gives the connection up if there is nothing to wait for any more, or finds out whether the server
@@ -247,8 +247,8 @@ impl Direct {
     /// [last asked](Self::is_overdue): it may have been blocked since.
     pub fn check(self: &Arc<Self>) {
         let mut traffic = self.traffic();
-        let Phase::Open(Link { wire, .. }) = &traffic.phase else { return };
-        let now = traffic.judged;
+        let Phase::Open(line) = &traffic.phase else { return };
+        let (wire, now) = (&line.wire, traffic.judged);
         if let Err(cause) = wire.check(self.opener.settings.command_timeout, now) {
             drop(traffic);
             self.hang_up(cause);

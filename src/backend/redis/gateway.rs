@@ -4,7 +4,7 @@ use redis::Value;
 
 use crate::error::Cause;
 
-/// What a gateway says if it has no reply to a script, such as Envoy's "upstream failure". Redis's errors begin with a
+/// What a gateway says if it has no reply from Redis, such as Envoy's "upstream failure". Redis's errors begin with a
 /// code in capitals; and a gateway that speaks of the "command" refuses it for good.
 pub fn failure(reply: &Value) -> Option<Cause> {
     let Value::ServerError(error) = reply else { return None };

@@ -39,7 +39,7 @@ pub enum Phase {
     Opening,
     /// It is open, to a replica or not, and has to be attached.
     Waiting(Halves, bool, Left),
-    Open(Link),
+    Open(Box<Link>),
 }
 
 impl Traffic {
@@ -98,7 +98,8 @@ pub fn lose(mut traffic: MutexGuard<'_, Traffic>, cause: Cause) {
     let phase = std::mem::replace(&mut traffic.phase, phase);
     let outbox = std::mem::take(&mut traffic.outbox);
     drop(traffic);
-    if let Phase::Open(Link { wire, socket, .. }) = phase {
+    if let Phase::Open(line) = phase {
+        let Link { wire, socket, .. } = *line;
         if !wire.is_quiet() {
             socket.forget_unsent();
         }

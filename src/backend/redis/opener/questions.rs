@@ -69,7 +69,7 @@ impl Opener {
         if self.primary.is_named() {
             admission::must_be_primary(&found.endpoint, replies.next())?;
         }
-        let reply = replies.next().map(answer::reply);
+        let reply = replies.next().map(answer::of_step);
         let pushes = Pushes::over(stream, arrived, self.settings.command_timeout);
         Ok((pushes, self.stays_with(found), reply.unwrap_or(Ok(Value::Nil))?))
     }
