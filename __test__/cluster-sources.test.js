@@ -264,8 +264,8 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
   test(`${name}: what a node says of itself goes before what is said of all`, (t) => {
     const redisOptions = { username: 'eve', password: 'stale', tls: { ca: certificates().ca.cert } }
     const login = ({ username, password }) => [username, password]
-    const open = (node) => {
-      const client = new Cluster([node], { lazyConnect: true, redisOptions })
+    const open = (...nodes) => {
+      const client = new Cluster(nodes, { lazyConnect: true, redisOptions })
       client.on('error', () => {})
       t.after(() => client.disconnect())
       return settingsOf(client)
@@ -275,6 +275,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     assert.deepEqual(login(open({ ...NODES[0], username: 'ada', password: 'pw' })), ['ada', 'pw'])
     assert.deepEqual(login(open({ ...NODES[0], password: 'pw' })), ['eve', 'pw'])
     assert.deepEqual(login(open('redis://:pw@one:7000')), [undefined, 'pw'])
+    assert.deepEqual(login(open({ ...NODES[0], password: 'pw' }, 'two:7001')), ['eve', 'pw'])
     assert.equal(open('rediss://one:7000').tls.ca.length, 1)
     assert.equal(open({ ...NODES[0], tls: { servername: 'two' } }).tls.servername, 'two')
   })

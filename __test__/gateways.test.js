@@ -175,7 +175,13 @@ test("a gateway's own error is no refusal by Redis: the call tries again", async
   assert.equal(await lock.release(), true)
 })
 
-test("nor does a gateway's own error end a query", async (t) => {
+test('any other error of a gateway is final', async (t) => {
+  const { locks } = await behind(t, ['EVAL', 'EVALSHA'], () => 'invalid request')
+
+  await assert.rejects(locks.acquire('refused'), { code: 'ERR_LOCK_REDIS' })
+})
+
+test("a query waits out a gateway's own error", async (t) => {
   let failures = 3
   const fails = ([name]) => (name === 'SCAN' && failures-- > 0 ? 'upstream failure' : undefined)
   const gateway = await startGateway(t, redis, fails)

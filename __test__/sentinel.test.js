@@ -270,6 +270,27 @@ test('a primary that hangs while it is connected to is left as soon as another o
   assert.ok(took < 5000, `${took} ms`)
 })
 
+test('so it is by a connection for messages alone, as with `minReplicas`', async (t) => {
+  const sentinels = await startSentinels(t, { downAfter: 2000 })
+  const locks = distLock(sentinels.url, {
+    connectTimeout: 60_000,
+    commandTimeout: 300,
+    minReplicas: 1,
+  })
+  await locks.getAcquiredLock('a')
+  const old = await sentinels.primary()
+
+  await old.pause()
+  // A request subscribes first.
+  await assert.rejects(locks.request('a', { timeout: 1000 }, () => {}))
+  await sentinels.switchedFrom(old)
+  const switched = performance.now()
+
+  assert.deepEqual(await locks.info(), { mode: 'queue' })
+  const took = performance.now() - switched
+  assert.ok(took < 20_000, `${took} ms`)
+})
+
 test('a process that begins while the primary hangs asks the sentinels again', async (t) => {
   const [old, next] = [await startRedis(t), await startRedis(t)]
   const config = `sentinel monitor main 127.0.0.1 ${old.port} 2`

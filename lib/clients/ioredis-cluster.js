@@ -74,7 +74,9 @@ function nodesOf(client) {
       // A URL with a password names a user, if only the default one.
       haveUser:
         haveLogin &&
-        startupNodes.some((node) => typeof node === 'string' || node.username !== undefined),
+        startupNodes.some((node) =>
+          typeof node === 'string' ? node.includes('@') : node.username !== undefined,
+        ),
       haveTls,
     }
     known.set(startupNodes, found)

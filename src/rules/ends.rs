@@ -130,8 +130,7 @@ impl Ends {
     /// The store has said that the step that was known to be carried out lasts only until this `end`.
     pub fn shorten(&mut self, end: Moment) {
         let step = &mut self.known.step;
-        // It is renewed as if its holder had asked for no more.
-        (step.ttl, step.extends) = (step.ttl.min(end - step.sent), true);
+        step.ttl = step.ttl.min(end - step.sent);
     }
 
     /// The step was refused or never sent.

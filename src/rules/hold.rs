@@ -287,8 +287,9 @@ impl Hold {
             return None;
         }
         // The last renewals have less and less, but come no more often.
-        let is_of_this_ttl = |step: &TtlStep| !step.extends && step.number > self.extended;
-        let ttl = |step: &TtlStep| if is_of_this_ttl(step) { self.ttl } else { step.ttl };
+        let is_cut =
+            |step: &TtlStep| self.renewal_ends().is_some_and(|end| end <= step.sent + step.ttl);
+        let ttl = |step: &TtlStep| if is_cut(step) { self.ttl } else { step.ttl };
         let renewal = self.ends.earliest(|step| period(ttl(step))) - self.early;
         let planned = unsure.map_or(renewal, |until| until.min(renewal));
         Some(self.failed.map_or(planned, |(_, pause_ends)| pause_ends))

@@ -130,17 +130,20 @@ async fn a_lock_whose_renewal_is_stopped_does_not_outlast_its_longest_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_lock_that_is_extended_right_after_a_renewal_is_kept() {
-    let stores = Stores::new(3);
-    let (_, process) = stores.process();
-    let (holder, ttl) = (Arc::new(()), Duration::from_millis(600));
-    let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
-    let request = Acquire { ttl, renewal: Some(renewal), ..once() };
-    let id = process.acquire(request).await.unwrap().unwrap().id;
-    sleep(ttl / 2).await;
+async fn a_short_lock_is_kept_whenever_it_is_extended_between_its_renewals() {
+    for after in (0..500).step_by(10).map(Duration::from_millis) {
+        let stores = Stores::new(3);
+        let (ways, process) = stores.process();
+        let (holder, ttl) = (Arc::new(()), Duration::from_millis(600));
+        let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
+        let request = Acquire { ttl, renewal: Some(renewal), ..once() };
+        let id = process.acquire(request).await.unwrap().unwrap().id;
+        ways.iter().for_each(|way| way.set_always(Fate::Late(Duration::from_millis(30))));
+        sleep(after).await;
 
-    assert_eq!(process.extend(&key(), &id, 300_000.0).await, Ok(true));
+        assert_eq!(process.extend(&key(), &id, 300_000.0).await, Ok(true));
 
-    sleep(5 * ttl).await;
-    assert!(process.holds().remaining(&id) > Duration::from_secs(290));
+        sleep(5 * ttl).await;
+        assert!(process.holds().remaining(&id) > Duration::from_secs(290), "after {after:?}");
+    }
 }

@@ -283,7 +283,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
       tell('lost', {}, 'the lock was gone before the command had ended', 'trouble')
       return true
     }
-    if (isHeld && isKept) isHeld = await inTime(lastsUntil(lock, ended + left))
+    if (isHeld && isKept) await inTime(lastsUntil(lock, ended + left))
     if (isHeld && left > 0 && !isKept) {
       await sleep(Math.max(0, ended + left - performance.now()))
       isHeld = await inTime(lock.release())
@@ -302,12 +302,15 @@ async function letGo(lock, left, { ttl }, tell, signal) {
 }
 
 /**
- * Whether a lock that was extended to this `end` lasts about that long. A renewal that crossed the extension may have
+ * Waits until a lock that was extended to this `end` surely lasts about that long. A renewal that crossed the extension may have
  * shortened it again: the core then sets it once more, unless we exit before.
  */
 async function lastsUntil(lock, end) {
-  while (lock.remaining > 0 && lock.remaining < 0.95 * (end - performance.now())) await sleep(10)
-  return lock.remaining > 0
+  while (lock.remaining < 0.95 * (end - performance.now())) {
+    if (lock.remaining === 0)
+      throw new LockError('Redis has not confirmed it', { code: 'ERR_LOCK_UNKNOWN' })
+    await sleep(10)
+  }
 }
 
 /** Whoever has sent a signal does not wait long for an answer of Redis. */

@@ -19,8 +19,8 @@ pub fn reply(value: Value) -> Result<Value> {
     }
 }
 
-/// The same for a reply that a gateway may not have got, though it passed the step on.
-pub fn of_step(value: Value) -> Result<Value> {
+/// The same where a gateway may have passed the command on, and got no reply.
+pub fn or_unknown(value: Value) -> Result<Value> {
     gateway::failure(&value).map_or_else(|| reply(value), |cause| Err(Error::Unknown(cause)))
 }
 
@@ -106,7 +106,7 @@ pub fn without_script(message: &str) -> &str {
 
 /// The answers to a batch of `count` steps. The answer to a single one may come without a list.
 pub fn answers(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
-    match of_step(value)? {
+    match or_unknown(value)? {
         answer @ (Value::Int(_) | Value::BulkString(_)) if count == 1 => Ok(vec![Ok(answer)]),
         Value::Array(answers) if answers.len() == count => {
             Ok(answers.into_iter().map(reply).collect())

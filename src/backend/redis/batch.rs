@@ -131,7 +131,7 @@ impl Batch {
     ) -> Replied {
         let mut replied = Replied::default();
         if self.is_plain {
-            let answer = answer::of_step(reply).map_err(unsupported);
+            let answer = answer::or_unknown(reply).map_err(unsupported);
             self.hand_out(vec![answer], sender, needs_proof, &mut replied);
             return replied;
         }

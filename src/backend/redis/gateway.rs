@@ -4,11 +4,11 @@ use redis::Value;
 
 use crate::error::Cause;
 
-/// What a gateway says if it has no reply from Redis, such as Envoy's "upstream failure". Redis's errors begin with a
-/// code in capitals; and a gateway that speaks of the "command" refuses it for good.
+/// What a gateway says if it has no reply from Redis: Envoy's "upstream failure" and "no upstream host". Redis's own
+/// errors begin with a code in capitals.
 pub fn failure(reply: &Value) -> Option<Cause> {
     let Value::ServerError(error) = reply else { return None };
     let text = format!("{} {}", error.code(), error.details().unwrap_or_default());
-    let is_failure = text.starts_with(char::is_lowercase) && !text.contains("command");
+    let is_failure = text.starts_with(char::is_lowercase) && text.contains("upstream");
     is_failure.then(|| Cause::new(format!("a gateway said: {}", text.trim_end())))
 }

@@ -228,11 +228,7 @@ impl Opener {
         loop {
             let mut found = self.primary.find().await?;
             let greet = || self.greeted(&found, login.as_ref(), hears);
-            let greeted = select! {
-                greeted = attempts::again(greet, ALONE, || self.is_busy()) => greeted,
-                // It may be dead, and never answer.
-                () = found.replaced() => continue,
-            };
+            let Some(greeted) = self.unless_replaced(&found, greet).await else { continue };
             let (stream, Met { hears, is_replica, is_another }) = greeted?;
             if let Some(is_another) = is_another {
                 self.primary.met(&mut found, is_another);
@@ -244,6 +240,18 @@ impl Opener {
             if !found.is_doubted() {
                 return Ok(Opened { stream, hears, is_replica, left: self.stays_with(found) });
             }
+        }
+    }
+
+    /// The first outcome of such attempts. `None`: another server was named, and this one may never answer.
+    async fn unless_replaced<F: Future>(
+        &self,
+        found: &Candidate,
+        attempt: impl FnMut() -> F,
+    ) -> Option<F::Output> {
+        select! {
+            outcome = attempts::again(attempt, ALONE, || self.is_busy()) => Some(outcome),
+            () = found.replaced() => None,
         }
     }
 

@@ -4,11 +4,11 @@ use redis::{Cmd, Pipeline, Value};
 use tokio::time::sleep;
 
 use super::{ALONE, Opener};
-use crate::backend::redis::primary::Left;
+use crate::backend::redis::primary::{Candidate, Left};
 use crate::backend::redis::pushes::Pushes;
 use crate::backend::redis::reply::Replies;
 use crate::backend::redis::settings::Login;
-use crate::backend::redis::{admission, answer, attempts, script};
+use crate::backend::redis::{admission, answer, script};
 use crate::error::{Cause, Error, Result};
 
 impl Opener {
@@ -51,13 +51,12 @@ impl Opener {
 
     /// Opens a connection, asks `question` on it, and returns both the connection and the reply.
     async fn ask_as(&self, login: Option<Login>, question: Cmd) -> Result<(Pushes, Left, Value)> {
-        let found = self.primary.find().await?;
         let mut then = Pipeline::new();
         if self.primary.is_named() {
             then.cmd("ROLE");
         }
         then.add_command(question);
-        let ask = || async {
+        let ask = async |found: &Candidate| {
             let (mut stream, mut arrived) =
                 (self.stream(&found.endpoint).await?, Replies::default());
             let greeting =
@@ -65,11 +64,16 @@ impl Opener {
             let replies = self.transport.greet(&found.endpoint, greeting).await?;
             Ok::<_, Error>((stream, arrived, replies.into_iter()))
         };
-        let (stream, arrived, mut replies) = attempts::again(ask, ALONE, || self.is_busy()).await?;
+        let (found, (stream, arrived, mut replies)) = loop {
+            let found = self.primary.find().await?;
+            if let Some(asked) = self.unless_replaced(&found, || ask(&found)).await {
+                break (found, asked?);
+            }
+        };
         if self.primary.is_named() {
             admission::must_be_primary(&found.endpoint, replies.next())?;
         }
-        let reply = replies.next().map(answer::of_step);
+        let reply = replies.next().map(answer::or_unknown);
         let pushes = Pushes::over(stream, arrived, self.settings.command_timeout);
         Ok((pushes, self.stays_with(found), reply.unwrap_or(Ok(Value::Nil))?))
     }
