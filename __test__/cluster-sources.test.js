@@ -111,11 +111,11 @@ test('a user in one place and a password in another are one login', async () => 
   }
 })
 
-test('a node with rediss: is spoken to with TLS, and with the options in its socket', () => {
+test('a node with rediss: is spoken to with TLS, and the options in its socket, unless that is turned off', () => {
   const rootNodes = [{ url: 'rediss://one', socket: { servername: 'two' } }]
 
   assert.equal(settingsOf({ rootNodes }).tls.servername, 'two')
-  assert.ok(settingsOf({ cluster: ['rediss://one'], tls: false }).tls)
+  assert.equal(settingsOf({ cluster: ['rediss://one'], tls: false }).tls, undefined)
 })
 
 test('a user without a password counts, though only a node names it', () => {

@@ -66,8 +66,6 @@ module.exports = {
   read(input) {
     const settings = {}
     for (const name of KNOWN) settings[name] = input[name]
-    // `false` does not overrule a `rediss:`.
-    settings.tls ||= undefined
     // As ioredis does.
     if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
     return redisOptions.translate(settings)
