@@ -62,6 +62,29 @@ async fn one_after_the_other_a_short_silence_is_no_failure_only_if_others_had_on
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_after_the_other_it_counts_that_others_had_one_though_an_earlier_caller_asked_for_it() {
+    let memory = Arc::<Memory>::default();
+    let (store, locker) = process_on(&memory);
+    store.have_queue(false);
+    let others = memory.clone().client();
+    assert!(takes(&others, "a", "x", TTL).await);
+    let start = |keys: &'static [&str], limit| {
+        let locker = locker.clone();
+        tokio::spawn(async move { in_turn(&locker, keys, limit).await })
+    };
+    let earlier = start(&["a"], None);
+    sleep(MOMENT).await;
+    let several = start(&["a", "b"], Some(10 * MOMENT));
+    sleep(9 * MOMENT + MOMENT / 2).await;
+
+    others.release(&"a".into(), &"x".into()).await.unwrap();
+    store.set_for("acquire", [Fate::Answered, Fate::Late(MOMENT)]);
+    earlier.abort();
+
+    assert_eq!(several.await.unwrap(), Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_after_the_other_a_long_silence_is_a_failure_though_others_had_one_of_them() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);

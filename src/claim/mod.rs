@@ -323,6 +323,11 @@ impl<B: Backend> Claim<B> {
         self.is_taken && self.asked.is_none_or(|asked| Moment::now() - asked < LEAST)
     }
 
+    /// Notes that one who asked for all in its line was told that the lock is taken.
+    pub fn was_refused_with_others(&mut self) {
+        self.was_taken = true;
+    }
+
     /// Whether others had the lock at some time since the call began.
     pub fn was_taken(&self) -> bool {
         self.was_taken

@@ -194,10 +194,13 @@ impl<'a, B: Backend> Caller<'a, B> {
         match attempt {
             Attempt::Held(grant) => {
                 let order = self.claim.order();
-                let questions = self.with(|_, callers| {
+                let (questions, refusals) = self.with(|_, callers| {
                     callers.line.hears(now);
-                    callers.line.questions(order)
+                    (callers.line.questions(order), callers.line.answers(order))
                 });
+                if refusals > 0 {
+                    self.claim.was_refused_with_others();
+                }
                 Some(Ok(Some((grant, questions.max(self.claim.attempts())))))
             }
             Attempt::Waits(view, ticket) => {
