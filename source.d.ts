@@ -169,8 +169,8 @@ export interface ClusterSettings extends CommonSettings {
   family?: 0 | 4 | 6
 
   /**
-   * Encrypts the connections: `true`, or how.
-   * @default false
+   * Encrypts the connections: `true`, or how. `false` turns that off even for nodes with `rediss:`.
+   * @default as the nodes say
    */
   tls?: boolean | TlsSettings
 

@@ -71,3 +71,20 @@ for (const count of [1, 70]) {
     await allAreFree()
   })
 }
+
+test('what somebody else makes of process.emit stays if the program goes on after an error', async (t) => {
+  const { said } = await runChild(t, {}, async ({ distLock, say }) => {
+    await distLock('memory:').acquire('a')
+    const { emit } = process
+    const theirs = (...values) => emit.apply(process, values)
+    process.once('uncaughtException', () => {
+      Object.defineProperty(process, 'emit', { value: theirs, writable: true })
+      setImmediate(() => say(process.emit === theirs))
+    })
+    setImmediate(() => {
+      throw new Error('of the program')
+    })
+  })
+
+  assert.deepEqual(said, [[true]])
+})

@@ -331,10 +331,10 @@ test('who comes too late for a lock again and again gets none that is lost', asy
 
 test('a lock that was released by its id still says so when its time is over', async () => {
   const locks = distLock('memory:released by id')
-  const lock = await locks.acquire('a', { ttl: 100 })
+  const lock = await locks.acquire('a', { ttl: 1000 })
 
   await locks.releaseLock('a', lock.id)
-  block(150)
+  block(1050)
 
   assert.deepEqual([lock.state, lock.signal.aborted], ['released', false])
 })

@@ -78,7 +78,7 @@ function cancel(call, reason) {
 
 let isDue = false
 
-/** Takes what there is, a moment later. Rust calls this when it is no longer nothing. */
+/** Takes what there is, a moment later. Rust calls this when the mailbox is no longer empty. */
 function drain() {
   if (isDue) return
   isDue = true

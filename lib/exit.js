@@ -21,9 +21,14 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
   function wrap(name, wrapper) {
     if (wrapped.has(name)) return
     let value = process[name]
-    Object.defineProperty(process, name, { configurable: true, get: () => wrapper(value), set: (other) => (value = other) })
+    const get = () => wrapper(value)
+    Object.defineProperty(process, name, { configurable: true, get, set: (other) => (value = other) })
     wrapped.add(name)
-    const unwrap = () => wrapped.delete(name) && Object.defineProperty(process, name, { value, writable: true })
+    const unwrap = () => {
+      wrapped.delete(name)
+      const isOurs = Object.getOwnPropertyDescriptor(process, name)?.get === get
+      if (isOurs) Object.defineProperty(process, name, { value, writable: true })
+    }
     // The program may go on after all.
     if (name === 'emit') setImmediate(unwrap)?.unref?.()
   }

@@ -69,7 +69,7 @@ pub struct Lock {
     pub token: Option<Token>,
     /// How often the server was asked on this caller's behalf.
     pub attempts: u64,
-    /// Whether the store has said to this caller that others have it.
+    /// Whether others had it at some time since the call began.
     pub was_taken: bool,
     /// Time from the call to the grant.
     pub waited: Duration,
