@@ -169,7 +169,7 @@ export interface ClusterSettings extends CommonSettings {
   family?: 0 | 4 | 6
 
   /**
-   * Encrypts the connections: `true`, or how. `false` turns that off even for nodes with `rediss:`.
+   * Encrypts the connections: `true`, or how. `false` turns that off even for nodes in `cluster` with `rediss:`.
    * @default as the nodes say
    */
   tls?: boolean | TlsSettings

@@ -89,7 +89,7 @@ impl<B: Backend> Waiting<B> {
         Ok(self.released(key, id, self.backend.release(key, id).await?, sent))
     }
 
-    /// [`Backend::extend`], sent now; tells the waiters of this process that got the lock by it.
+    /// [`Backend::extend`], which is `sent` now.
     pub async fn extend(
         self: &Arc<Self>,
         key: &Text,
@@ -100,7 +100,7 @@ impl<B: Backend> Waiting<B> {
         Ok(self.handed_on(key, self.backend.extend(key, id, milliseconds).await?, sent))
     }
 
-    /// What an answer to one of these two says of the lock.
+    /// What the answer to a release or an extension says of the lock.
     pub fn understood(&self, answer: &Result<bool>) -> Answer {
         match answer {
             // Whatever keeps most of several stores from it, one may have done.

@@ -6,7 +6,7 @@
 //! happens once a connection meets another server than before (`succession.rs`). Held locks are then
 //! looked up, because a holder that learns of its loss at once does less harm than one that learns
 //! of it at its next renewal. Nothing else in a failover has a rule of its own: steps fail and are
-//! tried again, waiters ask anew. What was known of the old server's clock is forgotten.
+//! tried again, waiters ask anew.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
