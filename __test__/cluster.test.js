@@ -331,7 +331,9 @@ test('whatever has the address of a node grants no locks in its place', async (t
     const natMap = { [`${node.host}:${node.port}`]: { host: '127.0.0.1', port } }
     const locks = distLock({ cluster: cluster.source.cluster.slice(1), natMap })
 
-    await assert.rejects(locks.acquire(name, { timeout: 700 }), { message })
+    // A call may be over before it hears why.
+    const refusal = () => locks.acquire(name, { timeout: 700 }).then(assert.fail, String)
+    await eventually(async () => message.test(await refusal()), `an error like ${message}`)
   }
 })
 

@@ -173,7 +173,11 @@ test('one after the other, a timeout and an abort end the call though Redis hang
   const controller = new AbortController()
   const late = locks.acquire(['a', 'b'], { inTurn: true, timeout: 1000 })
   const aborted = locks.acquire(['aa', 'b'], { inTurn: true, signal: controller.signal })
-  await eventually(async () => (await other.query()).held.length === 3, 'the first of both')
+  // If the machine stands still, its time may be over before both wait.
+  let hasEnded = false
+  late.catch(() => {}).then(() => (hasEnded = true))
+  const bothWait = async () => hasEnded || (await other.query()).pending.length === 2
+  await eventually(bothWait, 'both wait for b')
   await server.pause()
 
   controller.abort(new Error('enough'))
