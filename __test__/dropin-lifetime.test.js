@@ -284,6 +284,8 @@ test('without a client a process ends when no call is pending, with a lock held'
 
   const outcome = await runProgram(t, options, async ({ client, distLock, url, say }) => {
     client.end(true)
+    // On a slow machine, so short a ttl is warned of.
+    process.removeAllListeners('warning')
     const locks = distLock(url)
     const lock = await locks.acquire('without a client', { ttl: 300 })
     const waited = await locks.acquire('without a client')

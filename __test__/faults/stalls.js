@@ -9,6 +9,7 @@
 const { spawn } = require('node:child_process')
 const { once } = require('node:events')
 const fs = require('node:fs')
+const { SIGSTOP } = require('node:os').constants.signals
 const path = require('node:path')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { parseArgs } = require('node:util')
@@ -56,6 +57,17 @@ function statusOf(pid) {
   }
 }
 
+/** Whether a test has stopped it, too, and so is the one to wake it: the second SIGSTOP stays pending. */
+function isStoppedTwice(pid) {
+  try {
+    const status = fs.readFileSync(`/proc/${pid}/status`, 'latin1')
+    const pending = BigInt(`0x${/^ShdPnd:\s*(\w+)/m.exec(status)[1]}`)
+    return /^State:\s*T/m.test(status) && (pending >> BigInt(SIGSTOP - 1)) % 2n === 1n
+  } catch {
+    return false
+  }
+}
+
 function signal(pids, name) {
   for (const pid of pids) {
     try {
@@ -72,10 +84,13 @@ async function disturb(child, chance) {
   for (; child.exitCode === null && child.signalCode === null; stalls++) {
     await sleep(chance.between(0, BETWEEN))
     const all = family(child.pid)
-    const some = chance.is(0.4) ? all : [chance.oneOf(all), chance.oneOf(all)]
+    const some = chance.is(0.4) ? all : [...new Set([chance.oneOf(all), chance.oneOf(all)])]
     signal(some, 'SIGSTOP')
     await sleep(chance.between(0, LONGEST))
-    signal(some, 'SIGCONT')
+    signal(
+      some.filter((pid) => !isStoppedTwice(pid)),
+      'SIGCONT',
+    )
   }
   return stalls
 }
