@@ -117,6 +117,9 @@ impl Direct {
     /// Sends what was put on the link, and opens it first if necessary.
     pub fn flush(self: &Arc<Self>) {
         let mut traffic = self.traffic();
+        if std::mem::take(&mut traffic.is_filling) {
+            traffic.looked = Instant::now();
+        }
         if traffic.outbox.is_empty() {
             return;
         }

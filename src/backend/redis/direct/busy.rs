@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{Direct, Phase};
+use super::{Direct, Phase, Traffic};
 use crate::backend::Message;
 use crate::backend::redis::pending::Pending;
 use crate::clock::Moment;
@@ -30,12 +30,19 @@ pub async fn watch(direct: Weak<Direct>) {
     }
 }
 
+impl Traffic {
+    /// Whether steps are under way, and their thread is busy with something else. One that stands still while it
+    /// puts steps here is not: if the first of them took another way, the rest would pass them.
+    fn is_neglected(&self) -> bool {
+        !self.is_quiet() && !self.is_filling && self.looked.elapsed() >= BUSY
+    }
+}
+
 impl Direct {
     /// For how long its thread has been too busy to read the answers that are under way.
     pub fn unread_for(&self) -> Duration {
         let traffic = self.traffic();
-        let unread = traffic.looked.elapsed();
-        if traffic.is_quiet() || unread < BUSY { Duration::ZERO } else { unread }
+        if traffic.is_neglected() { traffic.looked.elapsed() } else { Duration::ZERO }
     }
 
     /// If the link's own thread is busy, sends over the tokio thread's connection what only that thread could
@@ -45,7 +52,7 @@ impl Direct {
     /// Returns whether any step is under way here.
     fn relieve(&self) -> bool {
         let mut traffic = self.traffic();
-        if traffic.is_quiet() || traffic.looked.elapsed() < BUSY {
+        if !traffic.is_neglected() {
             return !traffic.is_quiet();
         }
         let is_alone = self.background.serves_one_thread();

@@ -4,8 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 
-use tokio::time::Instant;
-
 use super::Direct;
 use crate::backend::redis::pending::Pending;
 
@@ -30,7 +28,7 @@ pub fn put(pending: Pending) -> Option<Pending> {
     HERE.with_borrow(|here| match here {
         Some(direct) => {
             let mut traffic = direct.traffic();
-            traffic.looked = Instant::now();
+            traffic.is_filling = true;
             traffic.outbox.push(pending);
             None
         }

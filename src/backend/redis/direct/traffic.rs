@@ -16,6 +16,8 @@ pub struct Traffic {
     pub phase: Phase,
     /// Steps that leave at the next flush, or once the link is open.
     pub outbox: Vec<Pending>,
+    /// Its thread has put steps here, and more may follow before the next flush.
+    pub is_filling: bool,
     /// No more calls will use the link: it closes with its last answer.
     pub is_retired: bool,
     /// Closes the link when its server is no longer the primary.
@@ -47,6 +49,7 @@ impl Traffic {
         Traffic {
             phase: Phase::Closed,
             outbox: Vec::new(),
+            is_filling: false,
             is_retired: false,
             leaving: None,
             probe: None,

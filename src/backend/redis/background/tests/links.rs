@@ -120,6 +120,21 @@ async fn a_server_that_has_yet_to_answer_who_listens_is_not_asked_for_messages_o
     assert!(!said.contains("HELLO") && !said.contains("SUBSCRIBE"), "{said}");
 }
 
+#[tokio::test]
+async fn the_steps_of_a_thread_that_stands_still_while_it_hands_them_in_stay_together() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let background = Arc::new(connection(&listener));
+    let (direct, _) = waits_over_a_link(background.clone(), &listener, Box::new(|_| {})).await;
+    let (release, _answered) =
+        Pending::new(Step::new("k".into(), Action::Release { id: "b".into() }));
+
+    direct.carry(|| direct::put(release));
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+
+    assert!(background.is_quiet(), "the release has taken the other connection");
+}
+
 /// A link over which a thread asks for a place in the queue, and all that it says after the greeting.
 async fn waits_over_a_link(
     background: Arc<Background>,
