@@ -200,14 +200,15 @@ impl Named {
         Ok(Candidate { endpoint, why: Why::Named(nomination) })
     }
 
-    /// Asks the sentinels now and then, until they name another server. That counts as an announcement.
-    async fn names_another_than(&self, endpoint: &Endpoint) {
+    /// Asks the sentinels now and then, until they name another server. That counts as an announcement, unless there
+    /// was one since the primary was where it was `before`.
+    async fn names_another_than(&self, endpoint: &Endpoint, before: &Option<Endpoint>) {
         loop {
             sleep(self.silence).await;
             if let Ok(named) = self.sentinel.find(None).await
                 && named.endpoint != *endpoint
             {
-                return self.is_at(&named.endpoint, Option::is_none);
+                return self.is_at(&named.endpoint, |at| at == before);
             }
         }
     }
@@ -267,8 +268,8 @@ impl Candidate {
     pub async fn replaced(&self) {
         if let Why::Named(Nomination { named, before, .. }) = &self.why {
             // Announcements are heard only once a primary has been reached.
-            if before.is_none() {
-                return named.names_another_than(&self.endpoint).await;
+            if named.listening.get().is_none() {
+                return named.names_another_than(&self.endpoint, before).await;
             }
             let is_another = |at: &Option<Endpoint>| {
                 at != before && at.as_ref().is_some_and(|at| *at != self.endpoint)

@@ -1,3 +1,5 @@
+use std::sync::atomic::AtomicU16;
+
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -15,6 +17,8 @@ const NEW: u16 = 2000;
 struct Fake {
     /// Whether it has heard of that one.
     knows: bool,
+    /// The port of one that it has heard of since, or 0.
+    knows_later: AtomicU16,
     /// Whether it was told to forget the primary.
     has_forgotten: AtomicBool,
     /// Announces it in the same packet as the reply to `SUBSCRIBE`.
@@ -49,7 +53,11 @@ impl Fake {
             if said.contains("GET-MASTER") && self.has_forgotten.load(Ordering::SeqCst) {
                 replies += "*-1\r\n";
             } else if said.contains("GET-MASTER") {
-                let port = if self.knows { NEW } else { OLD };
+                let port = match self.knows_later.load(Ordering::SeqCst) {
+                    0 if self.knows => NEW,
+                    0 => OLD,
+                    later => later,
+                };
                 replies += &reply(&["127.0.0.1", &port.to_string()]);
             }
             let subscribes = said.contains("SUBSCRIBE");
@@ -207,6 +215,19 @@ async fn a_sentinel_that_names_the_new_primary_when_asked_no_longer_stands_for_t
     named.find().await.unwrap().confirm();
 
     assert!(named.hears(&cut_off, &says_it_is()).await.is_none(), "it led back to the old one");
+}
+
+#[tokio::test]
+async fn a_process_that_has_reached_no_primary_yet_follows_each_that_is_named() {
+    let fake = Arc::<Fake>::default();
+    let primary = primary(vec![fake.start().await]);
+
+    for next in [NEW, NEW + 1] {
+        let silent = primary.find().await.unwrap();
+        fake.knows_later.store(next, Ordering::SeqCst);
+
+        assert!(timeout(2 * LIMIT, silent.replaced()).await.is_ok(), "{next}");
+    }
 }
 
 /// Sentinels make it a replica 8 seconds after they reach it again.
