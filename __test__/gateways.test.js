@@ -8,6 +8,7 @@ const { describe, test } = require('node:test')
 const distLock = require('..')
 const { assertLockError, failure } = require('./support/outcome.js')
 const { startGateway } = require('./support/gateway.js')
+const { startProxy } = require('./support/proxy.js')
 const { sharedRedis, startRedis } = require('./support/redis.js')
 
 const LIMITS = { retryDelay: 5 }
@@ -173,6 +174,17 @@ test("a gateway's own error is no refusal by Redis: the call tries again", async
 
   assert.ok(failures < 0)
   assert.equal(await lock.release(), true)
+})
+
+test('a Redis that is slow does not count as stuck because a gateway refuses EVALSHA at once', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const refuse = ([name]) => (/^(CLIENT|EVALSHA)$/.test(name) ? unknown(name) : undefined)
+  const locks = distLock((await startGateway(t, proxy, refuse)).url)
+  await locks.acquire('slowly freed')
+
+  proxy.delay.reply = 1000
+
+  assert.equal(await locks.forceRelease('slowly freed'), true)
 })
 
 test('any other error of a gateway is final', async (t) => {

@@ -8,7 +8,7 @@ use crate::backend::redis::primary::{Candidate, Left};
 use crate::backend::redis::pushes::Pushes;
 use crate::backend::redis::reply::Replies;
 use crate::backend::redis::settings::Login;
-use crate::backend::redis::{admission, answer, script};
+use crate::backend::redis::{admission, answer, gateway, script};
 use crate::error::{Cause, Error, Result};
 
 impl Opener {
@@ -42,11 +42,12 @@ impl Opener {
     pub async fn answers(&self) -> bool {
         let _turn = self.probing.lock().await;
         let Err(error) = self.ask(script::try_out()).await else { return true };
-        if error.redis_code().is_none() {
-            // It may hang up at once, on whoever asks next, too.
-            sleep(ALONE).await;
+        if gateway::has_passed_on(&error) {
+            return true;
         }
-        error.redis_code().is_some()
+        // Whoever asks next may be turned away at once, too.
+        sleep(ALONE).await;
+        false
     }
 
     /// Opens a connection, asks `question` on it, and returns both the connection and the reply.
