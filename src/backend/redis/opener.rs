@@ -322,13 +322,17 @@ impl Opener {
 
     /// The error for an attempt that took too long.
     fn no_connection(&self) -> Error {
+        Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message: self.waits_for() })
+    }
+
+    /// What the latest attempt to connect lacks, for people.
+    pub fn waits_for(&self) -> String {
         let what = match *lock(&self.progress) {
             Progress::Credentials => "the function for credentials has not returned any",
             Progress::Connection => "no connection",
             Progress::Answer => "it accepts connections, but does not answer",
         };
-        let message = format!("{}: {what}", self.settings.target);
-        Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message })
+        format!("{}: {what}", self.settings.target)
     }
 
     /// Whether the latest connection has failed with this `error`, and none was opened since.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::listener::{Ear, Listener};
+use super::listener::Ear;
 use super::node::Node;
 use crate::backend::redis::opener::Opener;
 use crate::backend::redis::settings::Endpoint;
@@ -59,10 +59,11 @@ impl Map {
     }
 
     /// Passes the messages of all nodes, including those to come, to `ear`.
-    pub fn listen(&mut self, ear: Arc<Ear>) -> Vec<Arc<Listener>> {
-        let listeners = self.primaries().iter().map(|node| node.listen(&ear)).collect();
+    pub fn listen(&mut self, ear: Arc<Ear>) {
+        for node in self.primaries() {
+            node.listen(&ear);
+        }
         self.ear = Some(ear);
-        listeners
     }
 
     /// Gives `slot` to this node. Returns whether it [took over](Self::replace).

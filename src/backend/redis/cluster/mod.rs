@@ -16,7 +16,6 @@ use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use redis::Value;
-use tokio::select;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::Instant;
 
@@ -63,6 +62,18 @@ impl Cluster {
         })
     }
 
+    /// The map, which is [watched](watch) from now on.
+    fn watched(&self) -> &Topology {
+        self.watch.get_or_init(|| Task::start(watch::watch(Arc::downgrade(&self.topology))));
+        &self.topology
+    }
+
+    /// How waiting works with one node; connects to find out.
+    async fn mode_of(&self, node: &Arc<Node>) -> Result<Mode> {
+        let looked = self.watched().unless_replaced(node.slot(), node, node.look()).await;
+        mode_after(node.opener(), looked)
+    }
+
     /// Looks at the map again if `error`, with which a step failed, may mean that it is wrong.
     fn in_trouble(&self, error: Error) -> Error {
         if node::raises_doubt(&error) {
@@ -83,7 +94,6 @@ impl Cluster {
     /// it out; then the one that took over may or may not know of that.
     async fn send(&self, step: &Step, is_done: &mut bool) -> Result<Value> {
         let slot = step.slot().ok_or(Error::CrossSlot)?;
-        self.watch.get_or_init(|| Task::start(watch::watch(Arc::downgrade(&self.topology))));
         let mut route = Route { slot, asking: false, alone: false };
         let mut alone: Option<Step> = None;
         let mut other: Option<Arc<Node>> = None;
@@ -95,14 +105,9 @@ impl Cluster {
             };
             let question = alone.as_ref().unwrap_or(step).clone();
             let asked = Instant::now();
-            let answer = select! {
-                biased;
-                answer = node.ask(Step { route: Some(route), ..question }) => answer,
-                // It may never answer, and a lock that is to be renewed cannot wait for that.
-                () = self.topology.replaced(slot, &node), if !route.asking => {
-                    Err(Error::Unknown(Cause::new("another node took over")))
-                }
-            };
+            let question = node.ask(Step { route: Some(route), ..question });
+            let had = Some(slot).filter(|_| !route.asking);
+            let answer = self.watched().unless_replaced(had, &node, question).await;
             let took = asked.elapsed();
             if answer.is_ok() && node.was_slow(took) && !self.topology.is_replaced(slot, &node) {
                 // It may have been replaced meanwhile, and not know that yet.
@@ -158,7 +163,10 @@ impl Servers for Cluster {
         // Nothing in the replies says that another node has got slots, or has taken over.
         self.topology.refresh().await?;
         let primaries = self.topology.primaries().await?;
-        Ok(try_join_all(primaries.iter().map(|node| node.scan(prefix))).await?.concat())
+        let scans = primaries
+            .iter()
+            .map(|node| self.watched().unless_replaced(node.slot(), node, node.scan(prefix)));
+        Ok(try_join_all(scans).await?.concat())
     }
 
     fn part(&self, key: &Text) -> key::Slot {
@@ -175,12 +183,15 @@ impl Servers for Cluster {
     }
 
     async fn subscribe(&self) -> Result<Messages> {
-        self.topology.primaries().await?;
+        let primaries = self.topology.primaries().await?;
         let (sender, messages) = unbounded_channel();
-        let listeners = self.topology.listen(Arc::new(Ear::new(sender)));
+        let ear = Arc::new(Ear::new(sender));
+        self.topology.listen(ear.clone());
+        let hears = async |node: &Arc<Node>| {
+            self.watched().unless_replaced(node.slot(), node, node.listen(&ear).hears()).await
+        };
         // One node is enough: no step joins a queue before the messages of its own node reach us.
-        let mut heard: FuturesUnordered<_> =
-            listeners.iter().map(|listener| listener.hears()).collect();
+        let mut heard: FuturesUnordered<_> = primaries.iter().map(|node| hears(node)).collect();
         let mut trouble = no_node();
         while let Some(answer) = heard.next().await {
             match answer {
@@ -193,10 +204,11 @@ impl Servers for Cluster {
 
     async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
         if let Some(key) = key {
-            return mode(&*self.topology.owner(key::slot(key)).await?).await;
+            return self.mode_of(&self.topology.owner(key::slot(key)).await?).await;
         }
         let primaries = self.topology.primaries().await?;
-        let mut modes: FuturesUnordered<_> = primaries.iter().map(|node| mode(node)).collect();
+        let mut modes: FuturesUnordered<_> =
+            primaries.iter().map(|node| self.mode_of(node)).collect();
         let mut all = Err(no_node());
         while let Some(mode) = modes.next().await {
             match mode {
@@ -221,11 +233,6 @@ impl Servers for Cluster {
     fn settles_until(&self) -> Option<Moment> {
         self.topology.settles_until()
     }
-}
-
-/// How waiting works with one node; connects to find out.
-async fn mode(node: &Node) -> Result<Mode> {
-    mode_after(node.opener(), node.look().await)
 }
 
 /// Whether `answer` says that `step` has changed who holds a lock.

@@ -15,7 +15,7 @@ use crate::backend::redis::settings::Endpoint;
 use crate::backend::redis::step::{Action, Route, Step};
 use crate::backend::{Text, Wait};
 use crate::error::{Error, Result};
-use crate::key;
+use crate::key::{self, Slot};
 use crate::mutex::lock;
 
 /// A node that does not answer for this long may be about to be replaced, or have been.
@@ -72,6 +72,11 @@ impl Node {
     /// What makes connections to it.
     pub fn opener(&self) -> &Arc<Opener> {
         self.connection.opener()
+    }
+
+    /// One of its slots.
+    pub fn slot(&self) -> Option<Slot> {
+        self.opener().server().slot
     }
 
     /// Whether there is a connection for steps now.
@@ -135,7 +140,7 @@ impl Node {
 
     /// Looks at a key that nobody uses: enough to connect, and to hear whether it still has its slots.
     pub async fn look(&self) -> Result<()> {
-        let Some(slot) = self.opener().server().slot else { return Ok(()) };
+        let Some(slot) = self.slot() else { return Ok(()) };
         let key = key::trial(slot, &self.opener().process).into();
         let route = Some(Route { slot, asking: false, alone: false });
         self.connection.ask(Step { key, action: Action::Read, route }).await.map(drop)
@@ -147,8 +152,8 @@ impl Node {
             return true;
         }
         let Seen { used, longest, .. } = *self.seen();
-        if used.elapsed() >= longest {
-            // Nobody in this process can hold a lock there any more.
+        if used.elapsed() >= longest && self.connection.background.is_quiet() {
+            // Nobody in this process can hold a lock there any more, or waits for an answer.
             return false;
         }
         match timeout(SILENCE, self.look()).await {

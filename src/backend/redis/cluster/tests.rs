@@ -24,7 +24,7 @@ type Known = Arc<AtomicU16>;
 struct Fake {
     answer: &'static str,
     knows: Known,
-    /// Who has the last slot.
+    /// Who has the last slot; 0 if it is the same.
     last: u16,
     /// While it carries out a step, others learn that this one took over from it.
     successor: Option<(Known, u16)>,
@@ -67,8 +67,9 @@ impl Fake {
         let range = |first, last, port| {
             format!("*3\r\n:{first}\r\n:{last}\r\n*2\r\n$9\r\n127.0.0.1\r\n:{port}\r\n")
         };
-        let most = range(0, 16382, self.knows.load(Ordering::SeqCst));
-        format!("*2\r\n{most}{}", range(16383, 16383, self.last))
+        let most = self.knows.load(Ordering::SeqCst);
+        let last = if self.last == 0 { most } else { self.last };
+        format!("*2\r\n{}{}", range(0, 16382, most), range(16383, 16383, last))
     }
 }
 
@@ -224,6 +225,36 @@ async fn a_node_that_hangs_does_not_keep_another_from_saying_what_it_is() {
     let described = timeout(LIMIT, Cluster::new(id::process(), all).unwrap().describe()).await;
 
     assert!(described.expect("in time").unwrap().contains("text"));
+}
+
+/// A Cluster that knows one node only, which hangs and has been replaced since.
+async fn with_a_replaced_node(hangs: &TcpListener) -> Cluster {
+    let successor = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let [old, new] = [hangs, &successor].map(|one| one.local_addr().unwrap().port());
+    let (mut settings, knows) = (settings(new), Known::new(old.into()));
+    settings.node.connect_timeout = 10 * LIMIT;
+    let cluster = Cluster::new(id::process(), settings).unwrap();
+    let fake = Fake { answer: ":0\r\n", knows: knows.clone(), last: 0, successor: None };
+    tokio::spawn(fake.serve(successor));
+    cluster.topology.look().await.unwrap();
+    knows.store(new, Ordering::SeqCst);
+    cluster
+}
+
+#[tokio::test]
+async fn no_kind_of_question_waits_for_a_node_that_hangs_once_it_is_replaced() {
+    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = with_a_replaced_node(&hangs).await;
+    let read = Servers::ask(&cluster, Step::new("k".into(), Action::Read));
+
+    let all =
+        async { tokio::join!(read, cluster.scan(""), cluster.mode(None), cluster.subscribe()) };
+    let (read, scan, mode, subscribe) = timeout(2 * LIMIT, all).await.expect("in time");
+
+    let replaced = Some(Error::Unknown(Cause::new("another node took over")));
+    for error in [read.err(), scan.err(), mode.err(), subscribe.err()] {
+        assert_eq!(error, replaced);
+    }
 }
 
 /// The address of a node that serves no slot for now.

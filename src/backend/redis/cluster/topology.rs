@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
+use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::listener::{Ear, Listener};
+use super::listener::Ear;
 use super::map::Map;
 use super::node::Node;
 use super::settings::{Address, Settings};
@@ -100,9 +101,21 @@ impl Topology {
         self.map().is_replaced(slot, node)
     }
 
-    /// Waits until another node [has taken over](Self::is_replaced) from `node`.
-    pub async fn replaced(&self, slot: Slot, node: &Arc<Node>) {
-        let _ = self.looks.subscribe().wait_for(|_| self.is_replaced(slot, node)).await;
+    /// The answer of `node` to `question`, or an error once another node [has taken over](Self::is_replaced) the
+    /// `slot` that it had: it may never answer.
+    pub async fn unless_replaced<T>(
+        &self,
+        slot: Option<Slot>,
+        node: &Arc<Node>,
+        question: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let is_replaced = |_: &u64| slot.is_some_and(|slot| self.is_replaced(slot, node));
+        let replaced = async { drop(self.looks.subscribe().wait_for(is_replaced).await) };
+        select! {
+            biased;
+            answer = question => answer,
+            () = replaced => Err(Error::Unknown(Cause::new("another node took over"))),
+        }
     }
 
     /// The node at `address`, which has some keys of `slot` at least.
@@ -137,8 +150,8 @@ impl Topology {
     }
 
     /// Passes the messages of all nodes, including those that are found later, to `ear`.
-    pub fn listen(&self, ear: Arc<Ear>) -> Vec<Arc<Listener>> {
-        self.map().listen(ear)
+    pub fn listen(&self, ear: Arc<Ear>) {
+        self.map().listen(ear);
     }
 
     /// Until when at least one node grants nothing.
@@ -189,10 +202,7 @@ impl Topology {
             return Err(refusal.clone());
         }
         sleep_until(looking.not_before).await;
-        let limit = self.settings.node.connect_timeout;
-        let silence =
-            || Error::Unreachable(Cause::timeout("no node of the Cluster answered", limit));
-        let answer = timeout(limit, self.ask_around()).await.unwrap_or_else(|_| Err(silence()));
+        let answer = self.ask_around().await;
         // Jitter keeps many processes from asking in the same instant.
         looking.not_before = Instant::now() + BETWEEN_LOOKS.mul_f64(rand::random_range(1.0..1.5));
         looking.outcome = answer.map(|ranges| self.learn(ranges));
@@ -200,23 +210,21 @@ impl Topology {
         looking.outcome.clone()
     }
 
-    /// The first answer of any node.
+    /// The first answer of any node, over a connection of its own: those for steps may be stuck.
     async fn ask_around(&self) -> Result<Vec<Range>> {
-        let questions = self.candidates().into_iter().map(|endpoint| self.ask(endpoint));
-        attempts::first(questions, ASK_ANOTHER).await.map_err(gravest)
-    }
-
-    /// Asks the node at `endpoint`, over a connection of its own: those for steps may be stuck.
-    async fn ask(&self, endpoint: Endpoint) -> Result<Vec<Range>> {
-        let opener = self.opener.elsewhere(endpoint.clone());
-        let reply = opener.ask(slots::ask()).await.map_err(explain)?;
-        match slots::read(&reply, &Address::from(&endpoint)) {
-            ranges if ranges.is_empty() => Err(Error::Redis {
-                code: "CLUSTERDOWN".into(),
-                message: format!("{endpoint} knows of no slots"),
-            }),
-            ranges => Ok(ranges),
-        }
+        let open = |endpoint: Endpoint| (self.opener.elsewhere(endpoint.clone()), endpoint);
+        let nodes: Vec<_> = self.candidates().into_iter().map(open).collect();
+        let questions: Vec<_> =
+            nodes.iter().map(|(opener, endpoint)| ask(opener, endpoint)).collect();
+        let limit = self.settings.node.connect_timeout;
+        let Ok(answer) = timeout(limit, attempts::first(questions, ASK_ANOTHER)).await else {
+            let mut silence = Cause::timeout("no node of the Cluster answered", limit);
+            if let Some((first, _)) = nodes.first() {
+                silence.message += &format!(" ({})", first.waits_for());
+            }
+            return Err(Error::Unreachable(silence));
+        };
+        answer.map_err(gravest)
     }
 
     /// Which nodes to ask: those that are known, in random order, as one may know less than others;
@@ -257,6 +265,18 @@ impl Topology {
 
     fn map(&self) -> MutexGuard<'_, Map> {
         lock(&self.map)
+    }
+}
+
+/// Asks the node at `endpoint`, to which `opener` connects, which node has which slots.
+async fn ask(opener: &Opener, endpoint: &Endpoint) -> Result<Vec<Range>> {
+    let reply = opener.ask(slots::ask()).await.map_err(explain)?;
+    match slots::read(&reply, &Address::from(endpoint)) {
+        ranges if ranges.is_empty() => Err(Error::Redis {
+            code: "CLUSTERDOWN".into(),
+            message: format!("{endpoint} knows of no slots"),
+        }),
+        ranges => Ok(ranges),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Finds out that a node is gone or was replaced while nobody asks it anything.
 //!
-//! **A Cluster tells nobody that a node was replaced.** So each node on which a lock may be held is
+//! **A Cluster tells nobody that a node was replaced.** So each node on which a lock may be held, or whose answer is awaited, is
 //! asked for a key once a second, and the map is looked at if it fails, hangs or has lost its
 //! slots. Once another node has taken over, nobody waits for the old one's answers any more:
 //! callers try again. A node that hung, was replaced and wakes up answers what it was asked before,
