@@ -277,9 +277,9 @@ test('what outlives a command that was stopped is killed, and only then it ends'
   const running = run(t, args)
   await running.said('runs')
 
+  const started = performance.now()
   await redis.command('DEL', 'lock:a')
   await running.said('the command is stopped')
-  const started = performance.now()
 
   // Its output ends with all that write to it.
   const { code, stdout } = await running

@@ -109,7 +109,8 @@ async function setUp(t, fault) {
   const redis = await startRedis(t)
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { ...LIMITS, retryDelay: 20 })
-  if (fault.used) assert.equal(await locks.getAcquiredLock('before'), null)
+  // Unlike a look, an acquire takes no other connection if the machine stands still meanwhile.
+  if (fault.used) assert.equal(await (await locks.acquire('before')).release(), true)
   const mend = await fault.happens({ redis, proxy })
   return { redis, proxy, locks, mend }
 }
