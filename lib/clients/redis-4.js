@@ -55,16 +55,20 @@ function saysHello(client, { RESP } = client.options ?? {}) {
   return '_keyPrefix' in client ? RESP !== 2 : Boolean(RESP)
 }
 
+/** Only since 5 does a client refer to itself. */
+function isFour(client) {
+  return client._self === undefined
+}
+
 /**
  * Where it connects. Each client writes the address of its URL into its `socket`, which others may share, as duplicates
  * do. So the URL goes first, except for 4 while it connects: that reads `socket` each time. For 5 and 6, what is `known`
  * counts until they have another URL or `socket`: that is how they move for maintenance.
  */
 function addressOf(client, known) {
-  const isFour = client._self === undefined
-  const url = isFour && !client.isReady ? undefined : client.options?.url
+  const url = isFour(client) && !client.isReady ? undefined : client.options?.url
   const socket = client.options?.socket
-  if (known && (isFour ? client.isReady : known.url === url && known.socket === socket))
+  if (known && (isFour(client) ? client.isReady : known.url === url && known.socket === socket))
     return known
   const said = url ? client.constructor.parseURL(url).socket : undefined
   const { path, host, port, family, tls } = { ...socket, ...said }
@@ -79,7 +83,7 @@ function databaseOf({ options }) {
 /** As whom it logs in. Version 4 knows nothing of a `credentialsProvider`. */
 function loginBy(client) {
   const { options } = client
-  if (client._self !== undefined) return loginOf(options, saysHello(client))
+  if (!isFour(client)) return loginOf(options, saysHello(client))
   return { username: options?.username, password: options?.password }
 }
 
@@ -116,7 +120,7 @@ function watch(client) {
     session.lost()
   })
 
-  if (client._self === undefined) hearFour(client, memory)
+  if (isFour(client)) hearFour(client, memory)
   else hearFive(client, memory)
   return memory
 }
@@ -239,7 +243,7 @@ function together(...all) {
  * here one that is aborted before it is sent. Otherwise undefined.
  */
 function selected(client) {
-  if (client._self === undefined) return undefined
+  if (isFour(client)) return undefined
   let database
   const trace = channel('tracing:node-redis:command:start')
   const listen = (context) => {
