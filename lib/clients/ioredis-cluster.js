@@ -49,12 +49,14 @@ module.exports = {
   endsSilentlyBy: ['disconnect', 'quit'],
 }
 
-function tlsOf({ connectionPool }, tls) {
-  return withoutProfile(tls, connectionPool, (tls) => {
-    // A pool of its own makes its clients in the same way.
-    const pool = new connectionPool.constructor({ tls })
-    return pool.findOrCreate({ host: 'localhost', port: 6379 })
-  })
+function tlsOf(client, tls) {
+  return withoutProfile(tls, client.connectionPool, (tls) => nodeClient(client, { tls }))
+}
+
+/** A client for one node that never connects. A pool of its own makes its clients in the same way. */
+function nodeClient({ connectionPool }, options) {
+  const pool = new connectionPool.constructor(options)
+  return pool.findOrCreate({ host: 'localhost', port: 6379 })
 }
 
 const known = new WeakMap()
@@ -64,22 +66,25 @@ function nodesOf(client) {
   const { startupNodes } = client
   let found = known.get(startupNodes)
   if (!found) {
-    // The client itself takes no `rediss:` in a text for TLS.
-    const haveTls = startupNodes.some((node) => node?.tls)
-    const withTls = (node) => (node?.tls ? { ...node, tls: tlsOf(client, node.tls) } : node)
-    const haveLogin = cluster.startupNodes(startupNodes).some(({ password }) => password)
+    const nodes = cluster.startupNodes(startupNodes).map((node, at) => {
+      const given = startupNodes[at]
+      if (typeof given !== 'string') return { ...node, tls: tlsOf(client, node.tls) }
+      return namesUser(client, given) ? node : { ...node, username: undefined }
+    })
+    const haveLogin = nodes.some(({ password }) => password)
     found = {
-      nodes: haveTls ? startupNodes.map(withTls) : startupNodes,
+      nodes,
       haveLogin,
-      // A URL with a password names a user, if only the default one.
-      haveUser:
-        haveLogin &&
-        startupNodes.some((node) =>
-          typeof node === 'string' ? node.includes('@') : node.username !== undefined,
-        ),
-      haveTls,
+      haveUser: haveLogin && nodes.some(({ username }) => username !== undefined),
+      // The client itself takes no `rediss:` in a text for TLS.
+      haveTls: startupNodes.some((node) => node?.tls),
     }
     known.set(startupNodes, found)
   }
   return found
+}
+
+/** Since 5, a URL with a password names a user, if only the default one; and the class does not reveal its defaults. */
+function namesUser(client, url) {
+  return url.includes('@') && nodeClient(client, {}).constructor.defaultOptions === undefined
 }
