@@ -4,7 +4,9 @@
 
 const assert = require('node:assert/strict')
 const { subscribe, unsubscribe } = require('node:diagnostics_channel')
+const { once } = require('node:events')
 const { beforeEach, test } = require('node:test')
+const Redis = require('ioredis-5')
 const distLock = require('..')
 const { eventually } = require('./support/outcome.js')
 const { startProxy } = require('./support/proxy.js')
@@ -104,4 +106,21 @@ test('close({ release: true }) tells all requests before it sends the first rele
   await locks.close({ release: true })
 
   assert.deepEqual(before, [0, 0, 0])
+})
+
+test('a release that waits for its client is published once, though close({ release: true }) follows', async (t) => {
+  const client = new Redis(redis.url)
+  t.after(() => client.disconnect())
+  const locks = distLock(client)
+  const [lock] = await Promise.all([locks.acquire('a'), client.ping()])
+  const outcomes = []
+  const listen = ({ outcome }) => outcomes.push(outcome)
+  subscribe('dist-lock:release', listen)
+  t.after(() => unsubscribe('dist-lock:release', listen))
+  client.disconnect(true)
+  await once(client, 'reconnecting')
+
+  await Promise.all([client.set('x', 1), lock.release(), locks.close({ release: true })])
+
+  assert.deepEqual(outcomes, ['released'])
 })

@@ -67,7 +67,7 @@ function carryOut(call) {
   const { after } = call
   if (after === undefined) return submit(call)
   const { manager } = call
-  const submitted = engine.submitAfter(after, () => {
+  const submitted = engine.submitAfter(call, after, () => {
     submit(call)
     // `close` did not find it among the calls.
     if (manager.released) manager.keepOpenDuring(call)

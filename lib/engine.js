@@ -239,24 +239,25 @@ function drop(locker) {
   native.dropLocker(locker)
 }
 
-/** What `submitAfter` has not submitted yet. */
-const delayed = new Set()
+/** The calls that `submitAfter` has not submitted yet, and what submits each. */
+const delayed = new Map()
 
 /**
  * Calls `submit` once `before` is settled, or the program ends: then nothing comes any more that it could wait for.
  *
+ * @param {import('./calls.js').Call} call
  * @param {Promise<void>} before
  * @param {() => void} submit
  */
-async function submitAfter(before, submit) {
-  delayed.add(submit)
+async function submitAfter(call, before, submit) {
+  delayed.set(call, submit)
   await before
-  if (delayed.delete(submit)) submit()
+  if (delayed.delete(call)) submit()
 }
 
 /** What nobody is left to take, such as the locks of requests, is given back. */
 function end() {
-  for (const submit of delayed) submit()
+  for (const submit of delayed.values()) submit()
   for (const call of calls) if (call?.answer === GRANTED) cancel(call)
   // So none is left for Rust to give back.
   numbers[0] = 0
@@ -311,6 +312,7 @@ module.exports = {
   census,
   client,
   close,
+  delayed,
   drop,
   finish,
   forget,
