@@ -3,7 +3,7 @@
 // What `dist-lock run` does and says once its command has ended.
 
 const assert = require('node:assert/strict')
-const { once } = require('node:events')
+const { on, once } = require('node:events')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
@@ -129,18 +129,39 @@ for (const minHold of ['0', '2s']) {
   })
 }
 
-test('--min-hold keeps the lock though a renewal crosses its extension', async (t) => {
+test('--min-hold keeps the lock though a renewal arrives after its extension', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const options = ['--ttl', '6s', '--min-hold', '1h']
+  const running = cli(t, ['run', '--url', proxy.url, ...options, 'crossed', '--', ...WORK])
+  const isKept = async () => (await redis.command('PTTL', 'lock:crossed')) > 3_000_000
+  await running.said('works')
+  for await (const [bytes] of on(proxy, 'request')) if (bytes.includes('\r\n6000\r\n')) break
+  proxy.hangUp()
+
+  running.child.stdin.end('end\n')
+  await eventually(isKept, 'it is extended')
+  // As that renewal does, if a proxy passes it on only now.
+  await redis.command('PEXPIRE', 'lock:crossed', '6000')
+
+  assert.equal((await running).code, 3)
+  assert.ok(await isKept())
+})
+
+test('no renewal follows the extension for --min-hold, and sets the ttl again', async (t) => {
   const proxy = await startProxy(t, redis)
   const options = ['--ttl', '3s', '--min-hold', '1h']
-  const running = cli(t, ['run', '--url', proxy.url, ...options, 'crossed', '--', ...WORK])
+  const running = cli(t, ['run', '--url', proxy.url, ...options, 'last', '--', ...WORK])
   await running.said('works')
-  // The answer to the extension comes after the next renewal, which is answered later still.
+  let sent = ''
   proxy.on('request', (bytes) => {
-    if (/\r\n359\d{4}\r\n/.test(bytes)) proxy.delay.reply ||= 1200
+    // The answer to the extension comes after the next renewal was due.
+    if (/\r\n359\d{4}\r\n/.test(bytes)) proxy.delay.reply = 1200
+    if (proxy.delay.reply) sent += bytes
   })
 
   running.child.stdin.end('end\n')
 
   assert.equal((await running).code, 3)
-  assert.ok((await redis.command('PTTL', 'lock:crossed')) > 3_000_000)
+  assert.match(sent, /lock:last/)
+  assert.doesNotMatch(sent, /\r\n3000\r\n/)
 })

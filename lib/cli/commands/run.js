@@ -2,8 +2,10 @@
 
 const os = require('node:os')
 const { setTimeout: sleep } = require('node:timers/promises')
+const engine = require('../../engine.js')
 const { LockError } = require('../../errors.js')
 const { shownName } = require('../../guarded.js')
+const { Lock } = require('../../lock.js')
 const { printable, printableJson } = require('../../printable.js')
 const { number } = require('../arguments.js')
 const { Child } = require('../child.js')
@@ -265,14 +267,16 @@ async function hold(lock, child, command, request, tell, signal) {
 }
 
 /**
- * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself, once `execute`
- * has closed the manager. Returns whether it counts as gone before the command had ended. A failure does not
- * make the command fail: the ttl ends the lock.
+ * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself.
+ * Returns whether it counts as gone before the command had ended. A failure does not make the command fail: the
+ * ttl ends the lock.
  */
 async function letGo(lock, left, { ttl }, tell, signal) {
   const ended = performance.now()
   // A shorter extension may be over before its answer comes.
   const isKept = left > 1000
+  // A renewal that is sent before the extension is answered would set the whole ttl again.
+  if (isKept) engine.stopRenewal(Lock.whereIs(lock).locker.number, lock.id)
   const certain = Math.min(lock.remaining, isKept ? left : Infinity)
   const inTime = (answer) => Promise.race([answer, runsOut(signal)])
   try {
@@ -302,8 +306,8 @@ async function letGo(lock, left, { ttl }, tell, signal) {
 }
 
 /**
- * Waits until a lock that was extended to this `end` surely lasts about that long. A renewal that crossed the extension may have
- * shortened it again: the core then sets it once more, unless we exit before.
+ * Waits until a lock that was extended to this `end` surely lasts about that long. An earlier renewal may arrive after it, and
+ * shorten it again: the core then sets it once more, unless we exit before.
  */
 async function lastsUntil(lock, end) {
   while (lock.remaining < 0.95 * (end - performance.now())) {
