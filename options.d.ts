@@ -29,7 +29,8 @@ export interface Options {
 
   /**
    * The prefix of every lock's key, after that of the source if it has one. Only managers with the same prefixes
-   * exclude each other. Do not use `dist-lock:`, which begins the library's own keys.
+   * exclude each other. No key may begin with `dist-lock:fence` or `dist-lock:queue:`: those are the library's own, and
+   * a lock there does not work.
    * @default 'lock:'
    */
   keyPrefix?: string
