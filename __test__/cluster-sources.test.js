@@ -274,10 +274,10 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     assert.deepEqual(login(open(NODES[0])), ['eve', 'stale'])
     assert.deepEqual(login(open({ ...NODES[0], username: 'ada', password: 'pw' })), ['ada', 'pw'])
     assert.deepEqual(login(open({ ...NODES[0], password: 'pw' })), ['eve', 'pw'])
-    // Before version 5, it reads no user from a URL.
+    // Before version 5, a URL without a user does not stand for the default one.
     const readsUser = !/^ioredis-[34]$/.test(name)
     assert.deepEqual(login(open('redis://:pw@one:7000')), [readsUser ? undefined : 'eve', 'pw'])
-    assert.deepEqual(login(open('redis://ada:pw@one:7000')), [readsUser ? 'ada' : 'eve', 'pw'])
+    assert.deepEqual(login(open('redis://ada:pw@one:7000')), ['ada', 'pw'])
     assert.deepEqual(login(open({ ...NODES[0], password: 'pw' }, 'two:7001')), ['eve', 'pw'])
     assert.equal(open('rediss://one:7000').tls.ca.length, 1)
     assert.equal(open({ ...NODES[0], tls: { servername: 'two' } }).tls.servername, 'two')

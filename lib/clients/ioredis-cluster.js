@@ -69,7 +69,7 @@ function nodesOf(client) {
     const nodes = cluster.startupNodes(startupNodes).map((node, at) => {
       const given = startupNodes[at]
       if (typeof given !== 'string') return { ...node, tls: tlsOf(client, node.tls) }
-      return namesUser(client, given) ? node : { ...node, username: undefined }
+      return node.username || namesUser(client, given) ? node : { ...node, username: undefined }
     })
     const haveLogin = nodes.some(({ password }) => password)
     found = {
