@@ -38,11 +38,21 @@ test('an acquire that does not wait comes behind a release, though the thread is
 test('what was never sent has no unknown outcome, though the thread is busy before its link is open', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'blackhole'
-  const error = failure(distLock(proxy.url, { connectTimeout: 500 }).getAcquiredLock('busy'), 500)
+  const error = failure(distLock(proxy.url, { connectTimeout: 500 }).releaseLock('busy', 'id'), 500)
   await turn()
   block(200)
 
   assert.equal((await error).code, 'ERR_LOCK_UNREACHABLE')
+})
+
+test('a look waits for the link of its thread, though that is busy before the link is open', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const looked = distLock(proxy.url).getAcquiredLock('nobody')
+  await turn()
+  block(200)
+
+  assert.equal(await looked, null)
+  assert.equal(proxy.connections, 1)
 })
 
 test('a reply that came while the event loop was blocked is not overdue', async (t) => {

@@ -109,8 +109,7 @@ async function setUp(t, fault) {
   const redis = await startRedis(t)
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { ...LIMITS, retryDelay: 20 })
-  // Unlike a look, an acquire takes no other connection if the machine stands still meanwhile.
-  if (fault.used) assert.equal(await (await locks.acquire('before')).release(), true)
+  if (fault.used) assert.equal(await locks.getAcquiredLock('before'), null)
   const mend = await fault.happens({ redis, proxy })
   return { redis, proxy, locks, mend }
 }

@@ -56,8 +56,12 @@ impl Direct {
             return !traffic.is_quiet();
         }
         let is_alone = self.background.serves_one_thread();
-        // Nobody needs a lock before the thread that asks for it can use it. But what comes behind a release
-        // stays there.
+        // Nobody needs a lock, or a look at one, before the thread that asks for it can use it.
+        let can_wait = |Pending { step, .. }: &Pending| step.acquires() || step.looks();
+        if is_alone && traffic.outbox.iter().all(can_wait) {
+            return true;
+        }
+        // A look stays ahead of a release, and what comes behind a release stays there.
         let is_urgent = |pending: &Pending| !is_alone || !pending.step.acquires();
         let first = traffic.outbox.iter().position(is_urgent).unwrap_or(traffic.outbox.len());
         for pending in traffic.outbox.split_off(first) {
