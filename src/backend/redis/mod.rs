@@ -27,6 +27,7 @@ pub mod direct;
 mod eviction;
 mod gateway;
 mod greeting;
+mod host;
 pub mod login;
 mod messages;
 mod opener;

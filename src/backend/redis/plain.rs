@@ -1,16 +1,15 @@
 //! A stream to a server, over TCP or a unix socket, that nothing encrypts.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
-use super::attempts;
 use super::settings::{Endpoint, Family};
+use super::{attempts, host};
 use crate::error::{Cause, Error, Result};
-use crate::task;
 
 /// If an address has not answered for this long, the next one is tried as well, as Node does: a
 /// host may have addresses that cannot be reached from here.
@@ -46,22 +45,13 @@ impl Plain {
 }
 
 async fn open_tcp(host: &str, port: u16, family: Option<Family>) -> io::Result<Plain> {
-    let mut addresses = look_up(host, port).await?;
+    let mut addresses = host::look_up(host, port).await?;
     addresses.retain(|address| is_of(family, address));
     let stream = connect(addresses).await?;
     stream.set_nodelay(true)?;
     // A system that knows no such thing is no reason to do without the connection.
     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
     Ok(Plain::Tcp(stream))
-}
-
-/// The addresses of `host`.
-async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(address) = host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(address, port)]);
-    }
-    let host = host.to_owned();
-    task::on_thread("names", move || (&*host, port).to_socket_addrs().map(Vec::from_iter)).await?
 }
 
 /// Connects to the first of `addresses` that lets us.
