@@ -187,6 +187,17 @@ test('a Redis that is slow does not count as stuck because a gateway refuses EVA
   assert.equal(await locks.forceRelease('slowly freed'), true)
 })
 
+test('a dead connection is replaced soon behind a gateway that takes no script without a key', async (t) => {
+  const refuse = ([name, , keys]) => (/^EVAL/.test(name) && keys === '0' ? 'no key' : undefined)
+  const proxy = await startProxy(t, await startGateway(t, redis, refuse))
+  const locks = distLock(proxy.url, { commandTimeout: 600000, connectTimeout: 600000 })
+  await locks.acquire('before a dead connection')
+
+  proxy.halfOpen()
+
+  assert.ok(await locks.acquire('after a dead connection', { timeout: 30000 }))
+})
+
 test('any other error of a gateway is final', async (t) => {
   const { locks } = await behind(t, ['EVAL', 'EVALSHA'], () => 'invalid request')
 

@@ -2,7 +2,7 @@
 
 use redis::Value;
 
-use crate::error::{Cause, Error};
+use crate::error::Cause;
 
 /// What a gateway says if it has no reply from Redis: Envoy's "upstream failure" and "no upstream host". Redis's own
 /// errors begin with a code in capitals.
@@ -11,9 +11,4 @@ pub fn failure(reply: &Value) -> Option<Cause> {
     let text = format!("{} {}", error.code(), error.details().unwrap_or_default());
     let is_failure = text.starts_with(char::is_lowercase) && text.contains("upstream");
     is_failure.then(|| Cause::new(format!("a gateway said: {}", text.trim_end())))
-}
-
-/// Whether Redis itself has answered with this error: a gateway has no code for its own, or says `ERR`.
-pub fn has_passed_on(error: &Error) -> bool {
-    error.redis_code().is_some_and(|code| code != "ERR" && code.starts_with(char::is_uppercase))
 }

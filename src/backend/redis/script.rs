@@ -147,9 +147,8 @@ fn trial(process: &str, slot: Option<Slot>) -> String {
     slot.map_or_else(|| key::queue(process), |slot| key::trial(slot, process))
 }
 
-/// The command that shows whether the server carries out scripts now: it asks for one that there is not. A
-/// server whose writes are paused for a failover answers a `PING`, and no script.
-pub fn try_out() -> Cmd {
+/// A command that does nothing and is refused: it asks for a script that there is not.
+pub fn nothing() -> Cmd {
     let mut command = redis::cmd("EVALSHA");
     command.arg("0".repeat(40)).arg(0);
     command

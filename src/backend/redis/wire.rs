@@ -152,7 +152,7 @@ impl Wire {
             }
             // A command that does nothing keeps its place, so that it is refused in its turn.
             let is_refused = self.is_replica && batch.writes();
-            let command = if is_refused { script::try_out() } else { batch.command(dialect) };
+            let command = if is_refused { script::nothing() } else { batch.command(dialect) };
             let needs_proof = proof.is_some();
             self.command(&command, Awaits::Answers { batch, in_full, needs_proof }, now);
         }

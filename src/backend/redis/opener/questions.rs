@@ -8,7 +8,7 @@ use crate::backend::redis::primary::{Candidate, Left};
 use crate::backend::redis::pushes::Pushes;
 use crate::backend::redis::reply::Replies;
 use crate::backend::redis::settings::Login;
-use crate::backend::redis::{admission, answer, gateway, script};
+use crate::backend::redis::{admission, answer, script};
 use crate::error::{Cause, Error, Result};
 
 impl Opener {
@@ -41,13 +41,15 @@ impl Opener {
     /// slow must not be slowed down by all who wonder.
     pub async fn answers(&self) -> bool {
         let _turn = self.probing.lock().await;
-        let Err(error) = self.ask(script::try_out()).await else { return true };
-        if gateway::has_passed_on(&error) {
-            return true;
+        // A script with a key: a gateway may answer anything else itself, and a server whose writes are paused for a
+        // failover answers a `PING`.
+        let question = script::find_run(&self.process, self.server().slot);
+        let Err(error) = self.ask(question).await else { return true };
+        if error.redis_code().is_none() {
+            // It may hang up at once, on whoever asks next, too.
+            sleep(ALONE).await;
         }
-        // Whoever asks next may be turned away at once, too.
-        sleep(ALONE).await;
-        false
+        error.redis_code().is_some()
     }
 
     /// Opens a connection, asks `question` on it, and returns both the connection and the reply.
