@@ -35,6 +35,19 @@ test('an acquire that does not wait comes behind a release, though the thread is
   assert.equal(await released, true)
 })
 
+test('no call passes an earlier acquire, though the thread is busy before its link is open', async () => {
+  const locks = distLock(redis.url, { connectTimeout: 9004 })
+
+  const answers = Promise.all([
+    locks.acquire('passed', { timeout: 0 }),
+    locks.forceRelease('passed'),
+  ])
+  await turn()
+  block(200)
+
+  assert.equal((await answers)[1], true)
+})
+
 test('what was never sent has no unknown outcome, though the thread is busy before its link is open', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'blackhole'

@@ -61,10 +61,8 @@ impl Direct {
         if is_alone && traffic.outbox.iter().all(can_wait) {
             return true;
         }
-        // A look stays ahead of a release, and what comes behind a release stays there.
-        let is_urgent = |pending: &Pending| !is_alone || !pending.step.acquires();
-        let first = traffic.outbox.iter().position(is_urgent).unwrap_or(traffic.outbox.len());
-        for pending in traffic.outbox.split_off(first) {
+        // All of them, so that they keep their order.
+        for pending in std::mem::take(&mut traffic.outbox) {
             tokio::spawn(self.background.ask_again(pending, false, None));
         }
         let relieved = traffic.relieved;
