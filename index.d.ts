@@ -151,7 +151,8 @@ declare namespace distLock {
      * is not told, so do not shorten its time. If it renews the lock, it sets its own ttl again.
      *
      * Returns `true`, or `false` if the lock with this id is over: released, expired, or known to be `lost` in
-     * this process. Somebody else may then hold the resource already.
+     * this process. Somebody else may then hold the resource already. If it was lost while the call was under way, it may
+     * have been extended all the same: release it, unless another process goes on with it.
      *
      * Errors: an `Error` for a bad argument, a {@link LockError} when Redis fails or cannot be
      * reached.

@@ -129,9 +129,8 @@ async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_ended_long_ago(
         process.take_others(200).await;
     };
     let (extended, ()) = tokio::join!(process.extend(&id, seconds(60)), others);
-    sleep(seconds(1)).await;
 
-    assert_eq!((extended, process.has(&id).await), (Ok(false), false));
+    assert_eq!(extended, Ok(false));
 }
 
 #[tokio::test(start_paused = true)]

@@ -124,21 +124,21 @@ async fn a_lock_that_another_process_has_extended_outlasts_the_lease_of_the_one_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_extended_after_its_lease_is_given_back_if_its_holder_hears_that_it_is_lost()
-{
-    let process = Process::new();
-    let id = process.take(TTL, None).await;
+async fn an_extension_that_comes_too_late_for_its_holder_takes_nothing_from_another_process() {
+    let [first, second] = processes();
+    let id = first.take(TTL, None).await;
     sleep(TTL - milliseconds(100)).await;
-    process.store.set_for("extend", [Fate::Late(LATE)]);
+    first.store.set_for("extend", [Fate::Late(LATE)]);
 
     let look = async {
         yield_now().await;
-        process.believes(&id)
+        first.believes(&id)
     };
-    let told = tokio::join!(process.extend(&id, TTL), look);
+    let told = tokio::join!(first.extend(&id, TTL), look, second.extend(&id, TTL));
     sleep(LATE).await;
 
-    assert_eq!((told, process.has(&id).await), ((Ok(false), false), false));
+    assert_eq!(told, (Ok(false), false, Ok(true)));
+    assert!(second.has(&id).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -84,14 +84,10 @@ impl<B: Backend> Locker<B> {
         if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
             return self.release(key, id).await;
         }
-        let gives_back =
-            match self.holds.of(key, id, |hold, now| (hold.ended(), now < hold.expires())) {
-                // What its holder was told stays true.
-                Some((Some(_), _)) => return Ok(false),
-                // If a lock outlasts its ttl, another process may have extended it, and rely on it.
-                Some((None, is_within_ttl)) => is_within_ttl,
-                None => false,
-            };
+        // What its holder was told stays true.
+        if self.holds.of(key, id, |hold, _| hold.ended()).flatten().is_some() {
+            return Ok(false);
+        }
         // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
         self.look_after_holds();
         let mut patience = Patience::new(self.patience);
@@ -102,8 +98,7 @@ impl<B: Backend> Locker<B> {
             }
             let sets = |hold: &mut Hold, now| hold.extending(ttl, now);
             let step = if is_refused { None } else { self.holds.of(key, id, sets) };
-            let extending =
-                Extending { waiting: &self.waiting, holds: &self.holds, key, id, step, gives_back };
+            let extending = Extending { waiting: &self.waiting, holds: &self.holds, key, id, step };
             let asked = Instant::now();
             match extending.to(milliseconds).await {
                 // Until the next try, the lock has to be renewed.

@@ -65,7 +65,7 @@ pub struct Process {
     pub undoes: bool,
     /// A step was not answered in time that could have kept the lock.
     is_late: bool,
-    /// An answer was lost to a step that may have kept the lock: then only its ttl ends it.
+    /// An answer was lost to a step that may have kept the lock, or came too late to an extension: then only its ttl ends it.
     is_left: bool,
     extensions: Vec<Duration>,
     releases: u8,
@@ -246,7 +246,11 @@ impl Process {
             }
             _ => {}
         }
-        self.undoes |= is_done && !is_held && without != Without::GivingBack;
+        if is_done && !is_held && matches!(step.asks, Asks::Extend(..)) {
+            self.is_left = true;
+        } else {
+            self.undoes |= is_done && !is_held && without != Without::GivingBack;
+        }
     }
 
     /// What became of an attempt for the lock.
