@@ -153,6 +153,24 @@ async fn hundreds_who_died_in_the_queue_cost_the_others_no_beat_each() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn hundreds_who_died_long_ago_cost_nothing() {
+    let [first, dying, last] = processes();
+    let holder = first.holds(TTL).await;
+    for _ in 0..500 {
+        dying.waits();
+    }
+    sleep(milliseconds(10)).await;
+    let waiter = last.queues().await;
+    dying.store.die();
+    dying.store.lose_subscription();
+    sleep(ALIVE + BEAT / 2).await;
+
+    first.release(&holder).await;
+
+    assert_eq!(wait_of(waiter).await, Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
 async fn hundreds_who_wait_in_a_process_that_has_just_died_cost_nothing() {
     let [first, dying, last] = processes();
     let holder = first.holds(TTL).await;

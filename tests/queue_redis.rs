@@ -215,6 +215,24 @@ async fn the_dead_do_not_stay_in_the_way_because_the_clock_was_set_back() {
 }
 
 #[tokio::test]
+async fn a_release_hands_the_lock_on_past_hundreds_of_a_process_that_is_dead() {
+    let server = Server::start();
+    let [dead, living] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
+    assert!(takes(&living, "k", "holder", TTL).await);
+    for number in 0..500 {
+        joins(&dead, &waiter(&format!("dead-{number}"), TTL)).await;
+    }
+    joins(&living, &waiter("waits", TTL)).await;
+    let queue = "dist-lock:queue:{k}";
+    server.ask::<u64>(&["ZREM", queue, dead.process()]);
+
+    let released = living.release(&"k".into(), &"holder".into()).await.unwrap();
+
+    assert!(matches!(&released, Released::HandedOn(to) if &*to[0].id == "waits"), "{released:?}");
+    assert_eq!(server.ask::<u64>(&["ZCOUNT", queue, "0", "+inf"]), 0);
+}
+
+#[tokio::test]
 async fn who_leaves_the_queue_for_a_key_of_another_type_has_left() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();

@@ -91,7 +91,7 @@ impl Step<'_> {
     /// Grants the lock to the first waiters whose processes are alive and hear of it; once one does
     /// not, all of its process are passed over. The lock must be free or, if `capacity` is given,
     /// shared. Waiters of this process that `knows` accepts need no message. What is too much for one
-    /// step is left to the next beat, which is then due at once. Returns whether anybody was granted
+    /// step is left to the next beat, which is due at once if the next waiter lives. Returns whether anybody was granted
     /// the lock, and the grants that need no message.
     pub fn promote(
         &mut self,
@@ -102,6 +102,7 @@ impl Step<'_> {
     ) -> (bool, Vec<Handed>) {
         let (mut passed, mut silent, mut unheard) = (0, HashSet::new(), 0);
         let (mut granted, mut handed) = (false, Vec::new());
+        let mut dead = HashSet::new();
         for turn in 0.. {
             // The next beat goes on, unless all were silent: then it would find the same.
             if turn == MOST && unheard < MOST {
@@ -113,12 +114,14 @@ impl Step<'_> {
             let token = self.locks.next_number();
             let Entry { lock, queue } = self.locks.entry(key);
             let Some(queue) = queue else { break };
-            let Some((before, waiter, process)) = queue.first_heard(passed, &silent) else { break };
-            passed = before;
+            let Some((waiter, process)) = queue.first_heard(&mut passed, &silent, &dead) else {
+                break;
+            };
             let here = process == *self.process;
             if !here && !queue.lives(&process) {
                 queue.remove(&waiter);
                 queue.alive.remove(&process);
+                dead.insert(process);
                 continue;
             }
             let has_room = lock.as_ref().is_some_and(Lock::has_room);

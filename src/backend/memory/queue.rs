@@ -73,17 +73,29 @@ impl Queue {
         self.waiters.values().nth(passed).cloned()
     }
 
-    /// The first waiter after `passed` others whose process is not one of the `silent`, and its
-    /// process; first, how many are before it.
+    /// The first waiter after `passed` others whose process is neither `silent` nor `dead`, and its process. On the way
+    /// there, the silent are passed, and the dead leave.
     pub fn first_heard(
-        &self,
-        passed: usize,
+        &mut self,
+        passed: &mut usize,
         silent: &HashSet<Text>,
-    ) -> Option<(usize, Waiter, Text)> {
-        let mut others = self.waiters.values().enumerate().skip(passed);
-        let (passed, (waiter, process)) =
-            others.find(|(_, (_, process))| !silent.contains(process))?;
-        Some((passed, waiter.clone(), process.clone()))
+        dead: &HashSet<Text>,
+    ) -> Option<(Waiter, Text)> {
+        let (mut heard, mut gone) = (None, Vec::new());
+        for (waiter, process) in self.waiters.values().skip(*passed) {
+            if dead.contains(process) {
+                gone.push(waiter.clone());
+            } else if silent.contains(process) {
+                *passed += 1;
+            } else {
+                heard = Some((waiter.clone(), process.clone()));
+                break;
+            }
+        }
+        for waiter in &gone {
+            self.remove(waiter);
+        }
+        heard
     }
 
     /// The capacity that the first living waiter asked for who would share the lock, as `process`

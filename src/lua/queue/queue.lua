@@ -31,10 +31,11 @@ local LONGEST_DELAY = 1000
 -- A process that just tried in vain tries again within this many delays, even if its timer is a
 -- little late.
 local LATE = 1.25
--- How many waiters one step goes through at most, whether they are dead, silent, or get a share.
+-- How many waiters one step gives a share to at most, or finds dead or silent. Others of the same process do not count.
 local MOST = 64
 
 local FREE, OURS, FOREIGN, WINDOW, SHARED = 0, 1, 2, 3, 4
+local DEAD = 'dead'
 
 -- Ask something of the queue. What others have written under its key keeps nobody from the lock: it goes,
 -- as the last token would.
@@ -104,7 +105,7 @@ local function first(queue, after)
 end
 
 -- The first waiter after `passed` others whose process is not one of the `silent`, and how many are
--- before it.
+-- before it. Those on the way whose process is silent because it is DEAD leave the queue.
 local function first_heard(queue, passed, silent)
   local count = next(silent) and MOST or 1
   while true do
@@ -112,9 +113,11 @@ local function first_heard(queue, passed, silent)
     for _, waiter in ipairs(waiters) do
       local _, process = parts(waiter)
       if not silent[process] then return waiter, passed end
-      passed = passed + 1
+      if silent[process] == DEAD then call('ZREM', queue, waiter) else passed = passed + 1 end
     end
     if #waiters < count then return nil, passed end
+    -- Redis goes through all that are passed each time.
+    count = 2 * count
   end
 end
 
@@ -184,7 +187,7 @@ end
 -- `capacity` is given, shared. Waiters of this process that `knows` accepts need no message. Dead
 -- waiters leave the queue; once one is silent, all of its process are passed over. A grant is written
 -- down before anybody is told, because writing may be refused. What is too much for one step is left
--- to the next beat, which is then due at once.
+-- to the next beat, which is due at once if the next waiter lives.
 -- returns whether anybody was granted the lock, and the ids and tokens of those that need no
 --   message
 local function promote(lock, queue, queued, capacity, knows)
@@ -199,6 +202,7 @@ local function promote(lock, queue, queued, capacity, knows)
     local left = here and ALIVE or note(queue, process) - now()
     if left <= 0 then
       call('ZREM', queue, waiter, process)
+      silent[process] = DEAD
     elseif left > 2 * ALIVE then
       -- The server's clock was set back. If the process lives, it says so within a second.
       silent[process] = true
