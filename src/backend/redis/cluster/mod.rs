@@ -112,7 +112,7 @@ impl Cluster {
             if answer.is_ok() && node.was_slow(took) && !self.topology.is_replaced(slot, &node) {
                 // It may have been replaced meanwhile, and not know that yet.
                 node.was_silent();
-                let _ = self.topology.look().await;
+                self.topology.look_briefly().await;
             }
             let error = match answer {
                 // What it did is lost with it. A lock that ended there need not be known to the node
@@ -191,7 +191,7 @@ impl Servers for Cluster {
             self.watched().unless_replaced(node.slot(), node, node.listen(&ear).hears()).await
         };
         // One node is enough: no step joins a queue before the messages of its own node reach us.
-        let mut heard: FuturesUnordered<_> = primaries.iter().map(|node| hears(node)).collect();
+        let mut heard: FuturesUnordered<_> = primaries.iter().map(hears).collect();
         let mut trouble = no_node();
         while let Some(answer) = heard.next().await {
             match answer {

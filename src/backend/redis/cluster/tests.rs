@@ -257,6 +257,36 @@ async fn no_kind_of_question_waits_for_a_node_that_hangs_once_it_is_replaced() {
     }
 }
 
+#[tokio::test]
+async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_back() {
+    let [hangs, other] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [mut all, seed] = [&other, &hangs].map(|one| settings(one.local_addr().unwrap().port()));
+    all.seeds.extend(seed.seeds);
+    all.node.connect_timeout = LIMIT / 2;
+    other.set_nonblocking(true).unwrap();
+    let other = TcpListener::from_std(other).unwrap();
+    let topology = Topology::new(id::process(), all).unwrap();
+    let refuses = async {
+        let (mut stream, _) = other.accept().await.unwrap();
+        stream.write_all(b"-NOAUTH no\r\n").await.unwrap();
+        stream
+    };
+
+    let (refused, _) = tokio::join!(topology.look(), refuses);
+    assert_eq!(refused.unwrap_err().redis_code(), Some("NOAUTH"));
+
+    let port = other.local_addr().unwrap().port();
+    let fake = Fake { answer: ":0\r\n", knows: Known::new(port.into()), last: 0, successor: None };
+    tokio::spawn(async move {
+        // It hangs up on all that have come so far, and on the next.
+        while timeout(Duration::ZERO, other.accept()).await.is_ok() {}
+        drop(other.accept().await);
+        fake.serve(other).await
+    });
+    sleep(2 * topology::BETWEEN_LOOKS).await;
+    assert_eq!(topology.look().await, Ok(()));
+}
+
 /// The address of a node that serves no slot for now.
 async fn down() -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

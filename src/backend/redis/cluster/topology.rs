@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::select;
@@ -29,6 +30,9 @@ pub const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
 
 /// If a node has not answered for this long, another one is asked as well.
 const ASK_ANOTHER: Duration = Duration::from_millis(250);
+
+/// If a look takes this long, the nodes are asked again: one that hangs must not hide that others are back.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// So many nodes that are known are asked before those of the settings. If all have new addresses, a look would
 /// otherwise be over before it comes to these.
@@ -149,6 +153,13 @@ impl Topology {
         });
     }
 
+    /// Looks at the map, but waits no longer for that than for one attempt to connect.
+    pub async fn look_briefly(self: &Arc<Self>) {
+        let topology = self.clone();
+        let looks = tokio::spawn(async move { topology.look().await });
+        let _ = timeout(self.settings.node.attempt_timeout(), looks).await;
+    }
+
     /// Passes the messages of all nodes, including those that are found later, to `ear`.
     pub fn listen(&self, ear: Arc<Ear>) {
         self.map().listen(ear);
@@ -214,17 +225,26 @@ impl Topology {
     async fn ask_around(&self) -> Result<Vec<Range>> {
         let open = |endpoint: Endpoint| (self.opener.elsewhere(endpoint.clone()), endpoint);
         let nodes: Vec<_> = self.candidates().into_iter().map(open).collect();
-        let questions: Vec<_> =
-            nodes.iter().map(|(opener, endpoint)| ask(opener, endpoint)).collect();
-        let limit = self.settings.node.connect_timeout;
-        let Ok(answer) = timeout(limit, attempts::first(questions, ASK_ANOTHER)).await else {
-            let mut silence = Cause::timeout("no node of the Cluster answered", limit);
-            if let Some((first, _)) = nodes.first() {
-                silence.message += &format!(" ({})", first.waits_for());
-            }
-            return Err(Error::Unreachable(silence));
+        let failures = Mutex::new(Vec::new());
+        let round = || {
+            let note = |error| lock(&failures).push(error);
+            let questions =
+                nodes.iter().map(|(opener, endpoint)| ask(opener, endpoint).map_err(note));
+            attempts::first(Vec::from_iter(questions), ASK_ANOTHER)
         };
-        answer.map_err(gravest)
+        let Settings { node: settings, .. } = &self.settings;
+        let rounds = attempts::again(round, ASK_AGAIN, || settings.tls.is_some());
+        if let Ok(Ok(ranges)) = timeout(settings.connect_timeout, rounds).await {
+            return Ok(ranges);
+        }
+        let failures = std::mem::take(&mut *lock(&failures));
+        Err(gravest(failures).unwrap_or_else(|| {
+            let Some((first, _)) = nodes.first() else { return no_node() };
+            let mut silence =
+                Cause::timeout("no node of the Cluster answered", settings.connect_timeout);
+            silence.message += &format!(" ({})", first.waits_for());
+            Error::Unreachable(silence)
+        }))
     }
 
     /// Which nodes to ask: those that are known, in random order, as one may know less than others;
@@ -286,9 +306,8 @@ pub fn no_node() -> Error {
 }
 
 /// Of these failures, the one that says most.
-fn gravest(mut failures: Vec<Error>) -> Error {
-    let gravest = failures.iter().position(|error| !error.is_transient()).unwrap_or(0);
-    if failures.is_empty() { no_node() } else { failures.swap_remove(gravest) }
+fn gravest(failures: Vec<Error>) -> Option<Error> {
+    failures.into_iter().min_by_key(Error::is_transient)
 }
 
 /// What an error in reply to the question for slots means.

@@ -5,7 +5,7 @@
 //! slots. Once another node has taken over, nobody waits for the old one's answers any more:
 //! callers try again. A node that hung, was replaced and wakes up answers what it was asked before,
 //! and does not know better for a moment. So after an answer that took 100 ms, the map is looked at
-//! first; if the node has lost all its slots, what it said is void, and the node that took over is
+//! first, unless that takes seconds; if the node has lost all its slots, what it said is void, and the node that took over is
 //! asked the same. A node that has lost only this slot moved the lock along, so its answer counts.
 
 use std::sync::Weak;
