@@ -122,6 +122,17 @@ test('a lock that was looked up tells its new end when it is shortened', async (
   assert.ok(seen.remaining <= 5000, `${seen.remaining}`)
 })
 
+test('a look at a lock of this process tells what Redis says, and does not end its lease', async () => {
+  const { id } = await locks.acquire('a', { ttl: 1500 })
+  await redis.command('PEXPIRE', 'lock:a', 60000)
+  const details = await locks.getAcquiredLock('a')
+
+  await eventually(() => details.remaining < 58000, 'the first ttl is over')
+
+  assert.ok(details.remaining > 30000)
+  assert.equal(await locks.extendLock('a', id, 60000), true)
+})
+
 test('a lock that is found to be gone by a release is lost', async () => {
   const lock = await locks.acquire('a')
   await redis.command('DEL', 'lock:a')

@@ -113,10 +113,9 @@ class Lock {
 
   get remaining() {
     if (this.#isReleased) return 0
-    if (!this.#isOfAnother) this.#rely()
-    const remaining = engine.remaining(this.#locker.number, this.#id)
-    if (remaining > 0 || !this.#isOfAnother) return remaining
-    return Math.max(0, this.#left)
+    if (this.#isOfAnother) return Math.max(0, this.#left)
+    this.#rely()
+    return engine.remaining(this.#locker.number, this.#id)
   }
 
   get state() {
