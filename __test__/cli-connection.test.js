@@ -215,3 +215,14 @@ test('a client certificate for a server without TLS is a mistake', () => {
 
   assert.throws(() => connected({}, values), /^Error: Expected a URL with TLS, such as rediss:/)
 })
+
+test('on independent servers, run finds a lock taken of which a server that is down might know more', async (t) => {
+  const servers = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
+  await servers[0].command('HSET', 'lock:a', 'id', 'x')
+  await servers[2].stop()
+  const urls = servers.map(({ url }) => url).join(' ')
+
+  const { code } = await cli(t, ['run', '--url', urls, '--wait', '0', 'a', '--', 'true'])
+
+  assert.equal(code, 75)
+})

@@ -147,15 +147,15 @@ test('--min-hold keeps the lock though a renewal arrives after its extension', a
   assert.ok(await isKept())
 })
 
-test('no renewal follows the extension for --min-hold, and sets the ttl again', async (t) => {
+test('no renewal follows the extension for a --min-hold below the ttl, and sets the ttl again', async (t) => {
   const proxy = await startProxy(t, redis)
-  const options = ['--ttl', '3s', '--min-hold', '1h']
+  const options = ['--ttl', '6s', '--min-hold', '5999ms']
   const running = cli(t, ['run', '--url', proxy.url, ...options, 'last', '--', ...WORK])
   await running.said('works')
   let sent = ''
   proxy.on('request', (bytes) => {
     // The answer to the extension comes after the next renewal was due.
-    if (/\r\n359\d{4}\r\n/.test(bytes)) proxy.delay.reply = 1200
+    if (/\r\n[1-5]\d{3}\r\n/.test(bytes)) proxy.delay.reply = 2200
     if (proxy.delay.reply) sent += bytes
   })
 
@@ -163,5 +163,5 @@ test('no renewal follows the extension for --min-hold, and sets the ttl again', 
 
   assert.equal((await running).code, 3)
   assert.match(sent, /lock:last/)
-  assert.doesNotMatch(sent, /\r\n3000\r\n/)
+  assert.doesNotMatch(sent, /\r\n6000\r\n/)
 })

@@ -121,7 +121,7 @@ async function execute({ values, positionals, command }) {
     interrupt.abort()
   })
   try {
-    const lock = await wait(locks, resource, request, interrupt.signal, tell)
+    const lock = await wait({ locks, source }, resource, request, interrupt.signal, tell)
     if (interrupt.signal.aborted) {
       if (lock) await lock.release()
       return ending
@@ -172,12 +172,13 @@ function sharing({ shared, permits }) {
 }
 
 /** Returns the lock, `false` if it is taken, or nothing if a signal came first. */
-async function wait(locks, resource, request, signal, tell) {
+async function wait({ locks, source }, resource, request, signal, tell) {
   const { timeout, ttl, owner, sharing } = request
   const waiting = new AbortController()
   try {
-    // Connecting must not use up the time to wait.
-    const answered = locks.getAcquiredLock(resource).catch((error) => {
+    // Connecting must not use up the time to wait. Independent servers may be unable to say who holds a lock that can be had.
+    const asked = source.settings().members ? locks.info() : locks.getAcquiredLock(resource)
+    const answered = asked.catch((error) => {
       if (!error.redisCode) throw error
     })
     await Promise.race([answered, aborted(signal)])
@@ -275,8 +276,8 @@ async function letGo(lock, left, { ttl }, tell, signal) {
   const ended = performance.now()
   // A shorter extension may be over before its answer comes.
   const isKept = left > 1000
-  // A renewal that is sent before the extension is answered would set the whole ttl again.
-  if (isKept) engine.stopRenewal(Lock.whereIs(lock).locker.number, lock.id)
+  // A renewal that is sent before the extension is answered would keep it for the whole ttl.
+  if (isKept && left < ttl) engine.stopRenewal(Lock.whereIs(lock).locker.number, lock.id)
   const certain = Math.min(lock.remaining, isKept ? left : Infinity)
   const inTime = (answer) => Promise.race([answer, runsOut(signal)])
   try {
