@@ -55,6 +55,10 @@ for (const [what, nodes] of Object.entries({
   })
 }
 
+test('a node may be a port, also as a text', () => {
+  assert.deepEqual(settingsOf({ cluster: ['7000'] }), settingsOf({ cluster: [7000] }))
+})
+
 for (const scheme of ['redis+cluster', 'valkey+cluster', 'rediss+cluster', 'valkeys+cluster']) {
   test(`a URL of ${scheme}: names some nodes`, () => {
     const settings = settingsOf(`${scheme}://ada:p%40@one:7000,two?family=4`)
@@ -274,9 +278,9 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     assert.deepEqual(login(open(NODES[0])), ['eve', 'stale'])
     assert.deepEqual(login(open({ ...NODES[0], username: 'ada', password: 'pw' })), ['ada', 'pw'])
     assert.deepEqual(login(open({ ...NODES[0], password: 'pw' })), ['eve', 'pw'])
-    // Before version 5, a URL without a user does not stand for the default one.
-    const readsUser = !/^ioredis-[34]$/.test(name)
-    assert.deepEqual(login(open('redis://:pw@one:7000')), [readsUser ? undefined : 'eve', 'pw'])
+    // In version 4, a URL without a user does not stand for the default one.
+    const user = name === 'ioredis-4' ? 'eve' : undefined
+    assert.deepEqual(login(open('redis://:pw@one:7000')), [user, 'pw'])
     assert.deepEqual(login(open('redis://ada:pw@one:7000')), ['ada', 'pw'])
     assert.deepEqual(login(open({ ...NODES[0], password: 'pw' }, 'two:7001')), ['eve', 'pw'])
     assert.equal(open('rediss://one:7000').tls.ca.length, 1)

@@ -18,7 +18,8 @@ function startupNodes(list) {
 }
 
 function startupNode(node) {
-  if (typeof node === 'number') return { host: '127.0.0.1', port: node }
+  const isPort = typeof node === 'number' || (typeof node === 'string' && /^\d+$/.test(node))
+  if (isPort) return { host: '127.0.0.1', port: Number(node) }
   if (typeof node === 'string' || url.is(node)) {
     const text = typeof node === 'string' ? node : node.href
     const read = url.read(text.includes('://') ? text : `redis://${text}`)

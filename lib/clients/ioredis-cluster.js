@@ -66,25 +66,30 @@ function nodesOf(client) {
   const { startupNodes } = client
   let found = known.get(startupNodes)
   if (!found) {
-    const nodes = cluster.startupNodes(startupNodes).map((node, at) => {
-      const given = startupNodes[at]
-      if (typeof given !== 'string') return { ...node, tls: tlsOf(client, node.tls) }
-      return node.username || namesUser(client, given) ? node : { ...node, username: undefined }
-    })
-    const haveLogin = nodes.some(({ password }) => password)
+    // The client itself takes no `rediss:` in a text for TLS.
+    const haveTls = startupNodes.some((node) => node?.tls)
+    const withTls = (node) => (node?.tls ? { ...node, tls: tlsOf(client, node.tls) } : node)
+    const haveLogin = cluster.startupNodes(startupNodes).some(({ password }) => password)
     found = {
-      nodes,
+      nodes: haveTls ? startupNodes.map(withTls) : startupNodes,
       haveLogin,
-      haveUser: haveLogin && nodes.some(({ username }) => username !== undefined),
-      // The client itself takes no `rediss:` in a text for TLS.
-      haveTls: startupNodes.some((node) => node?.tls),
+      haveUser:
+        haveLogin &&
+        startupNodes.some((node) =>
+          typeof node === 'string' ? namesUser(client, node) : node.username !== undefined,
+        ),
+      haveTls,
     }
     known.set(startupNodes, found)
   }
   return found
 }
 
-/** Since 5, a URL with a password names a user, if only the default one; and the class does not reveal its defaults. */
+/** A URL with a password names a user, if only the default one; but not for version 4, whose defaults have a `username`. */
 function namesUser(client, url) {
-  return url.includes('@') && nodeClient(client, {}).constructor.defaultOptions === undefined
+  if (!url.includes('@')) return false
+  const [{ username }] = cluster.startupNodes([url])
+  return (
+    Boolean(username) || !('username' in (nodeClient(client, {}).constructor.defaultOptions ?? {}))
+  )
 }
