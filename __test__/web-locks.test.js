@@ -212,6 +212,10 @@ onRedis(({ open, source }) => {
     assert.equal(held.filter(({ name }) => name === '').length, 1)
   })
 
+  test('extend works detached from its lock', async () => {
+    assert.equal(await open().request('detached', ({ extend }) => extend(5000)), true)
+  })
+
   test('the lock without a name can be extended', async () => {
     assert.equal(await open().request('', (lock) => lock.extend(5000)), true)
   })

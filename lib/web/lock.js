@@ -19,6 +19,12 @@ class WebLock {
     this.#mode = mode
     this.#lock = lock
     this.#end = end
+    // It also works detached, as that of any lock.
+    Object.defineProperty(this, 'extend', {
+      value: this.extend.bind(this),
+      writable: true,
+      configurable: true,
+    })
   }
 
   /** @internal */
