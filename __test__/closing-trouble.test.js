@@ -8,6 +8,7 @@ const { once } = require('node:events')
 const { beforeEach, test } = require('node:test')
 const Redis = require('ioredis-5')
 const distLock = require('..')
+const { toSource } = require('../lib/source.js')
 const { eventually } = require('./support/outcome.js')
 const { startProxy } = require('./support/proxy.js')
 const { sharedRedis, startRedis } = require('./support/redis.js')
@@ -123,4 +124,33 @@ test('a release that waits for its client is published once, though close({ rele
   await Promise.all([client.set('x', 1), lock.release(), locks.close({ release: true })])
 
   assert.deepEqual(outcomes, ['released'])
+})
+
+test('close({ release: true }) publishes no release of a lock that nobody got', async (t) => {
+  const locks = distLock(redis.url)
+  const published = []
+  const listen = ({ resource }) => published.push(resource)
+  subscribe('dist-lock:release', listen)
+  t.after(() => unsubscribe('dist-lock:release', listen))
+  const calls = Array.from({ length: 50 }, (_, at) => locks.acquire(`unread${at}`))
+  await new Promise(process.nextTick)
+  // Meanwhile they are granted.
+  while (locks.stats().held < calls.length);
+
+  await Promise.allSettled([...calls, locks.close({ release: true })])
+
+  assert.deepEqual(published, [])
+  assert.deepEqual(await redis.lockKeys(), [])
+})
+
+test('a thousand releases that wait for their client do not each look at it', async (t) => {
+  const client = new Redis(redis.url)
+  t.after(() => client.disconnect())
+  const written = client.set('x', 1)
+  const source = toSource(client)
+
+  const waits = new Set(Array.from({ length: 1000 }, () => source.caughtUp(10000)))
+
+  assert.ok(waits.size < 10 && !waits.has(undefined), `${waits.size} waits`)
+  await Promise.all([written, ...waits])
 })

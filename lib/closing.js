@@ -37,7 +37,8 @@ function end(manager, release) {
   if (release) waitFor(calls, manager)
   manager.isClosed = true
   const ofRequests = new Set([...manager.requests].map(({ lock }) => lock?.id))
-  const asked = [...calls, ...engine.delayed.keys()]
+  // Among them now those that give back what the waiters were granted.
+  const asked = [...engine.calls, ...engine.delayed.keys()]
   const releasing = new Set(asked.filter((call) => call instanceof Release).map(({ id }) => id))
   const releases = []
   // Several lockers may know the same locks.

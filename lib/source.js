@@ -20,6 +20,8 @@ const { currentOptions } = require('./tls.js')
 
 /** Milliseconds between two looks at the commands that a client keeps. */
 const PAUSE = 5
+/** Waits for those commands whose ends are less than so many milliseconds apart are one. */
+const TOGETHER = 100
 /** How long Redis may take to answer those that were sent. One that blocks, such as BLPOP, may never be answered. */
 const LONGEST = 1000
 
@@ -112,6 +114,8 @@ class ClientSource {
   #settings
   /** Fulfilled when nobody waits for the client's commands any more. */
   #caughtUp
+  /** Until when the latest wait for the client to send its commands lasts, while it does. */
+  #waitsUntil = -Infinity
   /** Whether the client was closed at the last look, and what tells each listener of that. */
   #wasClosed = false
   #tellLater = []
@@ -177,6 +181,9 @@ class ClientSource {
     // A release follows those before it: `close` may release the same lock once more.
     if (!(unsent?.length > 0)) return this.#caughtUp
     const end = performance.now() + limit
+    // Thousands may be released at once, and one look at the client serves them all.
+    if (Math.abs(end - this.#waitsUntil) < TOGETHER) return this.#caughtUp
+    this.#waitsUntil = end
     const all = Promise.all([this.#caughtUp, this.#catchUp(end)]).then(() => {
       if (this.#caughtUp === all) this.#caughtUp = undefined
     })
@@ -188,6 +195,7 @@ class ClientSource {
     const { unsent, unanswered, gaveUp } = this.#row
     const isOver = () => performance.now() >= end || gaveUp(this.#client, this.#memory)
     while (unsent(this.#client).length > 0 && !isOver()) await sleep(PAUSE)
+    this.#waitsUntil = -Infinity
     end = Math.min(end, performance.now() + LONGEST)
     const last = newest(unanswered(this.#client))
     const pending = new Pending((command) => command === last)

@@ -1,7 +1,7 @@
 //! How a call ended, and how that crosses into JavaScript: numbers in one array, texts in one
 //! string, because making an object per call costs more than the whole round trip.
 
-use std::iter::once;
+use std::iter::{once, zip};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,8 +138,10 @@ impl Granted {
         let keys = once(&self.key).chain(self.others.iter().flatten().map(|(key, _)| key));
         let order = next_order();
         let undo = |key| self.locker.waiting.callers.undo(key, order);
-        let leaving: Vec<_> = keys.map(undo).collect();
-        // Nor is it shown to whoever looks at the locks.
+        let leaving: Vec<_> = keys.clone().map(undo).collect();
+        // Nor is it shown to whoever looks at the locks, or closes its manager.
+        zip(keys, self.locks())
+            .for_each(|(key, lock)| self.locker.holds().given_back(key, &lock.id));
         let untried = self.locker.callers().untried().subscribe();
         thread::spawn(async move {
             self.undo(order);
