@@ -289,6 +289,8 @@ test('callers whose locks came too late get an answer, however many there are', 
       const end = performance.now() + milliseconds
       while (performance.now() < end);
     }
+    // On a slow machine there is one about the short ttl.
+    process.removeAllListeners('warning')
     let answers = 0
     for (let at = 0; at < 1000; at++) {
       locks.acquire(`late${at}`, { ttl: 200 }, () => {

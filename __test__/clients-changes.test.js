@@ -49,7 +49,8 @@ for (const [what, change] of Object.entries(CHANGES)) {
     await change({ client, options })
 
     assert.equal(await lock.extend(60000), true)
-    assert.ok((await redis.command('PTTL', 'lock:a')) > 50000)
+    // A renewal may cross it, and then it is set once more.
+    await eventually(async () => (await redis.command('PTTL', 'lock:a')) > 50000, 'extended')
     assert.equal(await called((done) => lock.release(done)), true)
     assert.equal(await isFree(), true)
     await (await distLock(redis.url).acquire('a')).release()
