@@ -188,7 +188,8 @@ test('a Redis that is slow does not count as stuck because a gateway refuses EVA
 })
 
 test('a dead connection is replaced soon behind a gateway that takes no script without a key', async (t) => {
-  const refuse = ([name, , keys]) => (/^EVAL/.test(name) && keys === '0' ? 'no key' : undefined)
+  const refuse = ([name, , keys]) =>
+    name.startsWith('EVAL') && keys === '0' ? 'no key' : undefined
   const proxy = await startProxy(t, await startGateway(t, redis, refuse))
   const locks = distLock(proxy.url, { commandTimeout: 600000, connectTimeout: 600000 })
   await locks.acquire('before a dead connection')
