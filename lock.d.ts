@@ -33,8 +33,8 @@ export interface LockDetails {
    * Sets the remaining time to `milliseconds` from now; less than 3 releases the lock. Also works detached from
    * the object.
    *
-   * Returns `true`, or `false` if the lock is over: released or expired. Then stop: somebody else may hold
-   * the resource already.
+   * Returns `true`, or `false` if the lock is over: released, expired or `lost`. Then stop: somebody else may hold
+   * the resource already. Release it all the same: if only the answer came too late, Redis keeps it for the new time.
    *
    * A longer time counts from when Redis's answer is read. So await it before work that blocks the event loop, or
    * use `autoExtend`, which needs no event loop.

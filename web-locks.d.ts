@@ -140,7 +140,7 @@ export interface WebLock {
   /** As that of {@link index.Lock}, but also aborts if anybody releases the lock while the callback runs. */
   readonly signal: index.LossSignal
 
-  /** As that of {@link index.Lock}. */
+  /** As that of {@link index.Lock}; if the answer comes too late, the lock is released for you. */
   extend(milliseconds: number): Promise<boolean>
 }
 

@@ -7,6 +7,7 @@ use crate::support::flaky::Fate;
 use crate::support::holder::seconds;
 use crate::support::process::{KEY, Process, TTL, id_of, milliseconds, processes, request};
 use dist_lock::backend::Text;
+use dist_lock::holds::Renewal;
 use dist_lock::{Acquire, Backend};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
@@ -139,6 +140,21 @@ async fn an_extension_that_comes_too_late_for_its_holder_takes_nothing_from_anot
 
     assert_eq!(told, (Ok(false), false, Ok(true)));
     assert!(second.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_whose_id_nobody_has_is_given_back_if_its_extension_comes_too_late() {
+    let process = Process::new();
+    let renewal = process.renewal(Some(TTL)).map(|renewal| Renewal { is_scoped: true, ..renewal });
+    let id = process.take(TTL, renewal).await;
+    process.watch(&id);
+    sleep(TTL - seconds(1)).await;
+    process.store.set_for("extend", [Fate::Late(seconds(2))]);
+
+    assert_eq!(process.extend(&id, 10 * TTL).await, Ok(false));
+    sleep(LATE).await;
+
+    assert!(!process.has(&id).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -116,6 +116,11 @@ impl Entry {
         !self.on_end.is_empty()
     }
 
+    /// [`Renewal::is_scoped`].
+    pub fn is_scoped(&self) -> bool {
+        self.renewal.as_ref().is_some_and(|renewal| renewal.is_scoped)
+    }
+
     /// Whether it is held for `holder` and nobody else.
     pub fn is_only_for(&self, holder: &Arc<()>) -> bool {
         let is_its = |one: &Renewal| one.is_scoped && one.holder.as_ptr() == Arc::as_ptr(holder);

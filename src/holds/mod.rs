@@ -189,6 +189,11 @@ impl Holds {
         self.table().by_id.get(id)?.token
     }
 
+    /// Whether the id of a lock was given to nobody.
+    pub fn is_scoped(&self, id: &str) -> bool {
+        self.table().by_id.get(id).is_some_and(|entry| entry.is_scoped())
+    }
+
     /// Takes up to `most` locks whose ttl is to be set now, in the order in which their leases end.
     /// Ends those whose lease is over.
     pub fn take_due(&self, most: usize) -> Vec<Due> {

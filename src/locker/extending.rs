@@ -19,16 +19,17 @@ pub struct Extending<'a, B: Backend> {
     pub id: &'a Text,
     /// `None`: the lock is not held here, or the store will refuse.
     pub step: Option<TtlStep>,
+    /// Whether the lock is given back if it counts as lost by the time the store says that it was kept.
+    pub gives_back: bool,
 }
 
 impl<B: Backend> Extending<'_, B> {
     /// Sets it to `milliseconds` from now. Returns whether the lock is held.
     pub async fn to(mut self, milliseconds: f64) -> Result<bool> {
         let sent = self.step.map_or_else(Moment::now, |step| step.sent);
-        let is_renewal = self.step.is_some_and(|step| !step.extends);
         let answer = self.waiting.extend(self.key, self.id, milliseconds, sent).await;
         let is_held = self.hears(self.waiting.understood(&answer));
-        if answer? && !is_held && is_renewal {
+        if answer? && !is_held && self.gives_back {
             // Its holder was already told that it is lost.
             let ttl = Duration::try_from_secs_f64(milliseconds / 1000.0).unwrap_or_default();
             self.waiting.undo(self.key, Waiter::only(self.id.clone(), ttl), false);

@@ -108,7 +108,7 @@ async fn renew<B: Backend>(holds: &Holds, waiting: &Arc<Waiting<B>>, due: Due) {
     }
     let Due { id, key, step, .. } = &due;
     let milliseconds = step.ttl.as_millis() as f64;
-    let extending = Extending { waiting, holds, key, id, step: Some(*step) };
+    let extending = Extending { waiting, holds, key, id, step: Some(*step), gives_back: true };
     // The hold hears of it.
     let _ = extending.to(milliseconds).await;
 }
