@@ -10,8 +10,6 @@ use crate::id_hash::BuildIdHasher;
 
 /// How long after the message that takes a lock away the answer that grants it may still arrive.
 const KEPT: Duration = Duration::from_secs(60);
-/// From this many on, old ones are forgotten.
-const MOST: usize = 1024;
 
 impl Holds {
     /// The highest token with which `key` is held here.
@@ -34,20 +32,46 @@ impl Holds {
 
 /// The tokens of locks that were taken away, by id, and when this process heard of it.
 #[derive(Debug, Default)]
-pub struct Thefts(HashMap<Text, (Token, Moment), BuildIdHasher>);
+pub struct Thefts {
+    by_id: HashMap<Text, (Token, Moment), BuildIdHasher>,
+    /// From this many on, old ones are forgotten.
+    sweep_above: usize,
+}
 
 impl Thefts {
     /// Notes that a lock was taken away that is not held here, or not yet.
     pub fn note(&mut self, Handed { id, token }: &Handed) {
-        if self.0.len() >= MOST {
-            self.0.retain(|_, (_, heard)| !(*heard + KEPT).is_over());
+        let now = Moment::now();
+        if self.by_id.len() >= self.sweep_above {
+            self.by_id.retain(|_, (_, heard)| now - *heard < KEPT);
+            self.sweep_above = 2 * self.by_id.len() + 64;
         }
-        self.0.insert(id.clone(), (*token, Moment::now()));
+        self.by_id.insert(id.clone(), (*token, now));
     }
 
     /// Whether the lock with this token, which is about to be added to the holds, was taken away
     /// already. Forgets what was noted for its id.
     pub fn meant(&mut self, id: &Text, token: Option<Token>) -> bool {
-        self.0.remove(id).is_some_and(|(taken, _)| token == Some(taken))
+        self.by_id.remove(id).is_some_and(|(taken, _)| token == Some(taken))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn a_hundred_thousand_thefts_within_a_minute_are_noted_in_no_time() {
+        let (mut thefts, began) = (Thefts::default(), Instant::now());
+
+        for token in 0..100_000 {
+            thefts.note(&Handed { id: format!("{token}").into(), token });
+            // To go through all of them each time takes many minutes.
+            assert!(began.elapsed() < Duration::from_secs(20), "only {token}");
+        }
+
+        assert!(thefts.meant(&"0".into(), Some(0)));
     }
 }
