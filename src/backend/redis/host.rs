@@ -1,24 +1,33 @@
 //! The addresses of a host.
 //!
-//! **Whichever look-up of a host ends first serves all who wait for one.** Where the first name server is down, each
-//! takes five seconds, which is longer than an attempt to connect may take. So the next attempt gets what was found for
-//! the one before. It also asks for itself: a single question may have been lost.
+//! **What a slow look-up has found serves others for a moment.** Where the first name server is down, each takes five
+//! seconds, which is longer than an attempt to connect may take. So the next attempt gets what was found for the one
+//! before. Nothing else is remembered: after a failover, a name may lead to another server at once.
 
+use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use tokio::select;
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::watch;
 
 use crate::task;
+
+/// A look-up that takes this long is slow.
+const SLOW: Duration = Duration::from_secs(1);
+
+/// For how long what it has found counts: longer than any pause between two attempts.
+const KEPT: Duration = Duration::from_secs(10);
 
 /// A host, and a port there.
 type Name = (String, u16);
 
-/// Tells of each look-up that succeeds. Who misses one still has its own.
-static FOUND: LazyLock<broadcast::Sender<(Name, Vec<SocketAddr>)>> =
-    LazyLock::new(|| broadcast::Sender::new(64));
+/// What slow look-ups have found, and when.
+type Found = HashMap<Name, (Vec<SocketAddr>, Instant)>;
+
+static FOUND: LazyLock<watch::Sender<Found>> = LazyLock::new(watch::Sender::default);
 
 /// The addresses of `host`.
 pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -36,57 +45,55 @@ async fn look_up_by(
 ) -> io::Result<Vec<SocketAddr>> {
     let (mut found, asked) = (FOUND.subscribe(), name.clone());
     let own = task::on_thread("names", move || {
+        let began = Instant::now();
         let addresses = resolve(&asked)?;
-        // Nobody may wait for them any more.
-        let _ = FOUND.send((asked, addresses.clone()));
+        if began.elapsed() >= SLOW {
+            FOUND.send_modify(|found| {
+                found.retain(|_, (_, at)| at.elapsed() < KEPT);
+                found.insert(asked, (addresses.clone(), Instant::now()));
+            });
+        }
         Ok(addresses)
     });
-    let any = async {
-        loop {
-            match found.recv().await {
-                Ok((other, addresses)) if other == name => return Some(addresses),
-                Ok(_) | Err(RecvError::Lagged(_)) => {}
-                Err(RecvError::Closed) => return None,
-            }
-        }
-    };
+    let has_it = |found: &Found| found.get(&name).is_some_and(|(_, at)| at.elapsed() < KEPT);
+    let of_another = async { found.wait_for(has_it).await.map(|found| found[&name].0.clone()) };
     select! {
+        biased;
+        Ok(addresses) = of_another => Ok(addresses),
         own = own => own?,
-        Some(addresses) = any => Ok(addresses),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-    use std::sync::mpsc;
-    use std::time::Duration;
+    use std::thread;
 
     use futures_util::FutureExt;
-    use tokio::time::timeout;
 
     use super::*;
 
-    /// A look-up of `host` that finds what the test sends it.
-    fn slow(
-        host: &str,
-    ) -> (mpsc::Sender<SocketAddr>, impl Future<Output = io::Result<Vec<SocketAddr>>>) {
-        let (finds, found) = mpsc::channel();
-        (finds, look_up_by((host.into(), 1), move |_| Ok(found.recv().into_iter().collect())))
+    /// A look-up of `host` that takes so long, and finds the address with this port.
+    async fn finds(host: &str, takes: Duration, port: u16) -> u16 {
+        let resolve = move |_: &Name| {
+            thread::sleep(takes);
+            Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))])
+        };
+        look_up_by((host.into(), 0), resolve).await.unwrap()[0].port()
     }
 
     #[tokio::test]
-    async fn what_is_found_for_an_attempt_that_has_given_up_serves_the_next_for_the_same_host() {
-        let [right, wrong] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
-        let ((first, given_up), (_second, next)) = (slow("slow"), slow("slow"));
-        let (other, elsewhere) = slow("other");
-        let mut next = pin!(next);
-        assert!(given_up.now_or_never().is_none() && (&mut next).now_or_never().is_none());
+    async fn what_is_found_for_an_attempt_that_has_given_up_serves_the_next_ones_for_that_host() {
+        assert_eq!(finds("slow", SLOW, 1).now_or_never(), None);
 
-        other.send(wrong).unwrap();
-        elsewhere.await.unwrap();
-        first.send(right).unwrap();
+        assert_eq!(finds("slow", KEPT, 2).await, 1);
+        assert_eq!(finds("slow", KEPT, 3).await, 1);
+        assert_eq!(finds("other", Duration::ZERO, 4).await, 4);
+    }
 
-        assert_eq!(timeout(Duration::from_secs(5), next).await.unwrap().unwrap(), [right]);
+    #[tokio::test]
+    async fn what_is_found_at_once_is_not_remembered() {
+        finds("quick", Duration::ZERO, 1).await;
+
+        assert_eq!(finds("quick", Duration::ZERO, 2).await, 2);
     }
 }
