@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 mod alone;
 mod listener;
+mod look;
 mod map;
 mod node;
 pub mod settings;
@@ -37,11 +38,12 @@ use crate::error::{Cause, Error, Result};
 use crate::key;
 use crate::task::Task;
 use listener::Ear;
+use look::no_node;
 use node::Node;
 use settings::Address;
 pub use settings::Settings;
 use slots::Redirection;
-use topology::{Topology, no_node};
+use topology::Topology;
 
 /// The most nodes that one step is sent to. After that, its caller pauses before it tries again.
 const MOST_NODES: usize = 5;

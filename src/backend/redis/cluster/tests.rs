@@ -287,6 +287,21 @@ async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_b
     assert_eq!(topology.look().await, Ok(()));
 }
 
+#[tokio::test]
+async fn a_seed_that_is_gone_does_not_hide_that_the_others_are_silent() {
+    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut all = settings(hangs.local_addr().unwrap().port());
+    all.seeds.insert(0, Endpoint::Unix("/nowhere".into()));
+    all.node.connect_timeout = Duration::from_millis(500);
+
+    let error = Topology::new(id::process(), all).unwrap().look().await.unwrap_err().to_string();
+
+    assert!(
+        error.contains("no node of the Cluster answered") && error.contains("/nowhere"),
+        "{error}"
+    );
+}
+
 /// The address of a node that serves no slot for now.
 async fn down() -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

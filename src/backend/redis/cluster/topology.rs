@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::select;
@@ -12,14 +11,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::listener::Ear;
+use super::look::ask_around;
 use super::map::Map;
 use super::node::Node;
 use super::settings::{Address, Settings};
-use super::slots::{self, Range};
+use super::slots::Range;
 use crate::backend::Text;
 use crate::backend::redis::opener::Opener;
 use crate::backend::redis::settings::Endpoint;
-use crate::backend::redis::{answer, attempts};
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
 use crate::key::Slot;
@@ -28,11 +27,8 @@ use crate::mutex::lock;
 /// The shortest time between two looks at the whole map, however many steps went astray.
 pub const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
 
-/// If a node has not answered for this long, another one is asked as well.
-const ASK_ANOTHER: Duration = Duration::from_millis(250);
-
-/// If a look takes this long, the nodes are asked again: one that hangs must not hide that others are back.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// An answer that is suspect waits no longer than this for a look at the map.
+const BRIEFLY: Duration = Duration::from_secs(2);
 
 /// So many nodes that are known are asked before those of the settings. If all have new addresses, a look would
 /// otherwise be over before it comes to these.
@@ -153,11 +149,11 @@ impl Topology {
         });
     }
 
-    /// Looks at the map, but waits no longer for that than for one attempt to connect.
+    /// Looks at the map, but does not wait long for that.
     pub async fn look_briefly(self: &Arc<Self>) {
         let topology = self.clone();
         let looks = tokio::spawn(async move { topology.look().await });
-        let _ = timeout(self.settings.node.attempt_timeout(), looks).await;
+        let _ = timeout(BRIEFLY, looks).await;
     }
 
     /// Passes the messages of all nodes, including those that are found later, to `ear`.
@@ -213,38 +209,12 @@ impl Topology {
             return Err(refusal.clone());
         }
         sleep_until(looking.not_before).await;
-        let answer = self.ask_around().await;
+        let answer = ask_around(self.candidates(), &self.opener).await;
         // Jitter keeps many processes from asking in the same instant.
         looking.not_before = Instant::now() + BETWEEN_LOOKS.mul_f64(rand::random_range(1.0..1.5));
         looking.outcome = answer.map(|ranges| self.learn(ranges));
         self.looks.send_modify(|looks| *looks += 1);
         looking.outcome.clone()
-    }
-
-    /// The first answer of any node, over a connection of its own: those for steps may be stuck.
-    async fn ask_around(&self) -> Result<Vec<Range>> {
-        let open = |endpoint: Endpoint| (self.opener.elsewhere(endpoint.clone()), endpoint);
-        let nodes: Vec<_> = self.candidates().into_iter().map(open).collect();
-        let failures = Mutex::new(Vec::new());
-        let round = || {
-            let note = |error| lock(&failures).push(error);
-            let questions =
-                nodes.iter().map(|(opener, endpoint)| ask(opener, endpoint).map_err(note));
-            attempts::first(Vec::from_iter(questions), ASK_ANOTHER)
-        };
-        let Settings { node: settings, .. } = &self.settings;
-        let rounds = attempts::again(round, ASK_AGAIN, || settings.tls.is_some());
-        if let Ok(Ok(ranges)) = timeout(settings.connect_timeout, rounds).await {
-            return Ok(ranges);
-        }
-        let failures = std::mem::take(&mut *lock(&failures));
-        Err(gravest(failures).unwrap_or_else(|| {
-            let Some((first, _)) = nodes.first() else { return no_node() };
-            let mut silence =
-                Cause::timeout("no node of the Cluster answered", settings.connect_timeout);
-            silence.message += &format!(" ({})", first.waits_for());
-            Error::Unreachable(silence)
-        }))
     }
 
     /// Which nodes to ask: those that are known, in random order, as one may know less than others;
@@ -285,39 +255,5 @@ impl Topology {
 
     fn map(&self) -> MutexGuard<'_, Map> {
         lock(&self.map)
-    }
-}
-
-/// Asks the node at `endpoint`, to which `opener` connects, which node has which slots.
-async fn ask(opener: &Opener, endpoint: &Endpoint) -> Result<Vec<Range>> {
-    let reply = opener.ask(slots::ask()).await.map_err(explain)?;
-    match slots::read(&reply, &Address::from(endpoint)) {
-        ranges if ranges.is_empty() => Err(Error::Redis {
-            code: "CLUSTERDOWN".into(),
-            message: format!("{endpoint} knows of no slots"),
-        }),
-        ranges => Ok(ranges),
-    }
-}
-
-/// The error where there is no node to ask.
-pub fn no_node() -> Error {
-    Error::Unreachable(Cause::new("no node of the Cluster is known"))
-}
-
-/// Of these failures, the one that says most.
-fn gravest(failures: Vec<Error>) -> Option<Error> {
-    failures.into_iter().min_by_key(Error::is_transient)
-}
-
-/// What an error in reply to the question for slots means.
-fn explain(error: Error) -> Error {
-    match error {
-        Error::Redis { code, .. } if answer::is_of_no_cluster(&error) => {
-            let message = "this server is not a node of a Redis Cluster: \
-                make the manager from its URL or { host, port }";
-            Error::Redis { code, message: message.into() }
-        }
-        error => error,
     }
 }

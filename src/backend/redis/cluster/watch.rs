@@ -5,7 +5,7 @@
 //! slots. Once another node has taken over, nobody waits for the old one's answers any more:
 //! callers try again. A node that hung, was replaced and wakes up answers what it was asked before,
 //! and does not know better for a moment. So after an answer that took 100 ms, the map is looked at
-//! first, unless that takes seconds; if the node has lost all its slots, what it said is void, and the node that took over is
+//! first, for two seconds at most; if the node has lost all its slots, what it said is void, and the node that took over is
 //! asked the same. A node that has lost only this slot moved the lock along, so its answer counts.
 
 use std::sync::Weak;
@@ -19,12 +19,12 @@ use super::topology::Topology;
 
 /// The pause between two looks at the nodes: about this long after a node was replaced, holders hear
 /// that a lock is lost.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+const BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
 
 /// Looks at the map again for as long as a node is [in doubt](super::node::Node::is_in_doubt).
 pub async fn watch(topology: Weak<Topology>) {
     loop {
-        sleep(BETWEEN_LOOKS).await;
+        sleep(BETWEEN_ROUNDS).await;
         let Some(topology) = topology.upgrade() else { return };
         let nodes = topology.responsible();
         let doubts: FuturesUnordered<_> = nodes.iter().map(|node| node.is_in_doubt()).collect();
