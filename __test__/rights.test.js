@@ -144,6 +144,15 @@ test('a user with the rights of the second line can lock and wait', async () => 
   await assertLocks(locks)
 })
 
+test('for a user with those rights, a server whose writes are paused is not taken for stuck', async () => {
+  const locks = await locksOf(WITHOUT)
+  await (await locks.acquire('paused')).release()
+
+  await redis.command('CLIENT', 'PAUSE', 1200, 'WRITE')
+
+  assert.equal(await locks.releaseLock('paused', 'nobody'), false)
+})
+
 test('a user whose rights are in a selector has all there is', async (t) => {
   const [major] = (await redis.command('INFO', 'server')).match(/(?<=redis_version:)\d+/)
   if (Number(major) < 7) return t.skip('this Redis has no selectors')

@@ -41,9 +41,12 @@ impl Opener {
     /// slow must not be slowed down by all who wonder.
     pub async fn answers(&self) -> bool {
         let _turn = self.probing.lock().await;
-        // A script with a key: a gateway may answer anything else itself, and a server whose writes are paused for a
-        // failover answers a `PING`.
-        let question = script::find_run(&self.process, self.server().slot);
+        // A server whose writes are paused for a failover answers a `PING`, and no script. A gateway may answer a script
+        // without a key itself; but where there is no queue, the user may be refused that key at once.
+        let question = match &*self.server() {
+            server if server.has_queue() => script::find_run(&self.process, server.slot),
+            _ => script::nothing(),
+        };
         let Err(error) = self.ask(question).await else { return true };
         if error.redis_code().is_none() {
             // It may hang up at once, on whoever asks next, too.
