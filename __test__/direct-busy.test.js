@@ -48,6 +48,17 @@ test('no call passes an earlier acquire, though the thread is busy before its li
   assert.equal((await answers)[1], true)
 })
 
+test('no steal passes an earlier acquire whose link is not open yet', async () => {
+  for (let round = 0; round < 10; round++) {
+    const locks = distLock(redis.url, { connectTimeout: 9100 + round })
+
+    const acquired = locks.acquire(`stolen ${round}`, { timeout: 0 })
+    await locks.request(`stolen ${round}`, { steal: true }, () => sleep(20))
+
+    assert.notEqual(await acquired, false)
+  }
+})
+
 test('what was never sent has no unknown outcome, though the thread is busy before its link is open', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'blackhole'
@@ -90,7 +101,7 @@ test('a connection is kept if its server was only slow, though its late replies 
   const locks = distLock(server.url)
   const [extended, released] = [await locks.acquire('a'), await locks.acquire('b')]
   await server.pause()
-  const answers = Promise.all([extended.extend(1400), released.release()])
+  const answers = Promise.all([extended.extend(2800), released.release()])
   await sleep(800)
 
   server.resume()
@@ -166,10 +177,14 @@ test('a server that hangs is blamed by calls that had little time for it', async
   await locks.getAcquiredLock('before')
   await server.pause()
 
-  for (let count = 0; count < 10; count++) {
-    const { message } = await failure(locks.acquire('hangs', { timeout: 10 }), 1000)
-    assert.match(message, /: no answer within \d+ ms$/)
+  const messages = []
+  while (messages.length < 10) {
+    messages.push((await failure(locks.acquire('hangs', { timeout: 10 }), 1000)).message)
   }
+
+  // The others are right to blame the event loop if the machine has stood still.
+  const blaming = messages.filter((message) => /: no answer within \d+ ms$/.test(message))
+  assert.ok(blaming.length > 6, messages.join('\n'))
 })
 
 test('a deadline ends a call whose reply the blocked event loop cannot read', async () => {

@@ -74,7 +74,7 @@ impl Connection {
     }
 
     /// Puts a step on the direct link where it must not overtake another, or returns it. A release comes
-    /// behind its acquire, or the lock would be taken and belong to nobody; an acquire behind all
+    /// behind its acquire, or the lock would be taken and belong to nobody; an acquire or a theft behind all
     /// earlier steps of its thread for the same locks, or a later caller would have them first; a look at a
     /// lock behind them, too, because it shows what they did. Other threads may be busy, and not read the answer.
     fn follow(&self, pending: Pending) -> Option<Pending> {
@@ -86,7 +86,12 @@ impl Connection {
             Action::Release { id } | Action::Abandon { waiter: Waiter { id, .. } } => {
                 vec![id.clone()]
             }
-            _ if pending.step.acquires() || pending.step.looks() => {
+            Action::Acquire { .. }
+            | Action::All { .. }
+            | Action::Steal { .. }
+            | Action::Force
+            | Action::Read
+            | Action::List { .. } => {
                 busy.retain(|direct| direct.is_of_caller());
                 pending.step.keys().cloned().collect()
             }
