@@ -4,11 +4,14 @@
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
+const { once } = require('node:events')
 const { test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
 const { advice } = require('../lib/cli/advice.js')
 const { address, connect } = require('../lib/cli/connection.js')
 const { certificates } = require('./support/certificates.js')
 const { cli, cliHere } = require('./support/cli.js')
+const { startProxy } = require('./support/proxy.js')
 const { startRedis } = require('./support/redis.js')
 
 /** The manager that these variables and options make. */
@@ -225,4 +228,33 @@ test('on independent servers, run finds a lock taken of which a server that is d
   const { code } = await cli(t, ['run', '--url', urls, '--wait', '0', 'a', '--', 'true'])
 
   assert.equal(code, 75)
+})
+
+test('on independent servers, run connects to one that is far away before it asks, if that decides', async (t) => {
+  const [left, near, far] = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
+  await left.command('HSET', 'lock:a', 'id', 'x')
+  const proxy = await startProxy(t, far)
+  const monitor = await near.monitor()
+  t.after(() => monitor.stop())
+  // Longer than an attempt waits for one server.
+  const meanwhile = once(proxy, 'request')
+    .then(() => sleep(800))
+    .then(() => monitor.lines())
+    .then(String)
+  proxy.delay.reply = meanwhile
+  const urls = [left, near, proxy].map(({ url }) => url).join(' ')
+
+  const { code } = await cli(t, ['run', '--url', urls, '--wait', '0', 'a', '--', 'true'])
+
+  assert.doesNotMatch(await meanwhile, /SET" "lock:a"/)
+  assert.equal(code, 0)
+})
+
+test('a run that fails for want of replicas leaves no lock behind', async (t) => {
+  const redis = await startRedis(t)
+  const options = ['--url', redis.url, '--min-replicas', '1', '--wait', '500ms']
+
+  const { code } = await cli(t, ['run', ...options, 'a', '--', 'true'])
+
+  assert.deepEqual([code, await redis.lockKeys()], [69, []])
 })

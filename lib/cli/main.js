@@ -57,7 +57,9 @@ async function main(argv) {
       return print(`${require('../../package.json').version}\n`)
     }
     if (name === 'help' || (name === undefined && asksFor('help'))) {
-      return print(about === undefined ? overview(commands) : ofCommand(find(about)))
+      return print(
+        [undefined, 'help'].includes(about) ? overview(commands) : ofCommand(find(about)),
+      )
     }
     const command = find(name)
     const given = readArguments(line, command)

@@ -176,9 +176,11 @@ async function wait({ locks, source }, resource, request, signal, tell) {
   const { timeout, ttl, owner, sharing } = request
   const waiting = new AbortController()
   try {
-    // Connecting must not use up the time to wait. Independent servers may be unable to say who holds a lock that can be had.
-    const asked = source.settings().members ? locks.info() : locks.getAcquiredLock(resource)
-    const answered = asked.catch((error) => {
+    // Connecting must not use up the time to wait.
+    const asked = [locks.getAcquiredLock(resource)]
+    // Independent servers may be unable to say who holds a lock that can be had.
+    if (source.settings().members) asked.push(locks.info().then(briefly))
+    const answered = Promise.race(asked).catch((error) => {
       if (!error.redisCode) throw error
     })
     await Promise.race([answered, aborted(signal)])
@@ -186,12 +188,17 @@ async function wait({ locks, source }, resource, request, signal, tell) {
     const options = { timeout, ttl, owner, signal, autoExtend: true, ...sharing }
     return await locks.acquire(resource, options)
   } catch (error) {
+    // Our place in the queue, or a lock without proof, would be left behind at the exit.
+    await Promise.race([locks.close({ release: true }).catch(() => {}), briefly()])
     if (!signal.aborted) throw error
-    // We left the queue on the same connection, so an answer to this means that we are out.
-    await Promise.race([locks.getAcquiredLock(resource).catch(() => {}), sleep(1000)])
   } finally {
     waiting.abort()
   }
+}
+
+/** Waits for as long as a server takes that is slow or far away, but well. */
+function briefly() {
+  return sleep(2000, undefined, { ref: false })
 }
 
 /** Says who has the lock if we still wait for it after a second. */
