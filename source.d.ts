@@ -40,7 +40,8 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  *
  * node_redis up to 3 and ioredis buffer commands until they are connected. Those may be writes under the lock, so a
  * release waits for them (`connectTimeout` at most), and for earlier releases. Until then, other calls find the lock
- * held. It does not wait with `enableAutoPipelining`, a cluster client or a list of clients: there, await your
+ * held. It does not wait with `redis` 4 and newer, `enableAutoPipelining`, a cluster client or a list of clients:
+ * there, await your
  * commands before you release.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient

@@ -165,6 +165,20 @@ for (const name of ['redis-4', 'redis-5', 'redis-6', 'ioredis-4', 'ioredis-5', '
   }
 }
 
+test('a release waits for a write that had no answer, and that its client sends again', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const client = open(t, { host: proxy.host, port: proxy.port, retryStrategy: () => 500 })
+  const lock = await distLock(client).acquire('a')
+  await ioredis.ready(client)
+  proxy.hangUp()
+  client.set('written', 1)
+  await once(client, 'reconnecting')
+
+  await lock.release()
+
+  assert.equal(await redis.command('EXISTS', 'written'), 1)
+})
+
 /** A client that has lost its connection, and a manager on it. */
 async function reconnecting(t, options) {
   const proxy = await startProxy(t, redis)

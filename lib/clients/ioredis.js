@@ -49,7 +49,9 @@ module.exports = {
   // If it is reconnecting.
   endsSilentlyBy: ['disconnect'],
 
-  unsent: (client) => client.offlineQueue,
+  // What had no answer when the connection broke is sent again.
+  unsent: ({ offlineQueue, prevCommandQueue: broken, options }) =>
+    options.autoResendUnfulfilledCommands && broken?.length > 0 ? broken : offlineQueue,
   unanswered: (client) => client.commandQueue,
 
   // After a disconnect() while it waits to connect again, they stay where they are.
