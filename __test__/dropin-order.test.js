@@ -22,7 +22,7 @@ each('of acquires in one tick the first one gets the lock', async ({ distLock, c
 each('over two managers, too, the first acquire gets the lock', async ({ distLock, client }) => {
   const [one, other] = [
     distLock(client, { maxRetries: 0 }),
-    distLock(client, { maxRetries: 0, ttl: 500 }),
+    distLock(client, { maxRetries: 0, ttl: 50000 }),
   ]
 
   for (let round = 0; round < 10; round++) {

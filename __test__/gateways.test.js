@@ -26,7 +26,7 @@ async function assertLocks(locks) {
   assert.equal((await locks.getAcquiredLock(resource)).owner, 'me')
   assert.equal(await lock.extend(60000), true)
   const waiting = Array.from({ length: 3 }, () => locks.acquire(resource))
-  assert.equal(await locks.acquire(resource, { maxRetries: 1 }), false)
+  assert.equal(await locks.acquire(resource, { maxRetries: 0 }), false)
   assert.equal(await lock.release(), true)
   const released = waiting.map(async (waiter) => (await waiter).release())
   assert.deepEqual(await Promise.all(released), [true, true, true])

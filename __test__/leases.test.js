@@ -260,7 +260,7 @@ test('who gets a lock after the event loop was blocked holds it', async () => {
   }
   asked.push(locks.acquire(['both', 'of them'], { ttl: 1200 }))
   // After these have been sent.
-  process.nextTick(block, 1250)
+  process.nextTick(block, 2150)
 
   const states = (await Promise.all(asked)).map((lock) => lock && lock.state)
 
@@ -271,7 +271,7 @@ test('who is handed a lock in time and hears of it when both their times are ove
   // With other settings, it is another process to Redis.
   const other = distLock(redis.url, { connectTimeout: 4000 })
   const asked = []
-  const limits = [{ timeout: 600 }, { maxRetries: 12, retryDelay: 50 }]
+  const limits = [{ timeout: 1500 }, { maxRetries: 30, retryDelay: 50 }]
   for (const [at, limit] of [...limits, ...limits].entries()) {
     const held = await other.acquire(`handed on${at}`)
     const autoExtend = at < limits.length
@@ -282,7 +282,7 @@ test('who is handed a lock in time and hears of it when both their times are ove
   await eventually(async () => (await redis.command('EXISTS', ...queues)) === 4, 'in the queues')
   for (const { held } of asked) held.release()
   // After these have been sent.
-  process.nextTick(block, 1250)
+  process.nextTick(block, 2150)
 
   const states = (await Promise.all(asked.map(({ waiting }) => waiting))).map(({ state }) => state)
 

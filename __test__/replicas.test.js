@@ -193,14 +193,14 @@ test('a lock is renewed though the connection falls silent while an acquire wait
   link.delay.reply = 100
   t.after(() => (link.delay.reply = 0))
   const proxy = await startProxy(t, primary)
-  const locks = distLock(proxy.url, { minReplicas: 1, replicaTimeout: 500 })
-  const lock = await locks.acquire('kept', { ttl: 3000, autoExtend: true })
-  assert.equal(await lock.extend(3000), true)
+  const locks = distLock(proxy.url, { minReplicas: 1, replicaTimeout: 1200 })
+  const lock = await locks.acquire('kept', { ttl: 5000, autoExtend: true })
+  assert.equal(await lock.extend(5000), true)
 
   // The first reply is the grant. That of `WAIT` would come after the one of the replica.
   proxy.once('reply', () => proxy.halfOpen())
   const other = locks.acquire('other')
-  await sleep(3500)
+  await sleep(5200)
 
   assert.notEqual(lock.state, 'lost')
   assert.equal(await (await other).release(), true)

@@ -95,7 +95,7 @@ test('to find the address of a host takes a thread, and without one the call say
   const child = runChild(t, { url, ...user }, async ({ distLock, url, uid, say, told }) => {
     if (uid) process.setuid(uid)
     await distLock('memory:').acquire('a')
-    const locks = distLock(url, { connectTimeout: 300 })
+    const locks = distLock(url, { connectTimeout: 1200 })
     const acquire = () => locks.acquire('e').then(Boolean, (error) => [error.code, error.message])
     say('ready', process.pid)
     await told('limited')

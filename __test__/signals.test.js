@@ -274,7 +274,7 @@ test('a lock whose time was cut short says for as long as others how it ended', 
   const lost = await locks.acquire('a', { ttl: 1000 })
   const released = await locks.acquire('b', { ttl: 5000 })
   await locks.extendLock('a', lost.id, 20)
-  await released.extend(20)
+  await released.extend(1100)
   await locks.releaseLock('b', released.id)
 
   const later = await locks.acquire('c', { ttl: 1200 })
