@@ -313,8 +313,9 @@ test('a caller that gives up while its thread is busy leaves no lock behind', as
       const locks = distLock(url)
       await (await locks.acquire('before')).release()
       locks.acquire('given up', { ttl: 60000, timeout: 300 })
+      // It is sent by then, and its answer cannot have been read.
       await new Promise(process.nextTick)
-      await new Promise(setImmediate)
+      await new Promise(process.nextTick)
       for (;;);
     })
   })
