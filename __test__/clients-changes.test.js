@@ -179,6 +179,25 @@ test('a release waits for a write that had no answer, and that its client sends 
   assert.equal(await redis.command('EXISTS', 'written'), 1)
 })
 
+test('a release waits no longer for that once the client has given up', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const retryStrategy = (attempt) => (attempt > 2 ? null : 100)
+  const client = open(t, { host: proxy.host, port: proxy.port, retryStrategy })
+  const lock = await distLock(client, { connectTimeout: 600000 }).acquire('a')
+  await ioredis.ready(client)
+  proxy.mode = 'hang up'
+  proxy.hangUp()
+  client.set('written', 1).catch(() => {})
+  await new Promise((resolve) => client.once('reconnecting', resolve))
+
+  const released = lock.release()
+  await new Promise((resolve) => client.once('end', resolve))
+  proxy.mode = 'pass'
+
+  await Promise.allSettled([released])
+  await eventually(isFree, 'released')
+})
+
 /** A client that has lost its connection, and a manager on it. */
 async function reconnecting(t, options) {
   const proxy = await startProxy(t, redis)

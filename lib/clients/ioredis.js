@@ -54,8 +54,9 @@ module.exports = {
     options.autoResendUnfulfilledCommands && broken?.length > 0 ? broken : offlineQueue,
   unanswered: (client) => client.commandQueue,
 
-  // After a disconnect() while it waits to connect again, they stay where they are.
-  gaveUp: ({ status, reconnectTimeout }) => status === 'reconnecting' && !reconnectTimeout,
+  // Some stay where they are when it ends, and all after a disconnect() while it waits to connect again.
+  gaveUp: ({ status, reconnectTimeout }) =>
+    status === 'end' || (status === 'reconnecting' && !reconnectTimeout),
 }
 
 /** As whom it logs in when it connects. */
