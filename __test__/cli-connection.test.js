@@ -224,8 +224,9 @@ test('on independent servers, run finds a lock taken of which a server that is d
   await servers[0].command('HSET', 'lock:a', 'id', 'x')
   await servers[2].stop()
   const urls = servers.map(({ url }) => url).join(' ')
+  const options = ['--url', urls, '--wait', '0', '--connect-timeout', '1900ms']
 
-  const { code } = await cli(t, ['run', '--url', urls, '--wait', '0', 'a', '--', 'true'])
+  const { code } = await cli(t, ['run', ...options, 'a', '--', 'true'])
 
   assert.equal(code, 75)
 })

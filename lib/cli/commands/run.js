@@ -177,10 +177,7 @@ async function wait({ locks, source }, resource, request, signal, tell) {
   const waiting = new AbortController()
   try {
     // Connecting must not use up the time to wait.
-    const asked = [locks.getAcquiredLock(resource)]
-    // Independent servers may be unable to say who holds a lock that can be had.
-    if (source.settings().members) asked.push(locks.info().then(briefly))
-    const answered = Promise.race(asked).catch((error) => {
+    const answered = reach(locks, source, resource).catch((error) => {
       if (!error.redisCode) throw error
     })
     await Promise.race([answered, aborted(signal)])
@@ -194,6 +191,14 @@ async function wait({ locks, source }, resource, request, signal, tell) {
   } finally {
     waiting.abort()
   }
+}
+
+/** Connects to those who decide about the lock. */
+async function reach(locks, source, resource) {
+  if (!source.settings().members) return locks.getAcquiredLock(resource)
+  await locks.info()
+  // Independent servers may be unable to say who holds a lock that can be had.
+  await Promise.race([locks.getAcquiredLock(resource).catch(() => {}), briefly()])
 }
 
 /** Waits for as long as a server takes that is slow or far away, but well. */
