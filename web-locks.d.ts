@@ -140,7 +140,10 @@ export interface WebLock {
   /** As that of {@link index.Lock}, but also aborts if anybody releases the lock while the callback runs. */
   readonly signal: index.LossSignal
 
-  /** As that of {@link index.Lock}; if the answer comes too late, the lock is released for you. */
+  /**
+   * As that of {@link index.Lock}. If the answer comes when the lock is lost, it is released for you; if none comes, Redis
+   * may keep it for the new time.
+   */
   extend(milliseconds: number): Promise<boolean>
 }
 

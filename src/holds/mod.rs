@@ -189,7 +189,7 @@ impl Holds {
         self.table().by_id.get(id)?.token
     }
 
-    /// Whether the id of a lock was given to nobody.
+    /// Whether the holder of a lock was not given its id, and so cannot have passed that on.
     pub fn is_scoped(&self, id: &str) -> bool {
         self.table().by_id.get(id).is_some_and(|entry| entry.is_scoped())
     }
