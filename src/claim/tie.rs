@@ -31,7 +31,7 @@ impl Tie {
         widest.mul_f64(jitter)
     }
 
-    /// Whether it has gone on for so long that somebody else must want the same.
+    /// Whether it has gone on for so long that somebody else must want the same, or have it.
     pub fn is_long(&self) -> bool {
         self.rounds == MOST_ROUNDS
     }

@@ -165,7 +165,7 @@ impl<B: Backend> Backend for Quorum<B> {
             Outcome::Taken => Ok(Acquired::NoQueue),
             Outcome::Part => match self.read(key).await {
                 Ok(Some(_)) => Ok(Acquired::NoQueue),
-                // Nobody has a majority, as far as can be told.
+                // Nobody has a majority, unless with a member that does not say.
                 Ok(None) | Err(_) => Ok(Acquired::Tie),
             },
         }
