@@ -1,8 +1,8 @@
 //! The addresses of a host.
 //!
-//! **What a slow look-up has found serves others for a moment.** Where the first name server is down, each takes five
-//! seconds, which is longer than an attempt to connect may take. So the next attempt gets what was found for the one
-//! before. Nothing else is remembered: after a failover, a name may lead to another server at once.
+//! **Each connection looks the name up anew**: after a failover, it may lead to another server at once. But where the
+//! first name server is down, that takes five seconds, which is longer than an attempt to connect may take. So
+//! whose own look-up is slow takes what the latest other one has found, if that was lately, or once it ends.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,22 +12,30 @@ use std::time::{Duration, Instant};
 
 use tokio::select;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use crate::task;
 
 /// A look-up that takes this long is slow.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW: Duration = Duration::from_millis(500);
 
-/// For how long what it has found counts: longer than any pause between two attempts.
+/// For how long what one has found counts: longer than any pause between two attempts.
 const KEPT: Duration = Duration::from_secs(10);
 
 /// A host, and a port there.
 type Name = (String, u16);
 
-/// What slow look-ups have found, and when.
-type Found = HashMap<Name, (Vec<SocketAddr>, Instant)>;
+/// What a look-up has found.
+struct Found {
+    addresses: Vec<SocketAddr>,
+    began: Instant,
+    ended: Instant,
+}
 
-static FOUND: LazyLock<watch::Sender<Found>> = LazyLock::new(watch::Sender::default);
+/// For each name, of the look-up that began last.
+type Latest = HashMap<Name, Found>;
+
+static LATEST: LazyLock<watch::Sender<Latest>> = LazyLock::new(watch::Sender::default);
 
 /// The addresses of `host`.
 pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
@@ -43,24 +51,36 @@ async fn look_up_by(
     name: Name,
     resolve: impl FnOnce(&Name) -> io::Result<Vec<SocketAddr>> + Send + 'static,
 ) -> io::Result<Vec<SocketAddr>> {
-    let (mut found, asked) = (FOUND.subscribe(), name.clone());
+    let (asked, began) = (name.clone(), Instant::now());
     let own = task::on_thread("names", move || {
-        let began = Instant::now();
         let addresses = resolve(&asked)?;
-        if began.elapsed() >= SLOW {
-            FOUND.send_modify(|found| {
-                found.retain(|_, (_, at)| at.elapsed() < KEPT);
-                found.insert(asked, (addresses.clone(), Instant::now()));
-            });
-        }
+        note(asked, Found { addresses: addresses.clone(), began, ended: Instant::now() });
         Ok(addresses)
     });
-    let has_it = |found: &Found| found.get(&name).is_some_and(|(_, at)| at.elapsed() < KEPT);
-    let of_another = async { found.wait_for(has_it).await.map(|found| found[&name].0.clone()) };
+    let has_it = |latest: &Latest| latest.get(&name).is_some_and(Found::counts);
+    let of_another = async {
+        sleep(SLOW).await;
+        LATEST.subscribe().wait_for(has_it).await.map(|latest| latest[&name].addresses.clone())
+    };
     select! {
         biased;
-        Ok(addresses) = of_another => Ok(addresses),
         own = own => own?,
+        Ok(addresses) = of_another => Ok(addresses),
+    }
+}
+
+fn note(name: Name, found: Found) {
+    LATEST.send_modify(|latest| {
+        latest.retain(|_, other| other.counts());
+        if latest.get(&name).is_none_or(|other| other.began < found.began) {
+            latest.insert(name, found);
+        }
+    });
+}
+
+impl Found {
+    fn counts(&self) -> bool {
+        self.ended.elapsed() < KEPT
     }
 }
 
@@ -83,17 +103,27 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_found_for_an_attempt_that_has_given_up_serves_the_next_ones_for_that_host() {
-        assert_eq!(finds("slow", SLOW, 1).now_or_never(), None);
+        assert_eq!(finds("slow", 2 * SLOW, 1).now_or_never(), None);
+        assert_eq!(finds("other", Duration::ZERO, 2).await, 2);
 
-        assert_eq!(finds("slow", KEPT, 2).await, 1);
         assert_eq!(finds("slow", KEPT, 3).await, 1);
-        assert_eq!(finds("other", Duration::ZERO, 4).await, 4);
+        assert_eq!(finds("slow", KEPT, 4).await, 1);
     }
 
     #[tokio::test]
-    async fn what_is_found_at_once_is_not_remembered() {
-        finds("quick", Duration::ZERO, 1).await;
+    async fn nothing_that_is_remembered_goes_before_a_look_up_that_is_quick() {
+        finds("moves", 3 * SLOW, 1).await;
 
-        assert_eq!(finds("quick", Duration::ZERO, 2).await, 2);
+        assert_eq!(finds("moves", Duration::ZERO, 2).await, 2);
+    }
+
+    #[tokio::test]
+    async fn a_look_up_that_ends_late_does_not_lead_back_to_where_the_host_was() {
+        let (began, addresses) = (Instant::now(), vec![SocketAddr::from(([127, 0, 0, 1], 1))]);
+        finds("moved", Duration::ZERO, 2).await;
+
+        note(("moved".into(), 0), Found { addresses, began, ended: Instant::now() });
+
+        assert_eq!(finds("moved", KEPT, 3).await, 2);
     }
 }
