@@ -1,9 +1,10 @@
 //! One look at the map: asking nodes in turn which of them has which slots, until one answers.
 
-use std::sync::OnceLock;
+use std::sync::Mutex;
 use std::time::Duration;
 
-use futures_util::TryFutureExt;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
@@ -13,6 +14,7 @@ use crate::backend::redis::opener::Opener;
 use crate::backend::redis::settings::Endpoint;
 use crate::backend::redis::{admission, answer, attempts};
 use crate::error::{Cause, Error, Result};
+use crate::mutex::lock;
 
 /// If a node has not answered for this long, another one is asked as well.
 const ASK_ANOTHER: Duration = Duration::from_millis(250);
@@ -27,32 +29,24 @@ const MOST_NAMED: usize = 3;
 struct Asked {
     endpoint: Endpoint,
     opener: Opener,
-    failure: OnceLock<Error>,
+    /// Why the latest try has failed, if it has.
+    failure: Mutex<Option<Error>>,
 }
 
 /// The first answer of any of these nodes, which are reached with the settings of `opener`. Fails once all have
 /// failed, or after `connectTimeout`.
 pub async fn ask_around(endpoints: Vec<Endpoint>, opener: &Opener) -> Result<Vec<Range>> {
     let nodes: Vec<_> = endpoints.into_iter().map(|one| Asked::new(one, opener)).collect();
-    let again = async {
-        loop {
-            sleep(ASK_AGAIN).await;
-            if let Ok(ranges) =
-                first(nodes.iter().filter(|node| node.failure.get().is_some())).await
-            {
-                return ranges;
-            }
-        }
-    };
+    let mut again: FuturesUnordered<_> = nodes.iter().map(Asked::answers_again).collect();
     let began = Instant::now();
-    let was_silent = |node: &Asked| node.failure.get().is_some_and(Error::is_silence);
+    let was_silent = |node: &Asked| node.failure().is_some_and(|error| error.is_silence());
     select! {
         biased;
-        answer = first(nodes.iter()) => match answer {
+        answer = attempts::first(Vec::from_iter(nodes.iter().map(Asked::ask)), ASK_ANOTHER) => match answer {
             Err(_) if nodes.iter().any(was_silent) => Err(silence(&nodes, began.elapsed())),
-            answer => answer,
+            answer => answer.map_err(gravest),
         },
-        ranges = again => Ok(ranges),
+        Some(ranges) = again.next() => Ok(ranges),
         () = sleep(opener.settings.connect_timeout) => Err(silence(&nodes, began.elapsed())),
     }
 }
@@ -62,20 +56,18 @@ pub fn no_node() -> Error {
     Error::Unreachable(Cause::new("no node of the Cluster is known"))
 }
 
-/// The first answer of these nodes, or the failure that says most.
-fn first<'a>(nodes: impl Iterator<Item = &'a Asked>) -> impl Future<Output = Result<Vec<Range>>> {
-    let answer = attempts::first(Vec::from_iter(nodes.map(Asked::ask)), ASK_ANOTHER);
-    answer.map_err(|failures| {
-        failures.into_iter().min_by_key(Error::is_transient).unwrap_or_else(no_node)
-    })
+/// Of these failures, the one that says most.
+fn gravest(failures: Vec<Error>) -> Error {
+    failures.into_iter().min_by_key(Error::is_transient).unwrap_or_else(no_node)
 }
 
 /// The error once some nodes have been silent for so `long`.
 fn silence(nodes: &[Asked], long: Duration) -> Error {
     // The others would say the same.
-    let mut failures = nodes.iter().filter_map(|node| node.failure.get());
-    if let Some(refusal) = failures.find(|error| admission::is_not_let_in(error)) {
-        return refusal.clone();
+    let is_refusal =
+        |error: &Error| admission::is_not_let_in(error) || error.redis_code() == Some("NOPERM");
+    if let Some(refusal) = nodes.iter().filter_map(Asked::failure).find(is_refusal) {
+        return refusal;
     }
     let fates: Vec<_> = nodes.iter().take(MOST_NAMED).map(Asked::fate).collect();
     let mut cause = Cause::timeout("no node of the Cluster answered", long);
@@ -85,7 +77,7 @@ fn silence(nodes: &[Asked], long: Duration) -> Error {
 
 impl Asked {
     fn new(endpoint: Endpoint, opener: &Opener) -> Self {
-        Asked { opener: opener.elsewhere(endpoint.clone()), endpoint, failure: OnceLock::new() }
+        Asked { opener: opener.elsewhere(endpoint.clone()), endpoint, failure: Mutex::default() }
     }
 
     async fn ask(&self) -> Result<Vec<Range>> {
@@ -98,12 +90,28 @@ impl Asked {
                 }),
                 ranges => Ok(ranges),
             });
-        ranges.inspect_err(|error| drop(self.failure.set(error.clone())))
+        ranges.inspect_err(|error| *lock(&self.failure) = Some(error.clone()))
+    }
+
+    /// Its answer after it has failed.
+    async fn answers_again(&self) -> Vec<Range> {
+        loop {
+            sleep(ASK_AGAIN).await;
+            if self.failure().is_some()
+                && let Ok(ranges) = self.ask().await
+            {
+                return ranges;
+            }
+        }
+    }
+
+    fn failure(&self) -> Option<Error> {
+        lock(&self.failure).clone()
     }
 
     /// Why it has not answered, for people.
     fn fate(&self) -> String {
-        match self.failure.get() {
+        match self.failure() {
             None => self.opener.waits_for(),
             // It names the node.
             Some(Error::Unreachable(cause)) => cause.to_string(),
