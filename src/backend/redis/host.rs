@@ -1,8 +1,8 @@
 //! The addresses of a host.
 //!
 //! **Each connection looks the name up anew**: after a failover, it may lead to another server at once. But where the
-//! first name server is down, that takes five seconds, which is longer than an attempt to connect may take. So
-//! whose own look-up is slow takes what the latest other one has found, if that was lately, or once it ends.
+//! first name server is down, that takes five seconds, which is longer than an attempt to connect may take. So after
+//! a second, a connection takes what another look-up has found lately, or finds from then on. That may be out of date.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,8 +16,9 @@ use tokio::time::sleep;
 
 use crate::task;
 
-/// A look-up that takes this long is slow.
-const SLOW: Duration = Duration::from_millis(500);
+/// A look-up that takes this long is slow. By then another attempt has asked again, in case one question was lost; and the
+/// first still has time to connect.
+const SLOW: Duration = Duration::from_secs(1);
 
 /// For how long what one has found counts: longer than any pause between two attempts.
 const KEPT: Duration = Duration::from_secs(10);
@@ -103,7 +104,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_found_for_an_attempt_that_has_given_up_serves_the_next_ones_for_that_host() {
-        assert_eq!(finds("slow", 2 * SLOW, 1).now_or_never(), None);
+        assert_eq!(finds("slow", SLOW + SLOW / 2, 1).now_or_never(), None);
         assert_eq!(finds("other", Duration::ZERO, 2).await, 2);
 
         assert_eq!(finds("slow", KEPT, 3).await, 1);
@@ -112,7 +113,7 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_that_is_remembered_goes_before_a_look_up_that_is_quick() {
-        finds("moves", 3 * SLOW, 1).await;
+        finds("moves", SLOW + SLOW / 2, 1).await;
 
         assert_eq!(finds("moves", Duration::ZERO, 2).await, 2);
     }
