@@ -274,10 +274,10 @@ test('a lock whose time was cut short says for as long as others how it ended', 
   const lost = await locks.acquire('a', { ttl: 1000 })
   const released = await locks.acquire('b', { ttl: 5000 })
   await locks.extendLock('a', lost.id, 20)
-  await released.extend(1100)
+  await released.extend(700)
   await locks.releaseLock('b', released.id)
 
-  const later = await locks.acquire('c', { ttl: 1200 })
+  const later = await locks.acquire('c', { ttl: 1600 })
   await aborted(later.signal)
   // Those that are over are forgotten when there are many. On a busy machine, some are over before we hear of them.
   const many = Array.from({ length: 100 }, (_, number) => locks.acquire(`${number}`, { ttl: 20 }))
