@@ -39,11 +39,9 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * They write the address of a `url` into that object, and the locks of one could go to the server of the other.
  *
  * node_redis up to 3 and ioredis buffer commands until they are connected, and ioredis sends those again that had no
- * answer. Those may be writes under the lock, so a
- * release waits for them (`connectTimeout` at most), and for earlier releases. Until then, other calls find the lock
- * held. It does not wait with `redis` 4 and newer, `enableAutoPipelining`, a cluster client or a list of clients:
- * there, await your
- * commands before you release.
+ * answer. Those may be writes under the lock, so a release waits for them (`connectTimeout` at most), and for earlier
+ * releases. Until then, other calls find the lock held. It does not wait with `redis` 4 and newer, `enableAutoPipelining`,
+ * a cluster client or a list of clients: there, await your commands before you release.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient
 

@@ -171,3 +171,9 @@ test('an option that takes a number says which, and what it got', async () => {
     }
   }
 })
+
+test('the help for help lists the commands', async () => {
+  const [about, all] = [await cliHere(['help', 'help']), await cliHere(['help'])]
+
+  assert.deepEqual([about.code, about.stdout], [0, all.stdout])
+})
