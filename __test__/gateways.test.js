@@ -6,7 +6,7 @@
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
 const distLock = require('..')
-const { assertLockError, failure } = require('./support/outcome.js')
+const { assertLockError, eventually, failure } = require('./support/outcome.js')
 const { startGateway } = require('./support/gateway.js')
 const { startProxy } = require('./support/proxy.js')
 const { sharedRedis, startRedis } = require('./support/redis.js')
@@ -74,7 +74,8 @@ test('with a queue all the same, where a gateway hangs up on HELLO', async (t) =
 
   await assertLocks(locks)
 
-  assert.deepEqual(await locks.info(), { mode: 'queue' })
+  // Its first try to subscribe has failed, and the next may not have begun.
+  await eventually(async () => (await locks.info()).mode === 'queue', 'there is a queue')
 })
 
 describe('without a queue, and info says why, where a gateway', () => {
