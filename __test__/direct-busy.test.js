@@ -149,7 +149,9 @@ test('a call that ends while the event loop is blocked does not blame Redis', as
   await locks.getAcquiredLock('before')
   await server.pause()
   const error = failure(locks.acquire('blocked', { timeout: 200 }), 500)
-  await turn()
+  // It is sent by then, and the event loop has had no turn.
+  await new Promise(process.nextTick)
+  await new Promise(process.nextTick)
   server.resume()
   block(500)
 
