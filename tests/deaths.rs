@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::process::{BEAT, TTL, id_of, milliseconds, processes, wait_of};
+use crate::support::process::{BEAT, Process, TTL, id_of, milliseconds, processes, wait_of};
 use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
 use dist_lock::backend::OFFER;
 use dist_lock::holds::State;
@@ -152,8 +152,9 @@ async fn hundreds_who_died_in_the_queue_cost_the_others_no_beat_each() {
     assert!(waited <= ALIVE + BEAT + milliseconds(50), "{waited:?}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn hundreds_who_died_long_ago_cost_nothing() {
+/// How long a waiter waits after a release, if hundreds stand before it whose process has died so long `ago`. `dies`: what
+/// else happens to that process.
+async fn wait_behind_hundreds(ago: Duration, dies: impl FnOnce(&Process)) -> Duration {
     let [first, dying, last] = processes();
     let holder = first.holds(TTL).await;
     for _ in 0..500 {
@@ -162,31 +163,28 @@ async fn hundreds_who_died_long_ago_cost_nothing() {
     sleep(milliseconds(10)).await;
     let waiter = last.queues().await;
     dying.store.die();
+    dies(&dying);
     dying.store.lose_subscription();
-    sleep(ALIVE + BEAT / 2).await;
+    sleep(ago).await;
 
     first.release(&holder).await;
 
-    assert_eq!(wait_of(waiter).await, Duration::ZERO);
+    wait_of(waiter).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn hundreds_who_died_long_ago_cost_nothing() {
+    assert_eq!(wait_behind_hundreds(ALIVE + BEAT / 2, |_| {}).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn hundreds_who_wait_in_a_process_that_has_just_died_cost_nothing() {
-    let [first, dying, last] = processes();
-    let holder = first.holds(TTL).await;
-    for _ in 0..500 {
-        dying.waits();
-    }
-    sleep(milliseconds(10)).await;
-    let waiter = last.queues().await;
-    dying.store.die();
-    dying.store.refuse_messages(Error::Unreachable(Cause::new("it is gone")));
-    dying.store.lose_subscription();
-    sleep(milliseconds(1)).await;
+    let gone = Error::Unreachable(Cause::new("it is gone"));
 
-    first.release(&holder).await;
+    let waited =
+        wait_behind_hundreds(milliseconds(1), |dying| dying.store.refuse_messages(gone)).await;
 
-    assert_eq!(wait_of(waiter).await, Duration::ZERO);
+    assert_eq!(waited, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
