@@ -60,15 +60,17 @@ test('run does not stop if its command ends instead', { skip }, async (t) => {
   assert.equal(await redis.command('EXISTS', 'lock:ending'), 0)
 })
 
+/** Ignores Ctrl-Z, and takes longer to end after Ctrl-C than `run` waits for it to stop. */
+const tidy = () => {
+  setInterval(() => {}, 1000)
+  process.on('SIGTSTP', () => console.log('ignored'))
+  process.on('SIGINT', () => setTimeout(process.exit, 3500, 7))
+}
+
 test(
   'run does not stop if Ctrl-C follows, however long the command then cleans up',
   { skip },
   async (t) => {
-    const tidy = () => {
-      setInterval(() => {}, 1000)
-      process.on('SIGTSTP', () => console.log('ignored'))
-      process.on('SIGINT', () => setTimeout(process.exit, 2500, 7))
-    }
     const { running } = await paused(t, 'tidy', tidy, 'echo ended with $?')
     await running.said('ignored')
 
@@ -77,3 +79,34 @@ test(
     assert.match((await running).stdout, /ended with 7/)
   },
 )
+
+/** What happens in the process of `run` on a busy machine. */
+const ON_A_BUSY_MACHINE = {
+  'hears Ctrl-C first': () => {
+    process.kill(0, 'SIGINT')
+    process.kill(0, 'SIGTSTP')
+  },
+  'stands still between them': () => {
+    process.once('SIGTSTP', async () => {
+      await new Promise(setImmediate)
+      process.kill(0, 'SIGINT')
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2100)
+    })
+    process.kill(0, 'SIGTSTP')
+  },
+}
+
+for (const [what, happen] of Object.entries(ON_A_BUSY_MACHINE)) {
+  test(`nor does it stop if it ${what}`, { skip }, async (t) => {
+    const preload = `process.once('SIGURG', ${happen})`
+    const run = `"$NODE" --import "$PRELOAD" "$PROGRAM" run '${what}' -- "$NODE" -e "$WORK"`
+
+    const { stdout } = await shellOnTerminal(t, `${run}; echo ended with $?`, {
+      DIST_LOCK_URL: redis.url,
+      PRELOAD: `data:text/javascript,${encodeURIComponent(preload)}`,
+      WORK: `(${tidy})(); process.kill(process.ppid, 'SIGURG')`,
+    })
+
+    assert.match(stdout, /ended with 7/)
+  })
+}

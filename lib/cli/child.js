@@ -2,7 +2,7 @@
 
 const { spawn } = require('node:child_process')
 const { randomUUID } = require('node:crypto')
-const { setTimeout: sleep } = require('node:timers/promises')
+const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises')
 const tty = require('node:tty')
 const { Family } = require('./family.js')
 const { onPause } = require('./signals.js')
@@ -114,12 +114,16 @@ class Child {
     while (this.#wakings === before && this.#family?.ignoresKey() && performance.now() < end) {
       await sleep(INTERVAL)
     }
+    // If we stood still, timers come before the signals that have arrived.
+    await turn()
     return this.#wakings === before && Boolean(this.#family?.isThere())
   }
 
   #signal(name, isKey) {
     this.#isSignalled = true
     this.#wakings += 1
+    // Signals that wait together are heard by their numbers: a Ctrl-Z that is heard next may have come before this one.
+    setImmediate(() => (this.#wakings += 1))
     this.#family?.signal(name, isKey)
     // What has been stopped, as for reading from a terminal that is not its own, hears nothing before it goes on.
     this.#family?.signal('SIGCONT')
