@@ -21,6 +21,13 @@ impl Process {
         self.asks_for(Acquire { lines_up: true, ..request(TTL, limit) })
     }
 
+    /// For how long one who lines up waits for the lock, which is free.
+    async fn waits_in_line(&self) -> Duration {
+        let lock = self.lines_up(None).await.unwrap().unwrap().unwrap();
+        self.release(&lock.id).await;
+        lock.waited
+    }
+
     /// How many hold the lock, and how many stand in its queue.
     async fn counts(&self) -> (usize, usize) {
         let listings = survey(&self.locker, "").await;
@@ -109,6 +116,36 @@ async fn where_messages_are_refused_nobody_waits_for_them() {
 
     let second = second.await.unwrap().unwrap().unwrap();
     assert!(second.waited <= DELAY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nor_does_anybody_wait_when_they_are_asked_for_again() {
+    let process = process();
+    process.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
+    process.release(&id_of(process.lines_up(None)).await).await;
+
+    for _ in 0..8 {
+        sleep(Duration::from_secs(31)).await;
+        process.locker.hear_of_thefts();
+
+        assert_eq!(process.waits_in_line().await, Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_waits_for_messages_where_each_subscription_ends_at_once() {
+    let [process] = processes();
+    process.listens().await;
+
+    for round in 0..8 {
+        process.store.lose_subscription();
+        sleep(milliseconds(1)).await;
+
+        let waited = process.waits_in_line().await;
+
+        assert!(round == 0 || waited.is_zero(), "{waited:?} in round {round}");
+        process.listens().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -51,6 +51,9 @@ impl<B: Backend> Waiting<B> {
                         // The server may be gone: find out.
                         self.beat_now();
                         self.subscription.set(Progress::Wanted(None));
+                        if pause > FIRST_PAUSE {
+                            self.subscription.expect_none();
+                        }
                         // Until messages come again, those who queue have to ask by themselves.
                         self.callers.with_each(|callers| callers.queue.wake_all());
                     }
@@ -74,6 +77,8 @@ impl<B: Backend> Waiting<B> {
                     }
                     Err(error) => {
                         self.subscription.set(Progress::Refused(error, Instant::now()));
+                        self.subscription.expect_none();
+                        pause = Duration::ZERO;
                     }
                 },
                 () = pause_until(next) => {}

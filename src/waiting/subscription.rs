@@ -5,7 +5,8 @@
 //! step: once a request has resolved, the next ones hold their lock. Other calls for the same lock
 //! wait behind it. This costs the first request of a process 0.7 ms (5.2 instead of 4.5 ms, with a
 //! new connection to a server beside it); `acquire` does not promise that, and does not wait. A
-//! server that does not let messages through is waited for once, for a second.
+//! server that does not let messages through is waited for once, for a second at most; later
+//! attempts to subscribe hold up nobody.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -32,8 +33,8 @@ pub struct Subscription {
     progress: Mutex<Progress>,
     /// Wakes those who wait for the progress to change, in the order they came.
     changed: Notify,
-    /// Whether subscribing has taken longer than expected.
-    is_overdue: AtomicBool,
+    /// Whether nobody should wait for the next attempt to subscribe.
+    is_unlikely: AtomicBool,
     missed: Notify,
     missed_until: Mutex<Option<Moment>>,
 }
@@ -80,7 +81,7 @@ impl Subscription {
     /// Sets the progress, and wakes those who wait for that.
     pub fn set(&self, progress: Progress) {
         *self.progress() = progress;
-        self.is_overdue.store(false, Ordering::Relaxed);
+        self.is_unlikely.store(false, Ordering::Relaxed);
         self.changed.notify_waiters();
     }
 
@@ -98,14 +99,19 @@ impl Subscription {
     /// Whether messages do not reach us yet, but may in a moment.
     pub fn is_expected(&self) -> bool {
         let is_open = matches!(*self.progress(), Progress::None | Progress::Wanted(None));
-        is_open && !self.is_overdue.load(Ordering::Relaxed)
+        is_open && !self.is_unlikely.load(Ordering::Relaxed)
     }
 
     /// Waits until it is known whether messages reach us, for `EXPECTED` at most.
     pub async fn expected(&self) {
         if timeout(EXPECTED, self.known()).await.is_err() {
-            self.is_overdue.store(true, Ordering::Relaxed);
+            self.expect_none();
         }
+    }
+
+    /// Nobody waits for messages from now on, until the progress is set again.
+    pub fn expect_none(&self) {
+        self.is_unlikely.store(true, Ordering::Relaxed);
     }
 
     /// Notes that messages may have been missed up to now.
