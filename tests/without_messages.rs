@@ -225,6 +225,23 @@ async fn who_has_a_place_in_the_queue_is_not_starved_by_others_once_messages_sto
 }
 
 #[tokio::test(start_paused = true)]
+async fn who_is_handed_the_lock_between_two_tries_asks_for_it_at_once() {
+    let [first, second] = processes();
+    second.listens().await;
+    let holder = first.holds(TTL).await;
+    let schedule = Schedule::new(10 * BEAT, None, None);
+    let waits = second.asks_for(Acquire { schedule, ..request(TTL, None) });
+    sleep(milliseconds(1)).await;
+    second.store.refuse_messages(no_connection());
+    second.store.lose_subscription();
+    sleep(milliseconds(1)).await;
+
+    first.release(&holder).await;
+
+    timeout(2 * BEAT, id_of(waits)).await.expect("a beat has handed it the lock");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_grant_counts_that_comes_while_its_waiter_asks_for_the_place_it_has() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;

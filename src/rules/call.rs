@@ -64,6 +64,8 @@ pub struct Call {
     doing: Doing,
     /// Whether others had their turn before it since it last asked.
     has_stood: bool,
+    /// Whether it has just heard that the store has handed it the lock.
+    is_handed: bool,
     leaving: Leaving,
 }
 
@@ -104,6 +106,7 @@ impl Call {
             lines_up,
             doing: Doing::Stands,
             has_stood: false,
+            is_handed: false,
             leaving: Leaving::default(),
         }
     }
@@ -145,6 +148,10 @@ impl Call {
                 return self.ask(Question::Last, false, line, now);
             }
             return self.waits_until(leaves, line, sight, now);
+        }
+        // It passes nobody, and the lock is not kept for it until its next try.
+        if std::mem::take(&mut self.is_handed) && !sight.hears() {
+            return self.ask(Question::Lock, true, line, now);
         }
         // Whether it tries for others, outside its schedule.
         let mut is_called = false;
@@ -342,7 +349,11 @@ impl Call {
         self.standing.give_up_place(line);
         match news {
             News::Granted(grant) if !must_ask => Some(Next::Hold(grant)),
-            News::Granted(_) | News::Handed | News::Again => None,
+            News::Granted(_) | News::Handed => {
+                self.is_handed = true;
+                None
+            }
+            News::Again => None,
             News::Failed(error) => Some(Next::End(End::Failed(error))),
         }
     }
