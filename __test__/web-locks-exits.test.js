@@ -105,33 +105,34 @@ test('a thread that is terminated while a callback runs lets go of the lock', as
   assert.deepEqual(said, [['next']], errors)
 })
 
-test('a thread lets go of its lock also if it alone uses its Redis, right after another has waited for a slow one', async (t) => {
+test('a thread waits for its release, also right after another has waited in vain', async (t) => {
   const slow = await startProxy(t, redis)
-  const data = { sources: [slow.url, redis.url], ttl: LONG }
-  const child = runChild(t, data, async ({ say, told, thread, sources, ttl }) => {
-    const start = (source, name) =>
+  const data = { source: slow.url, ttl: LONG }
+  const child = runChild(t, data, async ({ say, told, thread, source, ttl }) => {
+    const start = (name) =>
       thread({ source, name, ttl }, ({ distLock, say, source, name, ttl }) => {
         distLock(source, { ttl }).request(name, () => {
           say('holds')
           return new Promise((resolve) => setTimeout(resolve, ttl))
         })
       })
-    const workers = sources.map((source, at) => start(source, `${at}`))
+    const workers = ['a', 'b'].map(start)
     await Promise.all(workers.map((worker) => worker.heard('holds')))
     say('ready')
     await told('go')
     await workers[0].terminate()
-    // Until the slow one has answered.
-    await new Promise((resolve) => setTimeout(resolve, 400))
+    const began = performance.now()
     await workers[1].terminate()
-    await told('never')
+    say('waited', performance.now() - began)
   })
   await child.heard('ready')
-  slow.delay.reply = 150
+  slow.mode = 'swallow replies'
 
   child.tell('go')
 
-  await eventually(async () => !(await redis.command('EXISTS', 'lock:1')), 'it is free')
+  const [, waited] = await child.heard('waited')
+  assert.ok(waited >= 100, `${waited} ms`)
+  await eventually(async () => (await redis.lockKeys()).length === 0, 'both are free')
 })
 
 test('a waiter that is killed holds up nobody, of either mode', async (t) => {

@@ -8,11 +8,10 @@
 //! because the process may end with it. Node does not clean up addons when the main program ends,
 //! so JavaScript tells Rust (`lib/exit.js`).
 
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 use super::calls::Calls;
 use super::mailbox::Mailbox;
@@ -20,17 +19,10 @@ use super::thread;
 use crate::backend::Store;
 use crate::backend::redis::direct::Direct;
 use crate::locker::Locker;
-use crate::mutex::lock;
 use crate::registry;
 
 /// The longest that a thread waits at its end.
 const MOMENT: Duration = Duration::from_millis(100);
-
-/// After a thread has waited in vain, others do not wait for this long: a process with many threads
-/// ends as quickly as one with a single thread.
-const IN_VAIN: Duration = Duration::from_secs(1);
-
-static WAITED_IN_VAIN: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// What is under way and held in an environment that ends.
 pub struct Ending {
@@ -59,12 +51,8 @@ impl Ending {
                 drop(done);
             });
         });
-        let mut in_vain = lock(&WAITED_IN_VAIN);
-        if in_vain.is_none_or(|since| since.elapsed() > IN_VAIN)
-            && is_done.recv_timeout(MOMENT) == Err(mpsc::RecvTimeoutError::Timeout)
-        {
-            *in_vain = Some(Instant::now());
-        }
+        // What is not done by then goes on for as long as the process does.
+        let _ = is_done.recv_timeout(MOMENT);
     }
 }
 
