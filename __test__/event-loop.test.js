@@ -183,3 +183,18 @@ test('grants that were stale after a blocked event loop are not counted as lost'
 
   assert.equal(locks.stats().lost, 0)
 })
+
+test('nor are they if their calls are aborted in the turn that finds them stale', async () => {
+  const locks = distLock('memory:stale and aborted')
+  const controller = new AbortController()
+  // Those before them keep the other thread from going on with them at once.
+  const options = (at) => ({ ttl: 1000, signal: at < 1900 ? undefined : controller.signal })
+  const calls = Array.from({ length: 2000 }, (_, at) => locks.acquire(`${at}`, options(at)))
+  locks.acquire('in time', () => controller.abort())
+  await new Promise(process.nextTick)
+
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
+  await Promise.allSettled(calls)
+
+  assert.equal(locks.stats().lost, 0)
+})

@@ -121,9 +121,10 @@ async fn acquire_all(
 
 /// JavaScript was about to get a lock whose lease is over: gives it back and asks again, once.
 pub fn acquire_again(mut stale: Granted) -> Task {
+    let (locker, again) = (stale.locker.clone(), stale.again.take());
+    // Now: the call may be cancelled before it goes on.
+    stale.undo(next_order());
     complete(async move {
-        let (locker, again) = (stale.locker.clone(), stale.again.take());
-        stale.undo(next_order());
         let in_time = |mut request: Box<Acquire>| {
             request.schedule = request.schedule.or_once();
             request

@@ -102,6 +102,7 @@ impl Environment {
     fn in_time(&self, completion: Completion, now: Moment) -> Option<Completion> {
         match completion {
             Completion { call, outcome: Outcome::Granted(stale) } if stale.is_stale(now) => {
+                let _runtime = thread::enter();
                 self.calls.begin_elsewhere(call, acquire_again(stale));
                 None
             }
