@@ -4,6 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
+const distLock = require('..')
 const { runChild } = require('./support/child.js')
 const { eventually } = require('./support/outcome.js')
 const { sharedRedis } = require('./support/redis.js')
@@ -68,6 +69,20 @@ for (const count of [1, 70]) {
     })
 
     assert.equal(code, 0)
+    await allAreFree()
+  })
+}
+
+for (const end of ['process.exit()', 'throw 1', '']) {
+  test(`a listener releases a lock though that is the first call of its program: ${end}`, async (t) => {
+    const { id } = await distLock(redis.url).acquire('a', { ttl: LONG })
+    const main = `({ distLock, source, id }) => {
+      process.on('exit', () => distLock(source).releaseLock('a', id))
+      setImmediate(() => { ${end} })
+    }`
+
+    await runChild(t, { source: redis.url, id }, main)
+
     await allAreFree()
   })
 }

@@ -37,6 +37,8 @@ const native = new NativeEngine(wake, canReadDirectly, outbox.numbers, bytes, nu
 const receive = native.receiver()
 const links = new Links(native, (link, count) => take(receive(link, count)))
 outbox.submit = native.submitter()
+// Now, since the first call may be made by a listener of `exit`. Weakly, since a test runner may drop this copy of the package.
+onExit(weakly(end))
 
 /** @type {(import('./calls.js').Call | undefined)[]} */
 const calls = []
@@ -195,9 +197,6 @@ function ended(number, reason) {
   watcher(['released', 'gone', 'over'][reason])
 }
 
-/** What ends the program must not keep a copy of the package that a test runner has dropped. */
-let atExit
-
 /**
  * Opens a locker for `settings` and returns its number.
  *
@@ -205,7 +204,6 @@ let atExit
  * @param {Record<string, number>} options   of the connection, see `options.js`
  */
 function open(settings, options) {
-  onExit((atExit ??= weakly(end)))
   try {
     return native.open(forNative(settings, options))
   } catch (error) {
