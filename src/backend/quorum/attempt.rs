@@ -85,7 +85,7 @@ impl<B: Backend> Attempt<B> {
                     return Ok(if is_granted { Outcome::Part } else { Outcome::Taken });
                 }
                 // The error names all that failed.
-                Some(Verdict::Open) | None => {}
+                None => {}
             }
         }
         Err(ballot.error(ballot.majority()))

@@ -19,8 +19,6 @@ pub enum Verdict {
     Yes,
     /// There is no majority, whatever the others would have said.
     No,
-    /// It will not be known: too many have failed.
-    Open,
 }
 
 impl Ballot {
@@ -53,32 +51,20 @@ impl Ballot {
         self.size - self.yes - self.no - self.failures.len()
     }
 
-    /// Whether a majority says yes, as far as that is decided. `None`: the next answer may decide.
+    /// Whether a majority says yes, if that is decided.
     pub fn verdict(&self) -> Option<Verdict> {
-        let (may_be_yes, may_be_no) = (self.yes + self.pending(), self.no + self.pending());
-        let too_few = self.size - self.majority();
-        match () {
-            () if self.yes >= self.majority() => Some(Verdict::Yes),
-            () if self.no > too_few => Some(Verdict::No),
-            () if may_be_yes >= self.majority() || may_be_no > too_few => None,
-            () => Some(Verdict::Open),
+        if self.yes >= self.majority() {
+            return Some(Verdict::Yes);
         }
+        (self.no > self.size - self.majority()).then_some(Verdict::No)
     }
 
     /// Whether an attempt to win a majority has succeeded. Once a majority has answered, members
     /// that failed count as "no" here.
     pub fn verdict_on_attempt(&self) -> Option<Verdict> {
-        let is_decided = self.yes + self.pending() < self.majority();
-        match self.verdict() {
-            None | Some(Verdict::Open) if is_decided => {
-                let answered = self.yes + self.no;
-                if answered >= self.majority() {
-                    return Some(Verdict::No);
-                }
-                (answered + self.pending() < self.majority()).then_some(Verdict::Open)
-            }
-            verdict => verdict,
-        }
+        let cannot_win = self.yes + self.pending() < self.majority();
+        let most_answered = self.yes + self.no >= self.majority();
+        self.verdict().or((cannot_win && most_answered).then_some(Verdict::No))
     }
 
     /// The error if there is no verdict. It says that the outcome is unknown if at least `enough`
@@ -206,7 +192,7 @@ mod tests {
         for answer in answers {
             ballot.count(&"store".into(), answer);
         }
-        assert_eq!(ballot.verdict(), Some(Verdict::Open));
+        assert_eq!(ballot.verdict(), None);
         ballot.error(1).code()
     }
 

@@ -132,7 +132,7 @@ impl<B: Backend> Quorum<B> {
                 Some(Verdict::Yes) => Released::Yes,
                 Some(Verdict::No) => Released::No,
                 // Some members may have done it, and the error names all that failed.
-                Some(Verdict::Open) | None => continue,
+                None => continue,
             };
             failed.into_iter().for_each(&fails);
             round.leave(move |member, answer| {
