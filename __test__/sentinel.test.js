@@ -50,6 +50,21 @@ test('a sentinel that is down and one that hangs do not keep the others from bei
   await assertLocks({ sentinels, name: shared.name }, await shared.primary())
 })
 
+test('nor does one that hangs with a `connectTimeout` of a moment', async (t) => {
+  const hangs = await startProxy(t, shared.sentinels[0])
+  hangs.mode = 'blackhole'
+  const sentinels = [hangs, ...shared.addresses].map(({ host, port }) => ({ host, port }))
+  const locks = distLock({ sentinels, name: shared.name }, { connectTimeout: 200 })
+
+  // A machine that stands still may take longer now and then.
+  await until(() =>
+    locks.getAcquiredLock('a').then(
+      (lock) => lock === null,
+      () => false,
+    ),
+  )
+})
+
 test('a primary that no sentinel knows is an error that says so, at the deadline', async () => {
   const locks = distLock({ sentinels: shared.addresses, name: 'another' }, { connectTimeout: 1500 })
   const matches = (error) =>

@@ -11,6 +11,11 @@ use tokio::time::sleep;
 /// The most attempts at one server that go on side by side.
 const MOST_AT_ONCE: usize = 4;
 
+/// How long one of several servers is left to answer before the next is asked as well, if all of that may take `limit`.
+pub fn head_start(limit: Duration) -> Duration {
+    Duration::from_millis(250).min(limit / 4)
+}
+
 /// The first success. Another attempt begins when one has failed, or when the latest has taken `alone`. Fails
 /// with all failures, in the order they came.
 pub async fn first<T, E, F: Future<Output = Result<T, E>>>(

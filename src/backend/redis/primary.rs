@@ -115,7 +115,7 @@ impl Primary {
         Ok(match target {
             Target::Server(endpoint) => Primary::fixed(endpoint.clone()),
             Target::Primary(sentinels) => Primary::Named(Arc::new(Named {
-                sentinel: Sentinel::new(sentinels, limit)?,
+                sentinel: Sentinel::new(sentinels, limit, attempt)?,
                 silence: SILENCE.min(attempt / 2),
                 at: watch::Sender::new(None),
                 is_doubted: AtomicBool::new(false),

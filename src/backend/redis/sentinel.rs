@@ -25,9 +25,6 @@ use super::transport::Transport;
 use crate::error::{Cause, Error, Result};
 use crate::mutex::lock;
 
-/// If a sentinel has not answered for this long, the next one is asked as well.
-const ALONE: Duration = Duration::from_millis(250);
-
 /// For how long after a new primary was announced no sentinel is believed that still names the one
 /// before. Most hear of it within 2 seconds, and make the old one a replica 8 seconds later.
 const NOT_HEARD: Duration = Duration::from_secs(30);
@@ -45,6 +42,8 @@ pub struct Sentinel {
     transport: Transport,
     /// How long a sentinel that we listen to may take to answer.
     limit: Duration,
+    /// If one has not answered for this long, the next is asked as well.
+    head_start: Duration,
     /// Where they listen, in the order they are asked: one that was right comes first.
     order: Mutex<Vec<Endpoint>>,
     /// The primary that was replaced last, and when we heard of it.
@@ -63,12 +62,14 @@ pub struct Nominee {
 }
 
 impl Sentinel {
-    /// The sentinels that `settings` name; an error names what cannot be used in them.
-    pub fn new(settings: &Sentinels, limit: Duration) -> Result<Self> {
+    /// The sentinels that `settings` name, for attempts to connect that may take `attempt`; an error names what cannot be
+    /// used in them.
+    pub fn new(settings: &Sentinels, limit: Duration, attempt: Duration) -> Result<Self> {
         Ok(Sentinel {
             settings: settings.clone(),
             transport: Transport::new(settings.tls.as_ref(), "sentinelTLS")?,
             limit,
+            head_start: attempts::head_start(attempt),
             order: Mutex::new(settings.endpoints.clone()),
             replaced: Mutex::default(),
             named: Mutex::default(),
@@ -84,7 +85,7 @@ impl Sentinel {
             let is_outvoted = at.is_some_and(|at| self.is_preferred(at, &nominee.endpoint));
             if is_outvoted { Err(self.unknown()) } else { Ok(nominee) }
         });
-        attempts::first(answers, ALONE).await.map_err(|failures| {
+        attempts::first(answers, self.head_start).await.map_err(|failures| {
             // A refusal tells more than that none knows it, and that more than the news that another one is
             // down.
             let refusal = failures.iter().find(|error| !error.is_transient());
@@ -237,7 +238,7 @@ mod tests {
             tls: None,
             nat_map: BTreeMap::from([("10.0.0.2:6379".to_owned(), outside)]),
         };
-        Sentinel::new(&settings, Duration::from_secs(1)).unwrap()
+        Sentinel::new(&settings, Duration::from_secs(1), Duration::from_secs(1)).unwrap()
     }
 
     fn tcp(host: &str, port: u16) -> Option<Endpoint> {

@@ -107,9 +107,13 @@ impl Listener {
         Arc::ptr_eq(&self.ear, ear)
     }
 
-    /// Whether it fails to connect to its node, but may succeed later.
+    /// Whether it has no connection to its node, but may have one later. Steps may be waiting for that.
     pub fn is_in_trouble(&self) -> bool {
-        matches!(&*self.progress.borrow(), Progress::Failed(error) if error.is_transient())
+        match &*self.progress.borrow() {
+            Progress::Opening => true,
+            Progress::Open => false,
+            Progress::Failed(error) => error.is_transient(),
+        }
     }
 
     /// Waits until it is known whether the messages of this node reach us. An error says why they

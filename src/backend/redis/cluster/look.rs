@@ -16,9 +16,6 @@ use crate::backend::redis::{admission, answer, attempts};
 use crate::error::{Cause, Error, Result};
 use crate::mutex::lock;
 
-/// If a node has not answered for this long, another one is asked as well.
-const ASK_ANOTHER: Duration = Duration::from_millis(250);
-
 /// While some nodes hang, those that have failed are asked again after this long: they may be back.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -38,16 +35,16 @@ struct Asked {
 pub async fn ask_around(endpoints: Vec<Endpoint>, opener: &Opener) -> Result<Vec<Range>> {
     let nodes: Vec<_> = endpoints.into_iter().map(|one| Asked::new(one, opener)).collect();
     let mut again: FuturesUnordered<_> = nodes.iter().map(Asked::answers_again).collect();
-    let began = Instant::now();
+    let (began, limit) = (Instant::now(), opener.settings.connect_timeout);
     let was_silent = |node: &Asked| node.failure().is_some_and(|error| error.is_silence());
     select! {
         biased;
-        answer = attempts::first(Vec::from_iter(nodes.iter().map(Asked::ask)), ASK_ANOTHER) => match answer {
+        answer = attempts::first(Vec::from_iter(nodes.iter().map(Asked::ask)), attempts::head_start(limit)) => match answer {
             Err(_) if nodes.iter().any(was_silent) => Err(silence(&nodes, began.elapsed())),
             answer => answer.map_err(gravest),
         },
         Some(ranges) = again.next() => Ok(ranges),
-        () = sleep(opener.settings.connect_timeout) => Err(silence(&nodes, began.elapsed())),
+        () = sleep(limit) => Err(silence(&nodes, began.elapsed())),
     }
 }
 

@@ -14,6 +14,8 @@ use crate::backend::redis::step::Action;
 use crate::backend::{Wait, Waiter};
 use crate::id;
 
+mod doubts;
+
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// The port of the node that has all slots but the last, as far as some nodes know.
@@ -312,37 +314,6 @@ async fn down() -> Endpoint {
     settings(port).seeds.remove(0)
 }
 
-/// Asks `node` for a lock that lasts for `ttl`.
-async fn ask_for(ttl: Duration, node: &Node) {
-    let queues = Action::Acquire { waiter: Waiter::only("a".into(), ttl), wait: Wait::Queues };
-    assert!(node.ask(Step::new("k".into(), queues)).await.is_err());
-}
-
-#[tokio::test]
-async fn a_node_matters_for_as_long_as_a_lock_may_last_that_it_has_just_handed_on() {
-    let node = Node::new(down().await, &Opener::new(settings(0).node).unwrap());
-    node.opener().server().slot = Some(0);
-    let ttl = Duration::from_millis(50);
-
-    ask_for(ttl, &node).await;
-    sleep(ttl).await;
-    let _ = node.ask(Step::new("k".into(), Action::Release { id: "b".into() })).await;
-
-    assert!(node.is_in_doubt().await);
-}
-
-#[tokio::test]
-async fn a_node_matters_for_the_locks_that_came_with_its_slots() {
-    let (opener, mut map) = (Opener::new(settings(0).node).unwrap(), map::Map::default());
-    let [first, second] = [down().await, down().await];
-    map.replace([(0..=16383, first)].into_iter(), &opener);
-    ask_for(LIMIT, &map.owner(0).unwrap()).await;
-
-    map.replace([(0..=16383, second)].into_iter(), &opener);
-
-    assert!(map.owner(0).unwrap().is_in_doubt().await);
-}
-
 #[tokio::test]
 async fn locks_are_looked_for_on_all_nodes_that_have_slots_by_now() {
     let listeners =
@@ -366,17 +337,6 @@ async fn locks_are_looked_for_on_all_nodes_that_have_slots_by_now() {
     assert_eq!(found.concat(), "ab");
 }
 
-#[test]
-fn whatever_does_not_let_us_in_may_have_the_address_of_a_node_that_is_gone() {
-    let cause = || Cause::new("something else");
-    let said = |code: &str| Error::Redis { code: code.into(), message: String::new() };
-
-    for error in [Error::Foreign(cause()), Error::Untrusted(cause()), said("WRONGPASS")] {
-        assert!(node::raises_doubt(&error), "{error}");
-    }
-    assert!(!node::raises_doubt(&said("OOM")));
-}
-
 #[tokio::test]
 async fn the_nodes_of_the_settings_are_asked_in_time_though_all_that_are_known_are_silent() {
     let mut settings = settings(0);
@@ -390,4 +350,18 @@ async fn the_nodes_of_the_settings_are_asked_in_time_though_all_that_are_known_a
     }
 
     assert_eq!(topology.look().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_node_is_asked_however_short_the_time_to_connect_is() {
+    let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [first, next] = listeners.each_ref().map(|one| settings(one.local_addr().unwrap().port()));
+    let short = redis::Settings { connect_timeout: Duration::from_millis(200), ..first.node };
+
+    let asked =
+        look::ask_around([first.seeds, next.seeds].concat(), &Opener::new(short).unwrap()).await;
+
+    assert!(asked.is_err(), "both are silent");
+    listeners[1].set_nonblocking(true).unwrap();
+    assert!(listeners[1].accept().is_ok());
 }
