@@ -85,7 +85,8 @@ export interface Url {
 /**
  * The options that you have for your client: those of `redis` (`url`, `socket`, `database`; or `rootNodes` for a
  * Cluster), those of ioredis, or a `url` beside other settings, as for BullMQ. What says where and how to connect
- * applies, as it does for the client. How a client retries or queues does not matter here.
+ * applies; `db` and `keyPrefix` do even where your client would ignore them. How a client retries or queues does not
+ * matter here.
  */
 export type ClientOptions = (
   | Settings

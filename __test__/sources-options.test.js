@@ -252,6 +252,16 @@ for (const [what, input, message] of [
     '; `tls` has another `host`: pass it as `host`',
   ],
   [
+    'another port for TLS',
+    { host: 'one', tls: { host: 'one', port: 6380 } },
+    '; `tls` has another `port`: pass it as `port`',
+  ],
+  [
+    'a path for TLS',
+    { host: 'one', tls: { path: '/run/redis.sock' } },
+    '; `tls` has another `path`: pass it as `path`',
+  ],
+  [
     'a TLS profile',
     { host: 'one', tls: { profile: 'RedisCloudFixed' } },
     '; `tls.profile` is known to ioredis only: pass the client, or `tls.ca`',

@@ -137,7 +137,7 @@ function refuseAddresses(input) {
   return `settings need a \`host\`, a \`path\`, \`sentinels\` or a \`cluster\`${hint}`
 }
 
-function refuseValues({ username, password, credentials, keyPrefix, tls, host }) {
+function refuseValues({ username, password, credentials, keyPrefix, tls, host, port }) {
   if (typeof (keyPrefix ?? '') !== 'string') return '`keyPrefix` must be a string'
   if (isSet(credentials) && (isSet(username) || isSet(password))) {
     return 'settings have either `credentials` or `username` and `password`'
@@ -146,8 +146,14 @@ function refuseValues({ username, password, credentials, keyPrefix, tls, host })
   if (isSet(tls) && typeof tls !== 'boolean' && typeof tls !== 'object') {
     return '`tls` must be true or an object of TLS options'
   }
-  // For ioredis it takes precedence.
-  if (tls?.host && tls.host !== host) return '`tls` has another `host`: pass it as `host`'
+  // For ioredis these take precedence.
+  const differs = {
+    host: tls?.host && tls.host !== host,
+    port: host && tls?.port && Number(tls.port) !== Number(port ?? 6379),
+    path: host && tls?.path,
+  }
+  const name = Object.keys(differs).find((name) => differs[name])
+  if (name) return `\`tls\` has another ${quoted(name)}: pass it as ${quoted(name)}`
 }
 
 function quoted(name) {
