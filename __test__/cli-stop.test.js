@@ -215,6 +215,20 @@ test('a signal that ends the command ends the wait for a Redis that says nothing
   assert.match(stderr, /: not released, so it is free within 30 s: Redis has not answered$/m)
 })
 
+test('after a signal that only asks for a reload, it waits for a slow Redis as ever', async (t) => {
+  const server = await startRedis(t)
+  const work = ['sh', '-c', `trap 'echo got HUP; read end; exit 0' HUP; echo runs; ${LOOP}`]
+  const running = run(t, ['--verbose', 'a', '--', ...work], { DIST_LOCK_URL: server.url })
+  await running.said('runs')
+  running.child.kill('SIGHUP')
+  await running.said('got HUP')
+
+  await server.command('CLIENT', 'PAUSE', 1500)
+  running.child.stdin.end('end\n')
+
+  assert.match((await running).stderr, /^dist-lock: a: released$/m)
+})
+
 test('a signal while it ends does not hide how the command has ended', async (t) => {
   const main = "process.on('exit', () => process.kill(process.pid, 'SIGTERM'))"
   const NODE_OPTIONS = `--import data:text/javascript,${encodeURIComponent(main)}`

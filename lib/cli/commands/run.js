@@ -86,6 +86,9 @@ const options = {
 
 const takesCommand = true
 
+/** Signals that ask a command to end. Others may ask it to read its settings again, long before it does. */
+const ENDING = ['SIGINT', 'SIGTERM', 'SIGQUIT']
+
 /** @returns {Promise<number | NodeJS.Signals>} the exit code, or the signal that ended the command or the wait */
 async function execute({ values, positionals, command }) {
   const [resource, ...others] = positionals
@@ -118,7 +121,7 @@ async function execute({ values, positionals, command }) {
   const restore = onSignal((signal) => {
     ending ??= signal
     child?.forward(signal)
-    interrupt.abort()
+    if (!child || ENDING.includes(signal)) interrupt.abort()
   })
   try {
     const lock = await wait({ locks, source }, resource, request, interrupt.signal, tell)
@@ -330,7 +333,7 @@ async function lastsUntil(lock, end) {
   }
 }
 
-/** Whoever has sent a signal does not wait long for an answer of Redis. */
+/** Whoever has asked for the end does not wait long for an answer of Redis. */
 async function runsOut(signal) {
   await aborted(signal)
   await sleep(1000)
