@@ -77,7 +77,8 @@ const TARGETS = [
   ...of('idle', [
     { says: 'commands/s', figure: 'commands', most: 5 },
     { says: 'from release to the lock', figure: 'wake', nextTo: BEST, most: 1 },
-    // To wake a process that has slept takes many times as long as a round trip, whoever does it.
+    { says: 'round trips from release to the lock', figure: 'trips', most: 3 },
+    // Most of that is the time to wake a process that has slept, whoever does it.
     { says: 'from release to the lock', figure: 'wake', nextTo: MESSAGE, most: 1.5 },
   ]),
   ...of('blocked', [
