@@ -215,7 +215,7 @@ declare namespace distLock {
      *
      * Returns `{ mode: 'queue' }`, or `{ mode: 'classic', reason }` where a queue is not possible (old or
      * restricted servers, and lists of servers). In classic mode waiters retry every `retryDelay`, as in version
-     * 2, and locks have no fencing token. In a Redis Cluster the result also has `cluster: true`, and `classic`
+     * 2, and locks may lack a fencing token. In a Redis Cluster the result also has `cluster: true`, and `classic`
      * means that at least one node cannot have a queue.
      *
      * Errors: a {@link LockError} when Redis cannot be reached, or is a replica, which gives no locks.
