@@ -187,9 +187,11 @@ test('grants that were stale after a blocked event loop are not counted as lost'
 test('nor are they if their calls are aborted in the turn that finds them stale', async () => {
   const locks = distLock('memory:stale and aborted')
   const controller = new AbortController()
+  const ask = (manager, length, signal) =>
+    Array.from({ length }, (_, at) => manager.acquire(`${length} ${at}`, { ttl: 1000, signal }))
   // Those before them keep the other thread from going on with them at once.
-  const options = (at) => ({ ttl: 1000, signal: at < 1900 ? undefined : controller.signal })
-  const calls = Array.from({ length: 2000 }, (_, at) => locks.acquire(`${at}`, options(at)))
+  const others = distLock('memory:stale and aborted')
+  const calls = [...ask(others, 2000), ...ask(locks, 100, controller.signal)]
   locks.acquire('in time', () => controller.abort())
   await new Promise(process.nextTick)
 

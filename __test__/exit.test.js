@@ -58,6 +58,20 @@ for (const [name, end] of Object.entries(ENDS)) {
   })
 }
 
+test('a request is given back also after garbage was collected', async (t) => {
+  const main = ({ distLock, source, ttl }) =>
+    distLock(source, { ttl }).request('a', async () => {
+      await new Promise(setImmediate)
+      globalThis.gc()
+      process.exit()
+    })
+
+  const { code } = await runChild(t, { source: redis.url, ttl: LONG }, main, ['--expose-gc'])
+
+  assert.equal(code, 0)
+  await allAreFree()
+})
+
 for (const count of [1, 70]) {
   test(`a listener releases ${count} without a new connection, for which nobody could give a password`, async (t) => {
     const data = { host: redis.host, port: redis.port, ttl: LONG, count }

@@ -312,6 +312,8 @@ module.exports = {
   close,
   delayed,
   drop,
+  // Nobody calls it from here, but nothing else keeps it from being collected.
+  end,
   finish,
   forget,
   held,
