@@ -58,6 +58,15 @@ test('quotes and blanks around a URL or a host do not count', () => {
   }
 })
 
+test('the options of TLS may name the same server once more', () => {
+  const tls = { host: 'one', port: 7000 }
+
+  for (const input of [SERVER, { url: 'rediss://one:7000' }]) {
+    const { host, port } = settingsOf({ ...input, tls })
+    assert.deepEqual({ host, port }, tls)
+  }
+})
+
 test('a getter is read once', () => {
   let reads = 0
   const settings = {
@@ -254,6 +263,11 @@ for (const [what, input, message] of [
   [
     'another port for TLS',
     { host: 'one', tls: { host: 'one', port: 6380 } },
+    '; `tls` has another `port`: pass it as `port`',
+  ],
+  [
+    'another port for TLS than in the URL',
+    { url: 'rediss://one:7000', tls: { port: 7001 } },
     '; `tls` has another `port`: pass it as `port`',
   ],
   [

@@ -59,19 +59,22 @@ module.exports = {
       refuseNames(input) ??
       redisOptions.refuse(input) ??
       refuseAddresses(input) ??
-      refuseValues(input)
+      refuseValues(input) ??
+      refuseTlsAddress(input)
     )
   },
 
-  read(input) {
-    const settings = {}
-    for (const name of KNOWN) settings[name] = input[name]
-    // As ioredis does.
-    if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
-    return redisOptions.translate(settings)
-  },
+  read,
 
   prefix: (input) => input.keyPrefix ?? '',
+}
+
+function read(input) {
+  const settings = {}
+  for (const name of KNOWN) settings[name] = input[name]
+  // As ioredis does.
+  if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
+  return redisOptions.translate(settings)
 }
 
 function refuseNames(input) {
@@ -137,7 +140,7 @@ function refuseAddresses(input) {
   return `settings need a \`host\`, a \`path\`, \`sentinels\` or a \`cluster\`${hint}`
 }
 
-function refuseValues({ username, password, credentials, keyPrefix, tls, host, port }) {
+function refuseValues({ username, password, credentials, keyPrefix, tls }) {
   if (typeof (keyPrefix ?? '') !== 'string') return '`keyPrefix` must be a string'
   if (isSet(credentials) && (isSet(username) || isSet(password))) {
     return 'settings have either `credentials` or `username` and `password`'
@@ -146,14 +149,15 @@ function refuseValues({ username, password, credentials, keyPrefix, tls, host, p
   if (isSet(tls) && typeof tls !== 'boolean' && typeof tls !== 'object') {
     return '`tls` must be true or an object of TLS options'
   }
-  // For ioredis these take precedence.
-  const differs = {
-    host: tls?.host && tls.host !== host,
-    port: host && tls?.port && Number(tls.port) !== Number(port ?? 6379),
-    path: host && tls?.path,
-  }
-  const name = Object.keys(differs).find((name) => differs[name])
-  if (name) return `\`tls\` has another ${quoted(name)}: pass it as ${quoted(name)}`
+}
+
+/** For ioredis, an address among the options of TLS takes precedence. */
+function refuseTlsAddress(input) {
+  const named = ['host', 'port', 'path'].filter((name) => input.tls?.[name])
+  if (named.length === 0) return undefined
+  const { host, port = 6379, path } = read(input)
+  const name = named.find((name) => `${input.tls[name]}` !== `${{ host, port, path }[name]}`)
+  return name && `\`tls\` has another ${quoted(name)}: pass it as ${quoted(name)}`
 }
 
 function quoted(name) {
