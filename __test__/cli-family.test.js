@@ -39,6 +39,23 @@ test('while processes cannot be listed, those that are known stay so, and get si
   assert.equal(code, 128 + 9)
 })
 
+test('a process gets signals though its first thread has ended', async (t) => {
+  if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
+  const child = spawn('sleep', ['30'])
+  t.after(() => child.kill('SIGKILL'))
+  const read = fs.readFileSync
+  t.mock.method(fs, 'readFileSync', (file, encoding) => {
+    const fields = read(file, encoding).split(' ')
+    // Its state, and how many threads it has.
+    if (file === `/proc/${child.pid}/stat`) Object.assign(fields, { 2: 'Z', 19: 2 })
+    return fields.join(' ')
+  })
+
+  new Family(child.pid, false).signal('SIGTERM')
+
+  assert.deepEqual(await once(child, 'exit'), [null, 'SIGTERM'])
+})
+
 test('a process that has got the id of one that has ended does not count', async (t) => {
   if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
   const { family } = await startFamily(t)

@@ -160,7 +160,9 @@ function readStat(pid) {
     const stat = fs.readFileSync(`/proc/${pid}/stat`, 'latin1')
     // Before that comes the name of the program, which may contain anything.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    return [[pid, ...fields.slice(0, 4), fields[19]]]
+    // The state is that of its first thread, which may end before the others.
+    const state = fields[0] === 'Z' && fields[17] > 1 ? 'S' : fields[0]
+    return [[pid, state, ...fields.slice(1, 4), fields[19]]]
   } catch {
     return []
   }
