@@ -110,6 +110,8 @@ impl Listener {
     /// Whether it has no connection to its node, but may have one later. Steps may be waiting for that.
     pub fn is_in_trouble(&self) -> bool {
         match &*self.progress.borrow() {
+            // It has ended.
+            _ if self.ear.listener.is_closed() => false,
             Progress::Opening => true,
             Progress::Open => false,
             Progress::Failed(error) => error.is_transient(),

@@ -49,10 +49,12 @@ async fn a_node_matters_while_steps_may_wait_for_its_messages() {
     let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let settings = settings(hangs.local_addr().unwrap().port());
     let node = Node::new(settings.seeds[0].clone(), &Opener::new(settings.node).unwrap());
-    let (ear, _messages) = tokio::sync::mpsc::unbounded_channel();
+    let (ear, messages) = tokio::sync::mpsc::unbounded_channel();
     assert!(!node.is_in_doubt().await);
 
     node.listen(&Arc::new(listener::Ear::new(ear)));
 
     assert!(node.is_in_doubt().await);
+    drop(messages);
+    assert!(!node.is_in_doubt().await, "nobody wants them any more");
 }
