@@ -7,7 +7,7 @@ use crate::support::flaky::{Fate, Flaky};
 use crate::support::holder::*;
 use crate::support::process::*;
 use crate::support::takes;
-use dist_lock::holds::State;
+use dist_lock::holds::{End, State};
 use dist_lock::lease::lease;
 use dist_lock::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Error};
@@ -267,4 +267,18 @@ async fn a_lock_that_nobody_got_is_not_remembered() {
     process.locker.give_back(KEY.into(), id.clone(), TTL);
 
     assert_eq!(process.state(&id), State::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_has_expired_was_not_taken_away_whoever_finds_out_first() {
+    let process = Process::new();
+    for extends in [true, false] {
+        let id = process.take(TTL, None).await;
+        sleep(2 * TTL).await;
+
+        let is_held =
+            if extends { process.extend(&id, TTL).await } else { process.try_release(&id).await };
+
+        assert_eq!((is_held, process.locker.holds().loss(&id)), (Ok(false), End::Over));
+    }
 }

@@ -250,7 +250,7 @@ impl Holds {
     pub fn released(&self, key: &Text, id: &Text, answer: Answer) -> Past {
         let past = self.change(id, |entry, now| {
             (entry.key == *key).then(|| {
-                entry.hold.released(answer);
+                entry.hold.released(answer, now);
                 // Or else it would be taken for lost.
                 let is_remembered = !answer.is_done() || entry.seems_over(now);
                 (entry.past(), is_remembered)

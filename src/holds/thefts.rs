@@ -24,7 +24,7 @@ impl Holds {
     pub fn robbed(&self, key: &Text, last: Option<Token>) {
         let is_older = |entry: &Entry| entry.token.is_some() && entry.token <= last;
         for (_, id) in self.open(|entry| entry.key == *key && is_older(entry)) {
-            self.change(&id, |entry, _| entry.hold.not_ours());
+            self.change(&id, |entry, now| entry.hold.not_ours(now));
         }
         self.look_up_those(|entry| entry.key == *key);
     }

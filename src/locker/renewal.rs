@@ -126,7 +126,7 @@ async fn look_up<B: Backend>(holds: &Holds, backend: &B, (key, ids): (Text, Vec<
             holds.of(&key, id, |hold, now| match holders.get(&**id) {
                 Some(Some(left)) => hold.seen(look, *left, now),
                 Some(None) => {}
-                None => hold.not_ours(),
+                None => hold.not_ours(now),
             });
         }
         return;

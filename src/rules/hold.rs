@@ -206,9 +206,10 @@ impl Hold {
         self.ended.get_or_insert(end);
     }
 
-    /// The store says that it is not ours. Unless a release is under way, which may be the reason, it was lost.
-    pub fn not_ours(&mut self) {
-        if self.is_open() {
+    /// The store says that it is not ours. Unless a release is under way, which may be the reason, it was lost: taken
+    /// away, if its lease is not over.
+    pub fn not_ours(&mut self, now: Moment) {
+        if self.is_open() && self.is_held(now) {
             self.end(End::Gone);
         }
     }
@@ -235,12 +236,12 @@ impl Hold {
 
     /// What became of a release. One without an answer goes on in the background, so the lock counts as released.
     /// After a refusal it is held as before, but no longer renewed.
-    pub fn released(&mut self, answer: Answer) {
+    pub fn released(&mut self, answer: Answer, now: Moment) {
         // It may have begun before the lock was known to be held here.
         self.releases = self.releases.saturating_sub(1);
         match answer {
             Answer::Done | Answer::DoneByMost | Answer::Unknown => self.end(End::Released),
-            Answer::NotOurs => self.not_ours(),
+            Answer::NotOurs => self.not_ours(now),
             Answer::NotDone => {}
         }
     }
@@ -317,7 +318,7 @@ impl Hold {
         match answer {
             Answer::Done => self.done(step, None),
             Answer::DoneByMost => self.done(step, Some(now)),
-            Answer::NotOurs => self.not_ours(),
+            Answer::NotOurs => self.not_ours(now),
             Answer::NotDone => self.ends.not_done(step),
             Answer::Unknown => self.ends.maybe_done(step, now),
         }

@@ -241,7 +241,7 @@ impl Process {
                 if without == Without::NotOurs && answer == Answer::NotOurs {
                     hold.end(End::Gone);
                 }
-                hold.released(answer);
+                hold.released(answer, now);
                 self.undoes |= answer == Answer::Unknown;
             }
             _ => {}
