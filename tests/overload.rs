@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::support::flaky::{Fate, Flaky};
 use crate::support::process::{KEY, Process, TTL, left_in, milliseconds, processes, request};
+use crate::support::sharing::{EXCLUSIVE, SHARED};
 use dist_lock::Error;
+use dist_lock::backend::Sharing;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -113,4 +115,46 @@ async fn who_leaves_the_queue_in_vain_is_taken_out_of_it() {
 
         assert!(left_in(one.store.memory()).await.contains("queue: None"), "{fate:?}");
     }
+}
+
+/// The lock is held, and for four seconds, one of those who wait for it gives up every millisecond.
+async fn with_waiters_that_give_up(sharing: Sharing) -> Process {
+    let [one, other] = processes();
+    one.holds(20 * TTL).await;
+    other.listens().await;
+    let waiters: Vec<_> = (0..4000).map(|_| other.asks_as(sharing, TTL, None)).collect();
+    sleep(milliseconds(1)).await;
+    other.store.set_always(Fate::Slow(ROUND_TRIP));
+    tokio::spawn(async {
+        for waiter in waiters {
+            waiter.abort();
+            sleep(milliseconds(1)).await;
+        }
+    });
+    other
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_waits_for_those_who_leave_the_queue_after_its_call() {
+    for (sharing, limit) in [(EXCLUSIVE, 0), (SHARED, 500)] {
+        let process = with_waiters_that_give_up(sharing).await;
+        sleep(2 * ROUND_TRIP).await;
+        let (asked, limit) = (Instant::now(), milliseconds(limit));
+
+        let told = process.asks_as(sharing, TTL, Some(limit)).await.unwrap();
+
+        assert_eq!(told, Ok(None), "{sharing:?}");
+        assert!(asked.elapsed() <= limit + 3 * ROUND_TRIP, "{:?}", asked.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn trouble_of_one_who_has_left_is_over_though_others_keep_leaving() {
+    let process = with_waiters_that_give_up(EXCLUSIVE).await;
+    process.store.set_for("abandon", [Fate::LostLate(2 * ROUND_TRIP)]);
+    sleep(milliseconds(500)).await;
+
+    let told = process.asks(TTL, Some(milliseconds(500))).await.unwrap();
+
+    assert_eq!(told, Ok(None));
 }

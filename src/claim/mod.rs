@@ -35,8 +35,10 @@ use crate::waiting::{Undone, Waiting};
 
 mod queued;
 pub mod several;
+mod stake;
 mod tie;
 
+use stake::Stake;
 use tie::Tie;
 
 /// Tries to acquire one key under one id, which makes every attempt safe to repeat: if one was
@@ -105,29 +107,6 @@ enum Reply {
     Tie,
     /// The lock is ours, but its lease was over when we heard of it.
     Stale,
-}
-
-/// What a claim may have in the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stake {
-    /// No attempt was made, or every attempt was answered and refused.
-    Nothing,
-    /// An attempt is under way, was granted, or waits in the queue.
-    Pending,
-    /// An attempt was sent and its answer never came; it may still be carried out.
-    Lost,
-}
-
-impl Stake {
-    /// The stake after an attempt that failed with `error`.
-    fn after(self, error: &Error) -> Self {
-        match error {
-            Error::Unknown(_) => Stake::Lost,
-            // The lock was granted all the same.
-            Error::NotReplicated { .. } if self == Stake::Nothing => Stake::Pending,
-            _ => self,
-        }
-    }
 }
 
 impl<B: Backend> Claim<B> {
@@ -388,6 +367,10 @@ pub fn stale_grant() -> Error {
 impl<B: Backend> Drop for Claim<B> {
     fn drop(&mut self) {
         if self.is_open() || self.is_in_own_way {
+            // For all who called while it queued, the lock was taken. They would wait for one leaver after the other.
+            if self.has_queued && self.is_taken {
+                self.order = next_order();
+            }
             self.give_back();
         } else if self.has_queued {
             self.waiting.forget(&self.key, &self.waiter.id);

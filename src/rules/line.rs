@@ -54,8 +54,8 @@ pub struct Line {
     standing: BTreeSet<Order>,
     /// Those who have left, and how often what each may have got is being undone.
     leaving: BTreeMap<Order, usize>,
-    /// What keeps that from being undone.
-    left_in_trouble: Option<Box<Trouble>>,
+    /// Those of them for whom that fails, and why.
+    left_in_trouble: BTreeMap<Order, Trouble>,
     /// Those who have a place in the store's queue, in line or not.
     queued: BTreeSet<Order>,
     /// Those whose time is over, and who only wait for an answer to somebody's question.
@@ -152,16 +152,16 @@ impl Line {
     }
 
     /// That fails, and is tried again: whoever is next need not ask to know.
-    pub fn undoing_failed(&mut self, trouble: Trouble) {
-        self.left_in_trouble = Some(Box::new(trouble));
+    pub fn undoing_failed(&mut self, order: Order, trouble: Trouble) {
+        self.left_in_trouble.insert(order, trouble);
         self.wake_first();
     }
 
     /// That is done, as far as those behind it care.
     pub fn undone(&mut self, order: Order) {
         count_off(&mut self.leaving, order);
-        if self.leaving.is_empty() {
-            self.left_in_trouble = None;
+        if !self.leaving.contains_key(&order) {
+            self.left_in_trouble.remove(&order);
         }
         self.wake_first();
     }
@@ -187,10 +187,11 @@ impl Line {
         // Who has a place is handed the lock as soon as that is undone, unless it takes long. But who would share the
         // lock is refused if the other one did so with another number of holders.
         let is_refused = question == Question::Lock || self.shares(order);
-        let may_be_told_wrong = (is_refused || self.left_in_trouble.is_some())
-            && self.leaving.keys().next().is_some_and(|first| *first < order)
-            && self.keeps(Rule::Leaving);
-        self.is_next(order) && !may_be_told_wrong
+        let may_be_told_wrong = match is_refused {
+            true => self.leaving.range(..order).next().is_some(),
+            false => self.trouble_before(order).is_some(),
+        };
+        self.is_next(order) && !(may_be_told_wrong && self.keeps(Rule::Leaving))
     }
 
     /// Whether no caller in line comes first.
@@ -208,7 +209,11 @@ impl Line {
 
     /// What keeps the next caller waiting, though nobody in line comes first.
     pub fn trouble_of_next(&self, order: Order) -> Option<&Trouble> {
-        self.left_in_trouble.as_deref().filter(|_| self.is_next(order))
+        self.trouble_before(order).filter(|_| self.is_next(order))
+    }
+
+    fn trouble_before(&self, order: Order) -> Option<&Trouble> {
+        self.left_in_trouble.range(..order).next().map(|(_, trouble)| trouble)
     }
 
     /// A caller asks for all.

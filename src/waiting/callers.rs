@@ -180,7 +180,7 @@ pub struct Leaving {
 impl Leaving {
     /// Undoing it fails, and is tried again.
     pub fn failed(&self, trouble: Trouble) {
-        self.callers.with(&self.key, |callers| callers.line.undoing_failed(trouble));
+        self.callers.with(&self.key, |callers| callers.line.undoing_failed(self.order, trouble));
     }
 }
 

@@ -107,7 +107,9 @@ impl World {
         queue.leave(&waiter(who).id);
         callers[who].doing = Doing::Ended;
         callers[who].due = None;
-        if callers[who].may_have_it {
+        if callers[who].may_have_it && callers[who].has_queued {
+            self.undo(p, who);
+        } else if callers[who].may_have_it {
             let order = callers[who].order;
             self.undo_for(order, p, who);
         } else {
@@ -274,7 +276,7 @@ impl World {
 
     /// The outcome of a step is unknown.
     pub(super) fn fail(&mut self, scope: &Scope, p: usize, step: &Step) -> Result<(), String> {
-        let Process { line, callers, .. } = &mut self.processes[p];
+        let Process { line, callers, leaving, .. } = &mut self.processes[p];
         match step {
             Step::Acquire(who, _) => {
                 (callers[*who].has_failed, callers[*who].is_lost) = (true, true);
@@ -290,9 +292,11 @@ impl World {
             }
             Step::Echo(..) => {}
             Step::Release(_) => self.send(scope, p, 1, step.clone()),
-            Step::Abandon(_) => {
+            Step::Abandon(who) => {
                 let error = Error::Unknown(Cause::new("it broke"));
-                line.undoing_failed(Trouble { since: now(), error });
+                if let Some(order) = leaving.get(who) {
+                    line.undoing_failed(*order, Trouble { since: now(), error });
+                }
                 self.send(scope, p, 1, step.clone());
             }
             Step::Beat(_) => {
