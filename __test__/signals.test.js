@@ -313,3 +313,19 @@ test('a listener that throws is an uncaughtException, and other signals fire', a
   ]
   assert.deepEqual([code, said, errors], [0, expected, ''])
 })
+
+test('a signal does not wait for the answers to thousands of other calls', async () => {
+  const locks = distLock('memory:backlog')
+  const { signal } = await locks.acquire('a', { ttl: 1000 })
+  let answered = 0
+  const calls = Array.from({ length: 2000 }, (_, at) =>
+    locks.getAcquiredLock(`${at}`).then(() => (answered += 1)),
+  )
+  const aborted = once(signal, 'abort').then(() => answered)
+  await new Promise(process.nextTick)
+
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000)
+
+  assert.ok((await aborted) < 1000, `after ${await aborted} answers`)
+  await Promise.all(calls)
+})

@@ -181,6 +181,12 @@ impl Outcome {
 }
 
 impl Completion {
+    /// Whether it must not wait until JavaScript has worked off thousands of others: a lock is lost, or may be without
+    /// a new connection.
+    pub fn is_urgent(&self) -> bool {
+        matches!(self.outcome, Outcome::Ended(End::Gone | End::Over) | Outcome::Ask { .. })
+    }
+
     /// Writes the numbers into `record` and appends the texts to `texts`.
     pub fn write(&self, record: &mut [f64], texts: &mut String) {
         let (all, message): (String, String);

@@ -227,7 +227,12 @@ impl Mailbox {
         if mailbox.closed {
             return self.discard(completion);
         }
-        mailbox.full.push_back(completion);
+        if completion.is_urgent() {
+            let behind_others = mailbox.full.partition_point(Completion::is_urgent);
+            mailbox.full.insert(behind_others, completion);
+        } else {
+            mailbox.full.push_back(completion);
+        }
         let was_empty = mailbox.full.len() == 1 && !mailbox.is_watched;
         // Waking takes a while; JavaScript must not wait for it.
         drop(mailbox);
