@@ -132,7 +132,12 @@ impl Node {
                 // may be free.
                 *wait = Wait::No;
                 let answer = self.connection.ask(step.clone()).await?;
-                return if step.has_granted(&answer) { Ok(answer) } else { Err(error) };
+                return match step.has_granted(&answer) {
+                    true => Ok(answer),
+                    false if error.is_passing() => Err(error),
+                    // As a server without a queue answers: the waiter polls.
+                    false => Ok(Value::Int(-1)),
+                };
             }
         }
         self.connection.ask(step).await
