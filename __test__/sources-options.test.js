@@ -258,22 +258,27 @@ for (const [what, input, message] of [
   [
     'another host for TLS',
     { host: 'one', tls: { host: 'two' } },
-    '; `tls` has another `host`: pass it as `host`',
+    '; `tls` has another `host`: remove it, or pass it as `host`',
   ],
   [
     'another port for TLS',
     { host: 'one', tls: { host: 'one', port: 6380 } },
-    '; `tls` has another `port`: pass it as `port`',
+    '; `tls` has another `port`: remove it, or pass it as `port`',
   ],
   [
     'another port for TLS than in the URL',
     { url: 'rediss://one:7000', tls: { port: 7001 } },
-    '; `tls` has another `port`: pass it as `port`',
+    '; `tls` has another `port`: remove it, or pass it as `port`',
+  ],
+  [
+    'two ports, and a host for TLS',
+    { port: 1, url: 'rediss://one:7000', tls: { host: 'one' } },
+    '; got both, and they differ',
   ],
   [
     'a path for TLS',
     { host: 'one', tls: { path: '/run/redis.sock' } },
-    '; `tls` has another `path`: pass it as `path`',
+    '; `tls` has another `path`: remove it, or pass it as `path`',
   ],
   [
     'a TLS profile',

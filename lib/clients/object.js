@@ -59,22 +59,21 @@ module.exports = {
       refuseNames(input) ??
       redisOptions.refuse(input) ??
       refuseAddresses(input) ??
-      refuseValues(input) ??
-      refuseTlsAddress(input)
+      refuseValues(input)
     )
   },
 
-  read,
+  read(input) {
+    const settings = {}
+    for (const name of KNOWN) settings[name] = input[name]
+    // As ioredis does.
+    if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
+    const translated = redisOptions.translate(settings)
+    mustAgree(input.tls, translated)
+    return translated
+  },
 
   prefix: (input) => input.keyPrefix ?? '',
-}
-
-function read(input) {
-  const settings = {}
-  for (const name of KNOWN) settings[name] = input[name]
-  // As ioredis does.
-  if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
-  return redisOptions.translate(settings)
 }
 
 function refuseNames(input) {
@@ -152,12 +151,13 @@ function refuseValues({ username, password, credentials, keyPrefix, tls }) {
 }
 
 /** For ioredis, an address among the options of TLS takes precedence. */
-function refuseTlsAddress(input) {
-  const named = ['host', 'port', 'path'].filter((name) => input.tls?.[name])
-  if (named.length === 0) return undefined
-  const { host, port = 6379, path } = read(input)
-  const name = named.find((name) => `${input.tls[name]}` !== `${{ host, port, path }[name]}`)
-  return name && `\`tls\` has another ${quoted(name)}: pass it as ${quoted(name)}`
+function mustAgree(tls, { host, port = 6379, path }) {
+  for (const [name, value] of Object.entries({ host, port, path })) {
+    if (!tls?.[name] || `${tls[name]}` === `${value}`) continue
+    throw new TypeError(
+      `Expected one address in \`source\`; \`tls\` has another \`${name}\`: remove it, or pass it as \`${name}\``,
+    )
+  }
 }
 
 function quoted(name) {
