@@ -56,6 +56,17 @@ test('a process gets signals though its first thread has ended', async (t) => {
   assert.deepEqual(await once(child, 'exit'), [null, 'SIGTERM'])
 })
 
+test('a command that is stopped for two reasons is asked once', async (t) => {
+  const signal = t.mock.method(Family.prototype, 'signal')
+  const child = new Child(['sleep', '30'], process.env)
+
+  child.stop(30000)
+  child.stop(30000)
+
+  assert.equal(await child.ended, 'SIGTERM')
+  assert.equal(signal.mock.calls.filter((call) => call.arguments[0] === 'SIGTERM').length, 1)
+})
+
 test('a process that has got the id of one that has ended does not count', async (t) => {
   if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
   const { family } = await startFamily(t)

@@ -95,7 +95,8 @@ class Child {
    * @returns {boolean} whether that reaches all of it
    */
   stop(killAfter) {
-    this.#signal('SIGTERM')
+    // Some programs take a second one as an order to stop without cleaning up.
+    if (!this.#killing) this.#signal('SIGTERM')
     this.#killing ??= setTimeout(() => {
       this.#isKilled = true
       this.#signal('SIGKILL')
