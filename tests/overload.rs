@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::support::flaky::{Fate, Flaky};
 use crate::support::process::{KEY, Process, TTL, left_in, milliseconds, processes, request};
 use crate::support::sharing::{EXCLUSIVE, SHARED};
+use dist_lock::Error;
 use dist_lock::backend::Sharing;
-use dist_lock::{Cause, Error};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -155,22 +155,6 @@ async fn trouble_of_one_who_has_left_is_over_though_others_keep_leaving() {
     sleep(milliseconds(500)).await;
 
     let told = process.asks(TTL, Some(milliseconds(500))).await.unwrap();
-
-    assert_eq!(told, Ok(None));
-}
-
-#[tokio::test(start_paused = true)]
-async fn who_stands_behind_many_that_get_their_shares_one_by_one_does_not_blame_the_store() {
-    let [one, other] = processes();
-    other.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
-    let held = one.holds(TTL).await;
-    other.store.set_always(Fate::Slow(ROUND_TRIP));
-    let _readers: Vec<_> = (0..100).map(|_| other.asks_as(SHARED, TTL, None)).collect();
-    sleep(3 * ROUND_TRIP).await;
-    one.release(&held).await;
-    sleep(milliseconds(200)).await;
-
-    let told = other.asks_as(SHARED, TTL, Some(milliseconds(300))).await.unwrap();
 
     assert_eq!(told, Ok(None));
 }

@@ -365,14 +365,8 @@ impl Call {
         let trouble = sight.trouble().or_else(|| self.patience.error()).or(of_another);
         let silence = line.unanswered_since().map(|since| now - since);
         let silence = silence.filter(|silence| *silence >= LEAST);
-        // Those before it may all have got the lock, one by one.
-        let came_too_late = self.has_stood
-            && self.standing.is_in_line
-            && line.last_answer() > Some(self.schedule.started());
-        let is_told = self.leaving.is_done
-            || sight.is_taken()
-            || line.answers(self.standing.order) > 0
-            || came_too_late;
+        let is_told =
+            self.leaving.is_done || sight.is_taken() || line.answers(self.standing.order) > 0;
         let is_taken = is_told && silence.is_none();
         told(trouble, is_taken, silence.unwrap_or(now - self.schedule.started()))
     }
