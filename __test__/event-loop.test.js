@@ -200,3 +200,20 @@ test('nor are they if their calls are aborted in the turn that finds them stale'
 
   assert.equal(locks.stats().lost, 0)
 })
+
+test('thousands of calls whose answers are unread are aborted in no time', async () => {
+  const locks = distLock('memory:unread')
+  const controller = new AbortController()
+  const options = { signal: controller.signal, timeout: 0 }
+  await locks.acquire('a')
+  const calls = Array.from({ length: 40_000 }, () => locks.acquire('a', options))
+  await new Promise(process.nextTick)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)
+  const began = performance.now()
+
+  controller.abort()
+
+  // To look for each among all takes half a minute.
+  assert.ok(performance.now() - began < 5000)
+  await Promise.allSettled(calls)
+})

@@ -117,11 +117,6 @@ impl Calls {
         }
     }
 
-    /// Whether a call has begun, and its outcome is not in the mailbox yet.
-    pub fn has(&self, number: u32) -> bool {
-        self.by_number().get(number as usize).is_some_and(Option::is_some)
-    }
-
     /// Ends a call that was cancelled. What it asked for is undone in the background. Returns `false` if another
     /// thread is about to begin it or goes on with it, and will end it.
     pub fn end(&self, number: u32) -> bool {

@@ -63,7 +63,7 @@ impl Environment {
     /// Ends a call, see [`Mailbox::cancel`]. If the tokio thread has it, it ends there, and the acquires that are made
     /// from now on follow: otherwise they would be told that what it had is taken.
     pub fn cancel(&self, call: u32) {
-        if !self.mailbox.cancel(call, || self.calls.has(call)) && !self.calls.end(call) {
+        if !self.mailbox.cancel(call) && !self.calls.end(call) {
             commands::send(self.calls.clone(), Vec::new());
         }
     }

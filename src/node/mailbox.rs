@@ -44,11 +44,36 @@ struct Contents {
     /// JavaScript is about to drain it, and need not be woken.
     is_watched: bool,
     full: VecDeque<Completion>,
+    /// The serial number of the first of them, and by call that of its last end: thousands may be cancelled in one go.
+    first: u32,
+    ends: Vec<u32>,
     /// Calls that were cancelled and have not ended yet.
     cancelled: HashSet<u32>,
     /// Requests for credentials that JavaScript has not answered.
     asked: HashMap<u32, oneshot::Sender<Result<Option<Login>>>>,
     next_request: u32,
+}
+
+impl Contents {
+    fn add(&mut self, completion: Completion) {
+        if completion.is_urgent() {
+            self.first = self.first.wrapping_sub(1);
+            return self.full.insert(self.full.partition_point(Completion::is_urgent), completion);
+        }
+        if completion.outcome.is_end_of_call() {
+            let call = completion.call as usize;
+            self.ends.resize(self.ends.len().max(call + 1), 0);
+            self.ends[call] = self.first.wrapping_add(self.full.len() as u32);
+        }
+        self.full.push_back(completion);
+    }
+
+    /// The completion with which a call has ended, if that is here.
+    fn end_of(&mut self, call: u32) -> Option<&mut Completion> {
+        let at = self.ends.get(call as usize)?.wrapping_sub(self.first);
+        let found = self.full.get_mut(at as usize)?;
+        (found.call == call && found.outcome.is_end_of_call()).then_some(found)
+    }
 }
 
 impl Mailbox {
@@ -95,23 +120,15 @@ impl Mailbox {
 
     /// Ends a call. It completes with [`Outcome::Cancelled`] or, if it had ended already, as it
     /// did, except that a lock goes straight back. Returns `false` if it is still under way, and has to be
-    /// ended. If it `is_under_way` for sure, its end is not looked for: thousands may be cancelled in one go.
-    pub fn cancel(&self, call: u32, is_under_way: impl FnOnce() -> bool) -> bool {
+    /// ended.
+    pub fn cancel(&self, call: u32) -> bool {
         let mut mailbox = lock(&self.contents);
-        let is_its_end = |completion: &&mut Completion| {
-            completion.call == call && completion.outcome.is_end_of_call()
+        let Some(completion) = mailbox.end_of(call) else {
+            mailbox.cancelled.insert(call);
+            return false;
         };
-        let end = if is_under_way() { None } else { mailbox.full.iter_mut().find(is_its_end) };
-        match end {
-            Some(completion) => {
-                if matches!(completion.outcome, Outcome::Granted(_)) {
-                    std::mem::replace(&mut completion.outcome, Outcome::Cancelled).give_back();
-                }
-            }
-            None => {
-                mailbox.cancelled.insert(call);
-                return false;
-            }
+        if matches!(completion.outcome, Outcome::Granted(_)) {
+            std::mem::replace(&mut completion.outcome, Outcome::Cancelled).give_back();
         }
         true
     }
@@ -126,6 +143,7 @@ impl Mailbox {
         } else {
             mailbox.full.drain(..most).collect()
         };
+        mailbox.first = mailbox.first.wrapping_add(next.len() as u32);
         mailbox.is_watched = next.len() == most;
         next
     }
@@ -227,12 +245,7 @@ impl Mailbox {
         if mailbox.closed {
             return self.discard(completion);
         }
-        if completion.is_urgent() {
-            let behind_others = mailbox.full.partition_point(Completion::is_urgent);
-            mailbox.full.insert(behind_others, completion);
-        } else {
-            mailbox.full.push_back(completion);
-        }
+        mailbox.add(completion);
         let was_empty = mailbox.full.len() == 1 && !mailbox.is_watched;
         // Waking takes a while; JavaScript must not wait for it.
         drop(mailbox);
