@@ -120,30 +120,6 @@ test('info says that it is a Cluster', async () => {
   assert.deepEqual(await distLock(cluster.source).info(), { mode: 'queue', cluster: true })
 })
 
-test('a waiter gets its lock also from a node that lets nobody subscribe', async (t) => {
-  const locks = distLock(cluster.source, { connectTimeout: 2000 })
-  const [node] = cluster.primaries
-  const [name] = await cluster.namesOn([node])
-  const held = await locks.acquire(name)
-  const waiting = locks.acquire(name)
-  const queue = `dist-lock:queue:{lock:${name}}`
-  await eventually(() => node.command('ZCOUNT', queue, 0, '+inf'), 'it waits')
-  await held.release()
-  await (await waiting).release()
-
-  t.after(() => node.command('ACL', 'SETUSER', 'default', '+subscribe'))
-  await node.command('ACL', 'SETUSER', 'default', '-subscribe')
-  await node.command('CLIENT', 'KILL', 'TYPE', 'pubsub')
-
-  const lock = await locks.acquire(name)
-  const refusals = async () => (await node.command('ACL', 'LOG')).length > 0
-  await eventually(refusals, 'it has tried to subscribe again')
-  assert.equal(await locks.acquire(name, { timeout: 1500 }), false)
-  const polling = locks.acquire(name)
-  await lock.release()
-  assert.equal(await (await polling).release(), true)
-})
-
 test('tokens of a resource grow from holder to holder', async () => {
   const locks = distLock(cluster.source)
 

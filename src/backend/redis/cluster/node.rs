@@ -25,6 +25,9 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// without knowing it yet.
 pub const SLOW: Duration = Duration::from_millis(100);
 
+/// How often a waiter is taken to poll: the usual `retryDelay`. For so long, the lock is left free for it now and then.
+const POLLS: Duration = Duration::from_millis(50);
+
 /// One node of a Cluster. Dropping it closes its connections once the steps that are under way are
 /// answered.
 #[derive(Debug)]
@@ -126,18 +129,13 @@ impl Node {
         if let Action::Acquire { wait: wait @ Wait::Queues, .. } = &mut step.action {
             let listener = lock(&self.listener).clone();
             if let Some(listener) = listener
-                && let Err(error) = listener.hears().await
+                && listener.hears().await.is_err()
             {
-                // Waiters are passed over on a node whose messages do not reach them. But the lock
-                // may be free.
-                *wait = Wait::No;
+                // Waiters are passed over on a node whose messages do not reach them. So this one polls, and is
+                // refused as by a server without a queue.
+                *wait = Wait::Polls(POLLS);
                 let answer = self.connection.ask(step.clone()).await?;
-                return match step.has_granted(&answer) {
-                    true => Ok(answer),
-                    false if error.is_passing() => Err(error),
-                    // As a server without a queue answers: the waiter polls.
-                    false => Ok(Value::Int(-1)),
-                };
+                return Ok(if step.has_granted(&answer) { answer } else { Value::Int(-1) });
             }
         }
         self.connection.ask(step).await
