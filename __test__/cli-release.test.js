@@ -26,6 +26,18 @@ test('of many who held a lock, some are named, and with --json all', async () =>
   assert.equal(released.stdout, 'released shop, which a, b, c, d, e and 2 more held\n')
 })
 
+test('a user who may not subscribe frees all holders, too', async (t) => {
+  const redis = await startRedis(t)
+  await redis.command('ACL', 'SETUSER', 'default', '-subscribe')
+  const locks = distLock(redis.url)
+  for (const owner of ['a', 'b']) await locks.acquire('shop', { owner, mode: 'shared' })
+
+  const { stdout } = await cliHere(['release', '--url', redis.url, 'shop'])
+
+  assert.equal(stdout, 'released shop, which a, b held\n')
+  assert.deepEqual(await redis.lockKeys(), [])
+})
+
 test('without a queue, it is not said that nobody holds a lock that cannot be seen', async (t) => {
   const servers = await Promise.all([startRedis(t), startRedis(t)])
   for (const server of servers) await server.command('SET', 'lock:a', 'text')

@@ -48,10 +48,10 @@ async function execute({ values, positionals }) {
   const { locks } = manager
 
   // Asked first, as it connects once more: in that time, the next one could get the lock, and would lose it.
-  const { mode } = await locks.info()
+  await locks.info()
   const { held } = await queryOne(manager, name)
   const refusal = refuse(name, held, token)
-  const released = refusal === undefined && (await free(locks, name, token, mode))
+  const released = refusal === undefined && (await free(locks, name, token))
   const whose = held.some(({ owner }) => owner) ? `, which ${inWords(held, 'owner')} held` : ''
   const inLetters = released
     ? `released ${shown(name)}${whose}`
@@ -83,8 +83,12 @@ function inWords(held, property) {
  * By force, since that tells the holders at once; where there is no queue, nobody can be told. With a token, by the
  * id of that holder, since a later one must keep its lock.
  */
-async function free(locks, name, token, mode) {
-  if (token === undefined && mode === 'queue') return locks.forceRelease(name)
+async function free(locks, name, token) {
+  try {
+    if (token === undefined) return await locks.forceRelease(name)
+  } catch (error) {
+    if (error.code !== 'ERR_LOCK_UNSUPPORTED') throw error
+  }
   const lock = await locks.getAcquiredLock(name)
   const isMeant = token === undefined || lock?.fencingToken === token
   return lock !== null && isMeant && lock.release()
