@@ -11,8 +11,8 @@ const ofRequests = new Set()
 /** A native locker, which is closed when its last manager is, or the client it was opened for. */
 class Locker {
   isClosed = false
-  /** The numbers of the open managers that use it. */
-  #users = new Set()
+  /** The numbers of the open managers that use it, each with its entry in `collected`. */
+  #users = new Map()
   /** How many requests hold a lock in it. */
   #requests = 0
   #forget
@@ -28,8 +28,10 @@ class Locker {
 
   use(manager) {
     const { number } = manager
-    this.#users.add(number)
-    collected.register(manager, { users: this.#users, number })
+    if (this.#users.has(number)) return
+    const entry = { users: this.#users, number }
+    this.#users.set(number, entry)
+    collected.register(manager, entry, entry)
   }
 
   /** Does the work of a request under its lock, which ends with that, even if the client is closed before. */
@@ -47,6 +49,8 @@ class Locker {
 
   /** Called when a manager closes, or has its locks elsewhere. */
   letGo(manager) {
+    const entry = this.#users.get(manager.number)
+    if (entry) collected.unregister(entry)
     this.#users.delete(manager.number)
     if (this.#users.size === 0) this.#close()
   }
@@ -56,7 +60,7 @@ class Locker {
    * not renewed any more.
    */
   abandon() {
-    const held = [...this.#users].flatMap((number) => engine.held(this.number, number))
+    const held = [...this.#users.keys()].flatMap((number) => engine.held(this.number, number))
     for (const [, id] of held) if (!ofRequests.has(id)) engine.stopRenewal(this.number, id)
     this.#close()
   }

@@ -248,3 +248,25 @@ test('a client that changes its database again and again does not make its manag
   assert.deepEqual(counts.slice(-2), counts.slice(8, 10))
   assert.equal(await held.release(), true)
 })
+
+test('nor does a manager keep anything of connections that it has left', async (t) => {
+  const main = async ({ distLock, say }) => {
+    const options = {}
+    const locks = distLock('memory:', options)
+    const heapAfter = async (changes) => {
+      for (let at = 0; at < changes; at++) {
+        options.commandTimeout = 5000 + (at % 2)
+        await locks.getAcquiredLock('a')
+      }
+      for (let round = 0; round < 4; round++) await new Promise(setImmediate).then(globalThis.gc)
+      return process.memoryUsage().heapUsed
+    }
+    const before = await heapAfter(2000)
+    say(((await heapAfter(5000)) - before) / 5000)
+    await locks.close()
+  }
+
+  const { said, errors } = await runChild(t, {}, main, ['--expose-gc'])
+
+  assert.ok(said[0][0] < 100, `${said} bytes for each ${errors}`)
+})
