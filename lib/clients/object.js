@@ -69,7 +69,7 @@ module.exports = {
     // As ioredis does.
     if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
     const translated = redisOptions.translate(settings)
-    mustAgree(input.tls, translated)
+    mustAgree(settings.tls, translated)
     return translated
   },
 
