@@ -30,7 +30,7 @@ export interface LockDetails {
   release(callback: index.ErrorCallback): void
 
   /**
-   * Sets the remaining time to `milliseconds` from now; less than 3 releases the lock, but 0 is refused. Also
+   * Sets the remaining time to whole `milliseconds` from now; less than 3 releases the lock, but 0 is refused. Also
    * works detached from the object.
    *
    * Returns `true`, or `false` if the lock is over: released, expired or `lost`. Then stop: somebody else may hold
