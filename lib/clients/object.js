@@ -152,7 +152,7 @@ function refuseValues({ username, password, credentials, keyPrefix, tls }) {
 
 /** For ioredis, an address among the options of TLS takes precedence. */
 function mustAgree(tls, { host, port = 6379, path }) {
-  for (const [name, value] of Object.entries({ host, port, path })) {
+  for (const [name, value] of Object.entries(host ? { host, port, path } : { host })) {
     if (!tls?.[name] || `${tls[name]}` === `${value}`) continue
     throw new TypeError(
       `Expected one address in \`source\`; \`tls\` has another \`${name}\`: remove it, or pass it as \`${name}\``,
