@@ -258,7 +258,11 @@ test('nor does a manager keep anything of connections that it has left', async (
         options.commandTimeout = 5000 + (at % 2)
         await locks.getAcquiredLock('a')
       }
-      for (let round = 0; round < 4; round++) await new Promise(setImmediate).then(globalThis.gc)
+      // What is registered for a collected object goes a turn later.
+      for (let round = 0; round < 6; round++) {
+        await new Promise((resolve) => setTimeout(resolve, 30))
+        globalThis.gc()
+      }
       return process.memoryUsage().heapUsed
     }
     const before = await heapAfter(2000)
