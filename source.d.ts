@@ -85,7 +85,7 @@ export interface Url {
 /**
  * The options that you have for your client: those of `redis` (`url`, `socket`, `database`; or `rootNodes` for a
  * Cluster), those of ioredis, or a `url` beside other settings, as for BullMQ. What says where and how to connect
- * applies; `db` and `keyPrefix` do even where your client would ignore them. How a client retries or queues does not
+ * applies; `db` and `keyPrefix` do even where your client would ignore them, unless the URL names a database. How a client retries or queues does not
  * matter here.
  */
 export type ClientOptions = (

@@ -3,7 +3,7 @@
 //! `PUBLISH` counts the listeners on the node where the script runs (`tell` in `src/lua/queue/queue.lua`), but
 //! all nodes pass the message on. So a process
 //! subscribes to every primary, and joins no queue before the key's node counts it, or it would be passed over. Where it
-//! cannot subscribe, it only takes locks that are free. It might then still hear of its grant from another node, after the
+//! cannot subscribe, it polls. It might then still hear of its grant from another node, after the
 //! lock went to the next waiter, but a message alone grants nothing. Sharded messages (Redis 7) would spare the nodes that
 //! nobody listens to, but take a subscription for each slot in use, and a second way for servers without them.
 

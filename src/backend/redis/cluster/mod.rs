@@ -8,7 +8,7 @@
 //! for the rest, `ASK` is followed on the spot, and after five nodes the call pauses as after any
 //! failure. The map is asked for over separate connections, since those for steps may be stuck: at
 //! most five times a second, and of another node when one has not answered for a quarter of a
-//! second.
+//! second at most.
 
 use std::sync::{Arc, OnceLock};
 
