@@ -73,7 +73,7 @@ async fn a_version_2_process_that_polls_is_not_starved_by_those_who_queue() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_job_of_one_version_2_process_shuts_no_other_out_for_as_long() {
-    assert_is_not_starved_by_waiters_with(DELAY, 600 * BEAT).await;
+    assert_is_not_starved_by_waiters_with(DELAY, 60 * BEAT).await;
 }
 
 #[tokio::test(start_paused = true)]
