@@ -99,7 +99,7 @@ const WAYS = {
 }
 
 // @redis/client is what redis is made of.
-for (const kind of clientKinds.filter(({ name }) => !name.startsWith('redis-client'))) {
+for (const kind of clientKinds) {
   // It knows no users.
   const ways = Object.entries(WAYS).filter(
     ([way]) => kind.name !== 'redis-2.8' || !/auth/i.test(way),

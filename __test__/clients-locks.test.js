@@ -184,7 +184,7 @@ for (const kind of clientKinds) {
   }
 }
 
-for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
+for (const name of ['redis-5', 'redis-6']) {
   test(`${name}: speaking RESP 3, connected or not, it gives locks that are waited for`, async (t) => {
     const { createClient } = require(name)
     const client = createClient({ url: redis.url, database: 2, RESP: 3 })

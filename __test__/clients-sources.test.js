@@ -10,7 +10,7 @@ const { test } = require('node:test')
 const distLock = require('../index.js')
 const { shown } = require('../lib/guarded.js')
 const { toSource } = require('../lib/source.js')
-const { clientKinds } = require('./support/clients.js')
+const { allClientKinds } = require('./support/clients.js')
 
 const settingsOf = (input) => ({ ...toSource(input).settings() })
 const local = { host: 'localhost', port: 6379, db: 0 }
@@ -267,7 +267,7 @@ for (const [setting, value, message] of [
 const ADDRESS = { host: '127.0.0.1', port: 1 }
 
 for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalkey-0.4']) {
-  if (!clientKinds.some((kind) => kind.name === name)) continue
+  if (!allClientKinds.some((kind) => kind.name === name)) continue
   const module = require(name)
   const Redis = module.default ?? module
   const lazy = (options) => new Redis({ ...ADDRESS, lazyConnect: true, ...options })
@@ -296,7 +296,7 @@ for (const name of [
   'redis-client-5',
   'redis-client-6',
 ]) {
-  if (!clientKinds.some((kind) => kind.name === name)) continue
+  if (!allClientKinds.some((kind) => kind.name === name)) continue
   const redis = require(name)
 
   test(`${name}: Sentinel and a pool are refused by name`, () => {

@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { test, before } = require('node:test')
 const { toSource } = require('../lib/source.js')
-const { clientKinds } = require('./support/clients.js')
+const { allClientKinds } = require('./support/clients.js')
 const { freePort } = require('./support/redis.js')
 
 let port
@@ -16,7 +16,7 @@ before(async () => {
 /** The settings as a plain object, to compare. */
 const settingsOf = (client) => ({ ...toSource(client).settings() })
 
-for (const kind of clientKinds) {
+for (const kind of allClientKinds) {
   const { name } = kind
 
   test(`${name}: its server is read before it is connected`, (t) => {
@@ -129,7 +129,7 @@ for (const kind of clientKinds) {
   })
 }
 
-for (const kind of clientKinds.filter(({ name }) => /redis-(client-)?[56]/.test(name))) {
+for (const kind of allClientKinds.filter(({ name }) => /redis-(client-)?[56]/.test(name))) {
   if (/ioredis/.test(kind.name)) continue
 
   test(`${kind.name}: a credentials provider is asked at each connection`, async (t) => {
@@ -172,7 +172,7 @@ for (const kind of clientKinds.filter(({ name }) => /redis-(client-)?[56]/.test(
   })
 }
 
-for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
+for (const kind of allClientKinds.filter(({ name }) => name.startsWith('io'))) {
   test(`${kind.name}: a client that connects lazily is open`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port, lazyConnect: true, db: 2 })
 

@@ -7,7 +7,7 @@ const { once } = require('node:events')
 const { after, before, test } = require('node:test')
 const distLock = require('..')
 const { toSource } = require('../lib/source.js')
-const { clientKinds } = require('./support/clients.js')
+const { allClientKinds, clientKinds } = require('./support/clients.js')
 const { certificates } = require('./support/certificates.js')
 const { startCluster } = require('./support/cluster.js')
 const { eventually } = require('./support/outcome.js')
@@ -289,7 +289,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
 }
 
 for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
-  if (!clientKinds.some((kind) => kind.name === name)) continue
+  if (!allClientKinds.some((kind) => kind.name === name)) continue
   const { createCluster } = require(name)
 
   test(`${name}: a cluster client lends its settings, and its end ends the manager`, async (t) => {

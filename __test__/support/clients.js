@@ -137,7 +137,7 @@ const ioredis = {
 const ALL = ['family', 'keeps select', 'db', 'url', 'tls', 'prefix']
 const USERS = ['username', 'username in URL']
 
-const clientKinds = [
+const allClientKinds = [
   kind('redis-0.8', oldNodeRedis, ['keeps select', 'keeps auth']),
   kind('redis-0.10', oldNodeRedis, ['keeps select', 'keeps auth']),
   kind('redis-0.12', oldNodeRedis, ['family', 'keeps select', 'keeps auth']),
@@ -157,6 +157,9 @@ const clientKinds = [
   kind('redis-client-6', redis5, ['lazy', ...ALL, ...USERS], 20),
 ].filter(({ node }) => node <= Number(process.versions.node.split('.')[0]))
 
+/** Each `redis` since 4 is the `@redis/client` of its version with some more commands, so most tests need only one of them. */
+const clientKinds = allClientKinds.filter(({ name }) => !name.startsWith('redis-client'))
+
 /** `node`: the oldest Node that the client supports. */
 function kind(name, { create, ...words }, features, node = 18) {
   return {
@@ -172,4 +175,4 @@ function kind(name, { create, ...words }, features, node = 18) {
   }
 }
 
-module.exports = { clientKinds }
+module.exports = { allClientKinds, clientKinds }
