@@ -131,6 +131,9 @@ impl<B: Backend> Waiting<B> {
             }
             Message::Look(key) => self.look(&key),
             Message::Missed => {
+                // Who polls at a node that was not heard may queue there again.
+                self.found_queue(true);
+                self.callers.with_each(|callers| callers.line.wake_all());
                 self.beat_now();
                 self.subscription.may_have_missed();
             }

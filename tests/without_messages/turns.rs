@@ -86,3 +86,20 @@ async fn who_polled_rarely_and_is_gone_costs_those_who_queue_less_than_half_of_t
 
     assert!(turns > 500, "{turns} turns instead of 1000");
 }
+
+#[tokio::test(start_paused = true)]
+async fn who_polls_at_a_node_that_is_not_heard_joins_its_queue_as_soon_as_it_is() {
+    let [first, second] = processes();
+    second.listens().await;
+    second.store.have_queue(false);
+    first.holds(TTL).await;
+    let schedule = Schedule::new(10 * BEAT, None, None);
+    let _polls = second.asks_for(Acquire { schedule, ..request(TTL, None) });
+    sleep(DELAY).await;
+
+    second.store.have_queue(true);
+    second.store.hear_again();
+
+    sleep(DELAY).await;
+    assert_eq!(first.count_waiters().await, 1);
+}

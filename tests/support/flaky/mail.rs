@@ -49,6 +49,11 @@ impl Flaky {
         mail.lost.notify_waiters();
     }
 
+    /// One node of a Cluster is heard again.
+    pub fn hear_again(&self) {
+        self.messages.lock().unwrap().listener.as_ref().unwrap().send(Message::Missed).unwrap();
+    }
+
     /// Subscribing fails from now on.
     pub fn refuse_messages(&self, error: Error) {
         self.messages.lock().unwrap().refusal = Some(error);
