@@ -96,11 +96,13 @@ class Child {
    */
   stop(killAfter) {
     // Some programs take a second one as an order to stop without cleaning up.
-    if (!this.#killing) this.#signal('SIGTERM')
-    this.#killing ??= setTimeout(() => {
-      this.#isKilled = true
-      this.#signal('SIGKILL')
-    }, killAfter)
+    if (!this.#killing) {
+      this.#signal('SIGTERM')
+      this.#killing = setTimeout(() => {
+        this.#isKilled = true
+        this.#signal('SIGKILL')
+      }, killAfter)
+    }
     return this.#family?.isInReach() ?? true
   }
 
