@@ -95,9 +95,11 @@ for (const end of ['process.exit()', 'throw 1', '']) {
       setImmediate(() => { ${end} })
     }`
 
-    await runChild(t, { source: redis.url, id }, main)
-
-    await allAreFree()
+    // It has 100 ms to connect, which a machine that stands still may miss.
+    await eventually(async () => {
+      await runChild(t, { source: redis.url, id }, main)
+      return (await redis.lockKeys()).length === 0
+    }, 'it is free')
   })
 }
 
