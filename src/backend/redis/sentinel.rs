@@ -46,8 +46,8 @@ pub struct Sentinel {
     head_start: Duration,
     /// Where they listen, in the order they are asked: one that was right comes first.
     order: Mutex<Vec<Endpoint>>,
-    /// The primary that was replaced last, and when we heard of it.
-    replaced: Mutex<Option<(Endpoint, Instant)>>,
+    /// Which primary each sentinel said was replaced, and when we heard of it.
+    replaced: Mutex<HashMap<Endpoint, (Endpoint, Instant)>>,
     /// Which primary each sentinel named last, unless it could not be listened to since, or has named none.
     named: Mutex<HashMap<Endpoint, Endpoint>>,
 }
@@ -135,8 +135,10 @@ impl Sentinel {
                 if name == self.settings.name =>
             {
                 let primary = self.endpoint(host, port)?;
-                let replaced = self.endpoint(old_host, old_port).filter(|old| *old != primary);
-                *lock(&self.replaced) = replaced.map(|old| (old, Instant::now()));
+                let old = self.endpoint(old_host, old_port);
+                lock(&self.replaced)
+                    .extend(old.map(|old| (sentinel.clone(), (old, Instant::now()))));
+                self.is_back(&primary);
                 self.names(sentinel, &primary);
                 Some(primary)
             }
@@ -147,7 +149,12 @@ impl Sentinel {
     /// Whether this was the primary until a moment ago.
     fn is_replaced(&self, endpoint: &Endpoint) -> bool {
         let replaced = lock(&self.replaced);
-        replaced.as_ref().is_some_and(|(old, heard)| old == endpoint && heard.elapsed() < NOT_HEARD)
+        replaced.values().any(|(old, heard)| old == endpoint && heard.elapsed() < NOT_HEARD)
+    }
+
+    /// Notes that this is the primary, even if it was replaced before.
+    fn is_back(&self, primary: &Endpoint) {
+        lock(&self.replaced).retain(|_, (old, _)| old != primary);
     }
 
     fn unknown(&self) -> Error {
@@ -156,6 +163,7 @@ impl Sentinel {
     }
 
     async fn ask(&self, sentinel: Endpoint, listens: bool) -> Result<(Nominee, Pushes)> {
+        let replaced = lock(&self.replaced).get(&sentinel).map(|(old, _)| old.clone());
         let mut stream = self.transport.open(&sentinel).await?;
         let mut then = Pipeline::new();
         then.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.settings.name);
@@ -182,8 +190,11 @@ impl Sentinel {
             },
             _ => None,
         };
-        if primary.is_none() {
-            lock(&self.named).remove(&sentinel);
+        match &primary {
+            None => drop(lock(&self.named).remove(&sentinel)),
+            // It cannot be behind what it has announced itself, so we have missed the failover back.
+            Some(old) if primary == replaced => self.is_back(old),
+            Some(_) => {}
         }
         let primary = primary.filter(|primary| !self.is_replaced(primary));
         // Without the right to hear of promotions, we hear of the new primary later.
@@ -219,7 +230,7 @@ impl Sentinel {
 
     /// Trusts sentinels again that name the previous primary: the announced one does not work either.
     pub fn forget_announced(&self) {
-        *lock(&self.replaced) = None;
+        lock(&self.replaced).clear();
     }
 }
 

@@ -129,12 +129,22 @@ async fn a_sentinel_that_has_not_heard_yet_does_not_lead_back_to_the_old_primary
     first.announce.notify_one();
     timeout(LIMIT, left.until()).await.unwrap();
 
-    // Neither has heard of it in this test.
+    first.has_forgotten.store(true, Ordering::SeqCst);
     let found = primary.find().await.unwrap();
     assert_eq!(found.endpoint, at(NEW));
     drop(found);
     let found = primary.find().await.unwrap();
     assert_eq!(found.endpoint, at(OLD), "it was no primary any more");
+}
+
+#[tokio::test]
+async fn a_sentinel_that_has_announced_a_new_primary_is_believed_if_it_names_the_old_one_again() {
+    let fake = Arc::new(Fake { at_once: true, ..Fake::default() });
+    let primary = primary(vec![fake.start().await]);
+    let mut left = use_it(&primary, primary.find().await.unwrap());
+    timeout(LIMIT, left.until()).await.unwrap();
+
+    assert_eq!(primary.find().await.unwrap().endpoint, at(OLD));
 }
 
 #[tokio::test]
