@@ -32,6 +32,9 @@ pub use terms::Terms;
 const PATIENCE: Duration = Duration::from_millis(500);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(2);
 
+/// A long command has this much more time for each kilobyte: the system takes it long before it has arrived.
+const PER_KILOBYTE: Duration = Duration::from_millis(10);
+
 /// What is sent this shortly after a connection was opened may be the reason for it: it was tried before.
 const OPENED_FOR: Duration = Duration::from_millis(100);
 
@@ -73,6 +76,7 @@ pub struct Wire {
 struct Sent {
     awaits: Awaits,
     at: Moment,
+    kilobytes: u32,
 }
 
 /// What the reply to a command means.
@@ -152,8 +156,10 @@ impl Wire {
     }
 
     fn command(&mut self, command: &Cmd, awaits: Awaits, at: Moment) {
+        let before = self.unsent.len();
         command.write_packed_command(&mut self.unsent);
-        self.in_flight.push_back(Sent { awaits, at });
+        let kilobytes = ((self.unsent.len() - before) / 1000) as u32;
+        self.in_flight.push_back(Sent { awaits, at, kilobytes });
         self.spoke = Some(at);
     }
 
@@ -307,12 +313,10 @@ impl Wire {
     /// Whether the server is silent for so long that the connection may be dead. If so, somebody has to
     /// find out whether it answers [over another one](Self::answers_others).
     pub fn is_silent(&self, now: Moment) -> bool {
-        // What is long takes its time to leave.
-        let has_left = self.unsent.is_empty();
-        self.in_flight.front().filter(|_| has_left).is_some_and(|oldest| {
+        self.in_flight.front().is_some_and(|oldest| {
             let since = self.heard.map_or(oldest.at, |heard| heard.max(oldest.at));
             let patience = (2 * self.took).clamp(PATIENCE, LONGEST_PATIENCE);
-            now - since >= patience + oldest.awaits.pause()
+            now - since >= patience + oldest.kilobytes * PER_KILOBYTE + oldest.awaits.pause()
         })
     }
 

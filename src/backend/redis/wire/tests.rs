@@ -217,9 +217,6 @@ fn once_another_connection_has_found_a_replica_a_yes_counts_and_a_no_does_not() 
 #[test]
 fn a_connection_is_given_up_if_the_server_is_silent_on_it_and_answers_others() {
     let (mut wire, _answer, start) = asked();
-    wire.send(release("long").0, Vec::new(), plain(), start);
-    assert!(!wire.is_silent(start + PATIENCE), "it has not heard all of it");
-    leaves(&mut wire);
     assert!(!wire.is_silent(start + PATIENCE / 2));
     let late = start + PATIENCE;
     assert!(wire.is_silent(late) && wire.check(LIMIT, late).is_ok());
@@ -234,6 +231,18 @@ fn a_connection_is_given_up_if_the_server_is_silent_on_it_and_answers_others() {
     wire.answers_others(late);
     assert!(wire.check(LIMIT, late).is_ok());
     assert!(wire.check(LIMIT, start + LIMIT).is_err(), "it takes too long all the same");
+}
+
+#[test]
+fn a_long_command_has_time_to_travel_though_the_system_has_taken_it() {
+    let (mut wire, now) = (Wire::default(), Moment::now());
+    let (steps, _answer) = release(&"x".repeat(200_000));
+    wire.send(steps, Vec::new(), plain(), now);
+    leaves(&mut wire);
+
+    let is_silent = |seconds| wire.is_silent(now + Duration::from_secs(seconds));
+
+    assert_eq!([2, 3].map(is_silent), [false, true]);
 }
 
 #[test]
