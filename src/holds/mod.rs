@@ -81,7 +81,7 @@ impl Holds {
         if table.by_id.len() >= CROWD {
             entry.hold.stagger(rand::rng().random_range(0.0..0.5));
         }
-        let is_stolen = table.thefts.meant(id, entry.token);
+        let is_stolen = table.thefts.meant(id, entry.token, entry.hold.known_since());
         let Table { agenda, awake_by, .. } = &mut *table;
         self.plan(agenda, *awake_by, id, &mut entry);
         let needs_look = Some(entry.hold.known_since()) <= table.unsure_until;
@@ -169,7 +169,7 @@ impl Holds {
 
     fn open(&self, is_meant: impl Fn(&Entry) -> bool) -> Vec<(Text, Text)> {
         let table = self.table();
-        let meant = table.by_id.iter().filter(|(_, entry)| entry.hold.is_open() && is_meant(entry));
+        let meant = table.by_id.iter().filter(|(_, entry)| is_meant(entry) && entry.hold.is_open());
         meant.map(|(id, entry)| (entry.key.clone(), id.clone())).collect()
     }
 
@@ -319,82 +319,4 @@ fn fills_up(count: usize) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use futures_util::FutureExt;
-
-    use super::*;
-    use crate::backend::Handed;
-    use crate::lease::Grant;
-
-    fn add(holds: &Holds, id: &str, ttl: Duration) -> Text {
-        let id: Text = id.into();
-        let grant = Grant { token: Some(2), since: Moment::now(), ttl };
-        let renewal = Renewal { max_hold: None, holder: std::sync::Weak::new(), is_scoped: false };
-        let now = tokio::time::Instant::now();
-        holds.add(&id, Entry::new("key".into(), &grant, now, 0, Some(renewal)));
-        id
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_end_of_a_lease_is_told_on_time_though_its_renewal_has_to_wait_for_others() {
-        let (holds, holder, ttl) = (Holds::default(), Arc::new(()), Duration::from_secs(30));
-        let id = add(&holds, "id", ttl);
-        let holder = Arc::downgrade(&holder);
-        holds.hand_over(&id, Some(Renewal { max_hold: None, holder, is_scoped: false }));
-        let (tell, mut told) = tokio::sync::oneshot::channel();
-        holds.watch(&id, Box::new(|end| tell.send(end).unwrap()));
-        tokio::time::advance(ttl / 2).await;
-        assert_eq!(holds.take_due(0).len(), 0);
-        assert!(told.try_recv().is_err());
-
-        tokio::time::advance(ttl / 2).await;
-        holds.take_due(0);
-
-        assert_eq!(told.try_recv(), Ok(End::Over));
-    }
-
-    #[tokio::test]
-    async fn that_an_earlier_lock_with_the_same_id_was_taken_away_says_nothing_of_this_one() {
-        let holds = Holds::default();
-        let id = add(&holds, "id", Duration::from_secs(30));
-
-        holds.taken_away(&Handed { id: id.clone(), token: 1 });
-
-        assert_eq!(holds.state(&id), State::Held);
-    }
-
-    #[tokio::test]
-    async fn a_lock_that_was_released_by_its_id_before_its_caller_got_it_is_lost() {
-        let holds = Holds::default();
-        holds.released(&"key".into(), &"id".into(), Answer::Done);
-
-        assert_eq!(holds.state(&add(&holds, "id", Duration::from_secs(30))), State::Lost);
-    }
-
-    #[tokio::test]
-    async fn that_a_lock_was_taken_away_is_not_remembered_beside_it() {
-        let holds = Holds::default();
-        let id = add(&holds, "id", Duration::from_secs(30));
-
-        holds.taken_away(&Handed { id: id.clone(), token: 2 });
-
-        assert_eq!(holds.state(&id), State::Lost);
-        assert!(!holds.table().thefts.meant(&id, Some(2)));
-    }
-
-    #[tokio::test]
-    async fn whoever_looks_after_the_locks_is_woken_only_by_one_that_is_due_before_the_next_look() {
-        let holds = Holds::default();
-        let [short, long] = [10, 30].map(Duration::from_secs);
-        assert_eq!(holds.next_due(), None);
-        let first = add(&holds, "first", long);
-        assert!(holds.changed().now_or_never().is_some(), "nothing was due");
-        assert!(holds.next_due().is_some());
-
-        holds.end(&first, End::Released);
-        add(&holds, "second", long);
-        assert!(holds.changed().now_or_never().is_none(), "the look at the first is soon enough");
-        add(&holds, "third", short);
-        assert!(holds.changed().now_or_never().is_some(), "it is due earlier");
-    }
-}
+mod tests;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::{End, Entry, Holds};
+use super::{End, Holds};
 use crate::backend::{Handed, Text, Token};
 use crate::clock::Moment;
 use crate::id_hash::BuildIdHasher;
@@ -39,11 +39,13 @@ impl Holds {
     /// This process has taken `key` from its holders: from those with a token up to `last` for certain. The
     /// others may have got it afterwards, and are looked up.
     pub fn robbed(&self, key: &Text, last: Option<Token>) {
-        let is_older = |entry: &Entry| entry.token.is_some() && entry.token <= last;
-        for (_, id) in self.open(|entry| entry.key == *key && is_older(entry)) {
+        let is_older = |id: &Text| self.token(id).is_some_and(|token| Some(token) <= last);
+        let (older, others): (Vec<_>, Vec<_>) =
+            self.open(|entry| entry.key == *key).into_iter().partition(|(_, id)| is_older(id));
+        for (_, id) in older {
             self.change(&id, |entry, now| entry.hold.not_ours(now));
         }
-        self.look_up_those(|entry| entry.key == *key);
+        self.look_up(others);
     }
 }
 
@@ -66,10 +68,13 @@ impl Thefts {
         self.by_id.insert(id.clone(), (token, now));
     }
 
-    /// Whether the lock with this token, which is about to be added to the holds, was taken away
+    /// Whether the lock with this token, which was `asked` for then and is about to be added to the holds, was taken away
     /// already. Forgets what was noted for its id.
-    pub fn meant(&mut self, id: &Text, token: Option<Token>) -> bool {
-        self.by_id.remove(id).is_some_and(|(taken, _)| taken.is_none() || token == taken)
+    pub fn meant(&mut self, id: &Text, token: Option<Token>, asked: Moment) -> bool {
+        self.by_id.remove(id).is_some_and(|(taken, heard)| match taken {
+            Some(_) => token == taken,
+            None => asked <= heard,
+        })
     }
 }
 
@@ -89,6 +94,6 @@ mod tests {
             assert!(began.elapsed() < Duration::from_secs(20), "only {token}");
         }
 
-        assert!(thefts.meant(&"0".into(), Some(0)));
+        assert!(thefts.meant(&"0".into(), Some(0), Moment::now()));
     }
 }
