@@ -369,3 +369,25 @@ test('a command that the servers lack fails only the call that needs it', async 
 
   assert.equal(await lock.release(), true)
 })
+
+test('managers that are closed while a server is away do not each keep a connection to it', async (t) => {
+  const [away, ...servers] = await startServers(t)
+  const proxy = await startProxy(t, away)
+  proxy.mode = 'hang up'
+  const ids = []
+  while (ids.length < 30) {
+    const locks = manager(t, [proxy, ...servers])
+    const lock = await locks.acquire('a')
+    await lock.release()
+    await locks.close()
+    ids.push(lock.id)
+  }
+  let heard = ''
+  proxy.on('request', (bytes) => (heard += bytes))
+  const before = proxy.connections
+
+  proxy.mode = 'pass'
+
+  await eventually(() => ids.every((id) => heard.includes(id)), 'all releases')
+  assert.ok(proxy.connections - before < 10, `${proxy.connections - before} connections`)
+})

@@ -11,9 +11,10 @@
 //! alone: to undo it later could take away a vote that an extension has counted.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::Duration;
 
 use super::{
@@ -23,6 +24,7 @@ use super::{
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
 use crate::id;
+use crate::mutex::lock;
 use crate::undo::RELEASE_FOR;
 
 mod attempt;
@@ -43,6 +45,11 @@ const LONGEST_SCAN: Duration = Duration::from_secs(600);
 
 /// Why waiters have to poll, and why some calls are refused.
 const NO_QUEUE: &str = "several independent servers have no queue together";
+
+/// The members of all quorums. One that is away outlives its quorum, to be told of releases when it is back, and the next
+/// quorum takes it over: a program may make a manager for each job, and each would go on trying to connect.
+static MEMBERS: LazyLock<Mutex<HashMap<(Settings, usize), Weak<Member<Store>>>>> =
+    LazyLock::new(Mutex::default);
 
 /// Which stores, and how long to wait for one of them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -66,11 +73,21 @@ pub struct Quorum<B: Backend> {
 impl Quorum<Store> {
     /// The stores that `settings` name, for the process with this name; nothing is connected before the first step.
     pub fn open(process: Text, settings: &Settings) -> Result<Self> {
-        let open =
-            |of_one: &OfOne| Ok((of_one.to_string().into(), Store::open(process.clone(), of_one)?));
-        let members: Result<Vec<_>> = settings.members.iter().map(open).collect();
-        let quorum = Quorum::new(members?, settings.node_timeout);
-        Ok(Quorum { process, ..quorum })
+        let mut known = lock(&MEMBERS);
+        known.retain(|_, member| member.strong_count() > 0);
+        let open = |(number, of_one): (usize, &OfOne)| {
+            let known = known.entry((settings.clone(), number)).or_default();
+            if let Some(member) = known.upgrade() {
+                return Ok(member);
+            }
+            let store = Store::open(process.clone(), of_one)?;
+            let member = Arc::new(Member::new(of_one.to_string().into(), store));
+            *known = Arc::downgrade(&member);
+            Ok(member)
+        };
+        let members = settings.members.iter().enumerate().map(open).collect::<Result<_>>()?;
+        let node_timeout = settings.node_timeout;
+        Ok(Quorum { members, node_timeout, process, longest: AtomicU64::new(0) })
     }
 }
 
