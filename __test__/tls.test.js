@@ -111,8 +111,15 @@ const refused = {
   'a certificate of an authority that has expired': () => {
     const authority = selfSigned('outdated', { until: '20210101000000Z' })
     const certificate = signed(dir, 'current', authority, 'serverAuth', 'IP:127.0.0.1')
-    const reason = `the certificate of its authority "redis" is not valid any more, or not yet, ${TODAY}`
+    const reason = `the certificate of its authority "redis", or of one above that, is not valid any more, or not yet, ${TODAY}`
     return { certificate, ca: authority.cert, reason }
+  },
+  'a certificate of an authority that was replaced by one of the same name': () => {
+    const certificate = signed(dir, 'orphan', selfSigned('former'), 'serverAuth', 'IP:127.0.0.1')
+    const reason =
+      'its certificate, or that of an authority above it, is not signed by the authority that is trusted, but by ' +
+      'another of the same name, or with a key or in a way that is too weak'
+    return { certificate, ca: selfSigned('latter').cert, reason }
   },
   'a certificate that is not valid yet': () => {
     const certificate = selfSigned('early', { since: '20490101000000Z' })

@@ -115,7 +115,7 @@ pub fn of_issuer(
             server.not_before
         ),
         CertExpired { .. } | CertNotValidYet { .. } | InvalidCertValidity => format!(
-            "the certificate of its authority {} is not valid any more, or not yet, and it is {now} here",
+            "the certificate of its authority {}, or of one above that, is not valid any more, or not yet, and it is {now} here",
             server.issuer
         ),
         UnknownIssuer | InvalidSignatureForPublicKey if server.is_self_issued() => {
@@ -126,15 +126,15 @@ pub fn of_issuer(
              authority {TO_TRUST}",
             missing(server, others)
         ),
-        InvalidSignatureForPublicKey => format!(
-            "its certificate is not signed by the authority {} that is trusted, but by another of \
-             that name, or with a key or in a way that is too weak",
-            server.issuer
-        ),
+        InvalidSignatureForPublicKey => {
+            "its certificate, or that of an authority above it, is not signed by the authority that is \
+             trusted, but by another of the same name, or with a key or in a way that is too weak"
+                .into()
+        }
         UnsupportedSignatureAlgorithmContext(_)
         | UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
             "its certificate is signed in a way that is not supported: use RSA with 2048 bits or \
-             more (without PSS), ECDSA with P-256 or P-384, or Ed25519, and SHA-256 or SHA-384"
+             more, ECDSA with P-256 or P-384, or Ed25519, and SHA-256 or SHA-384"
                 .into()
         }
         other => format!("its certificate breaks the rules: {}", in_words(other)),
