@@ -100,7 +100,7 @@ function tcp(text, tls, more = []) {
   const path = pathname.replace(/^\//, '')
   if (path && db !== undefined && path !== db) throw problem('it names two databases')
   return {
-    host: decode(hostname),
+    host: decode(hostname).replace(/^\[(.*)\]$/, '$1'),
     port: port || undefined,
     family,
     db: path || db,
