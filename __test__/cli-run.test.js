@@ -256,7 +256,7 @@ test('a lock that cannot be released does not make the command a failure', async
 
   const { code, stderr } = await running
   assert.equal(code, 0)
-  assert.match(stderr, /^dist-lock: a: not released, so it is free within 30 s: /)
+  assert.match(stderr, /^dist-lock: a: may not be released, but is free within 30 s: /)
 })
 
 test('a command that there is not gives 127, one that cannot be run 126, and the lock is free', async (t) => {

@@ -198,7 +198,7 @@ test('a signal after the command has ended ends the wait for a Redis that says n
   assert.equal(code, 3)
   assert.match(
     stderr,
-    /^dist-lock: a: not released, so it is free within 30 s: Redis has not answered$/m,
+    /^dist-lock: a: may not be released, but is free within 30 s: Redis has not answered$/m,
   )
 })
 
@@ -212,7 +212,7 @@ test('a signal that ends the command ends the wait for a Redis that says nothing
 
   const { code, stderr } = await running
   assert.equal(code, 15)
-  assert.match(stderr, /: not released, so it is free within 30 s: Redis has not answered$/m)
+  assert.match(stderr, /: may not be released, but is free within 30 s: Redis has not answered$/m)
 })
 
 test('after a signal that only asks for a reload, it waits for a slow Redis as ever', async (t) => {

@@ -16,7 +16,7 @@ const summary = 'say whether locks are safe with this Redis'
 const help = `Usage: dist-lock doctor [options]
 
 Connects as your program would, takes and releases a few locks of its own, asks Redis about itself,
-and says what is fine, what is not, and what to do about it. Changes nothing.
+and says what is fine, what is not, and what to do about it. Leaves only the counter of tokens.
 
 Examples:
   dist-lock doctor --url redis://redis.internal:6379

@@ -315,7 +315,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
     else tell('released', {}, 'released')
   } catch (error) {
     const { text } = explain(error)
-    const what = isKept ? 'not kept for --min-hold, so it may be' : 'not released, so it is'
+    const what = isKept ? 'not kept for --min-hold, so it may be' : 'may not be released, but is'
     const message = `${what} free within ${inWords(ttl)}: ${text}`
     tell('not-released', { code: error.code, message: text }, message, 'trouble')
   }
