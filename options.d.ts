@@ -135,8 +135,8 @@ export interface AcquireOptions extends Pick<
 
   /**
    * How long to try, in milliseconds. The call ends on time whatever Redis does: with `false` if the lock was
-   * taken, with an error if Redis did not answer. 0 tries once, however long the answer takes: if Redis is down,
-   * that is `connectTimeout`.
+   * taken, with an error if Redis did not answer, or the event loop was too busy to read the answer. 0 tries once,
+   * however long the answer takes: if Redis is down, that is `connectTimeout`.
    * Otherwise, allow for two round trips at least. Whichever of `timeout` and `maxRetries` ends first counts.
    * @default Infinity
    */

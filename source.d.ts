@@ -35,6 +35,10 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * needed, so they may change until then. While the client is closed, so is the manager; but running requests keep their
  * locks until their callbacks end.
  *
+ * Put the database and the login into the client's options. Of what was called before `distLock()`, these cannot be seen: a
+ * `select()` on `redis` 4 and 5 before 5.12, a raw `SELECT` on `redis` 4 to 6, an `auth()` there and on `ioredis`; and on `redis` 4
+ * to 6, any that is still under way. Locks would go to another database than the client's commands.
+ *
  * Give `redis` clients of different servers or databases their own options, each with its own `socket`, also in
  * `duplicate({ url, socket })`. They write the address of a `url` into that object, and the locks of one could go where the other's do.
  *

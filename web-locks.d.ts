@@ -48,7 +48,8 @@ export interface WebLocks {
    *
    * The names are found first, with `SCAN`, so one that is first taken during the query may be missing. A query may
    * overtake a request of this manager that Redis has not answered yet. It then lists that request as waiting, or not at
-   * all if it has `ifAvailable`. If its lock is stolen meanwhile, it may be listed so until it hears of that.
+   * all if it has `ifAvailable`. If its lock is stolen meanwhile, it may be listed so until it hears of that; and if it takes
+   * more than 100 ms to hear that it has the lock, both as holding and as waiting.
    *
    * Up to 500 names of a server, or of one slot of a Cluster, are read at one moment if they have up to 500 waiters in
    * all. More are read in parts, so that others need not wait for long. Each name is still read at one moment, except
