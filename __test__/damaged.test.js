@@ -1,6 +1,6 @@
 'use strict'
 
-// Locks in whose data somebody else has written.
+// Locks in whose data somebody else has written, and data of others among locks.
 
 const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
@@ -49,4 +49,37 @@ test('a share that cannot be read is held as long as its lock, or until that is 
   assert.match((await ask('ls')).stdout, /^bad +shared +\(damaged\) +– +\d+(\.\d)? s +0$/m)
   assert.equal((await ask('release', 'bad')).stdout, 'released bad, which (damaged) held\n')
   assert.ok(await locks.acquire('bad', { timeout: 0 }))
+})
+
+test('a record of another program stays as it is, though its fields are called as those of a lock', async () => {
+  const names = ['id', 'owner', 'capacity', 'ends', 'queued']
+  const records = Array.from({ length: 2 ** names.length }, (_, some) => ({
+    name: `record-${some}`,
+    fields: ['title', ...names.filter((_, at) => some & (1 << at))].flatMap((name) => [name, '2']),
+  }))
+  for (const { name, fields } of records) await redis.command('HSET', `lock:${name}`, ...fields)
+
+  const { held } = await locks.query()
+  for (const { name, fields } of records) {
+    await locks.getAcquiredLock(name)
+    const answers = await Promise.all([
+      locks.acquire(name, { maxRetries: 1, retryDelay: 5 }),
+      locks.acquire(name, { timeout: 0, mode: 'shared' }),
+      locks.acquire([name, 'free'], { timeout: 0 }),
+      locks.extendLock(name, 'other', 1000),
+      locks.releaseLock(name, 'other'),
+    ])
+
+    assert.deepEqual(answers, Array(5).fill(false), name)
+    assert.deepEqual(await redis.command('HGETALL', `lock:${name}`), fields)
+  }
+  assert.equal(held.length, records.length)
+})
+
+test('a lock whose key begins like that of a queue is listed', async () => {
+  const beside = distLock(redis.url, { keyPrefix: 'dist-lock:' })
+
+  const { held } = await beside.request('queue:mails', () => beside.query())
+
+  assert.equal(held[0]?.name, 'queue:mails')
 })

@@ -7,7 +7,7 @@ const { List, Query } = require('../questions.js')
 const { decode, encode } = require('./name.js')
 
 /** The keys that lie beside those of locks: found, too, if the names of locks have no prefix. */
-const SIDE_KEY = /^dist-lock:(?:fence$|fence:\{|queue:)/
+const SIDE_KEY = /^dist-lock:(?:fence$|fence:\{|queue:[{#:?])/
 
 /** How long a request may take to hear of its lock after a query has, in milliseconds. */
 const MOMENT = 100

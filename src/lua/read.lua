@@ -3,6 +3,6 @@
 --   is missing
 local function read(lock)
   local id, owner, token, capacity = unpack(call('HMGET', lock, 'id', 'owner', 'fence', 'capacity'))
-  if capacity then return queued().read(lock) end
+  if token and capacity then return queued().read(lock) end
   return { id, owner, token, call('PTTL', lock), false }
 end

@@ -52,7 +52,7 @@ function steps.list(lock, queue, after)
   if is_foreign(fields) then fields = {} end
   local id, owner, token, shared = unpack(fields)
   local holders, waiters, alive = {}, {}, {}
-  if shared then
+  if token and shared then
     local kind, _, _, _, capacity = look(lock)
     if capacity then
       holders = shares_of(lock, capacity)

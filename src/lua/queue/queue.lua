@@ -67,7 +67,8 @@ local function look(lock)
   local fields = redis.pcall('HMGET', lock, 'id', 'fence', 'queued', 'capacity', 'ends')
   if is_foreign(fields) then return FOREIGN, '' end
   local id, fence, queued, capacity, ends = unpack(fields)
-  if capacity and not forget_ended(lock, ends) then return FREE, '' end
+  -- Without a token, it is somebody's data, in which a field may have any name.
+  if fence and capacity and not forget_ended(lock, ends) then return FREE, '' end
   if fence then return OURS, id or '', fence, tonumber(queued), tonumber(capacity) end
   if id or call('EXISTS', lock) == 1 then return FOREIGN, id or '' end
   return FREE, ''
