@@ -94,11 +94,11 @@ for (const [what, input, expected] of [
     { url: 'redis://ada:pw@one:7000/3' },
     { username: 'ada', password: 'pw', db: 3 },
   ],
-  [
-    'redis 5, which has written the address of an IPv6 URL into them',
-    { url: 'redis://[::1]:7000', socket: { host: '::1', port: 7000 } },
+  ...['::1', '[::1]'].map((host) => [
+    `redis, which has written the address of its URL into them as ${host},`,
+    { url: 'redis://[::1]:7000', socket: { host, port: 7000 } },
     { host: '::1' },
-  ],
+  ]),
   ['redis: a URL object', { url: new URL('redis://one:7000') }],
   [
     'BullMQ',

@@ -1,7 +1,7 @@
 'use strict'
 
 const net = require('node:net')
-const { unquoted } = require('./clients/url.js')
+const { unbracketed, unquoted } = require('./clients/url.js')
 const { loginAmong, startupNodes } = require('./cluster.js')
 const { Guarded, shown } = require('./guarded.js')
 const { tlsSettings } = require('./tls.js')
@@ -94,7 +94,7 @@ function mustBeGiven(setting, value) {
 
 /** A name or an address; not a whole URL, whose password would be looked up as a name, and shown. */
 function hostName(value) {
-  const name = unquoted(value).replace(/^\[(.*)\]$/, '$1')
+  const name = unbracketed(unquoted(value))
   mustBeGiven('host', name)
   if (net.isIP(name) || /^[\p{L}\p{M}\p{N}_.-]+$/u.test(name)) return name
   throw new TypeError(`${HOST}; got ${insteadOfHost(name)}`)

@@ -82,7 +82,8 @@ function saidBy(address, settings) {
   const said = readUrl(address)
   for (const name in said) if (!said[name] && name !== 'memory') delete said[name]
   const addresses = ['host', 'path', 'sentinels', 'cluster']
-  const other = addresses.find((name) => settings[name] && settings[name] !== said[name])
+  const differs = (name) => url.unbracketed(settings[name]) !== url.unbracketed(said[name])
+  const other = addresses.find((name) => settings[name] && differs(name))
   const isElsewhere = said.port && settings.port && Number(said.port) !== Number(settings.port)
   if (other || isElsewhere) {
     throw new TypeError(

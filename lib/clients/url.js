@@ -14,6 +14,7 @@ const { shownName } = require('../guarded.js')
 module.exports = {
   is: (input) => typeof input === 'string' || isUrl(input),
   read: (input) => parse(typeof input === 'string' ? input : input?.href),
+  unbracketed,
   unquoted,
 }
 
@@ -50,6 +51,11 @@ const SEVERAL = /[\s,;]["']?(?:redis|valkey)s?(?:\+\w+)?:\/\//i
 function unquoted(text) {
   const [, , inner] = /^\s*(["'])(.*)\1\s*$/s.exec(text) ?? []
   return (inner ?? text).trim()
+}
+
+/** An IPv6 address is the same with and without the brackets that it has in a URL. */
+function unbracketed(host) {
+  return typeof host === 'string' ? host.replace(/^\[(.*)\]$/, '$1') : host
 }
 
 /** `URL` allows only one host, so each is parsed in a URL of its own. */
@@ -100,7 +106,7 @@ function tcp(text, tls, more = []) {
   const path = pathname.replace(/^\//, '')
   if (path && db !== undefined && path !== db) throw problem('it names two databases')
   return {
-    host: decode(hostname).replace(/^\[(.*)\]$/, '$1'),
+    host: decode(hostname),
     port: port || undefined,
     family,
     db: path || db,
