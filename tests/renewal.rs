@@ -62,6 +62,21 @@ async fn a_renewal_that_fails_is_tried_again_less_and_less_often() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lock_survives_an_outage_that_ends_just_before_its_lease() {
+    for ttl in (2..=30).map(seconds) {
+        let process = Process::new();
+        let id = process.take(ttl, process.renewal(None)).await;
+        process.store.set_always(Fate::NotSent);
+
+        sleep(lease(ttl) - milliseconds(80)).await;
+        process.store.set_always(Fate::Answered);
+        sleep(seconds(1)).await;
+
+        assert_eq!(process.state(&id), State::Held, "{ttl:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn renewals_that_fail_until_the_lease_is_over_end_it_then_and_not_later() {
     let process = Process::new();
     let taken = Instant::now();

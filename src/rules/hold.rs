@@ -329,7 +329,9 @@ impl Hold {
         }
         if !answer.is_done() && step.purpose != Purpose::Extends {
             let pause = self.failed.map_or(FIRST_PAUSE, |(pause, _)| 2 * pause).min(LONGEST_PAUSE);
-            self.failed = Some((pause, now + pause.min(self.ttl / 8)));
+            // Towards the end of the lease, the tries come closer again: the store may be back just in time.
+            let longest = ((self.valid_until() - now) / 3).max(FIRST_PAUSE).min(self.ttl / 8);
+            self.failed = Some((pause, now + pause.min(longest)));
         }
         self.is_held(now)
     }
