@@ -163,7 +163,8 @@ impl Sentinel {
     }
 
     async fn ask(&self, sentinel: Endpoint, listens: bool) -> Result<(Nominee, Pushes)> {
-        let replaced = lock(&self.replaced).get(&sentinel).map(|(old, _)| old.clone());
+        // While we listen, we miss nothing; and behind one address, another sentinel may answer that knows less.
+        let replaced = lock(&self.replaced).get(&sentinel).filter(|_| listens).cloned();
         let mut stream = self.transport.open(&sentinel).await?;
         let mut then = Pipeline::new();
         then.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.settings.name);
@@ -193,7 +194,7 @@ impl Sentinel {
         match &primary {
             None => drop(lock(&self.named).remove(&sentinel)),
             // It cannot be behind what it has announced itself, so we have missed the failover back.
-            Some(old) if primary == replaced => self.is_back(old),
+            Some(back) if replaced.is_some_and(|(old, _)| old == *back) => self.is_back(back),
             Some(_) => {}
         }
         let primary = primary.filter(|primary| !self.is_replaced(primary));

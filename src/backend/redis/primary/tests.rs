@@ -129,7 +129,7 @@ async fn a_sentinel_that_has_not_heard_yet_does_not_lead_back_to_the_old_primary
     first.announce.notify_one();
     timeout(LIMIT, left.until()).await.unwrap();
 
-    first.has_forgotten.store(true, Ordering::SeqCst);
+    // Neither has heard of it in this test, as if others answered at their addresses.
     let found = primary.find().await.unwrap();
     assert_eq!(found.endpoint, at(NEW));
     drop(found);
@@ -138,13 +138,15 @@ async fn a_sentinel_that_has_not_heard_yet_does_not_lead_back_to_the_old_primary
 }
 
 #[tokio::test]
-async fn a_sentinel_that_has_announced_a_new_primary_is_believed_if_it_names_the_old_one_again() {
-    let fake = Arc::new(Fake { at_once: true, ..Fake::default() });
-    let primary = primary(vec![fake.start().await]);
-    let mut left = use_it(&primary, primary.find().await.unwrap());
-    timeout(LIMIT, left.until()).await.unwrap();
+async fn a_failover_back_that_was_missed_is_believed_of_a_sentinel_that_announced_the_first() {
+    let [one, other] = [(); 2].map(|()| Arc::<Fake>::default());
+    let [one, other] = [one.start().await, other.start().await];
+    let Primary::Named(named, _) = primary(vec![one.clone(), other.clone()]) else { panic!() };
+    let news = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
+    named.sentinel.announced(&one, news.as_bytes());
 
-    assert_eq!(primary.find().await.unwrap().endpoint, at(OLD));
+    assert!(named.sentinel.listen(&other).await.is_err(), "it may not have heard of the first");
+    assert_eq!(named.sentinel.listen(&one).await.unwrap().0.endpoint, at(OLD));
 }
 
 #[tokio::test]
