@@ -4,7 +4,7 @@
 //! missed**, or another server has taken over: also a lock that was granted before that, and is added
 //! afterwards. Locks of one key are looked up together, since a thousand may share it.
 
-use super::{End, Entry, Holds, OnEnd};
+use super::{End, Holds, OnEnd};
 use crate::backend::Text;
 use crate::clock::Moment;
 
@@ -31,17 +31,12 @@ impl Holds {
         left.collect()
     }
 
-    /// These of the locks that are held may have been taken away unnoticed.
-    pub fn look_up_those(&self, is_meant: impl Fn(&Entry) -> bool) {
-        self.look_up(self.open(is_meant));
-    }
-
     /// Whatever was granted `until` then may have been lost unnoticed, be it held already or about to be.
     pub fn may_be_lost(&self, until: Moment) {
         let mut table = self.table();
         table.unsure_until = table.unsure_until.max(Some(until));
         drop(table);
-        self.look_up_those(|entry| entry.hold.known_since() <= until);
+        self.look_up(self.open(|entry| entry.hold.known_since() <= until));
     }
 
     pub(super) fn look_up(&self, locks: impl IntoIterator<Item = (Text, Text)>) {

@@ -1,7 +1,6 @@
 //! The ways to one server: the tokio thread's own connection, and the direct link of the only thread that
 //! makes calls.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -21,16 +20,21 @@ use crate::mutex::lock;
 pub struct Connection {
     /// The tokio thread's own.
     pub background: Arc<Background>,
-    directs: Mutex<Vec<Weak<Direct>>>,
-    /// Whether a second thread has used it. Written only while `directs` is locked.
-    is_shared: AtomicBool,
+    directs: Mutex<Directs>,
+}
+
+#[derive(Debug, Default)]
+struct Directs {
+    links: Vec<Weak<Direct>>,
+    /// Whether a second thread has come.
+    is_shared: bool,
 }
 
 impl Connection {
     /// Connections that `opener` opens.
     pub fn new(opener: Arc<Opener>) -> Self {
         let background = Arc::new(Background::new(opener));
-        Connection { background, directs: Mutex::default(), is_shared: AtomicBool::new(false) }
+        Connection { background, directs: Mutex::default() }
     }
 
     /// Sends `step` now, and returns a future of the server's reply.
@@ -72,15 +76,15 @@ impl Connection {
             return None;
         }
         let mut directs = lock(&self.directs);
-        directs.retain(|direct| direct.strong_count() > 0);
-        let links: Vec<_> = directs.iter().filter_map(Weak::upgrade).collect();
-        let is_second = links.iter().any(|link| !link.is_of_caller());
-        if self.is_shared.fetch_or(is_second, Ordering::Relaxed) || is_second {
+        directs.links.retain(|link| link.strong_count() > 0);
+        let links: Vec<_> = directs.links.iter().filter_map(Weak::upgrade).collect();
+        directs.is_shared |= links.iter().any(|link| !link.is_of_caller());
+        if directs.is_shared {
             links.iter().for_each(|link| link.give_way());
             return None;
         }
         let direct = Direct::new(self.background.clone(), opened, ear);
-        directs.push(Arc::downgrade(&direct));
+        directs.links.push(Arc::downgrade(&direct));
         Some(direct)
     }
 
@@ -104,6 +108,6 @@ impl Connection {
 
     fn directs(&self, are_meant: impl Fn(&Direct) -> bool) -> Vec<Arc<Direct>> {
         let directs = lock(&self.directs);
-        directs.iter().filter_map(Weak::upgrade).filter(|direct| are_meant(direct)).collect()
+        directs.links.iter().filter_map(Weak::upgrade).filter(|direct| are_meant(direct)).collect()
     }
 }
