@@ -231,7 +231,7 @@ test('a command that ended after its lock was gone is not passed off as guarded'
   // It may just have been looked for when it was deleted.
   assert.match(
     stderr,
-    /the lock (was gone before the command had ended|is lost: Redis does not know)/,
+    /the lock (was gone, perhaps before the command had ended|is lost: Redis does not know)/,
   )
 })
 

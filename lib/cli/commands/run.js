@@ -301,7 +301,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
     // Only this first answer tells of the command's time, unless it is so late that the lock may have expired since.
     const isLate = certain > 0 && performance.now() - ended >= certain
     if (!isHeld && !isLate) {
-      tell('lost', {}, 'the lock was gone before the command had ended', 'trouble')
+      tell('lost', {}, 'the lock was gone, perhaps before the command had ended', 'trouble')
       return true
     }
     if (isHeld && isKept) await inTime(lastsUntil(lock, ended + left))
