@@ -32,8 +32,8 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * as settings.
  *
  * The server, database, credentials, TLS settings and key prefix of a client are read when they are
- * needed, so they may change until then. While the client is closed, so is the manager; but running requests keep their
- * locks until their callbacks end.
+ * needed, so they may change until then; but to change a list of nodes or a `natMap`, replace it. While the client is
+ * closed, so is the manager; but running requests keep their locks until their callbacks end.
  *
  * Put the database and the login into the client's options. Of what was called before `distLock()`, these cannot be seen: a
  * `select()` on `redis` 4 and 5 before 5.12, a raw `SELECT` on `redis` 4 to 6, an `auth()` there and on `ioredis`; and on `redis` 4
