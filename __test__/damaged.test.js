@@ -52,7 +52,7 @@ test('a share that cannot be read is held as long as its lock, or until that is 
 })
 
 test('a record of another program stays as it is, though its fields are called as those of a lock', async () => {
-  const names = ['id', 'owner', 'capacity', 'ends', 'queued']
+  const names = ['id', 'owner', 'capacity', 'ends', 'queued', 'fence']
   const records = Array.from({ length: 2 ** names.length }, (_, some) => ({
     name: `record-${some}`,
     fields: ['title', ...names.filter((_, at) => some & (1 << at))].flatMap((name) => [name, '2']),
@@ -71,7 +71,10 @@ test('a record of another program stays as it is, though its fields are called a
     ])
 
     assert.deepEqual(answers, Array(5).fill(false), name)
-    assert.deepEqual(await redis.command('HGETALL', `lock:${name}`), fields)
+    // With these two, it cannot be told from a lock, and a waiter leaves its mark.
+    const isLike = fields.includes('id') && fields.includes('fence')
+    const found = await redis.command('HGETALL', `lock:${name}`)
+    assert.deepEqual(isLike ? found.slice(0, fields.length) : found, fields)
   }
   assert.equal(held.length, records.length)
 })

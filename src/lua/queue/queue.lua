@@ -67,9 +67,13 @@ local function look(lock)
   local fields = redis.pcall('HMGET', lock, 'id', 'fence', 'queued', 'capacity', 'ends')
   if is_foreign(fields) then return FOREIGN, '' end
   local id, fence, queued, capacity, ends = unpack(fields)
-  -- Without a token, it is somebody's data, in which a field may have any name.
-  if fence and capacity and not forget_ended(lock, ends) then return FREE, '' end
-  if fence then return OURS, id or '', fence, tonumber(queued), tonumber(capacity) end
+  -- Without a token and a holder, it is somebody's data, in which a field may have any name.
+  local is_held = id
+  if fence and capacity then
+    is_held = forget_ended(lock, ends)
+    if is_held == false then return FREE, '' end
+  end
+  if fence and is_held then return OURS, id or '', fence, tonumber(queued), tonumber(capacity) end
   if id or call('EXISTS', lock) == 1 then return FOREIGN, id or '' end
   return FREE, ''
 end

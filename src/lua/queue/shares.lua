@@ -42,18 +42,19 @@ end
 
 -- Forget the shares that have ended. A server that is full or a replica refuses to write that down,
 -- and then the next to look goes through them again.
--- returns false if none is left, and the lock is free
+-- returns false if none is left, and the lock is free | nil: it has no shares, so it is no lock
 local function forget_ended(lock, ends)
   if (tonumber(ends) or 0) > now() then return true end
-  local earliest, count = math.huge, 0
+  local earliest, count, over = math.huge, 0
   for id, share in each_share(lock) do
-    local over = end_of(share)
+    over = end_of(share)
     if over <= now() then
       redis.pcall('HDEL', lock, '=' .. id)
     else
       earliest, count = math.min(earliest, over), count + 1
     end
   end
+  if not over then return end
   if count == 0 then
     redis.pcall('DEL', lock)
     return false
