@@ -18,7 +18,9 @@ const ROOT = join(__dirname, '..')
 const redis = sharedRedis()
 
 const page = readFileSync(join(ROOT, 'docs/guide.md'), 'utf8')
-const [addColumn, guarded] = [...page.matchAll(/```sql\n(.*?)\n```/gs)].map(([, code]) => code)
+const [addColumn, reads, writes] = [...page.matchAll(/```sql\n(.*?)\n```/gs)].map(
+  ([, code]) => code,
+)
 
 /** A table that was in use before it got its column for tokens. */
 async function openAccounts() {
@@ -30,33 +32,33 @@ async function openAccounts() {
   return database
 }
 
-/** Two holders each add 10 to a balance; the first is paused until its lock is over. */
-async function addTwice(statement) {
+/** Two holders each add 10 to a balance; the first is paused until the other has read. Returns whose writes count. */
+async function addTwice(reading) {
   const database = await openAccounts()
-  const balance = () => database.exec('SELECT balance FROM accounts')[0].values[0][0]
-  const write = (value, token) => {
-    database.run(statement, [value, token, 42])
+  const read = ({ fencingToken }) => database.exec(reading, [fencingToken, 42])[0].values[0][0]
+  const write = ({ fencingToken }, value) => {
+    database.run(writes, [fencingToken, value, 42])
     return database.getRowsModified() === 1
   }
   const locks = distLock(`redis://127.0.0.1:${redis.port}`)
 
   const paused = await locks.acquire('account', { ttl: 100 })
-  const seen = balance()
+  const seen = read(paused)
   const other = await locks.acquire('account')
-  assert.ok(write(balance() + 10, other.fencingToken))
-  const accepted = write(seen + 10, paused.fencingToken)
+  const seenByOther = read(other)
+  const accepted = { paused: write(paused, seen + 10), other: write(other, seenByOther + 10) }
   await locks.close({ release: true })
-  return { accepted, balance: balance() }
+  return accepted
 }
 
-test('the statement in the guide refuses the write of a holder that was paused', async () => {
-  assert.deepEqual(await addTwice(guarded), { accepted: false, balance: 10 })
+test('the statements in the guide refuse the write of a holder that was paused', async () => {
+  assert.deepEqual(await addTwice(reads), { paused: false, other: true })
 })
 
-test('the same statement without the token loses the other update', async () => {
-  const unguarded = 'UPDATE accounts SET balance = $1, fence = $2 WHERE id = $3'
+test('with a read that does not note the token, both write, and one update is lost', async () => {
+  const plain = 'SELECT balance FROM accounts WHERE $1 AND id = $2'
 
-  assert.deepEqual(await addTwice(unguarded), { accepted: true, balance: 10 })
+  assert.deepEqual(await addTwice(plain), { paused: true, other: true })
 })
 
 test('a holder that was not overtaken may write as often as it likes', async () => {
@@ -65,7 +67,7 @@ test('a holder that was not overtaken may write as often as it likes', async () 
   const lock = await locks.acquire('account')
 
   for (const balance of [1, 2]) {
-    database.run(guarded, [balance, lock.fencingToken, 42])
+    database.run(writes, [lock.fencingToken, balance, 42])
     assert.equal(database.getRowsModified(), 1)
   }
   await locks.close({ release: true })

@@ -1,40 +1,44 @@
 'use strict'
 
 // A holder is paused until its lock is over, wakes up, and writes. No lock can stop that write, but the
-// resource can, if the write includes the fencing token. Runs on the Redis at REDIS_URL; needs `npm install` in
+// resource can, if reads and writes include the fencing token. Runs on the Redis at REDIS_URL; needs `npm install` in
 // the repository.
 
 const { createClient } = require('redis-5') // elsewhere: require('redis')
 const distLock = require('../index.js') // elsewhere: require('dist-lock')
 
-/** Writes a value, unless the holder of a newer lock has already written. */
-const GUARDED_SET = `
-  if tonumber(redis.call('HGET', KEYS[1], 'fence') or 0) > tonumber(ARGV[2]) then return 0 end
-  redis.call('HSET', KEYS[1], 'value', ARGV[1], 'fence', ARGV[2])
-  return 1
+/** Notes the token and returns the value, after writing one if there is one; unless the holder of a newer lock was there. */
+const GUARDED = `
+  if tonumber(redis.call('HGET', KEYS[1], 'token') or 0) > tonumber(ARGV[1]) then return false end
+  redis.call('HSET', KEYS[1], 'token', ARGV[1])
+  if ARGV[2] then redis.call('HSET', KEYS[1], 'value', ARGV[2]) end
+  return redis.call('HGET', KEYS[1], 'value') or ''
 `
 
 /** Two workers add 1 to a counter, and the first is paused between reading and writing. */
-async function addTwice(redis, locks, counter, write) {
+async function addTwice(redis, locks, counter, access) {
   await redis.del(counter)
-  const read = async () => Number((await redis.hGet(counter, 'value')) ?? 0)
+  const read = async (lock) => Number(await access(counter, lock))
+  const write = (lock, value) => access(counter, lock, String(value))
 
   const paused = await locks.acquire(counter, { ttl: 200 })
-  const seen = await read()
+  const seen = await read(paused)
   // Here the first worker is paused: by garbage collection, a suspended machine, a slow disk.
 
   const other = await locks.acquire(counter)
-  await write(counter, (await read()) + 1, other.fencingToken)
-  await other.release()
-
+  const seenByOther = await read(other)
   // The paused worker continues. Checking `paused.state` here would reveal the loss, but it could just as
   // well be paused after that check.
-  if (await write(counter, seen + 1, paused.fencingToken)) return read()
+  const isRefused = (await write(paused, seen + 1)) === null
+  await write(other, seenByOther + 1)
+  await other.release()
 
-  const again = await locks.acquire(counter)
-  await write(counter, (await read()) + 1, again.fencingToken)
-  await again.release()
-  return read()
+  if (isRefused) {
+    const again = await locks.acquire(counter)
+    await write(again, (await read(again)) + 1)
+    await again.release()
+  }
+  return Number(await redis.hGet(counter, 'value'))
 }
 
 async function main() {
@@ -42,14 +46,10 @@ async function main() {
   const redis = await createClient({ url }).connect()
   const locks = distLock(url)
 
-  const unguarded = (key, value) => redis.hSet(key, 'value', value).then(() => true)
-  const guarded = async (key, value, token) => {
-    const done = await redis.eval(GUARDED_SET, {
-      keys: [key],
-      arguments: [String(value), String(token)],
-    })
-    return done === 1
-  }
+  const unguarded = (key, _lock, value) =>
+    value === undefined ? redis.hGet(key, 'value') : redis.hSet(key, 'value', value)
+  const guarded = (key, { fencingToken }, ...value) =>
+    redis.eval(GUARDED, { keys: [key], arguments: [String(fencingToken), ...value] })
   const without = await addTwice(redis, locks, 'counter:unguarded', unguarded)
   console.log(`without the token: 1 + 1 = ${without}, an update was lost`)
   const withToken = await addTwice(redis, locks, 'counter:guarded', guarded)
