@@ -144,6 +144,14 @@ test('a user with the rights of the second line can lock and wait', async () => 
   await assertLocks(locks)
 })
 
+test('a user with those rights is told that a lock is not theirs which others share', async () => {
+  const locks = await locksOf(WITHOUT)
+  await distLock(redis.url).acquire('shared by others', { mode: 'shared' })
+
+  assert.equal(await locks.extendLock('shared by others', 'former', 1000), false)
+  assert.equal(await locks.releaseLock('shared by others', 'former'), false)
+})
+
 test('for a user with those rights, a server whose writes are paused is not taken for stuck', async () => {
   const locks = await locksOf(WITHOUT)
   await (await locks.acquire('paused')).release()

@@ -11,5 +11,5 @@ local function extend(key, id, ttl, renews)
     return expires == 0 and 1 or expires
   end
   if holder then return holder.err and holder or 0 end
-  return refuse_share(key)
+  return refuse_share(key, id)
 end
