@@ -6,6 +6,7 @@ const assert = require('node:assert/strict')
 const { after, afterEach, before, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { startCluster } = require('./support/cluster.js')
+const { managerFor } = require('./support/manager.js')
 const { eventually } = require('./support/outcome.js')
 
 let cluster
@@ -237,4 +238,23 @@ test('slots that are moved to and fro while many take turns never give one lock 
   }
   isOver = true
   await Promise.all(all)
+})
+
+test('without a queue, an acquire right behind a release gets its lock while the slot is moved', async (t) => {
+  const rights =
+    '-@all +eval +evalsha +exists +hmset +pexpire +hget +hmget +del +cluster|slots +asking'
+  for (const node of cluster.nodes) {
+    await node.command('ACL', 'SETUSER', 'few', 'on', '>pw', '~lock:*', ...rights.split(' '))
+  }
+  const locks = managerFor(t, { ...cluster.source, username: 'few', password: 'pw' })
+  const [name] = await cluster.namesOn([cluster.primaries[0]], 'lock:few')
+  const held = await locks.acquire(`few${name}`)
+  const move = await cluster.beginMove(held.key, cluster.spares[0])
+
+  const [isReleased, next] = await Promise.all([held.release(), locks.acquire(`few${name}`)])
+
+  assert.deepEqual([isReleased, await next.release()], [true, true])
+  await move.moveKeys()
+  await move.end()
+  await cluster.move(held.key, cluster.primaries[0])
 })

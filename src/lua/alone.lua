@@ -9,9 +9,7 @@ for number = 1, #KEYS do
   local key, step, answer = KEYS[number], ARGV[at], 0
   local holder = redis.pcall('HMGET', key, 'id', 'owner', 'fence', 'capacity')
   if holder.err then
-    -- An earlier step has deleted the key, so that this node takes it for moved.
-    local is_gone = string.find(holder.err, 'non local key', 1, true)
-    answer = is_gone and { err = 'TRYAGAIN The slot of a lock that was just released is being moved' } or holder
+    answer = holder
   elseif step == 'beat' then
     local id, _, token, capacity = unpack(holder)
     if id or capacity then

@@ -41,6 +41,10 @@ fn refusal(error: &ServerError) -> Error {
         _ if message.contains("while the cluster is down") => {
             Error::Redis { code: "CLUSTERDOWN".into(), message: message.to_owned() }
         }
+        // An earlier step of the script has deleted the key of a slot that is being moved, so the node takes it for gone.
+        _ if message.contains("non local key") => {
+            Error::Redis { code: "TRYAGAIN".into(), message: message.to_owned() }
+        }
         code => Error::Redis { code: code.to_owned(), message: message.to_owned() },
     }
 }
