@@ -223,3 +223,17 @@ async fn a_lock_whose_extension_beyond_the_longest_hold_was_missed_is_renewed_un
         assert!(process.believes(&id) && process.has(&id).await, "{left} ms were left");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_found_though_thousands_of_other_locks_cannot_be_looked_up() {
+    let process = Process::new();
+    process.take_others(3000).await;
+    let id = process.take(TTL, None).await;
+    process.store.memory().clone().client().release(&KEY.into(), &id).await.unwrap();
+    process.store.cut_off(" of 3000".into());
+
+    process.store.moves();
+    sleep(seconds(1)).await;
+
+    assert_eq!(process.state(&id), State::Lost);
+}

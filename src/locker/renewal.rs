@@ -7,7 +7,7 @@
 //! event loop does not stop it. It looks at the clock once a second, because timers stand still
 //! while the machine sleeps, and the lease's clock does not.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -39,6 +39,8 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
     let mut pace = Pace::default();
     let mut told = FuturesUnordered::new();
     let mut looks = FuturesUnordered::new();
+    // They come last: those for a node that is down must not keep the others waiting.
+    let mut failed_looks = VecDeque::new();
     loop {
         loop {
             let due = holds.take_due(pace.room().min(TOGETHER));
@@ -50,7 +52,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
             told.push(Together { number, renewals: renewals.collect() }.some_answered());
         }
         while looks.len() < MOST_LOOKS
-            && let Some(to_look_up) = holds.next_to_look_up()
+            && let Some(to_look_up) = holds.next_to_look_up().or_else(|| failed_looks.pop_front())
         {
             looks.push(look_up(&holds, waiting.backend(), to_look_up));
         }
@@ -63,7 +65,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
                 waiting.release_again();
             }
             until = waiting.subscription.missed() => holds.may_be_lost(until),
-            Some(()) = looks.next() => {}
+            Some(failed) = looks.next() => failed_looks.extend(failed),
             Some(together) = told.next() => {
                 pace.answered(together.number, together.renewals.len());
                 if !together.renewals.is_empty() {
@@ -114,24 +116,26 @@ async fn renew<B: Backend>(holds: &Holds, waiting: &Arc<Waiting<B>>, due: Due) {
     let _ = extending.to(lasts).await;
 }
 
-/// Tells the holds with these ids what the store knows of them, unless their leases end before it answers.
-async fn look_up<B: Backend>(holds: &Holds, backend: &B, (key, ids): (Text, Vec<Text>)) {
-    while ids.iter().any(|id| holds.lease(id).is_some_and(|left| !left.is_zero())) {
-        let looking = |id| Some((id, holds.of(&key, id, |hold, now| hold.looking(now))?));
-        let looks: Vec<_> = ids.iter().filter_map(looking).collect();
-        let Ok(holders) = holders(backend, &key).await else {
-            sleep(BETWEEN_LOOKS).await;
-            continue;
-        };
-        for (id, look) in looks {
-            holds.of(&key, id, |hold, now| match holders.get(&**id) {
-                Some(Some(left)) => hold.seen(look, *left, now),
-                Some(None) => {}
-                None => hold.not_ours(now),
-            });
-        }
-        return;
+/// A key, and the ids of the locks to look up there.
+type Looks = (Text, Vec<Text>);
+
+/// Tells the holds with these ids what the store knows of them, unless their leases are over. Returns them if that has failed.
+async fn look_up<B: Backend>(holds: &Holds, backend: &B, (key, ids): Looks) -> Option<Looks> {
+    ids.iter().find(|id| holds.lease(id).is_some_and(|left| !left.is_zero()))?;
+    let looking = |id| Some((id, holds.of(&key, id, |hold, now| hold.looking(now))?));
+    let looks: Vec<_> = ids.iter().filter_map(looking).collect();
+    let Ok(holders) = holders(backend, &key).await else {
+        sleep(BETWEEN_LOOKS).await;
+        return Some((key, ids));
+    };
+    for (id, look) in looks {
+        holds.of(&key, id, |hold, now| match holders.get(&**id) {
+            Some(Some(left)) => hold.seen(look, *left, now),
+            Some(None) => {}
+            None => hold.not_ours(now),
+        });
     }
+    None
 }
 
 /// The ids of all who hold a key, each with the time that it has left, if that is known.

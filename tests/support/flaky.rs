@@ -125,9 +125,17 @@ impl Flaky {
         *self.always.lock().unwrap() = Some(fate);
     }
 
-    /// No beat for this key gets through any more, as in a Cluster in which its node is down.
+    /// No beat or read gets through any more for keys that end like this, as in a Cluster in which their node is down.
     pub fn cut_off(&self, key: Text) {
         *self.cut_off.lock().unwrap() = Some(key);
+    }
+
+    fn reaches(&self, key: &Text, name: &str, id: &str) -> Result<()> {
+        if self.cut_off.lock().unwrap().as_ref().is_some_and(|end| key.ends_with(&**end)) {
+            self.steps.lock().unwrap().push(format!("{name} {id}"));
+            return Err(Error::Unreachable(Cause::new("refused")));
+        }
+        Ok(())
     }
 
     /// Another server has taken over, and settles for so long.
@@ -302,14 +310,12 @@ impl Backend for Flaky {
     }
 
     async fn beat(&self, key: &Text, first: &Waiter, delay: Duration) -> Result<Beat> {
-        if self.cut_off.lock().unwrap().as_ref() == Some(key) {
-            self.steps.lock().unwrap().push(format!("beat {}", first.id));
-            return Err(Error::Unreachable(Cause::new("refused")));
-        }
+        self.reaches(key, "beat", &first.id)?;
         self.meet("beat", &first.id, self.client.beat(key, first, delay)).await
     }
 
     async fn read(&self, key: &Text) -> Result<Option<Holder>> {
+        self.reaches(key, "read", "")?;
         self.meet("read", "", self.client.read(key)).await
     }
 
