@@ -223,6 +223,14 @@ async fn where_messages_are_refused_waiting_is_polling_and_mode_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_that_refuses_messages_while_it_is_full_is_said_to_have_a_queue() {
+    let [process] = processes();
+    process.store.refuse_messages(Error::Redis { code: "OOM".into(), message: "full".into() });
+
+    assert_eq!(process.locker.mode().await, Ok(Mode::Queue));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_subscription_that_is_closed_again_and_again_is_renewed_about_once_a_second() {
     let [first, second] = processes();
     first.holds(TTL).await;

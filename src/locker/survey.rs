@@ -88,8 +88,14 @@ impl<B: Backend> Locker<B> {
     pub async fn mode(&self) -> Result<Mode> {
         let mode = patiently!(self, self.backend().mode(None));
         if mode == Mode::Queue && !self.subscribed().await {
-            let reason = self.waiting.refusal().map(|error| error.to_string());
-            return Ok(Mode::Classic(reason.unwrap_or_default()));
+            match self.waiting.refusal() {
+                // As that of a server that is full.
+                Some(error) if error.is_passing() && !error.is_transient() => {}
+                refusal => {
+                    let reason = refusal.map(|error| error.to_string());
+                    return Ok(Mode::Classic(reason.unwrap_or_default()));
+                }
+            }
         }
         Ok(mode)
     }
