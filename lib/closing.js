@@ -5,7 +5,7 @@ const { carryOut } = require('./dispatch.js')
 const engine = require('./engine.js')
 const { closed } = require('./errors.js')
 const option = require('./options.js')
-const { all } = require('./together.js')
+const { all, settled } = require('./together.js')
 
 /**
  * Closes a manager: waiting calls fail, and `release` releases the locks it holds. Without that, they are no longer
@@ -69,7 +69,7 @@ function waitFor(calls, manager) {
 
 /** Waits until all locks are given back that this manager's callers never got. */
 async function finish({ unfinished }) {
-  while (unfinished.size > 0) await Promise.allSettled(unfinished)
+  while (unfinished.size > 0) await settled(unfinished)
 }
 
 /** Follows a release that is under way and may fail. If that has freed the lock, there is nothing to tell. */

@@ -136,10 +136,13 @@ function largest(numbers) {
 
 /** Waits for all, then fails if one failed; otherwise returns whether all are `true`. */
 async function all(promises) {
-  const settled = await Promise.allSettled(promises)
-  const failed = settled.find(({ status }) => status === 'rejected')
-  if (failed) throw failed.reason
-  return settled.every(({ value }) => value)
+  await settled(promises)
+  return (await Promise.all(promises)).every(Boolean)
+}
+
+/** Not `Promise.allSettled`: programs replace `Promise` by Bluebird, where that is missing or answers otherwise. */
+function settled(promises) {
+  return Promise.all(Array.from(promises, (promise) => Promise.resolve(promise).catch(() => {})))
 }
 
 /** Throws a `TypeError` unless these are distinct names. */
@@ -153,4 +156,4 @@ function checkResources(resources) {
   if (names.size < resources.length) throw new TypeError(`${expected}; got one twice`)
 }
 
-module.exports = { AcquireTogether, all, checkResources }
+module.exports = { AcquireTogether, all, checkResources, settled }
