@@ -288,3 +288,14 @@ test('ioredis-4: a call looks only at what is new in an automatic pipeline', asy
   assert.equal(looks, 1)
   await running
 })
+
+test('redis-4.0: a transaction works as before, and a database that it selects is followed', async (t) => {
+  const client = require('redis-4.0').createClient({ url: redis.url })
+  const source = toSource(client)
+  await client.connect()
+  t.after(() => client.disconnect())
+
+  await client.multi().addCommand(['SELECT', '3']).ping().exec()
+
+  assert.equal(source.settings().db, 3)
+})

@@ -346,6 +346,15 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
     assert.deepEqual(await settings.credentials(), await credentials())
   })
 
+  test(`${name}: the port for all nodes of a Cluster counts where a node names none`, () => {
+    const rootNodes = [{ url: 'redis://one:7001' }, { socket: { host: 'two' } }]
+
+    const client = createCluster({ rootNodes, defaults: { socket: { port: 7000 } } })
+
+    const ports = settingsOf(client).cluster.addresses.map(({ port }) => port)
+    assert.deepEqual(ports, [7001, 7000])
+  })
+
   test(`${name}: what a cluster client was given is read`, () => {
     const rootNodes = [{ url: 'rediss://ada:pw@one:7000' }, { socket: { host: 'two' } }]
     const nodeAddressMap = { 'there:6379': { host: 'two', port: 6379 } }

@@ -260,6 +260,7 @@ for (const [what, input, message] of [
     { socket: { host: 'one' }, db: 2 },
     '; the database beside `socket` is `database`',
   ],
+  ['two databases', { database: 3, url: 'redis://one/0' }, '; got both, and they differ'],
   ['two ports', { port: 1, url: 'redis://one:7000' }, '; got both, and they differ'],
   [
     'another host for TLS',

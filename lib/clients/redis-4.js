@@ -188,7 +188,9 @@ function hearFour(client, memory) {
       return hear(session, ['auth', ...(username === undefined ? [] : [username]), password])
     })
   }
-  const hearSeveral = ([commands, db, isTransaction]) => {
+  const hearSeveral = ([commands, ...rest]) => {
+    // Before 4.2, it is not told the database.
+    const [db, isTransaction] = typeof rest[0] === 'symbol' ? [undefined, true] : rest
     const answered = isTransaction ? hearTransaction(session, commands) : undefined
     return together(
       keep(memory, db),

@@ -13,7 +13,7 @@ module.exports = {
 
   refuse({ _options: options }) {
     if (!options) {
-      return 'a cluster client of redis 4 keeps its settings to itself: pass { cluster: [{ host, port }], username, password, tls }'
+      return 'a cluster client of redis 4 or an early 5 keeps its settings to itself: pass { cluster: [{ host, port }], username, password, tls }'
     }
     const sockets = [options.defaults, ...(options.rootNodes ?? [])].map((node) => node?.socket)
     return sockets.map(refuseSocket).find(Boolean)
@@ -30,7 +30,7 @@ module.exports = {
     const { defaults } = options
     const { username, password, credentials } = loginOf(defaults, saysHello(client, options))
     return {
-      cluster: nodesOf(options.rootNodes),
+      cluster: nodesOf(options),
       natMap: options.nodeAddressMap,
       family: defaults?.socket?.family,
       username,
@@ -47,19 +47,24 @@ module.exports = {
 const known = new WeakMap()
 
 /** The same list as long as the client has the same one. */
-function nodesOf(rootNodes) {
-  let nodes = known.get(rootNodes)
-  if (!nodes) known.set(rootNodes, (nodes = rootNodes.map(nodeOf)))
-  return nodes
+function nodesOf(options) {
+  const { rootNodes, defaults } = options
+  if (known.get(options)?.rootNodes !== rootNodes) {
+    known.set(options, {
+      rootNodes,
+      nodes: rootNodes.map((node) => nodeOf(node, defaults?.socket)),
+    })
+  }
+  return known.get(options).nodes
 }
 
-function nodeOf({ url: text, socket, username, password }) {
+function nodeOf({ url: text, socket, username, password }, usual) {
   const said = text === undefined ? {} : url.read(text)
   return {
     // The URL goes first: other clients may write their address into the same `socket`.
     ...said,
-    host: said.host ?? socket?.host,
-    port: said.port ?? socket?.port,
+    host: said.host ?? socket?.host ?? usual?.host,
+    port: said.port ?? socket?.port ?? usual?.port,
     family: socket?.family ?? said.family,
     username: username ?? said.username,
     password: password ?? said.password,

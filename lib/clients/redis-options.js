@@ -90,6 +90,12 @@ function saidBy(address, settings) {
       `Expected either \`url\` or \`${other ?? 'port'}\` in \`source\`; got both, and they differ`,
     )
   }
+  // Some versions of `redis` let this URL go first, and others do not.
+  if (said.db === '0' && Number(settings.db)) {
+    throw new TypeError(
+      'Expected either a `url` that ends in /0 or another database in `source`; got both, and they differ',
+    )
+  }
   if (said.password) said.credentials = undefined
   return said
 }
