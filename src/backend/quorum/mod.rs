@@ -48,8 +48,10 @@ const NO_QUEUE: &str = "several independent servers have no queue together";
 
 /// The members of all quorums. One that is away outlives its quorum, to be told of releases when it is back, and the next
 /// quorum takes it over: a program may make a manager for each job, and each would go on trying to connect.
-static MEMBERS: LazyLock<Mutex<HashMap<(Settings, usize), Weak<Member<Store>>>>> =
-    LazyLock::new(Mutex::default);
+static MEMBERS: LazyLock<Mutex<HashMap<Seat, Weak<Member<Store>>>>> = LazyLock::new(Mutex::default);
+
+/// A quorum, and the number of one of its members.
+type Seat = (Settings, usize);
 
 /// Which stores, and how long to wait for one of them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
