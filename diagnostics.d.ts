@@ -100,7 +100,7 @@ export interface LostMessage {
   /** Its fencing token; `undefined` where there is no queue. */
   fencingToken: number | undefined
 
-  /** For how long it was held, in milliseconds. */
+  /** The milliseconds from its grant until this message, which a blocked event loop delays. */
   held: number
 
   /** `gone`: somebody took it away, or Redis lost it. `over`: its lease ended, and nothing more is known. */

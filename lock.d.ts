@@ -57,7 +57,7 @@ export interface LockDetails {
   /** Its fencing token; `undefined` where version 2 holds the lock, or there is no queue. */
   readonly fencingToken: number | undefined
 
-  /** The milliseconds until it ends unless extended, as of the look-up; 0 if that is not known. */
+  /** The milliseconds until it ends unless extended, as of the look-up (on independent servers, at least); 0 if that is not known. */
   readonly remaining: number
 }
 
@@ -65,7 +65,7 @@ export interface LockDetails {
 export interface Lock extends index.LockDetails {
   owner: string
 
-  /** How many attempts it took; 1 if the lock was free. */
+  /** How many attempts it took; 1 if the lock was free, or was handed on within the process. */
   acquiredOnAttempt: number
 
   /** How long it took, in milliseconds. */

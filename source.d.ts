@@ -37,7 +37,8 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  *
  * Put the database and the login into the client's options. Of what was called before `distLock()`, these cannot be seen: a
  * `select()` on `redis` 4 and 5 before 5.12, a raw `SELECT` on `redis` 4 to 6, an `auth()` there and on `ioredis`; and on `redis` 4
- * to 6, any that is still under way. Locks would go to another database than the client's commands.
+ * to 6, any that is still under way. Nor can a `database` beside a URL that ends in `/0`, on `redis` 5 before 5.12. Locks would
+ * go to another database than the client's commands.
  *
  * Give `redis` clients of different servers or databases their own options, each with its own `socket`, also in
  * `duplicate({ url, socket })`. They write the address of a `url` into that object, and the locks of one could go where the other's do.
@@ -89,8 +90,8 @@ export interface Url {
 /**
  * The options that you have for your client: those of `redis` (`url`, `socket`, `database`; or `rootNodes` for a
  * Cluster), those of ioredis, or a `url` beside other settings, as for BullMQ. What says where and how to connect
- * applies; `db` and `keyPrefix` do even where your client would ignore them, unless the URL names a database. How a client retries or queues does not
- * matter here.
+ * applies; `db` and `keyPrefix` do even where your client would ignore them, unless the URL names a database; `/0` beside
+ * another one is refused. How a client retries or queues does not matter here.
  */
 export type ClientOptions = (
   | Settings

@@ -65,7 +65,7 @@ export interface WebLocks {
    */
   query(): Promise<LockSnapshot>
 
-  /** The `clientId` of this manager's holders and waiters in `query`. After 1296 managers of one thread, it repeats. */
+  /** The `clientId` of this manager's holders and waiters in `query`. With dozens of managers or threads, two may have the same. */
   readonly clientId: string
 }
 

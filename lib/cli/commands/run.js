@@ -65,7 +65,7 @@ lock if dist-lock itself crashes or is killed by SIGKILL.
 
 Exit codes: that of COMMAND, or 128 + n if signal n ended it, and
   ${exitCodes.TAKEN}   the lock is taken, and COMMAND did not run; quiet with --wait 0
-  ${exitCodes.LOST}   COMMAND was stopped: the lock was lost, or --max-hold was over
+  ${exitCodes.LOST}   the lock was or may have been lost while COMMAND ran, or --max-hold was over
   ${exitCodes.REDIS}   Redis cannot be reached or refuses, and COMMAND did not run
   ${exitCodes.CANNOT_RUN}  COMMAND cannot be run     ${exitCodes.NOT_FOUND}  there is no COMMAND     ${exitCodes.USAGE}   wrong arguments
 `
