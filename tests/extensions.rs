@@ -310,3 +310,16 @@ async fn a_release_that_goes_on_after_its_connection_was_opened_again_leaves_a_c
 
     assert_eq!((one.state(&mine), waiting.is_finished()), (State::Held, false));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_of_a_lock_that_is_gone_says_so_though_its_release_is_under_way() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert!(process.store.memory().release_as_version_2(&KEY.into(), &id));
+    process.store.set([Fate::Late(seconds(1)), Fate::Late(seconds(2))]);
+
+    let key = KEY.into();
+    let answers = tokio::join!(process.extend(&id, TTL), process.locker.release(&key, &id));
+
+    assert_eq!(answers, (Ok(false), Ok(false)));
+}

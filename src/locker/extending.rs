@@ -21,23 +21,25 @@ pub struct Extending<'a, B: Backend> {
 }
 
 impl<B: Backend> Extending<'_, B> {
-    /// Sets it. Returns whether the lock is held.
+    /// Sets it. Returns whether that was done, and the lock is held.
     pub async fn to(mut self, lasts: Lasts) -> Result<bool> {
         let sent = self.step.map_or_else(Moment::now, |step| step.sent);
         // Another process that has the id may have extended it, too, and rely on that.
         let gives_back = self.holds.is_scoped(self.id);
         let answer = self.waiting.extend(self.key, self.id, lasts, sent).await;
         let is_held = self.hears(self.waiting.understood(&answer));
-        if answer? && !is_held && gives_back {
+        let is_done = answer?;
+        if is_done && !is_held && gives_back {
             // Its holder was already told that it is lost.
             let ttl = lasts.duration().unwrap_or_default();
             self.waiting.undo(self.key, Waiter::only(self.id.clone(), ttl), false);
         }
-        Ok(is_held)
+        Ok(is_done && is_held)
     }
 
+    /// Returns whether the lock is held, as far as is known here.
     fn hears(&mut self, answer: Answer) -> bool {
-        let Some(step) = self.step.take() else { return answer.is_done() };
+        let Some(step) = self.step.take() else { return true };
         let answered = |hold: &mut Hold, now| hold.answered(step, answer, now);
         self.holds.of(self.key, self.id, answered).unwrap_or(false)
     }
