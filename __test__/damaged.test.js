@@ -86,3 +86,13 @@ test('a lock whose key begins like that of a queue is listed', async () => {
 
   assert.equal(held[0]?.name, 'queue:mails')
 })
+
+test('a request whose key another program has overwritten has lost its lock', async () => {
+  const overwrite = () => redis.command('SET', 'lock:a', 'text')
+  const isGone = ({ name, cause }) => name === 'AbortError' && !/lease/.test(cause.message)
+
+  await assert.rejects(locks.request('a', overwrite), isGone)
+  await redis.command('DEL', 'lock:a')
+  const forEver = () => overwrite().then(() => new Promise(() => {}))
+  await assert.rejects(locks.request('a', { ttl: 3000 }, forEver), isGone)
+})

@@ -370,10 +370,17 @@ test('a command that the servers lack fails only the call that needs it', async 
   assert.equal(await lock.release(), true)
 })
 
+test('what is no lock on one server is no reason to wait for another that is away', async (t) => {
+  const servers = await startServers(t)
+  await servers[0].command('SET', 'lock:a', 'text')
+  await servers[2].stop()
+
+  assert.deepEqual(await manager(t, servers).query(), { held: [], pending: [] })
+})
+
 test('managers that are closed while a server is away do not each keep a connection to it', async (t) => {
   const [away, ...servers] = await startServers(t)
-  const proxy = await startProxy(t, away)
-  proxy.mode = 'hang up'
+  const proxy = Object.assign(await startProxy(t, away), { mode: 'hang up' })
   const ids = []
   while (ids.length < 30) {
     const locks = manager(t, [proxy, ...servers])
@@ -384,10 +391,9 @@ test('managers that are closed while a server is away do not each keep a connect
   }
   let heard = ''
   proxy.on('request', (bytes) => (heard += bytes))
-  const before = proxy.connections
 
-  proxy.mode = 'pass'
+  Object.assign(proxy, { mode: 'pass', connections: 0 })
 
   await eventually(() => ids.every((id) => heard.includes(id)), 'all releases')
-  assert.ok(proxy.connections - before < 10, `${proxy.connections - before} connections`)
+  assert.ok(proxy.connections < 10, `${proxy.connections} connections`)
 })

@@ -185,6 +185,11 @@ impl Error {
         }
     }
 
+    /// Whether the key holds something that is no lock.
+    pub fn is_of_foreign_key(&self) -> bool {
+        self.redis_code() == Some("WRONGTYPE")
+    }
+
     /// Whether to go on waiting, or in the background, though a caller that asks for the first time is
     /// told: the error is [transient](Self::is_transient), or the server is busy or does not write for
     /// now, because it is full, is a replica, has too few replicas or cannot save its data.

@@ -82,7 +82,7 @@ async function hold(manager, entry, callback) {
   try {
     work = callback(WebLock.of(name, mode, lock, end))
   } catch (error) {
-    work = Promise.reject(error)
+    work = rejected(error)
   }
   // Anything else is no promise, so the work is done.
   if (typeof work === 'object' || typeof work === 'function') {
@@ -112,6 +112,11 @@ async function resolved(work) {
   return work
 }
 
+/** Not `Promise.reject`: where that is replaced, as by zone.js, it is taken for unhandled before it is awaited. */
+async function rejected(error) {
+  throw error
+}
+
 /**
  * Releases the lock even if the manager was closed since. Calls `done` with `false` if it was already lost. A release
  * that fails is no error: it is retried as that of any lock, or else the lock ends with its `ttl`.
@@ -119,7 +124,7 @@ async function resolved(work) {
 function release(manager, lock, done) {
   const call = new Release(manager, lock.resource, lock.id, lock)
   call.resolve = done
-  call.reject = () => done(true)
+  call.reject = () => done(Lock.howEnded(lock) !== 'gone')
   call.aim()
   carryOut(call)
 }

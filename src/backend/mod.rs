@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::clock::Moment;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 pub mod memory;
 pub mod quorum;
@@ -379,7 +379,7 @@ async fn read_each(store: &impl Backend, keys: &[Text]) -> Result<Vec<Listing>> 
             Ok(Some(Listing { key: key.clone(), holders, waiters: Vec::new() }))
         }
         // Somebody else's key that happens to have such a name is no lock.
-        Err(Error::Redis { code, .. }) if code == "WRONGTYPE" => Ok(None),
+        Err(error) if error.is_of_foreign_key() => Ok(None),
         Err(error) => Err(error),
     };
     Ok(try_join_all(keys.iter().map(read)).await?.into_iter().flatten().collect())

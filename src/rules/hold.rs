@@ -62,6 +62,7 @@ impl Answer {
         match answer {
             Ok(true) => Answer::Done,
             Ok(false) => Answer::NotOurs,
+            Err(error) if error.is_of_foreign_key() => Answer::NotOurs,
             Err(error) if error.may_be_done() => Answer::Unknown,
             Err(_) => Answer::NotDone,
         }
