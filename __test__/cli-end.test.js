@@ -92,13 +92,13 @@ test('on a terminal, what has lost its parent is stopped with the command', asyn
   assert.match((await running).stdout, /got TERM/)
 })
 
-test('when its terminal is closed, it ends with the exit code of the command', async (t) => {
+test('when its terminal is closed, even as it changes its size, it ends with the exit code of the command', async (t) => {
   if (!hasTerminals) return t.skip('there is no script(1) here')
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
   t.after(() => fs.rmSync(directory, { recursive: true, force: true }))
   const FILE = path.join(directory, 'code')
   const script = 'set +m; ulimit -c 0; trap : HUP; run closed -- sh -c "$JOB"; echo $? > "$FILE"'
-  const JOB = "trap '' HUP; echo works; read end; exit 3"
+  const JOB = "trap '' HUP; echo works; read end; kill -WINCH $PPID; sleep 0.3; exit 3"
   const running = shellOnTerminal(t, script, { DIST_LOCK_URL: redis.url, FILE, JOB })
   await running.said('works')
 

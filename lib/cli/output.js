@@ -48,7 +48,8 @@ class Output {
     this.#failed = failed
     this.isTTY = tty.isatty(fd)
     if (this.isTTY && (name === 'stdout' || process.platform === 'win32')) {
-      this.#stream = process[name].on('error', failed)
+      // Only a write may fail: Node also has an error if a terminal that is gone has changed its size.
+      this.#stream = process[name].on('error', () => {})
     }
   }
 
@@ -92,7 +93,10 @@ class Output {
   }
 
   async #write(text) {
-    if (this.#stream) return new Promise((resolve) => this.#stream.write(text, () => resolve()))
+    if (this.#stream) {
+      const error = await new Promise((resolve) => this.#stream.write(text, resolve))
+      return error && this.#failed(error)
+    }
     let rest = Buffer.from(text)
     while (rest.length > 0) {
       try {

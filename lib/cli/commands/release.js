@@ -25,7 +25,7 @@ Examples:
 
 Options:
   --token N              only if this is its fencing token, and there is no other holder
-  --json                 one document: { name, released, held: […] }, with who held it as of ls
+  --json                 one document: { name, released, held: […] }, with who held it
 
 Exit codes:
   0    released

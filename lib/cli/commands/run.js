@@ -59,7 +59,7 @@ The command finds in its environment:
 SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGALRM are passed on to the command, and the
 lock is held until all that it has started has ended.
 
-After --max-hold, or when the lock is lost (Redis was away for over two thirds of --ttl, or somebody
+After --max-hold, or when the lock is lost (Redis was away for about two thirds of --ttl, or somebody
 released it), the command gets SIGTERM, and SIGKILL after --kill-after. But it works on without the
 lock if dist-lock itself crashes or is killed by SIGKILL.
 
