@@ -150,3 +150,19 @@ test('Deno needs four permissions, and none for the network', { skip: isMissing(
 function isMissing(program) {
   return !isOnPath(program) && `${program} is not on the PATH`
 }
+
+test('under the permissions of Node, locks need none for the network', async (t) => {
+  const flag = ['--permission', '--experimental-permission'].find((name) =>
+    process.allowedNodeEnvironmentFlags.has(name),
+  )
+  if (!flag) return t.skip('this Node has no permissions')
+  const main = async ({ distLock, say, url }) => {
+    const locks = distLock(url)
+    for (const name of ['a', 'b']) say(await (await locks.acquire(name)).release())
+  }
+
+  const flags = [flag, '--allow-addons', '--allow-fs-read=*']
+  const { said, errors } = await runChild(t, { url: redis.url }, main, flags)
+
+  assert.deepEqual(said, [[true], [true]], errors)
+})

@@ -5,9 +5,12 @@ const net = require('node:net')
 const { clearInterval, setInterval, turn } = require('./clock.js')
 const { Uint8Array } = require('./lasting.js')
 
-/** Whether JavaScript can read from a connection that Rust opened. */
+/** Whether JavaScript can read from a connection that Rust opened. Under Node's permissions, it may not be allowed to. */
 const canReadDirectly =
-  process.platform !== 'win32' && !process.versions.bun && !process.versions.deno
+  process.platform !== 'win32' &&
+  !process.versions.bun &&
+  !process.versions.deno &&
+  !process.permission
 
 /** Answers of the native engine's `look`. */
 const [QUIET, OVERDUE] = [0, 2]
