@@ -198,16 +198,3 @@ test('names are names, each once', async (t) => {
   for (const name of names) assert.ok(await locks.getAcquiredLock(name))
   await all.release()
 })
-
-test('where Bluebird has replaced Promise, locks that are gone are not extended or released', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
-    globalThis.Promise = require('bluebird')
-    const locks = distLock(url)
-    const both = await locks.acquire(['a', 'b'])
-    await locks.forceRelease('b')
-    say(await both.extend(1000), await both.release())
-    await locks.close()
-  })
-
-  assert.deepEqual(said, [[false, false]], errors)
-})

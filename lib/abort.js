@@ -7,11 +7,24 @@ const {
     signal.addEventListener('abort', listener, { once: true })
   },
 } = require('node:events')
+const { nextTick } = require('./clock.js')
 
-/** A controller whose listeners hear of the abort in the context in which it was made, as any callback does. */
+/**
+ * A controller whose listeners hear of the abort in the context in which it was made, as any callback does. They hear of it
+ * once, and what they throw does not reach who aborts, also if a polyfill has replaced Node's controller.
+ */
 function controllerHere() {
   const controller = new AbortController()
-  controller.abort = AsyncResource.bind(controller.abort.bind(controller))
+  const abort = AsyncResource.bind(controller.abort.bind(controller))
+  controller.abort = (reason) => {
+    try {
+      if (!controller.signal.aborted) abort(reason)
+    } catch (error) {
+      nextTick(() => {
+        throw error
+      })
+    }
+  }
   return controller
 }
 

@@ -1,6 +1,7 @@
 'use strict'
 
 const { shown, shownName } = require('./guarded.js')
+const { namesOf } = require('./names.js')
 const { tell } = require('./notices.js')
 
 /** A manager's options and their defaults. */
@@ -41,7 +42,7 @@ function withDefaults(options) {
     // This leaves a frozen object as it is; the defaults apply all the same.
     if (options[name] === undefined) Reflect.set(options, name, DEFAULTS[name])
   }
-  for (const name in options) if (!Object.hasOwn(DEFAULTS, name)) warnOf(name)
+  for (const name of namesOf(options)) if (!Object.hasOwn(DEFAULTS, name)) warnOf(name)
   return options
 }
 
@@ -62,7 +63,7 @@ function warnOf(name) {
  * written into it.
  */
 function mustBeKnown(call, names, options, manager) {
-  for (const name in options) {
+  for (const name of namesOf(options)) {
     if (names.includes(name) || manager?.hasWritten(name, options[name])) continue
     const known = names.join(', ')
     throw new TypeError(
@@ -165,7 +166,7 @@ const OF_CONNECTION = {
 
 function ofConnection(options) {
   const all = {}
-  for (const name in OF_CONNECTION) {
+  for (const name of Object.keys(OF_CONNECTION)) {
     all[name] = name === 'minReplicas' ? minReplicas(options) : connectionOption(options, name)
   }
   return all

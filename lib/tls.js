@@ -74,7 +74,7 @@ function currentOptions(options) {
   if (typeof options !== 'object') return options
   const before = copies.get(options)
   const now = { ...options }
-  for (const name in now) {
+  for (const name of Object.keys(now)) {
     const list = now[name]
     if (Array.isArray(list)) now[name] = isSame(before?.[name], list) ? before[name] : [...list]
   }

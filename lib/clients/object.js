@@ -1,6 +1,7 @@
 'use strict'
 
 const { HIDDEN, shownName } = require('../guarded.js')
+const { namesOf } = require('../names.js')
 const { DEFAULTS } = require('../options.js')
 const { isSet } = require('../settings.js')
 const { IGNORED, REFUSED } = require('./other-options.js')
@@ -42,7 +43,7 @@ module.exports = {
   /** Each property is read once, because a getter need not return the same again. */
   copy(input) {
     const copy = {}
-    for (const name in input) copy[name] = undefined
+    for (const name of namesOf(input)) copy[name] = undefined
     for (const name of new Set([...Object.keys(copy), ...NAMES])) {
       const value = input[name]
       if (isSet(value)) copy[name] = value

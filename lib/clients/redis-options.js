@@ -66,7 +66,7 @@ const OF_NODES = ['url', 'socket', 'credentialsProvider']
 function ofCluster(settings) {
   const said = redisCluster.read({ _options: settings })
   const login = loginAmong([said, settings])
-  for (const name in said) said[name] ??= settings[name] || undefined
+  for (const name of Object.keys(said)) said[name] ??= settings[name] || undefined
   return { ...settings, ...said, ...login }
 }
 
@@ -80,7 +80,7 @@ function ofSocket(socket) {
 /** The URL takes precedence, as in the clients, except that there must not be two servers. */
 function saidBy(address, settings) {
   const said = readUrl(address)
-  for (const name in said) if (!said[name] && name !== 'memory') delete said[name]
+  for (const name of Object.keys(said)) if (!said[name] && name !== 'memory') delete said[name]
   const addresses = ['host', 'path', 'sentinels', 'cluster']
   const differs = (name) => url.unbracketed(settings[name]) !== url.unbracketed(said[name])
   const other = addresses.find((name) => settings[name] && differs(name))
