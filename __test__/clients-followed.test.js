@@ -197,6 +197,20 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     }
   })
 
+  test(`${kind.name}: a raw SELECT in a transaction outlasts the connection if it does for the client`, async (t) => {
+    const client = kind.open(t, { host: '127.0.0.1', port: redis.port, db: 1 })
+    toSource(client)
+    await kind.ready(client)
+    await client.multi().addCommand(['SELECT', '3']).exec()
+    const isBack = new Promise((resolve) => client.once('ready', resolve))
+
+    await redis.command('CLIENT', 'KILL', 'ID', await client.clientId())
+    await isBack
+
+    const { theirs, ours } = await compare(client, kind)
+    assert.deepEqual(ours, theirs)
+  })
+
   test(`${kind.name}: what its legacy() interface is told is followed`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     toSource(client)
@@ -298,4 +312,6 @@ test('redis-4.0: a transaction works as before, and a database that it selects i
   await client.multi().addCommand(['SELECT', '3']).ping().exec()
 
   assert.equal(source.settings().db, 3)
+  await client.select(1)
+  assert.equal(source.settings().db, 1)
 })

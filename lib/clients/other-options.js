@@ -25,7 +25,7 @@ const IGNORED = new Set([
   ...['masterPoolSize', 'maxCommandRediscovers', 'maxCommandRedirections', 'minimizeConnections'],
   ...['passthroughClientErrorEvents', 'pingInterval', 'readonly', 'replicaPoolSize'],
   ...['reserveClient', 'scanInterval', 'topologyRefreshOnReconnectionAttemptStrategy'],
-  ...['unstableResp3', 'useReplicas'],
+  ...['cacheTypeMapping', 'metrics', 'unstableResp3', 'useReplicas'],
 
   // Of redis up to 3.
   ...['camel_case', 'command_queue_high_water', 'command_queue_low_water', 'connect_timeout'],

@@ -114,7 +114,11 @@ function watch(client) {
     memory.opened = true
     session.connected()
   })
-  client.on('reconnecting', () => session.lost())
+  client.on('reconnecting', () => {
+    // Versions differ in which commands they keep to.
+    memory.kept = selected(client) ?? memory.kept
+    session.lost()
+  })
   client.on('end', () => {
     memory.opened = true
     session.lost()
@@ -152,14 +156,16 @@ function hearFive(client, memory) {
   const hearEach = ([commands, db]) => together(keep(memory, db), hearPipeline(session, commands))
   listen(client, '_executePipeline', hearEach, always)
 
-  listen(client, 'reset', () => (error) => {
-    if (error) return
-    // It logs in anew, and goes back to the database in which it was; then it believes that it is in the first.
-    const { kept } = memory
-    session.lost()
-    session.connected()
-    memory.kept = databaseOf(client)
-    session.database.tell(kept)(true)
+  surround(client, 'reset', function (method, args) {
+    const done = method.apply(this, args)
+    // It logs in anew and selects this database: before 6.4, the one in which it was. Then it believes that it is in the first.
+    const database = selected(client) ?? memory.kept
+    return done.then(() => {
+      session.lost()
+      session.connected()
+      memory.kept = databaseOf(client)
+      session.database.tell(database)(true)
+    })
   })
 }
 
@@ -208,7 +214,8 @@ function hear(session, args) {
 
 function hearTransaction(session, commands) {
   session.hear('multi', () => [])
-  for (const { args } of commands) hear(session, args)
+  // Before 4.6.5, the end is among them.
+  for (const { args } of commands) if (args[0] !== 'EXEC') hear(session, args)
   return session.hear('exec', () => [])
 }
 

@@ -9,11 +9,11 @@ const { loginOf } = require('./redis-login.js')
  * asked about locks.
  */
 module.exports = {
-  is: (client) => 'masters' in client && 'slots' in client,
+  is: (client) => ('masters' in client && 'slots' in client) || 'getSlotMaster' in client,
 
   refuse({ _options: options }) {
     if (!options) {
-      return 'a cluster client of redis 4 or an early 5 keeps its settings to itself: pass { cluster: [{ host, port }], username, password, tls }'
+      return 'a cluster client of redis 4 or 5.0 keeps its settings to itself: pass { cluster: [{ host, port }], username, password, tls }'
     }
     const sockets = [options.defaults, ...(options.rootNodes ?? [])].map((node) => node?.socket)
     return sockets.map(refuseSocket).find(Boolean)
