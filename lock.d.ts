@@ -61,7 +61,7 @@ export interface LockDetails {
   readonly remaining: number
 }
 
-/** A lock that `acquire` got. */
+/** A lock that `acquire` got. Its properties cannot be read through a `Proxy`: in Vue, mark it with `markRaw`. */
 export interface Lock extends index.LockDetails {
   owner: string
 

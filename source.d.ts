@@ -28,7 +28,7 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
 /**
  * A client object, connected or not: node_redis 0.8 to 3, `redis` and `@redis/client` 4 to 6,
  * ioredis 3 to 6 (also with `sentinels`), or iovalkey; for a Cluster, a cluster client of one of these, except
- * that of `redis` 4. The options of that one, and of a client made by `createSentinel`, cannot be read: pass them
+ * that of `redis` 4 and 5.0. The options of that one, and of a client made by `createSentinel`, cannot be read: pass them
  * as settings.
  *
  * The server, database, credentials, TLS settings and key prefix of a client are read when they are

@@ -174,7 +174,7 @@ export interface HeldLock extends LockInfo {
   /** Absent if version 2 holds the lock, or there are no tokens. */
   fencingToken?: number
 
-  /** The milliseconds until the lock ends unless it is renewed; absent if never, or not known. */
+  /** The milliseconds until the lock ends unless it is renewed; `undefined` if never, or not known. */
   remaining?: number
 }
 
