@@ -14,6 +14,8 @@ use dist_lock::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Cause, Error, Lock, Locker, Result};
 use tokio::time::{Instant, advance, sleep, timeout};
 
+mod trying_once;
+
 async fn all(
     locker: &Locker<Flaky>,
     keys: &[&str],

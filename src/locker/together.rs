@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::id;
 use crate::lease::Grant;
 use crate::patience::LEAST;
-use crate::rules::call::Call;
+use crate::rules::call::{Call, End};
 use crate::rules::line::Question;
 use crate::rules::several::{Next, Several, Sight};
 use crate::schedule::within;
@@ -72,9 +72,7 @@ impl<B: Backend> Locker<B> {
             }
             match several.next(&locks, Instant::now()) {
                 Next::Ask => {
-                    let undone = async { while given_back.next().await.is_some() {} };
-                    // A store that says nothing will not answer the question either.
-                    let _ = timeout(LEAST, undone).await;
+                    undone(&mut given_back).await;
                     match Claim::attempt_all(claims).await {
                         Ok(Attempts::Held(grant)) => return Ok(Some((grant, attempts))),
                         Ok(Attempts::Taken(number)) => {
@@ -113,6 +111,13 @@ impl<B: Backend> Locker<B> {
                     several.handed(number, claims[number].was_taken());
                 }
                 Next::Pause(until) => sleep_until(until).await,
+                // Or its caller's next try would stand behind this one, be handed that lock alone, and so on for ever.
+                Next::End(End::Taken) if !several.schedule().waits() => {
+                    let held = claims.iter_mut().filter(|claim| claim.is_open());
+                    given_back.extend(held.map(Claim::give_back));
+                    undone(&mut given_back).await;
+                    return Ok(None);
+                }
                 Next::End(end) => return self.tell(&claims[0], end).map(|()| None),
             }
             locks.clear();
@@ -139,4 +144,9 @@ impl<B: Backend> Locker<B> {
             self.waiting.has_no_queue() || self.waiting.callers.with(claim.key(), may_ask);
         Sight { may_be_ours: claim.is_open(), may_ask }
     }
+}
+
+/// Waits until these are given back; not for long, since a store that says nothing will answer no question either.
+async fn undone(given_back: &mut FuturesUnordered<Undone>) {
+    let _ = timeout(LEAST, async { while given_back.next().await.is_some() {} }).await;
 }

@@ -1,0 +1,19 @@
+//! Those who try once for several locks.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn tries_that_follow_an_abort_do_not_go_on_taking_one_lock_alone() {
+    let memory = Arc::<Memory>::default();
+    let (store, locker) = process_on(&memory);
+    assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
+    store.set_always(Fate::Late(Duration::from_millis(4)));
+    let aborted = locker.acquire(Acquire { key: "a".into(), ..request(TTL, None) });
+    assert!(timeout(Duration::from_millis(1), aborted).await.is_err());
+
+    for _ in 0..10 {
+        assert_eq!(all(&locker, &["a", "b"], Some(0), None).await, Ok(None));
+    }
+
+    assert!(store.count("acquire") <= 2, "{:?}", store.steps());
+}
