@@ -166,7 +166,7 @@ fn a_line_of_thousands_takes_no_time() {
     for order in 0..CALLERS {
         assert!(line.may_ask(order, Question::Lock));
         line.asks(order, now);
-        line.answered(order, Duration::ZERO, now);
+        line.answered(order, true, Duration::ZERO, now);
         line.undo(CALLERS + order);
         line.leave(order);
         line.woken();

@@ -283,3 +283,17 @@ async fn such_a_writer_keeps_no_reader_waiting_who_comes_after_the_outage() {
     let reader = second.asks_as(SHARED, TTL, Some(2 * BEAT));
     assert!(reader.await.unwrap().unwrap().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_tries_once_is_not_refused_because_a_writer_was_whose_answer_was_lost() {
+    let [first, second] = processes();
+    second.listens().await;
+    first.holds_as(SHARED).await;
+    second.store.set_for("acquire", [Fate::ReplyLost]);
+    second.store.set_always(Fate::Late(milliseconds(20)));
+    let writer = second.asks_as(EXCLUSIVE, TTL, Some(Duration::ZERO));
+    sleep(milliseconds(1)).await;
+
+    assert!(second.gets_as(SHARED).await);
+    assert_eq!(writer.await.unwrap(), Ok(None));
+}

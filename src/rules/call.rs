@@ -318,7 +318,7 @@ impl Call {
 
     fn is_answered(&mut self, line: &mut Line, now: Instant) {
         self.patience.rest();
-        line.answered(self.standing.order, now - self.asked(now), now);
+        line.answered(self.standing.order, self.schedule.waits(), now - self.asked(now), now);
     }
 
     /// When it asked, if it did.

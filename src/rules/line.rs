@@ -64,6 +64,8 @@ pub struct Line {
     asked: u64,
     /// The highest number of those that found the lock taken.
     answered: u64,
+    /// The same for callers who would share it: that one who tries once could not have it alone says nothing to them.
+    answered_sharers: u64,
     /// Since when one of them has had no answer. Whoever asked may have left: the store is silent all the same.
     unanswered_since: Option<Instant>,
     last_answer: Option<Instant>,
@@ -229,19 +231,22 @@ impl Line {
         }
     }
 
-    /// The caller that asked for all was told that the lock is taken, which `took` so long.
-    pub fn answered(&mut self, order: Order, took: Duration, now: Instant) {
+    /// The caller that asked for all was told that the lock is taken, which `took` so long. `waits`: it does not try only once.
+    pub fn answered(&mut self, order: Order, waits: bool, took: Duration, now: Instant) {
         self.hears(now);
         // One that is slow counts less with each that follows.
         self.took = took.max(self.took * 7 / 8);
         self.stands(order);
         let question = self.callers.get(&order).map_or(0, |caller| caller.question);
         self.answered = self.answered.max(question);
-        let (callers, answered) = (&self.callers, self.answered);
-        let is_told = |order: &Order| callers.get(order).is_some_and(|one| one.came < answered);
+        if waits || self.shares(order) {
+            self.answered_sharers = self.answered_sharers.max(question);
+        }
+        let mut listeners = std::mem::take(&mut self.listeners);
         // That is enough for them.
-        self.woken.extend(self.listeners.iter().copied().filter(is_told));
-        self.listeners.retain(|order| !is_told(order));
+        let told: Vec<_> = listeners.extract_if(.., |order| self.answers(*order) > 0).collect();
+        self.woken.extend(told);
+        self.listeners = listeners;
     }
 
     /// The store has answered a caller. That it has the lock says nothing else to the others: they may share it.
@@ -286,7 +291,8 @@ impl Line {
     /// How many questions were answered of those that were asked for all since a caller came. The answer
     /// to an earlier one says nothing about the present.
     pub fn answers(&self, order: Order) -> u64 {
-        self.callers.get(&order).map_or(0, |caller| self.answered.saturating_sub(caller.came))
+        let answered = if self.shares(order) { self.answered_sharers } else { self.answered };
+        self.callers.get(&order).map_or(0, |caller| answered.saturating_sub(caller.came))
     }
 
     /// How many questions were asked for all from when a caller came to its own last one.
