@@ -42,8 +42,8 @@ pub struct Sentinel {
     transport: Transport,
     /// How long a sentinel that we listen to may take to answer.
     limit: Duration,
-    /// If one has not answered for this long, the next is asked as well.
-    head_start: Duration,
+    /// How long it may take to connect to one, log in and ask it.
+    attempt: Duration,
     /// Where they listen, in the order they are asked: one that was right comes first.
     order: Mutex<Vec<Endpoint>>,
     /// Which primary each sentinel said was replaced, and when we heard of it.
@@ -69,7 +69,7 @@ impl Sentinel {
             settings: settings.clone(),
             transport: Transport::new(settings.tls.as_ref(), "sentinelTLS")?,
             limit,
-            head_start: attempts::head_start(attempt),
+            attempt,
             order: Mutex::new(settings.endpoints.clone()),
             replaced: Mutex::default(),
             named: Mutex::default(),
@@ -85,7 +85,7 @@ impl Sentinel {
             let is_outvoted = at.is_some_and(|at| self.is_preferred(at, &nominee.endpoint));
             if is_outvoted { Err(self.unknown()) } else { Ok(nominee) }
         });
-        attempts::first(answers, self.head_start).await.map_err(|failures| {
+        attempts::first(answers, attempts::head_start(self.attempt)).await.map_err(|failures| {
             // A refusal tells more than that none knows it, and that more than the news that another one is
             // down.
             let refusal = failures.iter().find(|error| !error.is_transient());
@@ -103,8 +103,9 @@ impl Sentinel {
     /// Where the primary is according to this sentinel, and what it [announces](Self::announced) from
     /// then on.
     pub async fn listen(&self, sentinel: &Endpoint) -> Result<(Nominee, Pushes)> {
-        let silence = |_| Err(Error::Unreachable(Cause::timeout("no answer", self.limit)));
-        let answer = timeout(self.limit, self.ask(sentinel.clone(), true)).await;
+        let limit = self.limit.max(self.attempt);
+        let silence = |_| Err(Error::Unreachable(Cause::timeout("no answer", limit)));
+        let answer = timeout(limit, self.ask(sentinel.clone(), true)).await;
         let answer = answer.unwrap_or_else(silence);
         if answer.is_err() {
             lock(&self.named).remove(sentinel);

@@ -85,10 +85,14 @@ fn at(port: u16) -> Endpoint {
     Endpoint::Tcp { host: "127.0.0.1".into(), port, family: None }
 }
 
-fn primary(endpoints: Vec<Endpoint>) -> Primary {
+fn sentinels(endpoints: Vec<Endpoint>) -> Sentinels {
     let (name, login, tls, nat_map) = ("mine".into(), None, None, Default::default());
-    let sentinels = Sentinels { endpoints, name, login, tls, nat_map };
-    Primary::new(&Target::Primary(Box::new(sentinels)), LIMIT, LIMIT, Arc::default()).unwrap()
+    Sentinels { endpoints, name, login, tls, nat_map }
+}
+
+fn primary(endpoints: Vec<Endpoint>) -> Primary {
+    Primary::new(&Target::Primary(Box::new(sentinels(endpoints))), LIMIT, LIMIT, Arc::default())
+        .unwrap()
 }
 
 /// As if it had said that it is the primary.
@@ -147,6 +151,22 @@ async fn a_failover_back_that_was_missed_is_believed_of_a_sentinel_that_announce
 
     assert!(named.sentinel.listen(&other).await.is_err(), "it may not have heard of the first");
     assert_eq!(named.sentinel.listen(&one).await.unwrap().0.endpoint, at(OLD));
+}
+
+#[tokio::test]
+async fn a_sentinel_is_listened_to_though_connecting_takes_longer_than_one_command_may() {
+    let endpoint = Arc::<Fake>::default().start().await;
+    let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let far = at(slow.local_addr().unwrap().port());
+    tokio::spawn(async move {
+        let (mut stream, _) = slow.accept().await.unwrap();
+        sleep(Duration::from_millis(50)).await;
+        let mut near = TcpStream::connect(endpoint.to_string()).await.unwrap();
+        let _ = tokio::io::copy_bidirectional(&mut stream, &mut near).await;
+    });
+    let sentinel = Sentinel::new(&sentinels(Vec::new()), Duration::from_millis(10), LIMIT).unwrap();
+
+    assert!(sentinel.listen(&far).await.is_ok());
 }
 
 #[tokio::test]
