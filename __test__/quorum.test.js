@@ -375,7 +375,8 @@ test('what is no lock on one server is no reason to wait for another that is awa
   await servers[0].command('SET', 'lock:a', 'text')
   await servers[2].stop()
 
-  assert.deepEqual(await manager(t, servers).query(), { held: [], pending: [] })
+  const locks = manager(t, servers)
+  assert.deepEqual([(await locks.query()).held, await locks.extendLock('a', 'id', 9)], [[], false])
 })
 
 test('managers that are closed while a server is away do not each keep a connection to it', async (t) => {

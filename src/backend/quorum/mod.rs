@@ -141,6 +141,7 @@ impl<B: Backend> Quorum<B> {
                 Err(Error::Unreachable(cause)) if round.is_open(number) => {
                     Err(Error::Unknown(cause))
                 }
+                Err(error) if error.is_of_foreign_key() => Ok(Released::No),
                 answer => answer,
             };
             if answer.is_err() && !round.is_open(number) {
@@ -271,17 +272,9 @@ impl<B: Backend> Backend for Quorum<B> {
         let mut ballot = Ballot::new(self.members.len());
         // The holders that members have named, each with how many did.
         let mut holders: Vec<(Holder, usize)> = Vec::new();
-        let mut foreign = 0;
         while let Some((number, answer)) = round.next().await {
             let answer = match answer {
-                // That member has no such lock. Only if most say so is it an error, as with one server.
-                Err(error) if error.is_of_foreign_key() => {
-                    foreign += 1;
-                    if foreign == ballot.majority() {
-                        return Err(error);
-                    }
-                    Ok(None)
-                }
+                Err(error) if error.is_of_foreign_key() => Ok(None),
                 answer => answer,
             };
             let is_held = answer.as_ref().map(Option::is_some).map_err(Clone::clone);
