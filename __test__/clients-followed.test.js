@@ -211,6 +211,23 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     assert.deepEqual(ours, theirs)
   })
 
+  test(`${kind.name}: a raw SELECT is forgotten by a client that gave up and is connected again`, async (t) => {
+    const socket = { host: '127.0.0.1', port: redis.port, reconnectStrategy: false }
+    const client = require(kind.name).createClient({ socket, database: 1 })
+    toSource(client.on('error', () => {}))
+    await client.connect()
+    t.after(() => client.destroy())
+    await client.sendCommand(['SELECT', '5'])
+    const hasFailed = once(client, 'error')
+    await redis.command('CLIENT', 'KILL', 'ID', await client.clientId())
+    await hasFailed
+
+    await client.connect()
+
+    const { theirs, ours } = await compare(client, kind)
+    assert.deepEqual(ours, theirs)
+  })
+
   test(`${kind.name}: what its legacy() interface is told is followed`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     toSource(client)

@@ -112,13 +112,12 @@ function watch(client) {
 
   client.on('connect', () => {
     memory.opened = true
+    // Versions differ in which commands they keep to. And a client that gave up has said nothing of that.
+    memory.kept = selected(client) ?? memory.kept
+    session.database.forget()
     session.connected()
   })
-  client.on('reconnecting', () => {
-    // Versions differ in which commands they keep to.
-    memory.kept = selected(client) ?? memory.kept
-    session.lost()
-  })
+  client.on('reconnecting', () => session.lost())
   client.on('end', () => {
     memory.opened = true
     session.lost()
@@ -260,7 +259,7 @@ function selected(client) {
   }
   trace.subscribe(listen)
   try {
-    client.sendCommand(['PING'], { abortSignal: AbortSignal.abort() }).catch(() => {})
+    client.sendCommand(['PING'], { abortSignal: { aborted: true } }).catch(() => {})
   } finally {
     trace.unsubscribe(listen)
   }
