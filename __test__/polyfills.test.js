@@ -27,13 +27,20 @@ test('what was added to all objects is no option and no setting', async (t) => {
   const data = { host: redis.host, port: redis.port }
   const { said, errors } = await runChild(t, data, async ({ distLock, say, host, port }) => {
     Reflect.set(Object.prototype, 'isEmpty', () => {})
+    Reflect.defineProperty(Object.prototype, 'extend', { value() {} })
     const locks = distLock({ host, port }, { ttl: 5000 })
+    const behindNat = { cluster: [{ host, port }], natMap: { 'there:1': { host, port } } }
+    say(
+      await distLock(behindNat)
+        .info()
+        .catch(({ name }) => name),
+    )
     const lock = await locks.acquire('a', { timeout: 1000 })
     say(await lock.release(), await locks.request('a', () => locks.query().then(() => 'done')))
     await locks.close({ release: true })
   })
 
-  assert.deepEqual([said, errors], [[[true, 'done']], ''])
+  assert.deepEqual([said, errors], [[['LockError'], [true, 'done']], ''])
 })
 
 test('with an AbortController that fires at each abort and lets errors through, a loss is told once, and calls go on', async (t) => {

@@ -21,6 +21,11 @@ let caller
  * and `extendLock` at each call, because programs may replace those.
  */
 class Lock {
+  key
+  id
+  owner
+  release
+  extend
   #manager
   #locker
   /** Its key in Redis. */

@@ -165,7 +165,8 @@ function addressMap(natMap) {
     )
   }
   const entries = Object.entries(natMap).map(([from, to]) => [from, address(to)])
-  return Object.fromEntries(entries)
+  // Rust reads inherited names, too.
+  return Object.setPrototypeOf(Object.fromEntries(entries), null)
 }
 
 function addressFamily(value) {
