@@ -96,8 +96,18 @@ test('those that a program adds to what Node trusts by default are trusted', asy
   assert.equal(lock, true)
 })
 
-test("a program that trusts a few authorities of its own does not trust the platform's", async () => {
+test("a program that keeps all of Node's authorities, however they are written, trusts the platform's", async () => {
   const { lock } = await outcomesIn({ SSL_CERT_FILE: ca.certFile }, (tls) => {
+    const all = tls.rootCertificates.map((pem) => `${pem}\n`)
+    tls.getCACertificates = () => all
+  })
+
+  assert.equal(lock, true)
+})
+
+test("a program that trusts a few authorities of its own trusts neither the platform's nor extra ones", async () => {
+  const env = { SSL_CERT_FILE: ca.certFile, NODE_EXTRA_CA_CERTS: ca.certFile }
+  const { lock } = await outcomesIn(env, (tls) => {
     const few = tls.rootCertificates.slice(0, 3)
     tls.getCACertificates = () => few
   })

@@ -46,7 +46,9 @@ function defaultCertificates() {
 
 /** The same as PEM texts. */
 function trustedByDefault() {
-  return [...defaultList(), ...authoritiesIn(process.env.NODE_EXTRA_CA_CERTS)]
+  const list = defaultList()
+  if (tls.getCACertificates && isChosen(list)) return list
+  return [...list, ...authoritiesIn(process.env.NODE_EXTRA_CA_CERTS)]
 }
 
 function defaultList() {
@@ -73,8 +75,10 @@ function usesOpenSsl() {
 /** Whether the program has removed some of Node's own. */
 function isChosen(list) {
   if (list === tls.rootCertificates) return false
-  const kept = new Set(list)
-  return !tls.rootCertificates.every((one) => kept.has(one))
+  // Node writes them anew, with lines of another length.
+  const bare = (pem) => pem.replace(/\s/g, '')
+  const kept = new Set(list.map(bare))
+  return !tls.rootCertificates.every((one) => kept.has(bare(one)))
 }
 
 module.exports = { authorities, defaultAuthorities, defaultCertificates }
