@@ -99,7 +99,10 @@ test('when its terminal is closed, even as it changes its size, it ends with the
   const FILE = path.join(directory, 'code')
   const script = 'set +m; ulimit -c 0; trap : HUP; run closed -- sh -c "$JOB"; echo $? > "$FILE"'
   const JOB = "trap '' HUP; echo works; read end; kill -WINCH $PPID; sleep 0.3; exit 3"
-  const running = shellOnTerminal(t, script, { DIST_LOCK_URL: redis.url, FILE, JOB })
+  const preload = path.join(directory, 'preload.js')
+  fs.writeFileSync(preload, 'process.stderr')
+  const env = { DIST_LOCK_URL: redis.url, NODE_OPTIONS: `--require ${preload}`, FILE, JOB }
+  const running = shellOnTerminal(t, script, env)
   await running.said('works')
 
   running.child.kill('SIGKILL')

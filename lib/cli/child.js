@@ -61,6 +61,8 @@ class Child {
       () => this.#mayPause(),
     )
     if (hasTerminal) process.on('SIGCONT', () => (this.#wakings += 1))
+    // If anything has used `process.stderr`, Node's own listener throws once the terminal is gone.
+    process.removeAllListeners('SIGWINCH')
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
     this.ended = new Promise((resolve, reject) => {
@@ -76,6 +78,7 @@ class Child {
       child.once('close', async (code, signal) => {
         clearInterval(looking)
         // After Ctrl-C, we may hear of its end first.
+        if (hasTerminal) await sleep(INTERVAL).then(turn)
         if (this.#isSignalled || signal) await this.#left()
         // Another process may get its id now, which must get no signals from us.
         this.#family = undefined
