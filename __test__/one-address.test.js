@@ -32,12 +32,15 @@ async function takeTurn(order, name, waiting) {
 describe('in front of one node', () => {
   let address
   const node = sharedRedis({ cluster: true })
+  // Since Node 26, an `after` within `before` runs when that has ended.
+  const ends = []
+  after(() => Promise.all(ends.map((end) => end())))
   before(async () => {
     await node.started
     await node.command(...ALL_SLOTS)
     const isReady = async () => /state:ok/.test(await node.command('CLUSTER', 'INFO'))
     await eventually(isReady, 'the Cluster is ready')
-    address = await startAddress({ after }, [node])
+    address = await startAddress({ after: (end) => ends.push(end) }, [node])
   })
 
   /** Managers with connections of their own, as in several processes. */
