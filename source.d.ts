@@ -40,6 +40,8 @@ export type SourceOfOne = Client | Settings | ClientOptions | Url | string
  * to 6, any that is still under way. Nor can a `database` beside a URL that ends in `/0`, on `redis` 5 before 5.12. Locks would
  * go to another database than the client's commands.
  *
+ * To learn its database, a client of `redis` 5 or 6 is given a `PING` that is aborted already, once for each connection. Tracing shows that.
+ *
  * Give `redis` clients of different servers or databases their own options, each with its own `socket`, also in
  * `duplicate({ url, socket })`. They write the address of a `url` into that object, and the locks of one could go where the other's do.
  *
