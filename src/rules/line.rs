@@ -242,11 +242,11 @@ impl Line {
         if waits || self.shares(order) {
             self.answered_sharers = self.answered_sharers.max(question);
         }
-        let mut listeners = std::mem::take(&mut self.listeners);
         // That is enough for them.
-        let told: Vec<_> = listeners.extract_if(.., |order| self.answers(*order) > 0).collect();
+        let (told, others): (BTreeSet<_>, _) =
+            self.listeners.iter().partition(|order| self.answers(**order) > 0);
         self.woken.extend(told);
-        self.listeners = listeners;
+        self.listeners = others;
     }
 
     /// The store has answered a caller. That it has the lock says nothing else to the others: they may share it.
