@@ -6,7 +6,9 @@ const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('..')
 const { cli } = require('./support/cli.js')
-const { sharedRedis } = require('./support/redis.js')
+const { managerFor } = require('./support/manager.js')
+const { eventually } = require('./support/outcome.js')
+const { sharedRedis, startRedis } = require('./support/redis.js')
 
 let locks
 const redis = sharedRedis()
@@ -95,4 +97,32 @@ test('a request whose key another program has overwritten has lost its lock', as
   await redis.command('DEL', 'lock:a')
   const forEver = () => overwrite().then(() => new Promise(() => {}))
   await assert.rejects(locks.request('a', { ttl: 3000 }, forEver), isGone)
+})
+
+test('a holder that looks its lock up after an outage, and finds a string, has lost it', async (t) => {
+  const server = await startRedis(t)
+  const { signal } = await managerFor(t, server.url).acquire('a', { ttl: 600000 })
+  const listens = async () => (await server.command('PUBSUB', 'CHANNELS')).length > 0
+  await eventually(listens, 'it listens')
+  await server.command('SET', 'lock:a', 'text')
+
+  for (const type of ['normal', 'pubsub']) await server.command('CLIENT', 'KILL', 'TYPE', type)
+
+  await eventually(() => signal.aborted, 'it is told')
+})
+
+test('a string on one of several servers is no lock there, and on most of them an error', async (t) => {
+  const servers = [redis, await startRedis(t), await startRedis(t)]
+  const locks = managerFor(
+    t,
+    servers.map(({ url }) => url),
+  )
+  await servers[2].stop()
+
+  await servers[0].command('SET', 'lock:a', 'text')
+  assert.deepEqual((await locks.query()).held, [])
+  assert.equal(await locks.extendLock('a', 'id', 1000), false)
+  await servers[1].command('SET', 'lock:a', 'text')
+
+  await assert.rejects(locks.getAcquiredLock('a'), { redisCode: 'WRONGTYPE' })
 })

@@ -370,15 +370,6 @@ test('a command that the servers lack fails only the call that needs it', async 
   assert.equal(await lock.release(), true)
 })
 
-test('what is no lock on one server is no reason to wait for another that is away', async (t) => {
-  const servers = await startServers(t)
-  await servers[0].command('SET', 'lock:a', 'text')
-  await servers[2].stop()
-
-  const locks = manager(t, servers)
-  assert.deepEqual([(await locks.query()).held, await locks.extendLock('a', 'id', 9)], [[], false])
-})
-
 test('managers that are closed while a server is away do not each keep a connection to it', async (t) => {
   const [away, ...servers] = await startServers(t)
   const proxy = Object.assign(await startProxy(t, away), { mode: 'hang up' })

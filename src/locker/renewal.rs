@@ -140,13 +140,14 @@ async fn look_up<B: Backend>(holds: &Holds, backend: &B, (key, ids): Looks) -> O
 
 /// The ids of all who hold a key, each with the time that it has left, if that is known.
 async fn holders<B: Backend>(backend: &B, key: &Text) -> Result<HashMap<String, Option<Duration>>> {
-    let holders = match backend.read(key).await? {
+    let holders = match backend.read(key).await {
+        Err(error) if error.is_of_foreign_key() => Vec::new(),
         // This is only one of several.
-        Some(holder) if holder.sharing != Sharing::Exclusive => {
+        Ok(Some(holder)) if holder.sharing != Sharing::Exclusive => {
             let listed = backend.list(std::slice::from_ref(key)).await?;
             listed.into_iter().flat_map(|listing| listing.holders).collect()
         }
-        one => Vec::from_iter(one),
+        one => Vec::from_iter(one?),
     };
     Ok(holders.into_iter().map(|holder| (holder.id, holder.left)).collect())
 }

@@ -272,9 +272,17 @@ impl<B: Backend> Backend for Quorum<B> {
         let mut ballot = Ballot::new(self.members.len());
         // The holders that members have named, each with how many did.
         let mut holders: Vec<(Holder, usize)> = Vec::new();
+        let mut foreign = 0;
         while let Some((number, answer)) = round.next().await {
             let answer = match answer {
-                Err(error) if error.is_of_foreign_key() => Ok(None),
+                // That member has no such lock. If most say so, it is an error, as with one server.
+                Err(error) if error.is_of_foreign_key() => {
+                    foreign += 1;
+                    if foreign == ballot.majority() {
+                        return Err(error);
+                    }
+                    Ok(None)
+                }
                 answer => answer,
             };
             let is_held = answer.as_ref().map(Option::is_some).map_err(Clone::clone);
