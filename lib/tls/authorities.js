@@ -33,7 +33,7 @@ function defaultAuthorities() {
   if (last.list !== list || last.file !== file) {
     const { NativeEngine } = require('../native.js')
     const defaultCa = NativeEngine.rememberAuthorities(trustedByDefault().join('\n'))
-    last = { list, file, settings: { defaultCa, platformCa: usesOpenSsl() || !isChosen(list) } }
+    last = { list, file, settings: { defaultCa, platformCa: !isChosen(list) } }
   }
   return last.settings
 }
@@ -47,7 +47,7 @@ function defaultCertificates() {
 /** The same as PEM texts. */
 function trustedByDefault() {
   const list = defaultList()
-  if (tls.getCACertificates && isChosen(list)) return list
+  if (isChosen(list)) return list
   return [...list, ...authoritiesIn(process.env.NODE_EXTRA_CA_CERTS)]
 }
 
@@ -72,9 +72,9 @@ function usesOpenSsl() {
   return flag ? flag.includes('openssl') : defines.includes('NODE_OPENSSL_CERT_STORE')
 }
 
-/** Whether the program has removed some of Node's own. */
+/** Whether the program has removed some of Node's own, as far as can be told. */
 function isChosen(list) {
-  if (list === tls.rootCertificates) return false
+  if (list === tls.rootCertificates || usesOpenSsl()) return false
   // Node writes them anew, with lines of another length.
   const bare = (pem) => pem.replace(/\s/g, '')
   const kept = new Set(list.map(bare))
