@@ -72,7 +72,7 @@ export interface Lock extends index.LockDetails {
   acquireDelay: number
 
   /**
-   * A number larger than that of every earlier holder of the resource. Send it along with every write to what
+   * A number larger than that of every earlier holder of the resource. Send it along with every read and write of what
    * the lock guards, and have the other side refuse a token smaller than one it has seen. Nothing else can stop a
    * holder that was paused until its lock was over. `undefined` where there is no queue, see
    * {@link index.DistLock.info}.

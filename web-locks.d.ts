@@ -171,7 +171,7 @@ export interface LockInfo {
 
 /** A holder. */
 export interface HeldLock extends LockInfo {
-  /** Absent if version 2 holds the lock, or there are no tokens. */
+  /** `undefined` if version 2 holds the lock, or there are no tokens. */
   fencingToken?: number
 
   /** The milliseconds until the lock ends unless it is renewed; `undefined` if never, or not known. */
