@@ -20,7 +20,10 @@ const NODES = [
 ]
 const settingsOf = (input) => {
   const { cluster, ...settings } = toSource(input).settings()
-  return { ...settings, cluster: { ...cluster } }
+  return {
+    ...settings,
+    cluster: { ...cluster, ...(cluster?.natMap && { natMap: { ...cluster.natMap } }) },
+  }
 }
 const refusal = (input) => {
   try {

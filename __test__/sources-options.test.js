@@ -132,7 +132,7 @@ test('settings beside `rootNodes` apply, unless `defaults` has them', () => {
 
   const { cluster, tls, password } = settingsOf(beside)
 
-  assert.deepEqual([cluster.natMap, Boolean(tls), password], [natMap, true, 'beside'])
+  assert.deepEqual([{ ...cluster.natMap }, Boolean(tls), password], [natMap, true, 'beside'])
   assert.equal(settingsOf({ ...beside, defaults: { password: 'pw' } }).password, 'pw')
 })
 
