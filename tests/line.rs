@@ -58,11 +58,12 @@ const CALM: Scope = Scope {
     stops: 0,
     lapses: 0,
     busy: 0,
+    is_read: false,
     without: Without::Nothing,
 };
 
 /// The small ones come first: without a rule, the first fault is enough.
-const WORLDS: [Scope; 17] = [
+const WORLDS: [Scope; 18] = [
     Scope {
         plans: &[plan(&[WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
         lapses: 1,
@@ -88,6 +89,7 @@ const WORLDS: [Scope; 17] = [
     Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], breaks: 1, ..CALM },
     Scope { plans: &[plan(&[WAITS], Later), plan(&[WAITS], FromTheStart)], breaks: 1, ..CALM },
     Scope { plans: &[plan(&[TRIES, WAITS, TRIES], FromTheStart)], stops: 1, ..CALM },
+    Scope { plans: &[plan(&[TRIES, LOOKS], FromTheStart)], breaks: 1, is_read: true, ..CALM },
 ];
 
 /// A minute's work or more: `LONG=1 cargo test --release line::in_every_order -- --include-ignored`.

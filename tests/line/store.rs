@@ -50,7 +50,8 @@ impl World {
 
     pub(super) fn has_room(&mut self, wish: Wish) -> bool {
         let holder = self.holders.first().copied();
-        holder.is_none_or(|(p, who)| wish.shares && self.caller(p, who).wish.shares)
+        (wish.shares || !self.is_read)
+            && holder.is_none_or(|(p, who)| wish.shares && self.caller(p, who).wish.shares)
     }
 
     /// Hands the lock on. Whoever `asks` learns of it from the answer.
@@ -79,14 +80,22 @@ impl World {
                     process.connections.iter().any(|one| one.steps.iter().any(releases));
                 let is_here = !matches!(caller.doing, Doing::Nothing | Doing::Ended);
                 if is_here || is_released || caller.came_late {
-                    wanted.push((p, who));
+                    // Neither a reader who has the lock keeps readers out, nor a writer who tries once in vain.
+                    let holds = self.holders.contains(&(p, who));
+                    let bars_readers =
+                        if caller.wish.shares { !holds } else { holds || caller.wish.waits() };
+                    wanted.push(((p, who), bars_readers));
                 }
             }
         }
         for (p, process) in self.processes.iter_mut().enumerate() {
             for (who, caller) in process.callers.iter_mut().enumerate() {
                 let is_called = !matches!(caller.doing, Doing::Nothing | Doing::Ended);
-                caller.was_contended |= is_called && wanted.iter().any(|other| *other != (p, who));
+                let contends = |&(other, bars_readers): &(Who, bool)| {
+                    other != (p, who) && (bars_readers || !caller.wish.shares)
+                };
+                let is_barred = self.is_read && !caller.wish.shares;
+                caller.was_contended |= is_called && (is_barred || wanted.iter().any(contends));
             }
         }
     }

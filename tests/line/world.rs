@@ -86,6 +86,8 @@ pub struct Scope {
     /// How often the first connection of a process may belong to a busy thread, so that its questions are
     /// asked again over the other one.
     pub busy: u8,
+    /// Whether somebody else shares the lock all the time.
+    pub is_read: bool,
     pub without: Without,
 }
 
@@ -165,6 +167,7 @@ pub struct World {
     stops: u8,
     lapses: u8,
     busy: u8,
+    is_read: bool,
     is_calm: bool,
 }
 
@@ -241,6 +244,7 @@ impl World {
             stops: scope.stops,
             lapses: scope.lapses,
             busy: scope.busy,
+            is_read: scope.is_read,
             is_calm: true,
         }
     }
