@@ -218,10 +218,10 @@ impl Named {
         }
     }
 
-    /// What this sentinel announces from now on, if it can be believed.
+    /// What this sentinel announces from now on, if it can be believed and we may hear it. Otherwise it is asked again.
     async fn hears(&self, sentinel: &Endpoint, ask_role: &AskRole) -> Option<Pushes> {
         let (nominee, announcements) = self.sentinel.listen(sentinel).await.ok()?;
-        self.believes(&nominee, ask_role).await.then_some(announcements)
+        self.believes(&nominee, ask_role).await.then_some(announcements)?
     }
 
     /// Whether this can be believed: unlike an announcement, it may be old.

@@ -101,8 +101,8 @@ impl Sentinel {
     }
 
     /// Where the primary is according to this sentinel, and what it [announces](Self::announced) from
-    /// then on.
-    pub async fn listen(&self, sentinel: &Endpoint) -> Result<(Nominee, Pushes)> {
+    /// then on, if we may hear that.
+    pub async fn listen(&self, sentinel: &Endpoint) -> Result<(Nominee, Option<Pushes>)> {
         let limit = self.limit.max(self.attempt);
         let silence = |_| Err(Error::Unreachable(Cause::timeout("no answer", limit)));
         let answer = timeout(limit, self.ask(sentinel.clone(), true)).await;
@@ -163,7 +163,7 @@ impl Sentinel {
         Error::Unreachable(Cause::new(format!("no sentinel knows a primary called {name:?}")))
     }
 
-    async fn ask(&self, sentinel: Endpoint, listens: bool) -> Result<(Nominee, Pushes)> {
+    async fn ask(&self, sentinel: Endpoint, listens: bool) -> Result<(Nominee, Option<Pushes>)> {
         // While we listen, we miss nothing; and behind one address, another sentinel may answer that knows less.
         let replaced = lock(&self.replaced).get(&sentinel).filter(|_| listens).cloned();
         let mut stream = self.transport.open(&sentinel).await?;
@@ -200,10 +200,10 @@ impl Sentinel {
         }
         let primary = primary.filter(|primary| !self.is_replaced(primary));
         // Without the right to hear of promotions, we hear of the new primary later.
-        replies.next().map(answer::reply).transpose()?;
+        let hears = replies.next().is_some_and(|reply| answer::reply(reply).is_ok());
         let nominee = Nominee { endpoint: primary.ok_or_else(|| self.unknown())?, by: sentinel };
         self.names(&nominee.by, &nominee.endpoint);
-        Ok((nominee, Pushes::over(stream, arrived, self.limit)))
+        Ok((nominee, hears.then(|| Pushes::over(stream, arrived, self.limit))))
     }
 
     /// Where we reach the server that sentinels say is at `host:port`.

@@ -23,6 +23,8 @@ struct Fake {
     has_forgotten: AtomicBool,
     /// Announces it in the same packet as the reply to `SUBSCRIBE`.
     at_once: bool,
+    /// Whether nobody may listen to it.
+    refuses: bool,
     announce: Notify,
     subscribed: Notify,
 }
@@ -60,7 +62,10 @@ impl Fake {
                 };
                 replies += &reply(&["127.0.0.1", &port.to_string()]);
             }
-            let subscribes = said.contains("SUBSCRIBE");
+            let subscribes = said.contains("SUBSCRIBE") && !self.refuses;
+            if said.contains("SUBSCRIBE") && self.refuses {
+                replies += &"-NOPERM this user may not subscribe\r\n".repeat(2);
+            }
             if subscribes {
                 replies += &reply(&["subscribe", "+switch-master", "1"]);
                 replies += "-NOPERM this user may not listen to +promoted-slave\r\n";
@@ -167,6 +172,17 @@ async fn a_sentinel_is_listened_to_though_connecting_takes_longer_than_one_comma
     let sentinel = Sentinel::new(&sentinels(Vec::new()), Duration::from_millis(10), LIMIT).unwrap();
 
     assert!(sentinel.listen(&far).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_sentinel_that_nobody_may_listen_to_is_asked_for_a_new_primary() {
+    let fake = Arc::new(Fake { refuses: true, ..Fake::default() });
+    let primary = primary(vec![fake.start().await]);
+    let mut left = use_it(&primary, primary.find().await.unwrap());
+
+    fake.knows_later.store(NEW, Ordering::SeqCst);
+
+    assert!(timeout(2 * LIMIT, left.until()).await.is_ok());
 }
 
 #[tokio::test]
