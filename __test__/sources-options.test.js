@@ -99,6 +99,11 @@ for (const [what, input, expected] of [
     { url: 'redis://[::1]:7000', socket: { host, port: 7000 } },
     { host: '::1' },
   ]),
+  [
+    'ioredis, with a password from a file',
+    { ...SERVER, password: Buffer.from('pw') },
+    { password: 'pw' },
+  ],
   ['redis: a URL object', { url: new URL('redis://one:7000') }],
   [
     'BullMQ',

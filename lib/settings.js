@@ -238,6 +238,7 @@ function textOf(name, value) {
 
 /** A user or a password. To clients, `false` is none, as from `isGuarded && secret`. */
 function loginText(name, value) {
+  if (Buffer.isBuffer(value)) return String(value)
   return value === false ? undefined : textOf(name, value)
 }
 
