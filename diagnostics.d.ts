@@ -151,7 +151,7 @@ export interface Stats {
   /** Calls of `acquire` that failed. */
   failed: number
 
-  /** Calls of `acquire` whose `signal` was aborted. A request is counted a moment after it rejects. */
+  /** Calls of `acquire` whose `signal` was aborted. A request is counted a moment after it rejects, if it had begun. */
   aborted: number
 
   /** Calls of `acquire` that have not ended. */

@@ -39,8 +39,8 @@ export interface LockError extends Error {
 
 /**
  * - `ERR_LOCK_UNREACHABLE`: no connection within `connectTimeout` or `timeout`, or the server has no valid
- *   certificate; nothing was sent.
- * - `ERR_LOCK_UNKNOWN`: sent, but the reply never came, so the outcome is unknown. That is also so for a call in
+ *   certificate; nothing was sent, or the call was waiting in the queue.
+ * - `ERR_LOCK_UNKNOWN`: sent, but the reply never came, so the outcome is unknown. That may also be so for a call in
  *   the queue that cannot hear whether it was handed the lock. An acquire that ends like this is undone as soon
  *   as Redis answers again.
  * - `ERR_LOCK_REDIS`: Redis answered with an error, see `redisCode`.

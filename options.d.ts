@@ -38,7 +38,7 @@ export interface Options {
 
   /**
    * How long a call tolerates having no connection before it fails with `ERR_LOCK_UNREACHABLE`, or
-   * with `ERR_LOCK_UNKNOWN` if it was in the queue, in milliseconds.
+   * perhaps with `ERR_LOCK_UNKNOWN` if it was in the queue, in milliseconds.
    * Longer survives a restart of Redis; shorter fails sooner when it is down.
    * @default 10000
    */
@@ -136,7 +136,7 @@ export interface AcquireOptions extends Pick<
   /**
    * How long to try, in milliseconds. The call ends on time whatever Redis does: with `false` if the lock was
    * taken, with an error if Redis did not answer, or the event loop was too busy to read the answer. 0 tries once,
-   * however long the answer takes: if Redis is down, that is `connectTimeout`.
+   * however long the answer takes: if Redis is down, that is `connectTimeout`, or `commandTimeout` if longer.
    * Otherwise, allow for two round trips at least. Whichever of `timeout` and `maxRetries` ends first counts.
    * @default Infinity
    */
