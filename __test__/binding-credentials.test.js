@@ -210,7 +210,7 @@ for (const [name, credentials] of Object.entries(NONSENSE)) {
 }
 
 test('a password that is no text is refused without showing it', async () => {
-  const credentials = () => ({ username: 'ada', password: Buffer.from('secret') })
+  const credentials = () => ({ username: 'ada', password: { text: 'secret' } })
 
   const error = await failure(
     distLock(settings(redis, { credentials }), LIMITS).acquire('a'),

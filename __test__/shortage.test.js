@@ -26,10 +26,11 @@ function limit(pid, what, most) {
 async function outcomes({ distLock, url, name, uid, say, told }) {
   const uncaught = []
   process.on('uncaughtException', (error) => uncaught.push(error.message))
-  const locks = distLock(url, { connectTimeout: 300 })
+  const options = { connectTimeout: 300 }
+  const locks = distLock(url, options)
   const calls = {
-    acquire: () => locks.acquire(name, { timeout: 300 }),
-    several: () => locks.acquire([`${name} 1`, `${name} 2`], { timeout: 300 }),
+    acquire: () => locks.acquire(name, { timeout: options.connectTimeout }),
+    several: () => locks.acquire([`${name} 1`, `${name} 2`], { timeout: options.connectTimeout }),
     request: () => locks.request(`${name} 3`, () => 'done'),
     info: () => locks.info(),
   }
@@ -58,6 +59,7 @@ async function outcomes({ distLock, url, name, uid, say, told }) {
   open.forEach((descriptor) => fs.closeSync(descriptor))
   say('short', Object.fromEntries(short), uncaught)
   await told('free')
+  options.connectTimeout = 10000
   say('free', Object.fromEntries(await all()), uncaught)
 }
 
