@@ -197,6 +197,22 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     }
   })
 
+  test(`${kind.name}: a select() right behind a reset() is followed, and one right before`, async (t) => {
+    const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
+    toSource(client)
+    await kind.ready(client)
+
+    for (const calls of [
+      () => [client.select(3), client.reset()],
+      () => [client.reset(), client.select(2)],
+    ]) {
+      await Promise.all(calls())
+
+      const { theirs, ours } = await compare(client, kind)
+      assert.deepEqual(ours, theirs)
+    }
+  })
+
   test(`${kind.name}: a raw SELECT in a transaction outlasts the connection if it does for the client`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port, db: 1 })
     toSource(client)

@@ -158,13 +158,19 @@ function hearFive(client, memory) {
   surround(client, 'reset', function (method, args) {
     const done = method.apply(this, args)
     // It logs in anew and selects this database: before 6.4, the one in which it was. Then it believes that it is in the first.
-    const database = selected(client) ?? memory.kept
-    return done.then(() => {
-      session.lost()
-      session.connected()
-      memory.kept = databaseOf(client)
-      session.database.tell(database)(true)
-    })
+    session.lost()
+    const answered = session.database.tell(selected(client) ?? memory.kept)
+    return done.then(
+      () => {
+        session.connected()
+        memory.kept = databaseOf(client)
+        answered(true)
+      },
+      (error) => {
+        answered(false)
+        throw error
+      },
+    )
   })
 }
 
