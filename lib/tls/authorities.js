@@ -32,8 +32,10 @@ function defaultAuthorities() {
   const file = process.env.NODE_EXTRA_CA_CERTS
   if (last.list !== list || last.file !== file) {
     const { NativeEngine } = require('../native.js')
-    const defaultCa = NativeEngine.rememberAuthorities(trustedByDefault().join('\n'))
-    last = { list, file, settings: { defaultCa, platformCa: !isChosen(list) } }
+    const platformCa = !isChosen(list)
+    const trusted = platformCa ? [...list, ...authoritiesIn(file)] : list
+    const defaultCa = NativeEngine.rememberAuthorities(trusted.join('\n'))
+    last = { list, file, trusted, settings: { defaultCa, platformCa } }
   }
   return last.settings
 }
@@ -41,14 +43,7 @@ function defaultAuthorities() {
 /** The authorities that Node trusts by default. To parse them takes long, so that is done once for each list. */
 function defaultCertificates() {
   defaultAuthorities()
-  return (last.certificates ??= readAll(trustedByDefault()))
-}
-
-/** The same as PEM texts. */
-function trustedByDefault() {
-  const list = defaultList()
-  if (isChosen(list)) return list
-  return [...list, ...authoritiesIn(process.env.NODE_EXTRA_CA_CERTS)]
+  return (last.certificates ??= readAll(last.trusted))
 }
 
 function defaultList() {
