@@ -54,6 +54,8 @@ test('with an AbortController that fires at each abort and lets errors through, 
     }
     process.on('uncaughtException', ({ message }) => say(message))
     const locks = distLock(url)
+    // A callback that only waits keeps no process alive, and the thief may be done before the loss is told.
+    const keepsAlive = setInterval(() => {}, 1000)
     let thief
     const request = locks.request('a', (lock) => {
       lock.signal.onabort = () => {
@@ -63,6 +65,7 @@ test('with an AbortController that fires at each abort and lets errors through, 
       return new Promise(() => {})
     })
     say(await request.catch(({ name }) => name), await thief)
+    clearInterval(keepsAlive)
   })
 
   assert.deepEqual(said, [['aborted: true'], ['AbortError', 'stolen']], errors)
