@@ -2,9 +2,10 @@
 
 const { existsSync } = require('node:fs')
 const path = require('node:path')
-const { version, optionalDependencies, peerDependencies } = require('../package.json')
+const manifest = require('../package.json')
 const { PREBUILT, platformName } = require('./platform.js')
 
+const { version, optionalDependencies, peerDependencies } = manifest
 const platform = platformName()
 const failures = []
 
@@ -41,6 +42,7 @@ function builtHere() {
   return load(`./dist-lock.${platform}.node`)
 }
 
+/** If the package is renamed, `scripts/tarballs.js` rewrites these names while packing. */
 function installed() {
   try {
     switch (platform) {
@@ -110,7 +112,7 @@ function advice({ code, message }) {
 }
 
 function missing() {
-  const name = `dist-lock-${platform}`
+  const name = `${manifest.name}-${platform}`
   if (!PREBUILT.includes(platform)) {
     return `dist-lock has no prebuilt native addon for ${platform}, only for
   ${PREBUILT.join(', ')}.
@@ -127,8 +129,9 @@ function missing() {
 - Or add it by name: npm install ${name}@${version}`
   }
   if (peerDependencies?.[name]) {
+    const tarball = `${name.replace(/^@(.+)\//, '$1-')}-${version}.tgz`
     return `${looked}
-- Install the tarball ${name}-${version}.tgz, too: "npm run package ${platform}" makes it in a
+- Install the tarball ${tarball}, too: "npm run package ${platform}" makes it in a
   clone of the repository, in dist/.`
   }
   return isClone()

@@ -1,18 +1,23 @@
 'use strict'
 
 const { readFileSync } = require('node:fs')
+const { napi } = require('../package.json')
 
-/** Platforms with a prebuilt addon; each has a package `dist-lock-<platform>`. */
-const PREBUILT = [
-  'linux-x64-gnu',
-  'linux-arm64-gnu',
-  'linux-x64-musl',
-  'linux-arm64-musl',
-  'darwin-x64',
-  'darwin-arm64',
-  'win32-x64-msvc',
-  'win32-arm64-msvc',
-]
+const CPUS = { x86_64: 'x64', aarch64: 'arm64' }
+
+/** Platforms with a prebuilt addon; each has a package in `npm/<platform>/`. */
+const PREBUILT = napi.targets.map(platformOfTarget)
+
+/**
+ * Converts a Rust target to napi-rs's platform name.
+ *
+ * @param {string} target   such as `x86_64-unknown-linux-gnu`
+ * @returns {string} such as `linux-x64-gnu`
+ */
+function platformOfTarget(target) {
+  const [cpu, , os, abi] = target.split('-')
+  return [os === 'windows' ? 'win32' : os, CPUS[cpu] ?? cpu, abi].filter(Boolean).join('-')
+}
 
 /** This platform, as in the names of the addon's file and package: `linux-x64-gnu`. */
 function platformName() {
@@ -37,4 +42,4 @@ function hasGlibc() {
   }
 }
 
-module.exports = { PREBUILT, platformName }
+module.exports = { PREBUILT, platformName, platformOfTarget }

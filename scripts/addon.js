@@ -4,6 +4,7 @@ const { createHash } = require('node:crypto')
 const fs = require('node:fs')
 const path = require('node:path')
 const { platformName } = require('../lib/platform.js')
+const { napi } = require('../package.json')
 const { portableBuild } = require('./cross.js')
 const { say } = require('./progress.js')
 const { findRust, buildLibrary } = require('./rust.js')
@@ -18,14 +19,14 @@ const SOURCES = ['.cargo', 'Cargo.lock', 'Cargo.toml', 'build.rs', 'src']
  * @param {'debug' | 'release' | 'portable'} way   `portable` is a release for older systems, too
  * @param {object} [options]
  * @param {string} [options.platform]   for others than this one, the way is `portable`
- * @param {boolean} [options.orDebug]   whether one that was built for debugging will do
+ * @param {boolean} [options.reuseAny]   keep an up-to-date addon however it was built, even a debug one
  * @returns {Promise<string>} its path
  */
-async function buildAddon(way, { platform = platformName(), orDebug = false } = {}) {
-  const addon = path.join(ROOT, `dist-lock.${platform}.node`)
+async function buildAddon(way, { platform = platformName(), reuseAny = false } = {}) {
+  const addon = path.join(ROOT, `${napi.binaryName}.${platform}.node`)
   const sources = hash(SOURCES.flatMap((name) => filesIn(name)))
   const built = readRecord(addon)
-  const isGood = built.way === way || built.way === 'portable' || orDebug
+  const isGood = built.way === way || built.way === 'portable' || reuseAny
   if (isGood && built.sources === sources && built.addon === hash([addon])) return addon
 
   findRust()

@@ -3,13 +3,13 @@
 const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
-const { PREBUILT, platformName } = require('../lib/platform.js')
+const { platformName, platformOfTarget } = require('../lib/platform.js')
+const { napi } = require('../package.json')
 const { isOnPath } = require('./programs.js')
 const { say, fail, quietly } = require('./progress.js')
 
 /** The oldest glibc that Rust supports; Amazon Linux 2 has 2.26, RHEL 8 has 2.28. */
 const GLIBC = '2.17'
-const CPUS = { x64: 'x86_64', arm64: 'aarch64' }
 
 const ZIG = path.join(__dirname, '..', 'target', 'zig')
 
@@ -56,15 +56,15 @@ function hasZig() {
   return true
 }
 
-/** @param {string} target   a Linux platform as Rust names it, such as `x86_64-unknown-linux-musl` */
+/** @param {string} target   one of `napi.targets` in package.json, such as `x86_64-unknown-linux-musl` */
 function platformOf(target) {
-  const platform = PREBUILT.find((name) => name.startsWith('linux') && targetOf(name) === target)
-  return platform ?? fail(`no addon can be built for ${target} here`)
+  if (!napi.targets.includes(target)) fail(`${target} is not among napi.targets in package.json`)
+  return platformOfTarget(target)
 }
 
 function targetOf(platform) {
-  const [, cpu, libc] = platform.split('-')
-  return `${CPUS[cpu]}-unknown-linux-${libc}`
+  const target = napi.targets.find((name) => platformOfTarget(name) === platform)
+  return target ?? fail(`no target among napi.targets in package.json is for ${platform}`)
 }
 
 function hasStandardLibrary(target) {

@@ -1,27 +1,38 @@
 'use strict'
 
+const { spawnSync } = require('node:child_process')
 const { accessSync, constants } = require('node:fs')
 const path = require('node:path')
 const { say, fail, quietly } = require('./progress.js')
 
-/** Installs the programs that the tests need, if they are missing and apt-get can be used. */
+/** Installs the programs that the tests need if they are missing, or ends the script. */
 function installPrograms() {
   const missing = []
   if (!redisServer()) missing.push('redis-server')
   if (!isOnPath('openssl')) missing.push('openssl')
-  if (missing.length === 0) return
+  if (missing.length > 0 && !aptInstall(missing)) {
+    fail(`${missing.join(' and ')} not found: install and put on the PATH`)
+  }
+}
 
-  const names = missing.join(' and ')
-  const admin = administrator()
-  if (!isOnPath('apt-get') || !admin) fail(`${names} not found: install and put on the PATH`)
+/** Installs a Redis server if none is found and apt-get can be used; otherwise does nothing. */
+function tryInstallRedis() {
+  if (!redisServer()) aptInstall(['redis-server'])
+}
 
-  say(`installing ${names} with apt-get…`)
+/**
+ * @param {string[]} packages   Debian's names
+ * @returns {boolean} `false` without apt-get or root, or if the installation fails
+ */
+function aptInstall(packages) {
+  const admin = isOnPath('apt-get') && administrator()
+  if (!admin) return false
+
+  say(`installing ${packages.join(' and ')} with apt-get…`)
   const aptGet = (...args) => run([...admin, 'env', ...QUIET, 'apt-get', ...args])
   // If the update fails, the old package lists may still be good enough.
   aptGet('update')
-  if (!aptGet('install', '-y', '--no-install-recommends', ...missing)) {
-    fail(`apt-get could not install ${names}, see above`)
-  }
+  return aptGet('install', '-y', '--no-install-recommends', ...packages)
 }
 
 /** RUNLEVEL=1 keeps the package from starting a server on port 6379. */
@@ -36,7 +47,7 @@ function redisServer() {
 /** The prefix of a command that needs root; undefined if we cannot become root without a password. */
 function administrator() {
   if (process.getuid?.() === 0) return []
-  if (isOnPath('sudo') && run(['sudo', '-n', 'true'])) return ['sudo', '-n']
+  if (isOnPath('sudo') && spawnSync('sudo', ['-n', 'true']).status === 0) return ['sudo', '-n']
 }
 
 function run([command, ...args]) {
@@ -59,4 +70,4 @@ function isExecutable(file) {
   }
 }
 
-module.exports = { installPrograms, isOnPath, redisServer }
+module.exports = { installPrograms, isOnPath, redisServer, tryInstallRedis }

@@ -1,7 +1,7 @@
 name: CI
 
 # The packages of each platform are built once, tested, and published as they are if the commit has a tag such as v3.0.0. That
-# takes the secret NPM_TOKEN.
+# takes the secret NPM_TOKEN. If publishing fails halfway, run that job again: it skips what is already published.
 
 on:
   push:
@@ -56,6 +56,11 @@ jobs:
       - uses: actions/setup-node@v6
         with: { node-version: 24 }
       - uses: dtolnay/rust-toolchain@stable
+      # The registry checks the provenance against this field. @napi-rs/cli copies it into npm/<platform>/package.json.
+      - name: Fill in the repository
+        run: |
+          npm pkg set repository.type=git "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
+          npm run manifests
       - run: npm run package -- --for-registry ${{ matrix.platform }}
       - uses: actions/upload-artifact@v5
         with:
@@ -136,24 +141,28 @@ jobs:
       contents: write # for the release on GitHub
       id-token: write # for the provenance
     steps:
+      - uses: actions/checkout@v5
+      - name: Check that the tag is the package's version
+        run: test "$GITHUB_REF_NAME" = "v$(jq --raw-output .version package.json)"
       - uses: actions/setup-node@v6
         with: { node-version: 24 }
       - uses: actions/download-artifact@v6 # each into a folder with the name of its platform
+        with: { path: artifacts }
+      # Every platform packs the main package. The one from Linux is published.
+      - name: Collect the tarballs
+        run: |
+          mkdir dist
+          for folder in artifacts/* artifacts/linux-x64-gnu; do cp "$folder"/dist/*.tgz dist; done
       - name: Publish the addons, then the main package
         run: |
-          version=${GITHUB_REF_NAME#v}
-          main=linux-x64-gnu/dist/dist-lock-$version.tgz
-          addons=(*/dist/dist-lock-[a-z]*-"$version".tgz)
-          test -f "$main"
-          test ${#addons[@]} = 8
-
           registry=$(npm config get registry)
           npm config set "${registry#*:}:_authToken" "$NPM_TOKEN"
-          [[ $version = *-* ]] && tag=next || tag=latest
-          for tarball in "${addons[@]}" "$main"; do
-            npm publish "./$tarball" --provenance --access public --tag "$tag"
-          done
-          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --generate-notes "${addons[@]}" "$main"
+          npm run publish:tarballs -- --provenance
         env:
           NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+      - name: Create the release on GitHub
+        run: |
+          gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --generate-notes
+          gh release upload "$GITHUB_REF_NAME" --clobber dist/*.tgz
+        env:
           GH_TOKEN: ${{ github.token }}

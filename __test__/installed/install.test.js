@@ -10,6 +10,7 @@ const path = require('node:path')
 const { after, before, beforeEach, test } = require('node:test')
 const { platformName } = require('../../lib/platform.js')
 const manifest = require('../../package.json')
+const { addonName, tarballName } = require('../../scripts/tarballs.js')
 const { npm } = require('../support/packing.js')
 
 const ROOT = path.join(__dirname, '../..')
@@ -37,6 +38,7 @@ beforeEach(() => {
     ...manifest.files,
     'README.md',
     'LICENSE',
+    'npm',
     'scripts',
     '.gitignore',
   ]) {
@@ -47,6 +49,7 @@ beforeEach(() => {
   const { devDependencies, ...rest } = manifest
   fs.writeFileSync(path.join(clone, 'package.json'), JSON.stringify(rest))
 
+  fs.writeFileSync(log, '')
   fs.rmSync(programs, { recursive: true, force: true })
   fs.mkdirSync(programs)
   const target = { kind: ['cdylib', 'rlib'] }
@@ -64,6 +67,7 @@ test('a package installed from git has its addon, and nothing that it was built 
 
   const packages = install(commitClone())
 
+  assert.deepEqual(new Set(profiles()), new Set(['release']))
   assert.equal(load(packages), 'function')
   assert.deepEqual(fs.readdirSync(packages).sort(), ['.bin', '.package-lock.json', 'dist-lock'])
   assert.deepEqual(
@@ -156,11 +160,73 @@ test('tarballs are made for the platforms that are named, with glibc as old as c
   assert.match(said, /^target add aarch64-unknown-linux-musl$/m)
   assert.match(said, /^rustc --target x86_64-unknown-linux-gnu\.2\.17 --release /m)
   assert.match(said, /^rustc --target aarch64-unknown-linux-musl --release /m)
-  assert.deepEqual(fs.readdirSync(path.join(clone, 'dist')).sort(), [
-    `dist-lock-${manifest.version}.tgz`,
-    `dist-lock-linux-arm64-musl-${manifest.version}.tgz`,
-    `dist-lock-linux-x64-gnu-${manifest.version}.tgz`,
-  ])
+  assert.deepEqual(
+    fs.readdirSync(path.join(clone, 'dist')).sort(),
+    [manifest.name, ...platforms.map(addonName)].map(tarballName).sort(),
+  )
+})
+
+for (const [command, run] of Object.entries({
+  'npm run package': () => npmInClone('run', 'package'),
+  'npm pack': () => npmInClone('pack', '--dry-run'),
+  'npm install <clone>': () => projectWithRust()(clone),
+  'npm run bench': () => {
+    fs.mkdirSync(path.join(clone, 'bench'))
+    fs.writeFileSync(path.join(clone, 'bench/index.js'), '')
+    npmInClone('run', 'bench')
+  },
+})) {
+  test(`${command} replaces a debug addon with an optimised one`, () => {
+    play('rustup', 'exit 0')
+    npmInClone('run', 'build:debug')
+
+    run()
+
+    assert.deepEqual(profiles(), ['debug', 'release'])
+  })
+}
+
+test('npm install in a clone keeps its debug addon', () => {
+  npmInClone('run', 'build:debug')
+
+  npmInClone('install', '--offline', '--no-audit')
+
+  assert.deepEqual(profiles(), ['debug'])
+})
+
+for (const [situation, aptGet] of [
+  ['apt-get is missing', undefined],
+  ['apt-get fails or needs root', 'exit 100'],
+]) {
+  test(`npm run demo builds a debug addon and starts without Redis if ${situation}`, () => {
+    fs.mkdirSync(path.join(clone, 'examples'))
+    fs.writeFileSync(path.join(clone, 'examples/demo.js'), 'console.log("demo started")')
+    fs.symlinkSync(process.execPath, path.join(programs, 'node'))
+    fs.symlinkSync('/usr/bin/env', path.join(programs, 'env'))
+    if (aptGet) play('apt-get', aptGet)
+
+    const env = { PATH: programs, CARGO_HOME: directory }
+    const output = execFileSync('/bin/sh', ['-c', manifest.scripts.demo], { cwd: clone, env })
+
+    assert.match(String(output), /demo started\n$/)
+    assert.deepEqual(profiles(), ['debug'])
+  })
+}
+
+test('under another name, the tarballs install, and an alias keeps the old name working', () => {
+  const name = '@example/renamed'
+  const addon = `${name}-${platformName()}`
+  play('rustup', 'exit 0')
+  rename('package.json', name)
+  assert.throws(() => npmInClone('run', 'package'), /npm run manifests/)
+  // This is what `npm run manifests` does, which needs the registry.
+  rename(`npm/${platformName()}/package.json`, addon)
+
+  npmInClone('run', 'package')
+  const tarball = (name) => path.join(clone, 'dist', tarballName(name))
+  const packages = projectWithRust()(`dist-lock@file:${tarball(name)}`, tarball(addon))
+
+  assert.equal(load(packages), 'function')
 })
 
 test('what is missing for another platform is named, with how to get it', () => {
@@ -176,13 +242,36 @@ test('what is missing for another platform is named, with how to get it', () => 
   assert.equal(packageFor('linux-arm64-gnu'), zig)
 })
 
+/** Runs npm in the clone, with the stubs of Rust. */
+function npmInClone(...args) {
+  const { PATH } = process.env
+  process.env.PATH = withPrograms()
+  try {
+    npm(clone, ...args)
+  } finally {
+    process.env.PATH = PATH
+  }
+}
+
+/** @returns {('debug' | 'release')[]} the profile of each build so far */
+function profiles() {
+  const commands = fs.readFileSync(log, 'utf8').match(/^rustc .+/gm) ?? []
+  return commands.map((command) => (command.includes(' --release ') ? 'release' : 'debug'))
+}
+
+/** Sets the name in one of the clone's package.json files. */
+function rename(file, name) {
+  const about = JSON.parse(fs.readFileSync(path.join(clone, file), 'utf8'))
+  fs.writeFileSync(path.join(clone, file), JSON.stringify({ ...about, name }))
+}
+
 /** Commits what is in the clone; its address for npm. */
 function commitClone() {
   const git = (...args) => execFileSync('git', args, { cwd: clone })
   git('init', '--quiet')
   git('add', '.')
   git('-c', 'user.name=a', '-c', 'user.email=a@b.c', 'commit', '--quiet', '--message', 'all')
-  return `git+file://${clone}`
+  return `dist-lock@git+file://${clone}`
 }
 
 /** A new project; the function runs `npm install` there, and returns where the packages are. */

@@ -8,7 +8,7 @@ const path = require('node:path')
 const { promisify } = require('node:util')
 const { after, before, describe, test } = require('node:test')
 const { platformName } = require('../../lib/platform.js')
-const { packMain } = require('../../scripts/tarballs.js')
+const { packMain, addonName } = require('../../scripts/tarballs.js')
 const { VERSIONS, nodeBinary } = require('../support/nodes.js')
 const { packAll, filesIn, install, npm } = require('../support/packing.js')
 
@@ -52,9 +52,15 @@ test('the package can be run as a program', () => {
   assert.match(execFileSync(program, ['--version'], options), /^\d+\.\d+\.\d+/)
 })
 
-test('the package for a platform is its addon', () => {
+test('the package for a platform is its addon and the licences', () => {
   const addon = `dist-lock.${platformName()}.node`
-  assert.deepEqual(filesIn(packed.addon), ['LICENSE', addon, 'package.json'])
+  assert.deepEqual(filesIn(packed.addon), [
+    'LICENSE',
+    'README.md',
+    'THIRD-PARTY-LICENSES.txt',
+    addon,
+    'package.json',
+  ])
 })
 
 test('a process can load several copies of the addon, as of several versions', async () => {
@@ -117,7 +123,7 @@ test('the installed package works from TypeScript, as ESM and as CommonJS', asyn
 test('without an addon, the error says which package is missing', async () => {
   const error = await run(process.execPath, '-p', failure(bare))
   assert.match(error, /^MODULE_NOT_FOUND dist-lock found no native addon for/)
-  assert.match(error, new RegExp(`npm install dist-lock-${platformName()}@\\d`))
+  assert.match(error, new RegExp(`npm install ${addonName(platformName())}@\\d`))
 })
 
 test('with the tarball alone, the error names that of the addon, and with it, all is well', async () => {
@@ -180,8 +186,8 @@ test('where Node may read nothing but the packages, it loads, and reports stay a
 test('an addon of another version is not loaded, as it may understand numbers differently', async () => {
   const outdated = path.join(directory, 'outdated')
   fs.cpSync(bare, outdated, { recursive: true })
-  const addon = path.join(outdated, 'node_modules', `dist-lock-${platformName()}`)
-  fs.mkdirSync(addon)
+  const addon = path.join(outdated, 'node_modules', addonName(platformName()))
+  fs.mkdirSync(addon, { recursive: true })
   fs.writeFileSync(path.join(addon, 'index.js'), 'exports.VERSION = "1.0.0"')
 
   const error = await run(process.execPath, '-p', failure(outdated))

@@ -4,8 +4,8 @@ const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
 const { platformName } = require('../../lib/platform.js')
-const { version } = require('../../package.json')
-const { packMain, packAddon } = require('../../scripts/tarballs.js')
+const manifest = require('../../package.json')
+const { packMain, packAddon, addonName, tarballName } = require('../../scripts/tarballs.js')
 require('./environment.js')
 
 /**
@@ -18,13 +18,15 @@ require('./environment.js')
 function packAll(directory) {
   const { TARBALLS: made } = process.env
   if (!made) {
+    // A fixture: it has the addon under test, which may be a debug build.
+    const addon = path.join(__dirname, '../..', `dist-lock.${platformName()}.node`)
     return {
       main: packMain(directory, { isForRegistry: true }),
-      addon: packAddon(directory, platformName()),
+      addon: packAddon(directory, platformName(), addon),
     }
   }
-  const find = (name) => path.resolve(made, `${name}-${version}.tgz`)
-  return { main: find('dist-lock'), addon: find(`dist-lock-${platformName()}`) }
+  const find = (name) => path.resolve(made, tarballName(name))
+  return { main: find(manifest.name), addon: find(addonName(platformName())) }
 }
 
 /** @returns {string[]} the files in a tarball */
@@ -40,8 +42,9 @@ function filesIn(tarball) {
     .sort()
 }
 
-/** Makes a new project with these packages, without using a registry. */
-function install(directory, ...tarballs) {
+/** Makes a new project with these tarballs, without using a registry. The main package is `dist-lock` there, whatever its name. */
+function install(directory, main, ...addons) {
+  const tarballs = [`dist-lock@file:${main}`, ...addons]
   fs.mkdirSync(directory)
   fs.writeFileSync(path.join(directory, 'package.json'), JSON.stringify({ private: true }))
   npm(directory, 'install', '--offline', '--ignore-scripts', '--no-audit', ...tarballs)

@@ -27,7 +27,7 @@ async function openStore() {
   if (url) return redisStore(url, `Redis at ${new URL(url).host || new URL(url).pathname}`)
 
   const server = await startServer()
-  if (!server) return memoryStore('no REDIS_URL is set and there is no redis-server')
+  if (!server) return memoryStore('there is no redis-server')
   return redisStore(server.url, `a private ${server.program} at ${server.url}`, server)
 }
 
@@ -53,8 +53,8 @@ v3-1 to v3-3 run this version of dist-lock, v2-1 to v2-3 the one before, dist-lo
 async function memoryStore(why) {
   const where = { url: 'memory:demo', prefix: '', memory: new SharedArrayBuffer(4) }
   return {
-    description: `Six threads increment one counter in the memory they share: read, 2 ms of thought, write.
-Without Redis (${why}), so with the locks of memory: and without dist-lock 2.`,
+    description: `Without Redis (${why}): using worker threads on memory: instead of processes.
+Six threads increment one counter in the memory they share: read, 2 ms of thought, write.`,
     where,
     members: team('v3', 6, 'version3'),
     counter: openCounter(where),
