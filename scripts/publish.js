@@ -48,7 +48,15 @@ function packedManifest(name) {
  * @returns {boolean} whether the registry has this version of the package
  */
 function isPublished(name, options) {
-  const args = ['view', `${name}@${version}`, 'version', '--prefer-online', ...options]
+  // The error code is read from the log, which `npm run --silent` would switch off.
+  const args = [
+    'view',
+    `${name}@${version}`,
+    'version',
+    '--prefer-online',
+    ...options,
+    '--loglevel=error',
+  ]
   const { status, stdout, stderr, error } = spawnSync('npm', args, { encoding: 'utf8' })
   // For a missing version of a known package, older npm releases print nothing and succeed.
   if (status === 0) return stdout.trim() !== ''
