@@ -13,8 +13,7 @@ import type * as web from './web-locks'
  *
  * Nothing connects before the first call. Commands never go through the client you pass: its settings are
  * read, and the manager opens connections of its own. Managers with equal settings share them, in all
- * threads unless a function gives the password: one for lone calls, as long as only one thread makes them, and one for all else. Before
- * Redis 6, messages take another one.
+ * threads unless a function gives the password: one for commands, and one for Pub/Sub.
  * If Redis may evict locks, the process gets one `DistLockWarning` with the code `DIST_LOCK_EVICTION`.
  *
  * Throws a `TypeError` for a source that cannot be read. Options are checked by the calls that use

@@ -178,34 +178,29 @@ test('managers with equal settings share one connection, also with other threads
   await eventually(async () => (await connections(server)) === 1, 'there is one')
 })
 
-for (const [version, args, count] of [
-  [3, [], 1],
-  [2, ['--rename-command', 'HELLO', ''], 2],
-]) {
-  test(`calls of all threads that wait, and many at a time, share ${count} where there is version ${version} of the protocol`, async (t) => {
-    const server = await startRedis(t, { args })
-    await server.command('HSET', 'lock:held', 'id', 'another', 'owner', '')
-    const child = runChild(t, { url: server.url }, async ({ distLock, thread, say, url }) => {
-      const work = async ({ distLock, say, url }) => {
-        const locks = distLock(url)
-        await locks.getAcquiredLock('alone')
-        locks.acquire('held')
-        await Promise.all(Array.from({ length: 100 }, (_, at) => locks.getAcquiredLock(`${at}`)))
-        say('through')
-      }
-      const worker = thread({ url }, work)
-      await worker.heard('through')
-      await work({ distLock, say, url })
-      say('all through')
-      setTimeout(() => {}, 60000)
-    })
-    await child.heard('all through')
-    await eventually(() => connections(server, FOR_MESSAGES), 'one for messages')
-
-    assert.equal(await connections(server, FOR_MESSAGES), 1)
-    await eventually(async () => (await connections(server)) === count, `there are ${count}`)
+test('all threads share one connection for commands and one for Pub/Sub', async (t) => {
+  const server = await startRedis(t)
+  await server.command('HSET', 'lock:held', 'id', 'another', 'owner', '')
+  const child = runChild(t, { url: server.url }, async ({ distLock, thread, say, url }) => {
+    const work = async ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      await locks.getAcquiredLock('alone')
+      locks.acquire('held')
+      await Promise.all(Array.from({ length: 100 }, (_, at) => locks.getAcquiredLock(`${at}`)))
+      say('through')
+    }
+    const worker = thread({ url }, work)
+    await worker.heard('through')
+    await work({ distLock, say, url })
+    say('all through')
+    setTimeout(() => {}, 60000)
   })
-}
+  await child.heard('all through')
+  await eventually(() => connections(server, FOR_MESSAGES), 'one for messages')
+
+  assert.equal(await connections(server, FOR_MESSAGES), 1)
+  await eventually(async () => (await connections(server)) === 2, 'there are two')
+})
 
 test('managers with different settings have a connection each', async (t) => {
   const server = await startRedis(t, USERS)

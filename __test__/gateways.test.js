@@ -80,8 +80,7 @@ test('with a queue all the same, where a gateway hangs up on HELLO', async (t) =
 
   await assertLocks(locks)
 
-  // Its first try to subscribe has failed, and the next may not have begun.
-  await eventually(async () => (await locks.info()).mode === 'queue', 'there is a queue')
+  assert.equal((await locks.info()).mode, 'queue')
 })
 
 describe('without a queue, and info says why, where a gateway', () => {

@@ -138,8 +138,7 @@ for (const [index, [who, { reason }]] of Object.entries(CLASSIC).entries()) {
 }
 
 test('where no connection for messages can be had a waiter polls', async (t) => {
-  // Without version 3 of the protocol, they need one of their own.
-  const server = await startRedis(t, { args: ['--rename-command', 'HELLO', ''] })
+  const server = await startRedis(t)
   const held = await distLock(`unix://${server.path}`).acquire('a')
   const locks = distLock(server.url, { retryDelay: 5 })
   // This opens all connections.
@@ -194,7 +193,9 @@ test('info() fails once no connection gets as far as a lock any more', async (t)
 })
 
 test('a subscription that has failed once is not taken for a server without a queue', async (t) => {
-  const hangsUp = ([command]) => (command === 'HELLO' ? 'hang up' : undefined)
+  let subscriptions = 0
+  const hangsUp = ([command]) =>
+    command === 'SUBSCRIBE' && ++subscriptions === 1 ? 'hang up' : undefined
   const gateway = await startGateway(t, redis, hangsUp)
 
   assert.equal((await distLock(gateway.url).info()).mode, 'queue')

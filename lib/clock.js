@@ -4,7 +4,7 @@
 const { performance } = require('node:perf_hooks')
 // Not the global ones: under Jest with jsdom those are a browser's.
 const { clearInterval, setImmediate, setInterval, setTimeout } = require('node:timers')
-const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises')
+const { setTimeout: sleep } = require('node:timers/promises')
 const { runInThisContext } = require('node:vm')
 
 /** Fakes may never call anything, so without Node's own this calls at once. */
@@ -24,5 +24,4 @@ module.exports = {
   setInterval,
   setTimeout,
   sleep,
-  turn,
 }

@@ -15,7 +15,6 @@ const { runInThisContext } = require('node:vm')
  */
 module.exports = runInThisContext(`({
   Float64Array,
-  Uint8Array,
 
   /** Calls \`listener\` as long as that exists. What is set as \`kept\` exists as long as the function returned. */
   weakly(listener) {

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use dist_lock::backend::Text;
 use dist_lock::schedule::Schedule;
-use dist_lock::{Acquire, Backend, Error, Lock, Locker};
+use dist_lock::{Acquire, Backend, Lock, Locker};
 use futures_util::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::simulation::seeds;
 use crate::support::chance::Chance;
-use crate::support::network::{Asks, Audit, Fact, Network, Step, TICK, Thread, Weather};
+use crate::support::network::{Audit, Fact, Network, Step, TICK, Thread, Weather};
 
 const TTL: Duration = Duration::from_secs(5);
 /// It may be too short for an answer.
@@ -95,11 +95,10 @@ impl Program {
         let (kind, gives_up) = (self.chance.below(4), self.chance.per_mille(400));
         let after = if gives_up { self.soon() } else { Duration::MAX };
         self.notes((kind, gives_up.then_some(after), &request.schedule));
-        let asks = Asks::Lock { lines_up: request.lines_up };
         let deadline = request.schedule.deadline();
         let thread = self.thread.clone();
         let locker = &thread.locker;
-        let call = thread.call_for(after, asks, async {
+        let call = thread.call_for(after, async {
             let answer = match kind {
                 0 => locker.acquire_in_turn(vec![one, other], request).await,
                 1 => locker.acquire_all(vec![one, other], request).await,
@@ -147,22 +146,16 @@ impl Program {
         for (key, lock) in self.keys.clone().into_iter().zip(locks) {
             let thread = self.thread.clone();
             if self.chance.per_mille(100) {
-                let _ =
-                    thread.call(Asks::Other, thread.locker.extend(&key, &lock.id, 4000.0)).await;
+                let _ = thread.call(thread.locker.extend(&key, &lock.id, 4000.0)).await;
             }
             let waits = self.chance.per_mille(700);
             self.notes(("release", waits));
-            let release = async move {
-                thread.call(Asks::Other, thread.locker.release(&key, &lock.id)).await
-            };
+            let release = async move { thread.call(thread.locker.release(&key, &lock.id)).await };
             if waits {
                 let released = release.await;
                 self.notes(&released);
                 self.is_clear &= released == Ok(true);
-                // The link of a busy thread is given up when the second thread comes.
-                let is_unread = |error: &Error| error.to_string().contains("too busy to read");
-                if self.is_fair && released != Ok(true) && !released.as_ref().is_err_and(is_unread)
-                {
+                if self.is_fair && released != Ok(true) {
                     return Err(format!("its release came to {released:?}"));
                 }
             } else {
@@ -186,11 +179,10 @@ async fn contends(thread: Arc<Thread>, mut chance: Chance, until: Instant) {
         let schedule = Schedule::new(Duration::from_millis(50), None, Some(Duration::from_secs(1)));
         let key = Text::from("lock:contended");
         let request = Acquire::new(key.clone(), "".into(), TTL, schedule);
-        let lines_up = false;
-        let call = thread.call(Asks::Lock { lines_up }, thread.locker.acquire(request));
+        let call = thread.call(thread.locker.acquire(request));
         if let Ok(Some(lock)) = call.await {
             sleep(chance.up_to(Duration::from_millis(5))).await;
-            let _ = thread.call(Asks::Other, thread.locker.release(&key, &lock.id)).await;
+            let _ = thread.call(thread.locker.release(&key, &lock.id)).await;
         }
         sleep(chance.up_to(Duration::from_millis(300))).await;
     }

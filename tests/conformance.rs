@@ -25,7 +25,7 @@ const SLOWER: Duration = Duration::from_micros(400);
 #[test]
 #[ignore = "npm run test:checker"]
 fn redis_answers_and_tells_in_every_sequence_of_steps_what_the_memory_store_does() {
-    let server = Server::start_without_version_3();
+    let server = Server::start();
     let stage = Stage::new(&server);
     let (compared, asked) = (Cell::new(0), Cell::new(0));
 
@@ -66,7 +66,7 @@ fn is_timeless(step: &Step) -> bool {
 
 #[test]
 fn a_step_that_has_a_script_to_itself_leaves_the_data_that_it_leaves_beside_another() {
-    let (one, other) = (Server::start_without_version_3(), Server::start_without_version_3());
+    let (one, other) = (Server::start(), Server::start());
     let twins = Twins::new([&one, &other]);
 
     let config = Config { cases: CASES / 4, failure_persistence: None, ..Config::default() };
@@ -99,7 +99,7 @@ fn compare(stage: &Stage, steps: &[Step], tries: usize) -> Outcome {
 
 /// The same with time between the steps, on a Redis of their own.
 fn compare_alone(steps: &[Step]) -> Outcome {
-    let server = Server::start_without_version_3();
+    let server = Server::start();
     compare(&Stage::new(&server), steps, TRIES_ALONE)
 }
 

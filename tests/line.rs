@@ -57,7 +57,6 @@ const CALM: Scope = Scope {
     losses: 0,
     stops: 0,
     lapses: 0,
-    busy: 0,
     is_read: false,
     without: Without::Nothing,
 };
@@ -69,8 +68,8 @@ const WORLDS: [Scope; 18] = [
         lapses: 1,
         ..CALM
     },
-    Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], busy: 1, ..CALM },
-    Scope { plans: &[plan(&[TRIES], Never), plan(&[WAITS], FromTheStart)], busy: 1, ..CALM },
+    Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], ..CALM },
+    Scope { plans: &[plan(&[TRIES], Never), plan(&[WAITS], FromTheStart)], ..CALM },
     Scope { plans: &[plan(&[WAITS], FromTheStart)], stops: 1, breaks: 1, ..CALM },
     Scope { plans: &[plan(&[WAITS, WAITS], Never)], aborts: 1, ..CALM },
     Scope { plans: &[plan(&[WAITS, TRIES], Never)], breaks: 1, ..CALM },
@@ -105,7 +104,7 @@ const LARGE_WORLDS: [Scope; 10] = [
     Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], aborts: 1, breaks: 1, ..CALM },
     Scope { plans: &[plan(&[WAITS, READS, READS], Later), plan(&[WAITS], FromTheStart)], ..CALM },
     Scope { plans: &[plan(&[WAITS, WAITS], Later)], aborts: 1, breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, WAITS], Never)], busy: 1, ..CALM },
+    Scope { plans: &[plan(&[WAITS, WAITS], Never)], ..CALM },
     Scope { plans: &[plan(&[WAITS, WAITS], Never)], breaks: 1, ..CALM },
     Scope { plans: &[plan(&[WAITS, TRIES_TWICE], FromTheStart)], stops: 1, ..CALM },
 ];
@@ -134,7 +133,6 @@ fn without_any_of_the_rules_somebody_is_passed_or_told_what_is_not_so() {
         (Without::Rule(Rule::Trouble), "asks a store in trouble"),
         (Without::Rule(Rule::Leaving), "is told that a free lock is taken"),
         (Without::Rule(Rule::Place), "passes"),
-        (Without::SameConnection, "passes"),
     ] {
         let faults = WORLDS
             .iter()

@@ -85,7 +85,7 @@ fn is_alive(server: &Server, process: &str) -> Option<bool> {
     until.map(|until| -until > 1000.0 * seconds + microseconds / 1000.0)
 }
 
-/// A beat and what the callers of a process do may come over two connections, and overtake each other.
+/// A heartbeat on a connection that failed may be executed after later operations.
 #[tokio::test]
 async fn a_beat_for_a_waiter_that_has_just_left_says_that_its_process_is_alive() {
     let server = Server::start();

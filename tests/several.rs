@@ -97,7 +97,7 @@ fn without_any_of_the_rules_somebody_is_passed_or_held_up_or_told_what_is_not_so
         (Without::Rule(Rule::EmptyHands), OF_TWO, "waits for 1 while it has 0"),
         (Without::Rule(Rule::Answer), WITH_A_DEADLINE, "is told that free locks are taken"),
         (Without::Undone, AFTER_ANOTHER, "is told that free locks are taken"),
-        (Without::SameConnection, OF_ONE_PROCESS, "passes one that wants only lock 0"),
+        (Without::SendOrder, OF_ONE_PROCESS, "passes one that wants only lock 0"),
     ] {
         let fault = explore::explore::<World>(&Scope { without, ..scope }).err();
         let is_found = fault.as_ref().is_some_and(|fault| fault.contains(says));

@@ -19,12 +19,27 @@ const LOGS = path.join(TESTS, '../target/platforms')
 /** What may differ from one Node to another: the binding, sockets, threads, callbacks, types and programs. */
 const SENSITIVE = [
   ...['await-using', 'binding', 'binding-credentials', 'leaks/managers', 'cli-run', 'cli-stop'],
-  ...['clients-live', 'direct', 'dropin-callbacks', 'errors-abort', 'runtimes', 'signals'],
+  ...[
+    'clients-live',
+    'call-order',
+    'connection-failures',
+    'dropin-callbacks',
+    'errors-abort',
+    'runtimes',
+    'signals',
+  ],
   ...['tls-like-node', 'installed/types', 'workers', 'leaks/workers'],
 ]
 /** Emulated, it takes seconds to start a process: these start few, and none has a limit of time that is short. */
 const QUICK = [
-  ...['await-using', 'deadlines', 'direct', 'dropin-callbacks', 'errors-abort'],
+  ...[
+    'await-using',
+    'deadlines',
+    'call-order',
+    'connection-failures',
+    'dropin-callbacks',
+    'errors-abort',
+  ],
   ...['locks-many', 'runtimes', 'web-locks'],
 ]
 const ALL = ['', 'installed/'].flatMap((folder) =>

@@ -5,8 +5,7 @@ const net = require('node:net')
 const { parse } = require('./connection.js')
 
 /**
- * Starts a gateway in front of a redis-server that refuses some commands, like those of managed services. It speaks
- * only version 2 of the protocol.
+ * Starts a gateway in front of a redis-server that refuses some commands, like those of managed services.
  *
  *     const gateway = await startGateway(t, redis, ([command]) =>
  *       command === 'SUBSCRIBE' ? `ERR unknown command '${command}'` : undefined)
@@ -37,7 +36,7 @@ async function startGateway(t, server, refuse) {
     }
     serve(client, target, (command) => {
       gateway.seen.push(command[0])
-      return refuse(command) ?? (command[0] === 'HELLO' ? "ERR unknown command 'HELLO'" : undefined)
+      return refuse(command)
     })
   })
   listener.listen(0, '127.0.0.1')

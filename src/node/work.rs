@@ -61,11 +61,8 @@ pub enum Work {
 }
 
 impl Work {
-    /// What is to be acquired, if the call acquires anything.
-    pub fn acquires(&self) -> Option<&Acquire> {
-        match self {
-            Work::Acquire(request) | Work::AcquireAll { request, .. } => Some(request),
-            _ => None,
-        }
+    /// Whether the call acquires locks.
+    pub fn is_acquire(&self) -> bool {
+        matches!(self, Work::Acquire(_) | Work::AcquireAll { .. })
     }
 }

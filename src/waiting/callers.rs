@@ -22,7 +22,7 @@ pub struct OfKey {
     pub line: Line,
     /// Those who have one, or may have one.
     pub queue: Queue,
-    /// What wakes those of them who wait for a change, on whichever thread they are.
+    /// What wakes those of them who wait for a change.
     pub wakers: BTreeMap<Order, Waker>,
 }
 

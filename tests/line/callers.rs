@@ -2,7 +2,7 @@
 //! it out.
 
 use super::messages::{Answer, Connection, Step};
-use super::{Caller, Doing, Id, Process, Scope, Wish, Without, World, now, waiter};
+use super::{Caller, Doing, Id, Process, Wish, World, now, waiter};
 use dist_lock::patience::Trouble;
 use dist_lock::rules::call::{Call, End, Next};
 use dist_lock::rules::line::{Order, Question};
@@ -13,15 +13,8 @@ use tokio::time::Instant;
 use crate::support::known::Known;
 
 impl World {
-    /// A caller does what it has to do now; a question of its takes this connection.
-    pub(super) fn go_on(
-        &mut self,
-        scope: &Scope,
-        p: usize,
-        who: Id,
-        connection: usize,
-        now: Instant,
-    ) -> Result<(), String> {
+    /// A caller does what it has to do now.
+    pub(super) fn go_on(&mut self, p: usize, who: Id, now: Instant) -> Result<(), String> {
         let Process { line, queue, callers, hears, will_hear, .. } = &mut self.processes[p];
         let caller = &mut callers[who];
         let Doing::Calls(call) = &mut caller.doing else { return Ok(()) };
@@ -48,7 +41,7 @@ impl World {
                 if let Some(other) = in_trouble {
                     return Err(format!("{who} of {p} asks a store in trouble beside {other}"));
                 }
-                self.send(scope, p, connection, Step::Acquire(who, question));
+                self.send(p, Step::Acquire(who, question));
             }
             Next::Wait(until) => caller.due = until,
             Next::Listen => {}
@@ -59,11 +52,11 @@ impl World {
                 if end == End::Taken && self.processes[p].callers.iter().any(fails) {
                     return Err(format!("{who} of {p} is told \"taken\" though the store fails"));
                 }
-                let Process { connections, left, woken, will_hear, .. } = &self.processes[p];
+                let Process { connection, left, woken, will_hear, .. } = &self.processes[p];
                 let is_idle = left.is_empty()
                     && woken.is_empty()
                     && !will_hear
-                    && connections.iter().all(|connection| *connection == Connection::default());
+                    && *connection == Connection::default();
                 if matches!(end, End::Silent(_)) && is_idle {
                     return Err(format!("{who} of {p} is told of a silence without a question"));
                 }
@@ -118,14 +111,9 @@ impl World {
         self.wake(p);
     }
 
-    /// Sends a step behind all that is under way for the lock.
-    pub(super) fn send(&mut self, scope: &Scope, p: usize, connection: usize, step: Step) {
-        let connections = &mut self.processes[p].connections;
-        let is_busy = |one: &Connection| !one.steps.is_empty() || !one.answers.is_empty();
-        let busy = connections.iter().position(is_busy);
-        let follows = scope.without != Without::SameConnection;
-        let way = busy.filter(|_| follows).unwrap_or(connection);
-        connections[way].steps.push(step);
+    /// Sends an operation behind all that are in flight.
+    pub(super) fn send(&mut self, p: usize, step: Step) {
+        self.processes[p].connection.steps.push(step);
     }
 
     /// `Waiting::undo`.
@@ -147,17 +135,11 @@ impl World {
     }
 
     /// A process hears an answer.
-    pub(super) fn hear(
-        &mut self,
-        scope: &Scope,
-        p: usize,
-        step: &Step,
-        answer: Answer,
-    ) -> Result<(), String> {
+    pub(super) fn hear(&mut self, p: usize, step: &Step, answer: Answer) -> Result<(), String> {
         let Process { line, queue, callers, leaving, .. } = &mut self.processes[p];
         let who = match step {
             Step::Acquire(who, _) => *who,
-            Step::Release(_) | Step::Echo(..) => return Ok(()),
+            Step::Release(_) => return Ok(()),
             Step::Beat(first) => {
                 let Answer::Sees(holder, is_known) = answer else { return Ok(()) };
                 if let Some(holder) = holder {
@@ -189,7 +171,7 @@ impl World {
             ..
         } = &mut callers[who]
         else {
-            // Whoever asked again for a busy thread undoes that if nobody is left.
+            // An earlier attempt without a reply may have been executed since the last rollback.
             if callers[who].is_lost && callers[who].doing == Doing::Ended {
                 self.undo(p, who);
             }
@@ -207,7 +189,7 @@ impl World {
                 queue.queued(call.standing.order, &waiter(who), ticket, super::DELAY, now(), now());
                 call.queued(line, now());
                 *has_queued = true;
-                self.go_on(scope, p, who, 1, now())?;
+                self.go_on(p, who, now())?;
             }
             Answer::Taken | Answer::Done | Answer::Sees(..) => {
                 *has_queued &= !matches!(step, Step::Acquire(_, Question::Last));
@@ -215,7 +197,7 @@ impl World {
                 if let Some(end) = call.refused(line, now()) {
                     self.ends(p, who, &end)?;
                 } else {
-                    self.go_on(scope, p, who, 1, now())?;
+                    self.go_on(p, who, now())?;
                 }
             }
         }
@@ -268,14 +250,12 @@ impl World {
     /// Whether its question has no answer yet.
     pub(super) fn has_question(&self, p: usize, who: Id) -> bool {
         let is_its = |step: &Step| matches!(step, Step::Acquire(other, _) if *other == who);
-        self.processes[p].connections.iter().any(|connection| {
-            connection.steps.iter().any(is_its)
-                || connection.answers.iter().any(|(step, _)| is_its(step))
-        })
+        let Connection { steps, answers } = &self.processes[p].connection;
+        steps.iter().any(is_its) || answers.iter().any(|(step, _)| is_its(step))
     }
 
     /// The outcome of a step is unknown.
-    pub(super) fn fail(&mut self, scope: &Scope, p: usize, step: &Step) -> Result<(), String> {
+    pub(super) fn fail(&mut self, p: usize, step: &Step) -> Result<(), String> {
         let Process { line, callers, leaving, .. } = &mut self.processes[p];
         match step {
             Step::Acquire(who, _) => {
@@ -284,20 +264,19 @@ impl World {
                     let error = Error::Unknown(Cause::new("it broke"));
                     match call.failed(error, line, now(), 1.0) {
                         Some(end) => self.ends(p, *who, &end)?,
-                        None => self.go_on(scope, p, *who, 1, now())?,
+                        None => self.go_on(p, *who, now())?,
                     }
                 } else {
                     self.undo(p, *who);
                 }
             }
-            Step::Echo(..) => {}
-            Step::Release(_) => self.send(scope, p, 1, step.clone()),
+            Step::Release(_) => self.send(p, step.clone()),
             Step::Abandon(who) => {
                 let error = Error::Unknown(Cause::new("it broke"));
                 if let Some(order) = leaving.get(who) {
                     line.undoing_failed(*order, Trouble { since: now(), error });
                 }
-                self.send(scope, p, 1, step.clone());
+                self.send(p, step.clone());
             }
             Step::Beat(_) => {
                 let process = &mut self.processes[p];

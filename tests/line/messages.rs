@@ -1,13 +1,11 @@
 //! What goes between the processes and the store of the small world, and what gets lost on the way.
 
-use super::{Doing, Id, Process, Scope, World};
+use super::{Doing, Id, Scope, World};
 use dist_lock::rules::line::Question;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Step {
     Acquire(Id, Question),
-    /// The same, but nobody hears the answer: it was asked again over the other connection.
-    Echo(Id, Question),
     Release(Id),
     Abandon(Id),
     Beat(Id),
@@ -62,33 +60,14 @@ impl World {
         process.has_missed = true;
     }
 
-    /// What was asked over the first connection is asked over the second.
-    pub(super) fn asks_again(&mut self, p: usize) {
-        (self.busy, self.is_calm) = (self.busy - 1, false);
-        let Process { connections: [first, second], callers, .. } = &mut self.processes[p];
-        let answered = first.answers.iter_mut().map(|(step, _)| step);
-        for step in answered.chain(&mut first.steps) {
-            if let Step::Acquire(who, question) = *step {
-                *step = Step::Echo(who, question);
-                second.steps.push(Step::Acquire(who, question));
-                callers[who].is_lost = true;
-            }
-        }
-    }
-
     /// A connection breaks, with all that is under way.
-    pub(super) fn breaks_off(
-        &mut self,
-        scope: &Scope,
-        p: usize,
-        connection: usize,
-    ) -> Result<(), String> {
+    pub(super) fn breaks_off(&mut self, p: usize) -> Result<(), String> {
         (self.breaks, self.is_calm) = (self.breaks - 1, false);
-        let lost = std::mem::take(&mut self.processes[p].connections[connection]);
+        let lost = std::mem::take(&mut self.processes[p].connection);
         self.ghosts.extend(lost.steps.iter().map(|step| (p, step.clone())));
         let answered = lost.answers.into_iter().map(|(step, _)| step);
         for step in answered.chain(lost.steps) {
-            self.fail(scope, p, &step)?;
+            self.fail(p, &step)?;
         }
         Ok(())
     }
@@ -97,11 +76,8 @@ impl World {
     pub(super) fn carries_out_late(&mut self, ghost: usize) {
         let (p, step) = self.ghosts.remove(ghost);
         self.carry_out(p, &step);
-        let (Step::Acquire(who, _)
-        | Step::Echo(who, _)
-        | Step::Release(who)
-        | Step::Abandon(who)
-        | Step::Beat(who)) = step;
+        let (Step::Acquire(who, _) | Step::Release(who) | Step::Abandon(who) | Step::Beat(who)) =
+            step;
         self.comes_late(p, who);
     }
 

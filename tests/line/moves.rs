@@ -11,11 +11,8 @@ impl World {
             moves.push(Move::Forget);
         }
         for (p, process) in self.processes.iter().enumerate() {
-            if self.busy > 0 && process.connections[0] != Connection::default() {
-                moves.push(Move::AskAgain(p));
-            }
             if process.callers.iter().any(|caller| caller.doing == Doing::Nothing) {
-                moves.extend([Move::Call(p, 0), Move::Call(p, 1)]);
+                moves.push(Move::Call(p));
             }
             moves.extend(process.woken.iter().map(|who| Move::Look(p, *who)));
             moves.extend(process.left.iter().map(|who| Move::Undo(p, *who)));
@@ -25,16 +22,15 @@ impl World {
             if self.stops > 0 && process.hears {
                 moves.extend([Move::Stops(p, false), Move::Stops(p, true)]);
             }
-            for (number, connection) in process.connections.iter().enumerate() {
-                if !connection.steps.is_empty() {
-                    moves.push(Move::Serve(p, number));
-                }
-                if !connection.answers.is_empty() {
-                    moves.push(Move::Read(p, number));
-                }
-                if self.breaks > 0 && *connection != Connection::default() {
-                    moves.push(Move::Break(p, number));
-                }
+            let connection = &process.connection;
+            if !connection.steps.is_empty() {
+                moves.push(Move::Serve(p));
+            }
+            if !connection.answers.is_empty() {
+                moves.push(Move::Read(p));
+            }
+            if self.breaks > 0 && *connection != Connection::default() {
+                moves.push(Move::Break(p));
             }
             if !process.messages.is_empty() {
                 moves.push(Move::Message(p));

@@ -8,7 +8,7 @@ impl World {
     /// The store.
     pub(super) fn carry_out(&mut self, p: usize, step: &Step) -> Answer {
         match step {
-            Step::Acquire(who, question) | Step::Echo(who, question) => {
+            Step::Acquire(who, question) => {
                 let me = (p, *who);
                 let wish = self.caller(p, *who).wish;
                 if !self.holders.contains(&me) {
@@ -76,8 +76,7 @@ impl World {
         for (p, process) in self.processes.iter().enumerate() {
             for (who, caller) in process.callers.iter().enumerate() {
                 let releases = |step: &Step| *step == Step::Release(who);
-                let is_released =
-                    process.connections.iter().any(|one| one.steps.iter().any(releases));
+                let is_released = process.connection.steps.iter().any(releases);
                 let is_here = !matches!(caller.doing, Doing::Nothing | Doing::Ended);
                 if is_here || is_released || caller.came_late {
                     // Neither a reader who has the lock keeps readers out, nor a writer who tries once in vain.

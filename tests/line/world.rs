@@ -1,4 +1,4 @@
-//! A small world for the callers of one lock: processes with two connections each, and a store. Every
+//! A small world for the callers of one lock: processes with one connection each, and a store. Every
 //! event is a move.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +25,6 @@ pub enum Without {
     Nothing,
     /// One of a line.
     Rule(Rule),
-    /// A question takes any connection, whatever is under way for the lock.
-    SameConnection,
 }
 
 /// For how long callers bear trouble.
@@ -83,9 +81,6 @@ pub struct Scope {
     pub stops: u8,
     /// How often the store may forget who waits.
     pub lapses: u8,
-    /// How often the first connection of a process may belong to a busy thread, so that its questions are
-    /// asked again over the other one.
-    pub busy: u8,
     /// Whether somebody else shares the lock all the time.
     pub is_read: bool,
     pub without: Without,
@@ -137,7 +132,7 @@ struct Process {
     line: Line,
     queue: Queue,
     callers: Vec<Caller>,
-    connections: [Connection; 2],
+    connection: Connection,
     /// Grants that the store tells of.
     messages: Vec<Id>,
     /// Whether one was lost, and only a beat tells of it.
@@ -166,7 +161,6 @@ pub struct World {
     losses: u8,
     stops: u8,
     lapses: u8,
-    busy: u8,
     is_read: bool,
     is_calm: bool,
 }
@@ -174,15 +168,15 @@ pub struct World {
 /// One event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Move {
-    Call(usize, usize),
+    Call(usize),
     Look(usize, Id),
     /// A caller looks again, because its next try is due or its time is over.
     Due(usize, Id),
     Hears(usize),
     /// Messages stop reaching the process: for good, or until they come again.
     Stops(usize, bool),
-    Serve(usize, usize),
-    Read(usize, usize),
+    Serve(usize),
+    Read(usize),
     Message(usize),
     /// A message is lost.
     Lose(usize),
@@ -190,13 +184,11 @@ pub enum Move {
     Beat(usize),
     /// The store forgets who waits.
     Forget,
-    /// What was asked over the first connection is asked again over the second.
-    AskAgain(usize),
     Release(usize, Id),
     Abort(usize, Id),
     /// What a caller that has left may have got is undone, a moment later.
     Undo(usize, Id),
-    Break(usize, usize),
+    Break(usize),
     Late(usize),
     Never(usize),
 }
@@ -221,7 +213,7 @@ impl World {
             Process {
                 line: Line::without(rule),
                 callers: plan.callers.iter().map(caller).collect(),
-                connections: Default::default(),
+                connection: Default::default(),
                 messages: Vec::new(),
                 has_missed: false,
                 queue: Queue::default(),
@@ -243,7 +235,6 @@ impl World {
             losses: scope.losses,
             stops: scope.stops,
             lapses: scope.lapses,
-            busy: scope.busy,
             is_read: scope.is_read,
             is_calm: true,
         }
@@ -257,7 +248,7 @@ impl World {
                 && process.queue.is_empty()
                 && process.messages.is_empty()
                 && process.left.is_empty()
-                && process.connections.iter().all(|one| *one == Connection::default())
+                && process.connection == Connection::default()
         };
         self.holders.is_empty() && self.queue.is_empty() && self.processes.iter().all(is_idle)
     }
@@ -265,7 +256,7 @@ impl World {
     /// Lets something happen. An error says what must not be.
     pub fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         match next {
-            Move::Call(p, connection) => {
+            Move::Call(p) => {
                 let process = &mut self.processes[p];
                 let is_new = |caller: &Caller| caller.doing == Doing::Nothing;
                 let who = process.callers.iter().position(is_new).ok_or("all have called")?;
@@ -273,31 +264,28 @@ impl World {
                 process.next += 1;
                 let call = callers::call(&process.callers[who]);
                 process.callers[who].doing = Doing::Calls(Box::new(call));
-                self.go_on(scope, p, who, connection, now())?;
+                self.go_on(p, who, now())?;
             }
             Move::Look(p, who) => {
                 self.processes[p].woken.remove(&who);
-                self.go_on(scope, p, who, 1, now())?;
+                self.go_on(p, who, now())?;
             }
             Move::Due(p, who) => {
                 let due = self.caller(p, who).due.unwrap_or_else(now);
                 // Later than that, there is nothing to wait for but the end.
                 let end = now() + PATIENCE * 2;
-                self.go_on(scope, p, who, 1, if due > now() + 2 * DELAY { end } else { due })?;
+                self.go_on(p, who, if due > now() + 2 * DELAY { end } else { due })?;
             }
             Move::Hears(p) => self.begins_to_hear(scope, p),
             Move::Stops(p, for_now) => self.stops_hearing(p, for_now),
-            Move::Serve(p, connection) => {
-                let step = self.processes[p].connections[connection].steps.remove(0);
+            Move::Serve(p) => {
+                let step = self.processes[p].connection.steps.remove(0);
                 let answer = self.carry_out(p, &step);
-                if let Step::Echo(who, _) = step {
-                    self.comes_late(p, who);
-                }
-                self.processes[p].connections[connection].answers.push((step, answer));
+                self.processes[p].connection.answers.push((step, answer));
             }
-            Move::Read(p, connection) => {
-                let (step, answer) = self.processes[p].connections[connection].answers.remove(0);
-                self.hear(scope, p, &step, answer)?;
+            Move::Read(p) => {
+                let (step, answer) = self.processes[p].connection.answers.remove(0);
+                self.hear(p, &step, answer)?;
             }
             Move::Message(p) => {
                 let who = self.processes[p].messages.remove(0);
@@ -308,7 +296,7 @@ impl World {
                 let queue = &mut self.processes[p].queue;
                 if let Some((first, _)) = queue.next_beat().and_then(|due| queue.begin_beat(due)) {
                     self.processes[p].has_missed = false;
-                    self.send(scope, p, 1, Step::Beat(number_of(&first.id)));
+                    self.send(p, Step::Beat(number_of(&first.id)));
                 }
             }
             Move::Forget => {
@@ -316,10 +304,9 @@ impl World {
                 self.queue.clear();
                 self.processes.iter_mut().for_each(|process| process.has_missed = true);
             }
-            Move::AskAgain(p) => self.asks_again(p),
             Move::Release(p, who) => {
                 self.caller(p, who).doing = Doing::Ended;
-                self.send(scope, p, 0, Step::Release(who));
+                self.send(p, Step::Release(who));
             }
             Move::Abort(p, who) => {
                 (self.aborts, self.is_calm) = (self.aborts - 1, false);
@@ -327,9 +314,9 @@ impl World {
             }
             Move::Undo(p, who) => {
                 self.processes[p].left.remove(&who);
-                self.send(scope, p, 1, Step::Abandon(who));
+                self.send(p, Step::Abandon(who));
             }
-            Move::Break(p, connection) => self.breaks_off(scope, p, connection)?,
+            Move::Break(p) => self.breaks_off(p)?,
             Move::Late(ghost) => self.carries_out_late(ghost),
             Move::Never(ghost) => drop(self.ghosts.remove(ghost)),
         }

@@ -26,7 +26,7 @@ impl World {
             moves.extend(woken.iter().map(|who| Move::Look(p, *who)));
             moves.extend(left.iter().map(|(key, id)| Move::Undo(p, *key, *id)));
             for (number, (step, answer)) in steps.iter().enumerate() {
-                let overtakes = self.without == Without::SameConnection
+                let overtakes = self.without == Without::SendOrder
                     && matches!(step, Step::All(_))
                     && answer.is_none();
                 let is_first = overtakes

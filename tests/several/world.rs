@@ -99,8 +99,8 @@ pub enum Without {
     Nothing,
     /// One of a call for several locks.
     Rule(Rule),
-    /// A question for all takes any connection, whatever is under way for the locks.
-    SameConnection,
+    /// A multi-lock attempt may overtake earlier operations for its locks.
+    SendOrder,
     /// It asks for all while it still gives some of them back.
     Undone,
 }

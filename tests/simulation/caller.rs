@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{KEYS, LONGEST_TTL, Run, SHARING, TTLS};
 use crate::support::chance::Chance;
-use crate::support::network::{Asks, Thread};
+use crate::support::network::Thread;
 
 impl Run {
     /// One caller asks for a lock, uses it and lets it go, or forgets to.
@@ -50,7 +50,7 @@ impl Run {
             Sharing::Exclusive
         };
         if self.plan.steals && chance.per_mille(10) {
-            let _ = thread.call(Asks::Other, locker.force_release(&key)).await;
+            let _ = thread.call(locker.force_release(&key)).await;
         }
 
         let is_alone = !steal && sharing == Sharing::Exclusive;
@@ -72,7 +72,7 @@ impl Run {
             }
         };
         let most = gives_up.unwrap_or(Duration::MAX);
-        let acquire = thread.call_for(most, Asks::Lock { lines_up }, async {
+        let acquire = thread.call_for(most, async {
             let answer = match in_turn {
                 None => locker.acquire(request).await.map(|lock| lock.map(|lock| vec![lock])),
                 Some(true) => locker.acquire_in_turn(keys.clone(), request).await,
@@ -131,7 +131,7 @@ impl Run {
             let time = chance.one_of(&[ttl, 2 * ttl, Duration::from_millis(100), ttl / 2]);
             self.witness.extends(&lock.id);
             let time = time.as_millis() as f64;
-            let _ = thread.call(Asks::Other, locker.extend(key, &lock.id, time)).await;
+            let _ = thread.call(locker.extend(key, &lock.id, time)).await;
         }
         sleep(holds).await;
         match chance.below(20) {
@@ -139,7 +139,7 @@ impl Run {
             0 | 1 => {}
             2 => {
                 self.witness.lets_go(&lock.id);
-                let _ = thread.call(Asks::Other, locker.extend(key, &lock.id, 0.0)).await;
+                let _ = thread.call(locker.extend(key, &lock.id, 0.0)).await;
             }
             3 => {
                 let _ = locker.release(key, &"another's".into()).await;
@@ -152,6 +152,6 @@ impl Run {
 
     async fn release(&self, thread: &Thread, key: &Text, lock: &Lock) {
         self.witness.lets_go(&lock.id);
-        let _ = thread.call(Asks::Other, thread.locker.release(key, &lock.id)).await;
+        let _ = thread.call(thread.locker.release(key, &lock.id)).await;
     }
 }

@@ -24,7 +24,7 @@ use super::chance::Chance;
 pub use audit::{Audit, Fact, Step, Unaudited};
 use commands::Scripts;
 pub use process::Process;
-pub use thread::{Asks, Thread};
+pub use thread::Thread;
 pub use weather::{Lie, Weather};
 
 /// The paused clock jumps to the next timer when something arrives over a socket, so there has to be one soon.

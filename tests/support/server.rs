@@ -20,30 +20,17 @@ pub struct Server {
 impl Server {
     /// Starts a server and returns when it answers.
     pub fn start() -> Self {
-        Self::start_with(&[])
-    }
-
-    /// The same, but it has no version 3 of the protocol. So messages take a connection of their own, which
-    /// ends when nobody listens to them any more.
-    pub fn start_without_version_3() -> Self {
-        Self::start_with(&["--rename-command", "HELLO", ""])
-    }
-
-    fn start_with(options: &[&str]) -> Self {
         // Another process may take the port between the look and the start; then try the next.
-        (0..5)
-            .find_map(|_| Self::try_start(options))
-            .expect("no redis-server or valkey-server started")
+        (0..5).find_map(|_| Self::try_start()).expect("no redis-server or valkey-server started")
     }
 
-    fn try_start(options: &[&str]) -> Option<Self> {
+    fn try_start() -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
         let directory = tempfile::tempdir().ok()?;
         let process = ["redis-server", "valkey-server"].into_iter().find_map(|program| {
             Command::new(program)
                 .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
                 .args(["--save", "", "--appendonly", "no", "--enable-debug-command", "local"])
-                .args(options)
                 .current_dir(&directory)
                 .stdout(Stdio::null())
                 .spawn()

@@ -2,7 +2,7 @@
 //!
 //! **With `minReplicas`, nobody is told of a lock without proof.** `WAIT` covers what its own
 //! connection wrote, and holds up what comes behind it. So one `WAIT` follows all steps of a write,
-//! managers with this option have connections of their own, and there is no direct link. A waiter
+//! and managers with this option have connections of their own. A waiter
 //! that is handed the lock by another's release asks for it again under its id, which writes, and
 //! so is proven like any acquire. An extension without proof was carried out all the same, so the
 //! earlier of the two ends of the lease counts.

@@ -64,7 +64,6 @@ struct Connection {
     /// The beginning of a command.
     arrived: Vec<u8>,
     messages: Option<Messages>,
-    speaks_version_3: bool,
 }
 
 /// What becomes of a connection when something arrives.
@@ -89,7 +88,6 @@ impl Connection {
             back: VecDeque::new(),
             arrived: Vec::new(),
             messages: None,
-            speaks_version_3: false,
         }
     }
 
@@ -119,7 +117,7 @@ impl Connection {
                 }
                 message = next(&mut self.messages) => match message {
                     Some(message) => {
-                        let message = replies::message(&message, self.speaks_version_3);
+                        let message = replies::message(&message);
                         self.says(Instant::now(), message);
                     }
                     None => return,
@@ -204,20 +202,15 @@ impl Connection {
 
     /// The reply to a command. `None`: the store hangs up.
     fn reply(&mut self, command: &[String]) -> Option<String> {
-        match &*command[0] {
-            "HELLO" => self.speaks_version_3 = true,
-            "SUBSCRIBE" if self.process.is_deaf() => return None,
-            "SUBSCRIBE" => {
-                let subscribes = || {
-                    let messages = now(self.process.client.subscribe()).expect("memory lets us");
-                    self.process.listen(messages)
-                };
-                self.messages = Some(self.process.listen_too().unwrap_or_else(subscribes));
-                return Some(replies::subscribed(self.speaks_version_3));
-            }
-            _ => {}
+        if command[0] != "SUBSCRIBE" {
+            return Some(commands::carry_out(&self.process, command));
         }
-        Some(commands::carry_out(&self.process, command))
+        if self.process.is_deaf() {
+            return None;
+        }
+        let messages = now(self.process.client.subscribe()).expect("memory lets us");
+        self.messages = Some(self.process.listen(messages));
+        Some(replies::subscribed())
     }
 }
 

@@ -52,9 +52,9 @@ struct Line {
     /// On one connection things arrive in the order they were sent.
     last_request: Option<Instant>,
     last_reply: Option<Instant>,
-    /// The end of the subscription at the store, and those at the process: each of its connections may have one.
+    /// The end of the subscription at the store, and that at the process.
     at_store: Option<Messages>,
-    at_process: Vec<Listener>,
+    at_process: Option<Listener>,
 }
 
 /// Where messages arrive, in the order they were sent.
@@ -118,7 +118,7 @@ impl Process {
     /// Nothing it does from now on reaches the store, which may take a while to notice.
     pub fn die(&self) {
         lock(&self.line).is_dead = true;
-        lock(&self.line).at_process.clear();
+        lock(&self.line).at_process = None;
         let line = self.line.clone();
         let noticed = self.network.chance(|chance| chance.up_to(Duration::from_secs(4)));
         tokio::spawn(async move {
@@ -158,7 +158,7 @@ impl Process {
         self.disturbed(Instant::now() + apart);
         let (at_store, at_process) = {
             let mut line = lock(&self.line);
-            (line.at_store.take(), std::mem::take(&mut line.at_process))
+            (line.at_store.take(), line.at_process.take())
         };
         tokio::spawn(async move {
             let (first, second): (Box<dyn Send>, Box<dyn Send>) = if store_first {
@@ -196,40 +196,23 @@ impl Process {
         let (sender, messages) = unbounded_channel();
         let mut line = lock(&self.line);
         line.at_store = Some(at_store);
-        line.at_process = vec![Listener { sender, last: None }];
+        line.at_process = Some(Listener { sender, last: None });
         drop(line);
         self.disturbed(Instant::now());
         messages
     }
 
-    /// Brings messages over another connection, too, if there is a subscription.
-    pub(super) fn listen_too(&self) -> Option<Messages> {
-        let mut line = lock(&self.line);
-        line.at_store.as_ref().filter(|_| !line.at_process.is_empty())?;
-        let (sender, messages) = unbounded_channel();
-        line.at_process.push(Listener { sender, last: None });
-        Some(messages)
-    }
-
-    /// A connection that brought messages has ended. The store notices later that it was the last one.
+    /// The subscriber's connection has ended. The store notices later, unless the process has subscribed again.
     pub(super) fn hears_less(&self) {
-        let is_last = {
-            let mut line = lock(&self.line);
-            line.at_process.retain(|listener| !listener.sender.is_closed());
-            line.at_process.is_empty()
-        };
-        if is_last {
+        let is_replaced =
+            lock(&self.line).at_process.as_ref().is_some_and(|one| !one.sender.is_closed());
+        if !is_replaced {
             self.lose_subscription();
         }
     }
 
     /// Brings a message to the process, if it gets there.
     pub(super) fn carry(&self, message: Message) {
-        let count = lock(&self.line).at_process.len();
-        (0..count).for_each(|number| self.carry_to(number, message.clone()));
-    }
-
-    fn carry_to(&self, number: usize, message: Message) {
         let weather = self.network.weather();
         let (lost, delay, twice) = self.network.chance(|chance| {
             let late = chance.per_mille(weather.late_messages);
@@ -242,7 +225,7 @@ impl Process {
         }
         let (at, listener) = {
             let mut line = lock(&self.line);
-            let Some(Listener { sender, last }) = line.at_process.get_mut(number) else { return };
+            let Some(Listener { sender, last }) = &mut line.at_process else { return };
             (no_earlier(Instant::now() + delay, last), sender.downgrade())
         };
         let process = self.clone();

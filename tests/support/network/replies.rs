@@ -22,24 +22,20 @@ pub fn list(parts: impl IntoIterator<Item = String>) -> String {
     format!("*{}\r\n{}", parts.len(), parts.concat())
 }
 
-/// A message for who has subscribed, in this version of the protocol.
-pub fn message(message: &Message, version_3: bool) -> String {
+/// A message for who has subscribed.
+pub fn message(message: &Message) -> String {
     let text = match message {
         Message::Granted(key, Handed { id, token }) => format!("granted {id} {token} 0 {key}"),
         Message::Look(key) => format!("look {key}"),
         Message::Lost(Handed { id, token }) => format!("lost {id} {token}"),
         Message::Missed => unreachable!("no store says this"),
     };
-    pushed(version_3, &[bulk("message"), bulk("channel"), bulk(&text)])
+    list([bulk("message"), bulk("channel"), bulk(&text)])
 }
 
 /// What who subscribes is told.
-pub fn subscribed(version_3: bool) -> String {
-    pushed(version_3, &[bulk("subscribe"), bulk("channel"), number(1)])
-}
-
-fn pushed(version_3: bool, parts: &[String]) -> String {
-    format!("{}{}\r\n{}", if version_3 { '>' } else { '*' }, parts.len(), parts.concat())
+pub fn subscribed() -> String {
+    list([bulk("subscribe"), bulk("channel"), number(1)])
 }
 
 /// An answer that `write` writes, or the error in its place.

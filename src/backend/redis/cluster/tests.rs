@@ -8,9 +8,9 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::backend::redis;
-use crate::backend::redis::reply::Replies;
 use crate::backend::redis::settings::{Credentials, Endpoint, Target};
 use crate::backend::redis::step::Action;
+use crate::backend::redis::testing::Commands;
 use crate::backend::{Wait, Waiter};
 use crate::id;
 
@@ -40,22 +40,19 @@ impl Fake {
     }
 
     async fn speak(self, mut stream: TcpStream) {
-        let (mut heard, mut room) = (Replies::default(), [0; 4096]);
-        while let Ok(count @ 1..) = stream.read(&mut room).await {
-            heard.add(&room[..count]);
-            while let Some(Value::Array(words)) = heard.next().unwrap() {
-                let reply = match &words[0] {
-                    Value::BulkString(name) if name == b"CLUSTER" => self.slots(),
-                    Value::BulkString(name) if name == b"EVALSHA" => {
+        let mut commands = Commands::default();
+        while let Ok(1..) = stream.read_buf(&mut commands.0).await {
+            while let Some(command) = commands.pop() {
+                let reply = match &*command[0] {
+                    "CLUSTER" => self.slots(),
+                    "EVALSHA" => {
                         if let Some((others, successor)) = &self.successor {
                             others.store(*successor, Ordering::SeqCst);
                             sleep(node::SLOW).await;
                         }
                         self.answer.into()
                     }
-                    Value::BulkString(name) if name == b"SCAN" || name == b"INFO" => {
-                        self.answer.into()
-                    }
+                    "SCAN" | "INFO" => self.answer.into(),
                     _ => ":1\r\n".into(),
                 };
                 if stream.write_all(reply.as_bytes()).await.is_err() {

@@ -36,15 +36,15 @@ fn asked() -> Credentials {
 
 #[tokio::test]
 async fn an_idle_connection_is_kept_if_the_program_would_have_to_help_with_the_next() {
-    assert_eq!(opener(Credentials::None).terms().forgotten, Some(FORGOTTEN));
-    assert_eq!(opener(asked()).terms().forgotten, None);
+    assert!(opener(Credentials::None).is_idle_too_long(FORGOTTEN));
+    assert!(!opener(asked()).is_idle_too_long(FORGOTTEN));
 }
 
 #[tokio::test(start_paused = true)]
 async fn credentials_that_never_come_do_not_keep_a_subscription_from_being_tried_again() {
     let opener = opener(asked());
 
-    let subscribed = timeout(Duration::from_secs(6), opener.subscribed(redis::cmd("PING"))).await;
+    let subscribed = timeout(Duration::from_secs(6), opener.subscribed()).await;
 
     assert!(subscribed.unwrap().is_err_and(|error| error.is_transient()));
 }
@@ -54,8 +54,7 @@ async fn that_a_connection_was_closed_is_not_given_as_the_reason_why_the_next_ta
     let (opener, mut told) = (opener(asked()), Vec::new());
     opener.lost(&Cause::hung_up());
 
-    let opened =
-        opener.open(false, |error, age| told.push((error.to_string(), age, Instant::now())));
+    let opened = opener.open(|error, age| told.push((error.to_string(), age, Instant::now())));
     let began = Instant::now();
     assert!(opened.await.is_err());
 

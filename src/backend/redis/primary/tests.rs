@@ -25,7 +25,12 @@ struct Fake {
     at_once: bool,
     /// Whether nobody may listen to it.
     refuses: bool,
+    /// Whether it fails over right after it has replied to a query.
+    fails_over_after_query: AtomicBool,
     announce: Notify,
+    /// Subscriptions that have not been followed by a query yet.
+    new_subscriptions: AtomicU16,
+    /// Notified when a client has subscribed and its query has a reply.
     subscribed: Notify,
 }
 
@@ -62,21 +67,34 @@ impl Fake {
                 };
                 replies += &reply(&["127.0.0.1", &port.to_string()]);
             }
-            let subscribes = said.contains("SUBSCRIBE") && !self.refuses;
-            if said.contains("SUBSCRIBE") && self.refuses {
-                replies += &"-NOPERM this user may not subscribe\r\n".repeat(2);
-            }
-            if subscribes {
-                replies += &reply(&["subscribe", "+switch-master", "1"]);
-                replies += "-NOPERM this user may not listen to +promoted-slave\r\n";
+            let subscribes = said.contains("+promoted-slave");
+            if said.contains("+switch-master") && self.refuses {
+                replies += "-NOPERM this user may not subscribe\r\n";
+            } else if said.contains("+switch-master") {
+                replies += "*3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n";
                 replies += if self.at_once { &news } else { "" };
+            } else if subscribes {
+                replies += "-NOPERM this user may not listen to +promoted-slave\r\n";
+                self.new_subscriptions.fetch_add(1, Ordering::SeqCst);
             }
             stream.write_all(replies.as_bytes()).await.unwrap();
+            if said.contains("GET-MASTER") {
+                self.was_queried();
+            }
             if subscribes {
-                self.subscribed.notify_one();
                 self.announce.notified().await;
                 stream.write_all(news.as_bytes()).await.unwrap();
             }
+        }
+    }
+
+    fn was_queried(&self) {
+        if self.fails_over_after_query.load(Ordering::SeqCst) {
+            // As in Redis, only those who have already subscribed receive the message.
+            self.announce.notify_waiters();
+        }
+        if self.new_subscriptions.swap(0, Ordering::SeqCst) > 0 {
+            self.subscribed.notify_one();
         }
     }
 }
@@ -164,10 +182,13 @@ async fn a_sentinel_is_listened_to_though_connecting_takes_longer_than_one_comma
     let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let far = at(slow.local_addr().unwrap().port());
     tokio::spawn(async move {
-        let (mut stream, _) = slow.accept().await.unwrap();
-        sleep(Duration::from_millis(50)).await;
-        let mut near = TcpStream::connect(endpoint.to_string()).await.unwrap();
-        let _ = tokio::io::copy_bidirectional(&mut stream, &mut near).await;
+        while let Ok((mut stream, _)) = slow.accept().await {
+            sleep(Duration::from_millis(50)).await;
+            let mut near = TcpStream::connect(endpoint.to_string()).await.unwrap();
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut stream, &mut near).await },
+            );
+        }
     });
     let sentinel = Sentinel::new(&sentinels(Vec::new()), Duration::from_millis(10), LIMIT).unwrap();
 
@@ -192,6 +213,18 @@ async fn a_new_primary_that_is_announced_together_with_the_reply_to_subscribe_is
     let mut left = use_it(&primary, primary.find().await.unwrap());
 
     assert!(timeout(LIMIT, left.until()).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_failover_right_after_the_query_is_not_missed() {
+    let fake = Arc::<Fake>::default();
+    let primary = primary(vec![fake.start().await]);
+    let found = primary.find().await.unwrap();
+    fake.fails_over_after_query.store(true, Ordering::SeqCst);
+
+    let mut failover = use_it(&primary, found);
+
+    assert!(timeout(LIMIT, failover.until()).await.is_ok());
 }
 
 #[tokio::test]

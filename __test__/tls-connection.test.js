@@ -1,10 +1,9 @@
 'use strict'
 
-// Over TLS, too, a thread reads the answers to its own lone calls.
+// TLS connections that are split, cut or closed.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
-const net = require('node:net')
 const { test } = require('node:test')
 const { setImmediate: turn } = require('node:timers/promises')
 const distLock = require('../index.js')
@@ -16,25 +15,6 @@ const { startRedis } = require('./support/redis.js')
 for (const version of ['TLSv1.2', 'TLSv1.3']) {
   const start = (t) => startRedis(t, { tls: true, args: ['--tls-protocols', version] })
   const settings = (port) => ({ host: '127.0.0.1', port, tls: { ca: certificates().ca.cert } })
-
-  test(`a lone call over ${version} uses a connection that its own thread reads`, async (t) => {
-    const redis = await start(t)
-    const { Socket } = net
-    let read = 0
-    t.after(() => (net.Socket = Socket))
-    net.Socket = class extends Socket {
-      constructor(options) {
-        super(options)
-        if (options.onread) read++
-      }
-    }
-    const locks = distLock(settings(redis.tlsPort))
-
-    assert.equal(await (await locks.acquire('a')).release(), true)
-
-    const clients = await redis.command('CLIENT', 'LIST')
-    assert.deepEqual([read, clients.split(' name=dist-lock ').length - 1], [1, 1])
-  })
 
   test(`over ${version}, bytes may be split and connections cut anywhere`, async (t) => {
     const redis = await start(t)
@@ -60,7 +40,7 @@ for (const version of ['TLSv1.2', 'TLSv1.3']) {
     const child = runChild(t, data, async ({ distLock, say, ...settings }) => {
       const lock = await distLock(settings).acquire('a', { ttl: 60000 })
       say('holds')
-      // Meanwhile, nobody reads that the server says so.
+      // Blocks the event loop while the server closes the connection.
       require('node:fs').readSync(0, Buffer.alloc(1))
       lock.release()
       await new Promise(process.nextTick)

@@ -1,6 +1,6 @@
 'use strict'
 
-// A thread that is busy does not read the answers that come over its own connection: others do, or it does later.
+// Order, timeouts and errors while the event loop is blocked. Redis I/O continues on the tokio thread.
 
 const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
@@ -20,7 +20,7 @@ function block(milliseconds) {
   while (performance.now() < end);
 }
 
-test('an acquire that does not wait comes behind a release, though the thread is busy before its link is open', async (t) => {
+test('an acquire that does not wait comes behind a release, if the event loop blocks while connecting', async (t) => {
   const proxy = await startProxy(t, redis)
   const { id } = await distLock(proxy.url).acquire('busy')
   // It has other settings, so it has no connection yet.
@@ -35,7 +35,7 @@ test('an acquire that does not wait comes behind a release, though the thread is
   assert.equal(await released, true)
 })
 
-test('no call passes an earlier acquire, though the thread is busy before its link is open', async () => {
+test('no call passes an earlier acquire, if the event loop blocks while connecting', async () => {
   const locks = distLock(redis.url, { connectTimeout: 9004 })
 
   const answers = Promise.all([
@@ -48,7 +48,7 @@ test('no call passes an earlier acquire, though the thread is busy before its li
   assert.equal((await answers)[1], true)
 })
 
-test('no steal passes an earlier acquire whose link is not open yet', async () => {
+test('no steal passes an earlier acquire that is still connecting', async () => {
   for (let round = 0; round < 10; round++) {
     const locks = distLock(redis.url, { connectTimeout: 9100 + round })
 
@@ -59,7 +59,7 @@ test('no steal passes an earlier acquire whose link is not open yet', async () =
   }
 })
 
-test('what was never sent has no unknown outcome, though the thread is busy before its link is open', async (t) => {
+test('what was never sent has no unknown outcome, if the event loop blocks while connecting', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'blackhole'
   const error = failure(distLock(proxy.url, { connectTimeout: 500 }).releaseLock('busy', 'id'), 500)
@@ -69,7 +69,7 @@ test('what was never sent has no unknown outcome, though the thread is busy befo
   assert.equal((await error).code, 'ERR_LOCK_UNREACHABLE')
 })
 
-test('a look waits for the link of its thread, though that is busy before the link is open', async (t) => {
+test('one connection is opened if the event loop blocks while connecting', async (t) => {
   const proxy = await startProxy(t, redis)
   const looked = distLock(proxy.url).getAcquiredLock('nobody')
   await turn()
@@ -111,8 +111,7 @@ test('a connection is kept if its server was only slow, though its late replies 
   assert.deepEqual(await answers, [true, true])
 })
 
-/** Sends megabytes to a server that stands still, and returns over how many connections they went. */
-async function sendsMuch(t) {
+test('commands that exceed the socket buffer are sent in order, without blocking the event loop', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url, { commandTimeout: 60000 })
   await locks.getAcquiredLock('before')
@@ -134,31 +133,20 @@ async function sendsMuch(t) {
   const all = await Promise.all(acquired)
   assert.equal((await holder)?.id, all[0].id)
   for (const lock of all) assert.equal(await lock.release(), true)
-  const clients = await server.command('CLIENT', 'LIST')
-  return clients.split(' name=dist-lock ').length - 1
-}
-
-test('what the system does not take at once is sent on, in order and without blocking', async (t) => {
-  // If the machine stands still meanwhile, this thread counts as busy, and the other one asks in its place.
-  for (let tries = 1; (await sendsMuch(t)) > 1; tries++) assert.ok(tries < 8, 'it went another way')
 })
 
-test('a call that ends while the event loop is blocked does not blame Redis', async (t) => {
+test('a reply that arrives before the deadline counts although the event loop is blocked', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url)
   await locks.getAcquiredLock('before')
   await server.pause()
-  const error = failure(locks.acquire('blocked', { timeout: 200 }), 500)
-  // It is sent by then, and the event loop has had no turn.
-  await new Promise(process.nextTick)
-  await new Promise(process.nextTick)
-  server.resume()
-  block(500)
+  const acquired = locks.acquire('blocked', { timeout: 1000 })
+  await turn()
 
-  assert.match(
-    (await error).message,
-    /: the event loop was blocked, and read no answer within \d+ ms$/,
-  )
+  server.resume()
+  block(1200)
+
+  assert.ok(await acquired)
 })
 
 test('a server that hangs is blamed though the program is busy for a moment when a call ends', async (t) => {
@@ -184,12 +172,10 @@ test('a server that hangs is blamed by calls that had little time for it', async
     messages.push((await failure(locks.acquire('hangs', { timeout: 10 }), 1000)).message)
   }
 
-  // The others are right to blame the event loop if the machine has stood still.
-  const blaming = messages.filter((message) => /: no answer within \d+ ms$/.test(message))
-  assert.ok(blaming.length > 6, messages.join('\n'))
+  for (const message of messages) assert.match(message, /: no answer within \d+ ms$/)
 })
 
-test('a deadline ends a call whose reply the blocked event loop cannot read', async () => {
+test('a call whose deadline passes while the event loop is blocked leaves no lock behind', async () => {
   const locks = distLock(redis.url)
   await locks.getAcquiredLock('before')
   const acquired = locks.acquire('deadline', { timeout: 20 })

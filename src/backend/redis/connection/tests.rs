@@ -1,0 +1,209 @@
+//! Connections to a fake server on a real socket.
+
+mod failover;
+mod outages;
+
+use std::future::pending;
+use std::io::ErrorKind;
+
+use futures_util::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::super::pubsub;
+use super::super::server::Topic;
+use super::super::settings::Endpoint;
+use super::super::step::Action;
+use super::super::testing::{Commands, LIMIT, acquire, release, settings};
+use super::*;
+use crate::backend::{Messages, Waiter};
+
+/// The commands of a handshake: `CLIENT SETNAME`, two `SCRIPT LOAD`, `SCRIPT EXISTS`, the capability probe
+/// and the query for the run id.
+const HANDSHAKE: usize = 6;
+
+/// A listener, and an opener for connections to it.
+async fn listen() -> (TcpListener, Arc<Opener>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let endpoint = Endpoint::Tcp { host: "127.0.0.1".into(), port, family: None };
+    (listener, Arc::new(Opener::new(settings(endpoint)).unwrap()))
+}
+
+/// Accepts a connection and replies to `count` commands.
+async fn accept(listener: &TcpListener, count: usize) -> TcpStream {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    serve(&mut stream, count).await;
+    stream
+}
+
+/// Replies to `count` commands. Each connection gets a different run id.
+async fn serve(stream: &mut TcpStream, count: usize) {
+    let run_id = stream.peer_addr().unwrap().port();
+    serve_as(run_id, None, stream, count).await;
+}
+
+/// Like [`serve`], with this run id. With an `error`, only `INFO` reveals it, and the script fails.
+async fn serve_as(run_id: u16, error: Option<&str>, stream: &mut TcpStream, count: usize) {
+    let info = format!("run_id:{run_id}");
+    let info = format!("${}\r\n{info}\r\n", info.len());
+    let error = error.map(|error| format!("-{error}\r\n"));
+    let mut commands = Commands::default();
+    for _ in 0..count {
+        let command = loop {
+            match commands.pop() {
+                Some(command) => break command,
+                None => assert!(stream.read_buf(&mut commands.0).await.unwrap() > 0),
+            }
+        };
+        let reply = match &*command[0] {
+            "SUBSCRIBE" => "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n",
+            "INFO" => &info,
+            "EVAL" if command[1] == include_str!("../../../lua/run.lua") => {
+                error.as_ref().unwrap_or(&info)
+            }
+            _ => ":1\r\n",
+        };
+        stream.write_all(reply.as_bytes()).await.unwrap();
+    }
+}
+
+/// A subscription, and the server's end of its connection.
+async fn subscribe(opener: &Arc<Opener>, listener: &TcpListener) -> (Messages, TcpStream) {
+    // `CLIENT SETNAME` and `SUBSCRIBE`.
+    let (messages, server) = tokio::join!(pubsub::subscribe(opener.clone()), accept(listener, 2));
+    (messages.unwrap(), server)
+}
+
+#[tokio::test]
+async fn unsent_commands_are_discarded_when_a_connection_fails() {
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+
+    // More than the kernel buffers for a server that does not read.
+    let reply = connection.ask(release(&"k".repeat(32 << 20)));
+    let (reply, mut server) = tokio::join!(reply, accept(&listener, HANDSHAKE));
+
+    assert!(matches!(reply, Err(Error::Unknown(_))), "{reply:?}");
+    let end = server.read_to_end(&mut Vec::new()).await.map_err(|error| error.kind());
+    assert_eq!(end, Err(ErrorKind::ConnectionReset));
+}
+
+#[tokio::test]
+async fn a_dropped_connection_closes_after_the_last_reply() {
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+    let reply = connection.ask(release("k"));
+    let mut server = accept(&listener, HANDSHAKE).await;
+
+    drop(connection);
+    // The operation and `INFO`.
+    serve(&mut server, 2).await;
+
+    assert_eq!(reply.await, Ok(Value::Int(1)));
+    assert_eq!(server.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn operations_reach_the_server_in_order_under_load() {
+    const COUNT: usize = 3 * MAX_PER_WRITE;
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+    // Each of these is a command of its own.
+    let echo =
+        |number| Step::new("k".into(), Action::Command(redis::cmd("ECHO").arg(number).clone()));
+    let replies: Vec<_> = (0..COUNT).map(|number| connection.ask(echo(number))).collect();
+
+    let mut server = accept(&listener, HANDSHAKE).await;
+    let (mut commands, mut received) = (Commands::default(), Vec::new());
+    while received.len() < COUNT {
+        assert!(server.read_buf(&mut commands.0).await.unwrap() > 0);
+        let mut output = String::new();
+        while let Some(command) = commands.pop() {
+            let number = command.get(1).map(|number| number.parse::<usize>().unwrap());
+            received.extend(number);
+            output += &format!(":{}\r\n", number.unwrap_or_default());
+        }
+        server.write_all(output.as_bytes()).await.unwrap();
+    }
+
+    assert_eq!(received, Vec::from_iter(0..COUNT));
+    let expected = Vec::from_iter((0..COUNT as i64).map(|number| Ok(Value::Int(number))));
+    assert_eq!(join_all(replies).await, expected);
+}
+
+#[tokio::test]
+async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
+    let (listener, opener) = listen().await;
+    let (mut messages, _server) = subscribe(&opener, &listener).await;
+    // Another connection has found a Cluster behind the address.
+    opener.server().is_divided = true;
+
+    let heartbeat = Action::Beat { first: Waiter::only("a".into(), LIMIT), delay: LIMIT };
+    for (topic, _) in opener.questions(&[Pending::new(Step::new("k".into(), heartbeat)).0]) {
+        opener.learn(topic, Value::Int(0));
+    }
+
+    assert_eq!(timeout(LIMIT, messages.recv()).await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_subscriber_count_for_an_earlier_subscription_ends_no_connection() {
+    let (_listener, opener) = listen().await;
+    let earlier = opener.server().subscribed();
+    let _later = opener.server().subscribed();
+    let mut failover = opener.primary.find().await.unwrap().confirm();
+
+    opener.learn(Topic::Listeners(earlier), Value::Int(0));
+
+    assert!(timeout(Duration::ZERO, failover.until()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_subscription_detects_a_silent_server_within_seconds() {
+    let (listener, opener) = listen().await;
+    let (mut messages, _server) = subscribe(&opener, &listener).await;
+    tokio::time::pause();
+
+    assert_eq!(timeout(Duration::from_secs(10), messages.recv()).await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_probe_that_started_for_an_earlier_command_does_not_fail_a_slow_connection() {
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+    let slow_server = async {
+        let mut server = accept(&listener, HANDSHAKE).await;
+        let replies = async {
+            // The first operation is followed by `INFO`.
+            for commands in [2, 1] {
+                server.readable().await.unwrap();
+                sleep(Duration::from_millis(600)).await;
+                serve(&mut server, commands).await;
+            }
+        };
+        // The probe finishes when the second operation is late, too.
+        let replies_to_probe = async {
+            let (mut probe, _) = listener.accept().await.unwrap();
+            while let Ok(1..) = probe.read(&mut [0; 4096]).await {
+                sleep(Duration::from_millis(325)).await;
+                let _ = probe.write_all(b":1\r\n").await;
+            }
+            pending::<()>().await
+        };
+        select! {
+            () = replies => {}
+            () = replies_to_probe => {}
+        }
+    };
+    let operations = async {
+        connection.ask(release("k")).await.unwrap();
+        connection.ask(release("k")).await
+    };
+
+    let (reply, ()) = tokio::join!(operations, slow_server);
+
+    assert_eq!(reply, Ok(Value::Int(1)));
+}

@@ -1,0 +1,84 @@
+//! A network that silently drops packets.
+
+use super::*;
+
+#[tokio::test]
+async fn a_second_connection_attempt_starts_while_the_first_is_silent() {
+    let (listener, opener) = listen().await;
+    let server = async { (accept(&listener, 0).await, accept(&listener, HANDSHAKE).await) };
+
+    let both = async { tokio::join!(opener.open(|_, _| {}), server) };
+    let (opened, _streams) = timeout(LIMIT, both).await.unwrap();
+
+    assert!(opened.is_ok(), "{:?}", opened.err());
+}
+
+#[tokio::test]
+async fn a_server_that_has_accepted_a_connection_may_exceed_the_attempt_timeout() {
+    let (listener, opener) = listen().await;
+    let server = async {
+        let mut server = accept(&listener, 0).await;
+        sleep(opener.settings.attempt_timeout() + Duration::from_millis(100)).await;
+        serve(&mut server, HANDSHAKE).await;
+        server
+    };
+
+    let (opened, _server) = tokio::join!(opener.open(|_, _| {}), server);
+
+    assert!(opened.is_ok(), "{:?}", opened.err());
+}
+
+#[tokio::test]
+async fn an_operation_that_arrives_during_a_connection_attempt_gets_its_full_time() {
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+    let first = connection.ask(release("k"));
+    let _silent = accept(&listener, 0).await;
+    sleep(Duration::from_secs(1)).await;
+    let mut second = pin!(connection.ask(release("k")));
+
+    let reply = select! {
+        reply = first => reply,
+        _ = &mut second => panic!("the second operation failed before the first"),
+    };
+
+    assert!(matches!(reply, Err(Error::Unreachable(_))), "{reply:?}");
+    assert!(matches!(second.await, Err(Error::Unreachable(_))));
+}
+
+#[tokio::test]
+async fn probes_are_rate_limited_if_the_server_closes_each_new_connection() {
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+    let mut probes = 0;
+    let server = async {
+        let _silent = accept(&listener, HANDSHAKE).await;
+        loop {
+            accept(&listener, 0).await;
+            probes += 1;
+        }
+    };
+
+    let reply = select! {
+        reply = connection.ask(release("k")) => reply,
+        () = server => unreachable!(),
+    };
+
+    assert!(matches!(reply, Err(Error::Unknown(_))), "{reply:?}");
+    assert!((1..=3).contains(&probes), "{probes} probes in half a second");
+}
+
+#[tokio::test]
+async fn an_acquire_fails_with_the_release_before_it_so_that_it_cannot_overtake_the_retry() {
+    let (listener, opener) = listen().await;
+    let connection = Connection::new(opener);
+    let released = connection.ask(release("k"));
+    let _silent = accept(&listener, 0).await;
+    sleep(Duration::from_secs(1)).await;
+    let acquired = connection.ask(acquire("k"));
+
+    assert!(matches!(released.await, Err(Error::Unreachable(_))));
+
+    let reply = timeout(Duration::ZERO, acquired).await;
+    assert!(matches!(reply, Ok(Err(Error::Unreachable(_)))), "{reply:?}");
+}
