@@ -372,13 +372,6 @@ test('a lone call does not wait for the function while there is a connection', a
   assert.equal(asked, 0)
 })
 
-test('a slow function that is called again is not waited for twice', async () => {
-  const calls = []
-  const password = () => new Promise((resolve) => calls.push(resolve) === 2 && calls[0]('default'))
-
-  assert.ok(await distLock(settings(redis, { password }), { connectTimeout: 8000 }).acquire('slow'))
-})
-
 test('a function that has no password yet is asked again', async () => {
   const passwords = [undefined, 'default']
 

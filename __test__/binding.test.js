@@ -108,22 +108,15 @@ test('a call that waits keeps the process alive until it ends', async (t) => {
 
 test('a thread whose callers wait for a lock is not woken until one has it', async (t) => {
   await redis.command('HSET', 'lock:woken', 'id', 'another', 'owner', '')
-  const child = runChild(t, { url: redis.url }, async ({ say, until, url }) => {
-    let begun = 0
-    let ended = 0
-    const timers = require('node:timers')
-    const { setInterval: begin, clearInterval: end } = timers
-    timers.setInterval = (...all) => ((begun += 1), begin(...all))
-    timers.clearInterval = (...all) => ((ended += 1), end(...all))
-    // The package keeps the timers that it finds when it is loaded.
-    for (const file of Object.keys(require.cache)) delete require.cache[file]
-    const locks = require('./lib/dist-lock.js')(url)
+  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+    const timers = []
+    const init = (_, type) => type === 'Timeout' && timers.push(type)
+    require('node:async_hooks').createHook({ init }).enable()
+    const locks = distLock(url)
     const waiting = Array.from({ length: 3 }, () => locks.acquire('woken').then((l) => l.release()))
     await locks.getAcquiredLock('woken')
 
-    await until(() => begun > 0 && ended === begun)
-
-    say('waits')
+    say('waits', timers.length)
     await Promise.all(waiting)
     say('acquired')
   })
@@ -133,7 +126,7 @@ test('a thread whose callers wait for a lock is not woken until one has it', asy
 
   const { code, said } = await child
   assert.equal(code, 0)
-  assert.deepEqual(said, [['waits'], ['acquired']])
+  assert.deepEqual(said, [['waits', 0], ['acquired']])
 })
 
 test('a call that waits for a server that is down keeps the process alive until it ends', async (t) => {

@@ -3,13 +3,14 @@
 // Calls in flight while their connection times out, goes silent or closes.
 
 const assert = require('node:assert/strict')
+const { subscribe, unsubscribe } = require('node:diagnostics_channel')
 const { on, once } = require('node:events')
 const { test } = require('node:test')
 const distLock = require('../index.js')
 const { runChild } = require('./support/child.js')
 const { assertLockError, eventually, failure } = require('./support/outcome.js')
 const { startProxy } = require('./support/proxy.js')
-const { sharedRedis } = require('./support/redis.js')
+const { sharedRedis, startRedis } = require('./support/redis.js')
 
 const redis = sharedRedis()
 
@@ -171,4 +172,33 @@ test('a worker that ends with an acquire under way leaves no lock behind', async
   await child.heard('terminated')
 
   await eventually(() => isFree('terminated'), 'released')
+})
+
+test('a non-ASCII name works on a server without EVALSHA, whose error cuts a character', async (t) => {
+  const server = await startRedis(t, { args: ['--rename-command', 'EVALSHA', ''] })
+
+  // One of the three offsets is inside a character.
+  for (const padding of ['', 'a', 'aa']) {
+    const locks = distLock(server.url, { connectTimeout: 5000 + padding.length })
+    const lock = await locks.acquire(padding + '請求書'.repeat(10))
+
+    assert.equal(await lock.release(), true)
+  }
+})
+
+test('a refused Pub/Sub connection is not reported as an outage while commands work', async (t) => {
+  const server = await startRedis(t)
+  const locks = distLock(server.url)
+  await locks.getAcquiredLock('before')
+  const clients = (await server.command('CLIENT', 'LIST')).trim().split('\n')
+  await server.command('CONFIG', 'SET', 'maxclients', clients.length)
+  const states = []
+  const listener = ({ server: name, state }) =>
+    name.endsWith(`:${server.port}`) && states.push(state)
+  subscribe('dist-lock:connection', listener)
+  t.after(() => unsubscribe('dist-lock:connection', listener))
+
+  assert.equal((await locks.info()).mode, 'classic')
+
+  assert.deepEqual(states, [])
 })

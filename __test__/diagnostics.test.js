@@ -332,7 +332,7 @@ test('locks are counted as held, released, extended or lost, also after closing'
 
 test('a thousand locks that nobody released are counted as lost, however they are forgotten', async () => {
   const names = Array.from({ length: 1000 }, (_, index) => `n${index}`)
-  await Promise.all(names.map((name) => locks.acquire(name, { ttl: 300 })))
+  await Promise.all(names.map((name) => locks.acquire(name, { ttl: 1000 })))
   await eventually(() => locks.stats().held === 0, 'all are over')
 
   // Makes room for more.

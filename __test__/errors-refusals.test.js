@@ -159,8 +159,10 @@ test('a primary that becomes a replica refuses to write, and is asked again once
   await redis.command('REPLICAOF', '127.0.0.1', await freePort())
 
   const refused = { acquire: locks.acquire('a'), r: released.release(), e: extended.extend(60000) }
-  for (const [resource, call] of Object.entries(refused)) {
-    assertLockError(await failure(call, 500), {
+  // They may fail in any order.
+  const errors = await Promise.all(Object.values(refused).map((call) => failure(call, 500)))
+  for (const [index, resource] of Object.keys(refused).entries()) {
+    assertLockError(errors[index], {
       code: 'ERR_LOCK_REDIS',
       redisCode: 'READONLY',
       cause: 'READONLY',

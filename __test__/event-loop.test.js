@@ -153,26 +153,6 @@ test('a program that waits like that after an `await` gets a lock that another h
   await child.heard('held')
 })
 
-test('a connection that Node refuses to read is replaced, and nobody hears of it', async (t) => {
-  const { code, said, errors } = await runChild(
-    t,
-    { url: redis.url },
-    async ({ distLock, say, url }) => {
-      const net = require('node:net')
-      const { Socket } = net
-      // As on macOS, if the server has hung up before.
-      net.Socket = function (options) {
-        net.Socket = Socket
-        throw new TypeError(`Unsupported fd type: UNKNOWN (${options.fd > 0})`)
-      }
-      const lock = await distLock(url).acquire('refused')
-      say(lock.state, await lock.release(), net.Socket === Socket)
-    },
-  )
-
-  assert.deepEqual({ code, said, errors }, { code: 0, said: [['held', true, true]], errors: '' })
-})
-
 test('grants that were stale after a blocked event loop are not counted as lost', async () => {
   const locks = distLock('memory:stale')
   const calls = Array.from({ length: 20 }, (_, at) => locks.acquire(`${at}`, { ttl: 1000 }))

@@ -233,7 +233,7 @@ test('who hears of an extension when the lock is over again is told that it is o
   const held = await Promise.all(Array.from({ length: 20 }, (_, at) => locks.acquire(`a${at}`)))
   const extending = held.map((lock) => lock.extend(300))
   // After these have been sent.
-  process.nextTick(block, 350)
+  process.nextTick(block, 1000)
 
   const extended = await Promise.all(extending)
 

@@ -314,13 +314,14 @@ test('a caller that gives up while its thread is busy leaves no lock behind', as
     say('ready')
     await told('ask')
     locks.acquire('given up', { ttl: 60000, timeout: 300 })
-    // It is sent by then, and its answer cannot have been read.
+    // It is sent by then.
     await new Promise(process.nextTick)
     await new Promise(process.nextTick)
     for (;;);
   })
   await child.heard('ready')
 
+  proxy.mode = 'swallow replies'
   child.tell('ask')
   await hears(2)
 

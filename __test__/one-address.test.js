@@ -59,8 +59,8 @@ describe('in front of one node', () => {
     const locks = distLock(gateway.url)
     await (await locks.acquire('timeout')).release()
     isLate = true
+    await node.command('CLIENT', 'KILL', 'TYPE', 'normal')
 
-    // This needs the second connection.
     assert.equal(await locks.request('timeout', () => 'held'), 'held')
     assert.ok(probes > 0)
   })

@@ -71,7 +71,6 @@ test('once the old primary has refused a step, none of the others reaches it', a
   const isUp = async () => /master_link_status:up/.test(await next.command('INFO', 'replication'))
   await eventually(isUp, 'it replicates')
   const locks = distLock({ host: '127.0.0.1', port: address.port })
-  // So many go over another connection than a single one.
   const acquireMany = () =>
     Promise.all(Array.from({ length: 100 }, (_, at) => locks.acquire(`many-${at}`)))
   await (await locks.acquire('one')).release()
@@ -91,7 +90,7 @@ for (const [which, options] of Object.entries({
   'of a user without a queue, none stays': { username: 'classic', password: 'secret' },
   'of one who may read only a part of INFO, none stays': { username: 'few', password: 'secret' },
 })) {
-  test(`${which} at an old primary that still is one`, async (t) => {
+  test(`${which} at an old primary after reconnecting`, async (t) => {
     const classic = 'on >secret ~lock:* +@all'
     const users = { classic, few: `${classic} -info +info|server` }
     const [before, next] = [await startRedis(t, { users }), await startRedis(t, { users })]
@@ -102,10 +101,7 @@ for (const [which, options] of Object.entries({
     await (await locks.acquire('one')).release()
 
     address.to = next
-    // So many go over another connection than a single one.
-    const names = Array.from({ length: 100 }, (_, at) => `many-${at}`)
-    for (const lock of await Promise.all(names.map((name) => locks.acquire(name))))
-      await lock.release()
+    await before.command('CLIENT', 'KILL', 'TYPE', 'normal')
     const lock = await locks.acquire('one')
 
     assert.equal(await distLock(next.url).acquire('one', { timeout: 0 }), false, 'two have it')
@@ -113,6 +109,19 @@ for (const [which, options] of Object.entries({
     await eventually(() => held.state === 'lost', 'the new one does not know it')
   })
 }
+
+test('a process whose subscription reaches a new primary leaves the old one, although that still accepts writes', async (t) => {
+  const [before, next] = [await startRedis(t), await startRedis(t)]
+  const address = await startAddress(t, before)
+  const locks = distLock({ host: '127.0.0.1', port: address.port })
+  await distLock(before.url).acquire('one')
+  await locks.getAcquiredLock('one')
+
+  address.to = next
+  const lock = await locks.acquire('one', { timeout: 15000 })
+
+  assert.equal((await distLock(next.url).getAcquiredLock('one')).id, lock.id)
+})
 
 /** A server that refuses to write, and hears of nothing that is written elsewhere. */
 async function startStaleReplica(t, users) {

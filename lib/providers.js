@@ -30,12 +30,7 @@ function ask(native, request, number, host, certificates) {
   else askAbout(native, request, number, host, certificates)
 }
 
-/** The requests for credentials that have no answer yet, and the number of the function of each. */
-const unanswered = new Map()
-
 async function askForCredentials(native, request, number) {
-  unanswered.set(request, number)
-  const answer = (one, ...login) => unanswered.delete(one) && native.answer(one, ...login)
   try {
     const credentials = providers.get(number)?.deref()
     if (!credentials) throw new Error('the manager whose function gave them is gone')
@@ -45,11 +40,10 @@ async function askForCredentials(native, request, number) {
       throw new TypeError(`Expected { username, password }; got ${shown(said)}`)
     }
     const { username, password } = said
-    const login = [loginText('username', username) || undefined, loginText('password', password)]
-    // A call that has waited for a slow function is tried again over the other connection. The first answer does for both.
-    for (const [one, its] of unanswered) if (its === number) answer(one, ...login)
+    const user = loginText('username', username) || undefined
+    native.answer(request, user, loginText('password', password))
   } catch (error) {
-    answer(request, undefined, undefined, `no credentials: ${reasonIn(error)}`)
+    native.answer(request, undefined, undefined, `no credentials: ${reasonIn(error)}`)
   }
 }
 
