@@ -183,7 +183,7 @@ describe('with the first line, but without', () => {
       assert.equal(mode, 'classic')
       assert.match(reason, new RegExp(`^NOPERM .*\\b${command}\\b`, 'i'))
       // The scripts work without messages, by polling.
-      if (command === 'subscribe') return assertLocks(locks)
+      if (command === 'subscribe' || command === 'publish') return assertLocks(locks)
       const refused = await failures(locks)
       assert.notEqual(refused.length, 0)
       refused.forEach(assertRefused)

@@ -112,13 +112,9 @@ class Acquire extends Call {
     const lock = new Lock(this, id, this.owner, token || undefined, ttl)
     lock.acquiredOnAttempt = attempts
     lock.acquireDelay = waited
-    if (autoExtend) this.renews(lock)
+    // A request reports the end of its lock itself.
+    if (!this.isRequest) Lock.track(lock)
     return lock
-  }
-
-  /** Makes renewal end when the lock object is garbage-collected. */
-  renews(lock) {
-    Lock.isRenewed(lock)
   }
 
   succeed(lock) {

@@ -2,12 +2,10 @@
 
 const { controllerHere } = require('./abort.js')
 const { Date, performance } = require('./clock.js')
+const { track, untrack } = require('./collection.js')
 const engine = require('./engine.js')
 const { LockLostError } = require('./errors.js')
 const { SHORTEST_TTL } = require('./options.js')
-
-/** Stops renewing a lock when its object is garbage-collected. */
-const collected = new FinalizationRegistry(({ locker, id }) => engine.forget(locker.number, id))
 
 /**
  * The lock whose method is calling the manager's right now. It cannot be an argument, because programs may
@@ -82,8 +80,10 @@ class Lock {
 
   /** Notes that it was released, or has `milliseconds` from when that was `asked` for. */
   static changed(lock, milliseconds, asked) {
-    if (milliseconds < SHORTEST_TTL) lock.#isReleased = true
-    else if (lock.#left < Infinity) {
+    if (milliseconds < SHORTEST_TTL) {
+      lock.#isReleased = true
+      untrack(lock)
+    } else if (lock.#left < Infinity) {
       const left = engine.remaining(lock.#locker.number, lock.#id)
       // One of our own that the core has forgotten stays lost: nobody would tell of its end.
       if (left > 0) lock.#left = left
@@ -96,9 +96,9 @@ class Lock {
     lock.#isOfAnother = true
   }
 
-  /** Ends renewal when the lock object is garbage-collected. */
-  static isRenewed(lock) {
-    collected.register(lock, { locker: lock.#locker, id: lock.#id })
+  /** Ends renewal, and lets Rust drop its record, when the lock object is garbage-collected. */
+  static track(lock) {
+    track(lock, { locker: lock.#locker, id: lock.#id })
   }
 
   /** Nobody will ask any more how it has ended. */

@@ -13,6 +13,8 @@ const { Float64Array } = require('./lasting.js')
 const FIELDS = 12
 /** How many calls can cross together. */
 const ROOM = 64
+/** A batch is sent early once its strings are this long, far below the longest string of V8. */
+const MAX_TEXT_LENGTH = 1 << 20
 /** Smaller halves are not worth a crossing each. */
 const FEWEST = 16
 
@@ -96,7 +98,7 @@ class Outbox {
 
   #added() {
     this.#count += 1
-    if (this.#count >= this.#most) return this.flush()
+    if (this.#count >= this.#most || this.#texts.length > MAX_TEXT_LENGTH) return this.flush()
     if (this.#scheduled) return
     this.#scheduled = true
     nextTick(() => {

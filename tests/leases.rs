@@ -100,13 +100,13 @@ async fn a_handle_says_held_only_until_the_lease_is_over_and_that_is_before_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_not_renewed_costs_no_step() {
+async fn a_lock_that_is_not_renewed_costs_only_the_check_after_subscribing() {
     let process = Process::new();
     process.take(TTL, None).await;
 
     sleep(seconds(95)).await;
 
-    assert_eq!(process.store.steps().len(), 1);
+    assert_eq!((process.store.steps().len(), process.store.count("read")), (2, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,7 +45,7 @@ async fn n_retries_make_n_plus_one_tries_and_end_on_time() {
     assert_eq!(locker.acquire(request(Some(3), None)).await, Ok(None));
 
     assert_eq!(started.elapsed(), DELAY * 3);
-    assert_eq!(store.steps().len(), 1 + 4);
+    assert_eq!(store.count("acquire"), 1 + 4);
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,7 +57,7 @@ async fn a_caller_that_starts_late_makes_all_its_tries_nevertheless() {
 
     assert_eq!(locker.acquire(request).await, Ok(None));
 
-    assert_eq!(store.steps().len(), 1 + 4);
+    assert_eq!(store.count("acquire"), 1 + 4);
 }
 
 #[tokio::test(start_paused = true)]

@@ -268,14 +268,16 @@ async fn who_has_no_queue_gets_a_lock_that_others_queue_for() {
     let queues = Redis::new(server.settings()).unwrap();
     let polls = user(&server, &["~k", "+@all"]);
     let key = Text::from("k");
-    for id in ["a", "b", "c", "d", "e"] {
+    // A process in classic mode recognises a lock by the form of its id.
+    let ids: Vec<_> = (0..5).map(|number| format!("c{number:024}")).collect();
+    for id in &ids {
         queues.acquire(&key, &waiter(id, TTL), Wait::Queues).await.unwrap();
     }
 
     let asks = waiter("polls", TTL);
     assert_eq!(polls.acquire(&key, &asks, Wait::Polls(TTL)).await, Ok(Acquired::NoQueue));
-    for id in ["a", "b", "c", "d"] {
-        queues.release(&key, &id.into()).await.unwrap();
+    for id in &ids[..4] {
+        queues.release(&key, &id.as_str().into()).await.unwrap();
     }
 
     assert_eq!(polls.acquire(&key, &asks, Wait::Polls(TTL)).await, Ok(Acquired::Held(None)));

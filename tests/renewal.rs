@@ -136,6 +136,8 @@ async fn a_renewal_that_hears_not_ours_ends_the_lock_at_once() {
 async fn renewal_never_takes_a_lost_lock_again() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
+    // After the check that follows the subscription.
+    sleep(seconds(1)).await;
     process.store.memory().clear();
 
     sleep(seconds(60)).await;

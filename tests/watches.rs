@@ -191,6 +191,8 @@ async fn a_lock_ends_in_time_if_the_server_that_takes_over_has_missed_its_extens
 async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_crosses_an_extension() {
     for (fate, extends) in [(Fate::Slow(seconds(3)), false), (Fate::Late(seconds(3)), true)] {
         let process = Process::new();
+        process.listens().await;
+        sleep(seconds(1)).await;
         let id = process.take(TTL, None).await;
         process.store.set_for("read", [fate]);
         process.store.moves();

@@ -65,8 +65,6 @@ class AcquireForRequest extends Acquire {
   isRequest = true
   asked = performance.now()
 
-  renews() {}
-
   /** The request has to learn of its lock even if a listener aborts it. */
   publish(lock) {
     this.resolve(lock)

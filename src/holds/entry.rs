@@ -13,6 +13,10 @@ use crate::lease::Grant;
 use crate::rules::ends::TtlStep;
 use crate::rules::hold::{End, Hold};
 
+/// How long the record of an unreferenced lock outlives its lease. Another process may have extended the lock,
+/// and a delayed grant message must not roll it back.
+const UNREFERENCED_RETENTION: Duration = Duration::from_secs(60);
+
 /// Keeps a lease alive for as long as its holder lives.
 #[derive(Debug, Clone)]
 pub struct Renewal {
@@ -79,6 +83,8 @@ pub struct Entry {
     pub on_end: Vec<OnEnd>,
     /// Whether the connection is closed over which it was acquired.
     pub is_left: bool,
+    /// Whether the program no longer has its lock object, so that nobody can read its state.
+    pub is_unreferenced: bool,
     /// When its caller got it.
     granted: Instant,
     /// When the ttl that its caller asked for is over.
@@ -105,6 +111,7 @@ impl Entry {
             turn: None,
             on_end: Vec::new(),
             is_left: false,
+            is_unreferenced: false,
             granted,
             first_end: grant.since + grant.ttl,
             renewal,
@@ -163,14 +170,24 @@ impl Entry {
         self.is_watched().then(|| (end, std::mem::take(&mut self.on_end)))
     }
 
+    /// The time since it was granted.
+    pub fn age(&self) -> Duration {
+        self.granted.elapsed()
+    }
+
     /// What is known about it after its release.
     pub fn past(&self) -> Past {
-        Past { token: self.token, held: Some(self.granted.elapsed()) }
+        Past { token: self.token, held: Some(self.age()) }
     }
 
     /// Whether its time is over for whoever has its handle and does not know that it was extended.
     pub fn seems_over(&self, now: Moment) -> bool {
         self.renewal.is_none() && self.first_end <= now
+    }
+
+    /// Whether its record can be dropped at once: Redis no longer has it, and nobody can read its state.
+    pub fn is_obsolete(&self) -> bool {
+        self.is_unreferenced && self.hold.ended() == Some(End::Gone)
     }
 
     /// Whether nobody may ask about it any more. An extension may come in time though the lease is over,
@@ -179,7 +196,11 @@ impl Entry {
     /// nobody can know in advance how a lock ends that is renewed, so that is remembered while somebody has
     /// its handle.
     pub fn is_forgotten(&self, now: Moment) -> bool {
-        self.hold.valid_until() + 2 * self.hold.longest_ttl() <= now
+        let mut retention = 2 * self.hold.longest_ttl();
+        if self.is_unreferenced {
+            retention = retention.min(UNREFERENCED_RETENTION);
+        }
+        self.hold.valid_until() + retention <= now
             && self.renewal.as_ref().is_none_or(|renewal| renewal.holder.strong_count() == 0)
     }
 }

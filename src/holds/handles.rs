@@ -21,6 +21,7 @@ impl Holds {
         let dropped = self.change(id, |entry, now| {
             let is_dropped = entry.hold.is_held(now) && entry.hold.is_renewed();
             entry.hand_over(None, now);
+            entry.is_unreferenced = true;
             is_dropped.then(|| entry.key.clone())
         });
         if let Some(key) = dropped.flatten() {

@@ -50,6 +50,8 @@ pub struct Holds {
     table: Mutex<Table>,
     /// Wakes the renewal task when something is due earlier than before.
     changed: Notify,
+    /// Notified when a lock is added while this process has no subscription.
+    pub added_unsubscribed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -235,8 +237,8 @@ impl Holds {
         self.changed.notified().await;
     }
 
-    /// [`Hold::released`]. Returns what is known about the lock.
-    pub fn released(&self, key: &Text, id: &Text, answer: Answer) -> Past {
+    /// [`Hold::released`]. Returns what is known about the lock, or `None` if it is not held here.
+    pub fn released(&self, key: &Text, id: &Text, answer: Answer) -> Option<Past> {
         let past = self.change(id, |entry, now| {
             (entry.key == *key).then(|| {
                 entry.hold.released(answer, now);
@@ -245,20 +247,14 @@ impl Holds {
                 (entry.past(), is_remembered)
             })
         });
-        let Some((past, is_remembered)) = past.flatten() else {
-            if answer.is_done() {
-                // Its id may have been looked up before its caller here has heard of the grant.
-                self.is_gone(id, None);
-            }
-            return Past::default();
-        };
+        let (past, is_remembered) = past.flatten()?;
         if !is_remembered {
             let mut table = self.table();
             if let Some(entry) = table.by_id.remove(id) {
                 table.lost.count(&entry, Moment::now());
             }
         }
-        past
+        Some(past)
     }
 
     /// The same for a lock that no caller got: nobody will ask about it, and it was not lost to anybody.
@@ -271,11 +267,15 @@ impl Holds {
     fn change<T>(&self, id: &Text, change: impl FnOnce(&mut Entry, Moment) -> T) -> Option<T> {
         let now = Moment::now();
         let mut table = self.table();
-        let Table { by_id, agenda, awake_by, .. } = &mut *table;
+        let Table { by_id, agenda, awake_by, lost, .. } = &mut *table;
         let entry = by_id.get_mut(id)?;
         let changed = change(entry, now);
         let told = entry.take_told();
         self.plan(agenda, *awake_by, id, entry);
+        if entry.is_obsolete() {
+            lost.count(entry, now);
+            by_id.remove(id);
+        }
         drop(table);
         tell(told);
         Some(changed)

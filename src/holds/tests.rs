@@ -45,7 +45,7 @@ async fn that_an_earlier_lock_with_the_same_id_was_taken_away_says_nothing_of_th
 async fn a_lock_that_was_released_by_its_id_before_its_caller_got_it_is_lost_and_no_later_one() {
     for (after, state) in [(0, State::Lost), (1, State::Held)] {
         let holds = Holds::default();
-        holds.released(&"key".into(), &"id".into(), Answer::Done);
+        holds.is_gone(&"id".into(), None);
         tokio::time::advance(Duration::from_millis(after)).await;
 
         assert_eq!(holds.state(&add(&holds, "id", Duration::from_secs(30))), state);

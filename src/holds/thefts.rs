@@ -18,7 +18,7 @@ impl Holds {
     }
 
     /// The same for the lock with this id, whichever token it has if that is not known.
-    pub(super) fn is_gone(&self, id: &Text, token: Option<Token>) {
+    pub fn is_gone(&self, id: &Text, token: Option<Token>) {
         let mut table = self.table();
         // Or else it is about an earlier lock with the same id, or one that is added later.
         if table.by_id.get(id).is_some_and(|entry| token.is_none() || entry.token == token) {

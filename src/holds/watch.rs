@@ -4,6 +4,8 @@
 //! missed**, or another server has taken over: also a lock that was granted before that, and is added
 //! afterwards. Locks of one key are looked up together, since a thousand may share it.
 
+use std::time::Duration;
+
 use super::{End, Holds, OnEnd};
 use crate::backend::Text;
 use crate::clock::Moment;
@@ -37,6 +39,14 @@ impl Holds {
         table.unsure_until = table.unsure_until.max(Some(until));
         drop(table);
         self.look_up(self.open(|entry| entry.hold.known_since() <= until));
+    }
+
+    /// Whether a lock whose revocation would be published has been held for at least `duration`.
+    pub fn has_revocable_older_than(&self, duration: Duration) -> bool {
+        let now = Moment::now();
+        self.table().by_id.values().any(|entry| {
+            entry.token.is_some() && entry.age() >= duration && !entry.hold.remaining(now).is_zero()
+        })
     }
 
     pub(super) fn look_up(&self, locks: impl IntoIterator<Item = (Text, Text)>) {

@@ -43,10 +43,14 @@ impl<B: Backend> Locker<B> {
         std::mem::forget(unfinished);
         let past = self.holds.released(key, id, self.waiting.understood(&answer));
         if answer? {
+            if past.is_none() && id.starts_with(&**self.backend().process()) {
+                // The program may have read the id from Redis while the grant is still on its way to the caller.
+                self.holds.is_gone(id, None);
+            }
             self.waiting.callers.call(key);
             // It may have to be released once more, also if this process never acquires anything.
             self.look_after_holds();
-            return Ok(Some(past));
+            return Ok(Some(past.unwrap_or_default()));
         }
         Ok(None)
     }

@@ -9,7 +9,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -32,7 +32,11 @@ use crate::waiting::Waiting;
 
 /// The pause before asking again who holds a key, and the most keys to ask about at a time.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
-const MOST_LOOKS: usize = 1024;
+const MOST_LOOKS: usize = 256;
+
+/// A process subscribes to revocations once it has held a lock for this long. A process whose locks are all
+/// released sooner needs no second connection: the reply to the release reveals a revocation.
+const SUBSCRIBE_AFTER: Duration = Duration::from_millis(100);
 
 /// Looks after `holds` for as long as it is polled.
 pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
@@ -41,6 +45,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
     let mut looks = FuturesUnordered::new();
     // They come last: those for a node that is down must not keep the others waiting.
     let mut failed_looks = VecDeque::new();
+    let mut subscribing = pin!(subscribe_to_revocations(&holds, &waiting));
     loop {
         loop {
             let due = holds.take_due(pace.room().min(TOGETHER));
@@ -60,6 +65,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
         select! {
             () = pause_until([look, pace.next_room()].into_iter().flatten().min()) => {}
             () = holds.changed() => {}
+            () = &mut subscribing => {}
             () = waiting.backend().moved() => {
                 holds.may_be_lost(Moment::now());
                 waiting.release_again();
@@ -72,6 +78,18 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
                     told.push(together.some_answered());
                 }
             }
+        }
+    }
+}
+
+/// Subscribes as soon as a lock has been held for [`SUBSCRIBE_AFTER`]. A new subscription checks all held locks,
+/// which reveals the revocations before it. Never returns.
+async fn subscribe_to_revocations<B: Backend>(holds: &Holds, waiting: &Waiting<B>) {
+    loop {
+        holds.added_unsubscribed.notified().await;
+        sleep(SUBSCRIBE_AFTER).await;
+        if holds.has_revocable_older_than(SUBSCRIBE_AFTER) {
+            waiting.listen();
         }
     }
 }

@@ -6,6 +6,8 @@
 local answers, number, key = {}, 0, 2
 local locks, values, most = KEYS, ARGV, #KEYS
 local name, left, owner, ttl, wait = nil, 0
+-- The number of the last read. Consecutive reads of one lock share their result.
+local last_read
 if freed then
   answers, number, key = { freed }, 1, 4
 end
@@ -51,7 +53,8 @@ local function go_on()
       at = first + 1
       answers[number] = queued().list(lock, queue, values[first])
     else
-      answers[number] = read(lock)
+      local is_repeated = last_read == number - 1 and locks[key - 4] == lock
+      answers[number], last_read = is_repeated and answers[last_read] or read(lock), number
     end
   end
 end

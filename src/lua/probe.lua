@@ -2,7 +2,7 @@
 -- allow it. Go on after a command that is refused, so that the answer names more than one.
 -- KEYS the fence, a queue   ARGV our process
 -- returns 1 | an error: what scripts cannot do here, or else the commands that are refused, or else
---   the first that failed
+--   the first that failed | a list of one error: only PUBLISH is refused
 local fence, queue, process = KEYS[1], KEYS[2], ARGV[1]
 local lacks, refused, failed, passing
 
@@ -12,7 +12,10 @@ local function try(command, ...)
   local says = function(words) return string.find(reply.err, words, 1, true) end
   -- Redis before 7 begins with the place in the script.
   local text = string.gsub(reply.err, '^@user_script: %d+: %-?', '')
-  if says('non deterministic') then
+  if says('WRONGTYPE') then
+    -- Somebody has overwritten the fencing counter, which the operations tolerate.
+    return
+  elseif says('non deterministic') then
     lacks = 'ERR no script of this server may write after non deterministic commands, such as TIME'
   elseif says('NOREPLICAS ') or says('MISCONF ') or says('READONLY ') then
     -- Nothing can be written for now, but rights are looked at before that.
@@ -55,7 +58,9 @@ if not lacks and not refused and not failed then
   try('PTTL', queue)
   try('DEL', queue)
   try('SET', fence, try('GET', fence) or 0, 'PX', 7776000000)
+  local has_passed = not (lacks or refused or failed or passing)
   try('PUBLISH', 'dist-lock:process:' .. process, '')
+  if has_passed and (refused or failed) then return { { err = refused or failed } } end
 end
 refused = lacks or refused or failed or passing
 return refused and { err = refused } or 1

@@ -118,6 +118,9 @@ local function usual(met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
       return token
     end
     if wait == '0' then return 0 end
+    -- A hash without an expiry is somebody's data.
+    left = call('PTTL', lock)
+    if left < 0 then return end
   end
 
   -- In microseconds.
@@ -185,7 +188,7 @@ local function usual(met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
   -- A waiter that asks again keeps its place.
   if call('ZADD', queue, 'NX', number, waiter) == 0 then number = call('ZSCORE', queue, waiter) end
   if not turns then call('HSET', lock, 'queued', '1') end
-  local answer = (left or call('PTTL', lock)) .. ' ' .. holder .. ' ' .. token .. ' ' .. time
+  local answer = left .. ' ' .. holder .. ' ' .. token .. ' ' .. time
   if number ~= time then answer = answer .. ' ' .. number end
   return freed and { freed, answer } or answer
 end

@@ -7,7 +7,7 @@ use std::task::{Poll, ready};
 use futures_util::FutureExt;
 
 use super::calls::Task;
-use super::completion::{Granted, Outcome};
+use super::completion::{Granted, Outcome, Retry};
 use super::listing;
 use super::mailbox::Mailbox;
 use super::work::Work;
@@ -94,7 +94,16 @@ fn acquire(
         };
         let (key, ttl, renewal) = (request.key.clone(), request.ttl, request.renewal.clone());
         let (locker, again) = (acquiring.locker().clone(), Some(Work::Acquire(request)));
-        let granted = Granted { locker, key, ttl, lock, others: None, renewal: None, again };
+        let granted = Granted {
+            locker,
+            key,
+            ttl,
+            lock,
+            others: None,
+            renewal: None,
+            again,
+            follows_expired: false,
+        };
         Poll::Ready(Ok(Outcome::Granted(granted.keep_for(renewal))))
     })
 }
@@ -115,30 +124,41 @@ async fn acquire_all(
     let Some((key, lock)) = locks.next() else { return Ok(Outcome::No) };
     let (others, again) =
         (Some(locks.collect()), Some(Work::AcquireAll { keys, request, in_turn }));
-    let granted = Granted { locker, key, ttl, lock, others, renewal: None, again };
+    let granted =
+        Granted { locker, key, ttl, lock, others, renewal: None, again, follows_expired: false };
     Ok(Outcome::Granted(granted.keep_for(renewal)))
 }
 
-/// JavaScript was about to get a lock whose lease is over: gives it back and asks again, once.
-pub fn acquire_again(mut stale: Granted) -> Task {
-    let (locker, again) = (stale.locker.clone(), stale.again.take());
-    // Now: the call may be cancelled before it goes on.
-    stale.undo(next_order());
+/// Releases a lock whose lease ended before JavaScript received it, and acquires it again. If that happens
+/// twice in a row, the call fails.
+pub fn replace_expired(mut expired: Granted) -> Task {
+    let retry = expired.take_retry().filter(|_| !expired.follows_expired);
+    // Not inside the task, which may be cancelled before it starts.
+    expired.undo(next_order());
     complete(async move {
-        let in_time = |mut request: Box<Acquire>| {
-            request.schedule = request.schedule.or_once();
-            request
-        };
-        let outcome = match again {
-            Some(Work::Acquire(request)) => acquire(locker, in_time(request)).await?,
-            Some(Work::AcquireAll { keys, request, in_turn }) => {
-                acquire_all(locker, keys, in_time(request), in_turn).await?
-            }
-            _ => return Err(claim::stale_grant()),
-        };
-        Ok(match outcome {
-            Outcome::Granted(grant) => Outcome::Granted(Granted { again: None, ..grant }),
+        Ok(match acquire_again(retry.ok_or_else(claim::stale_grant)?).await? {
+            Outcome::Granted(grant) => Outcome::Granted(Granted { follows_expired: true, ..grant }),
             other => other,
         })
     })
+}
+
+/// Queues a call again whose grant was withdrawn.
+pub fn replace_withdrawn(retry: Retry) -> Task {
+    complete(acquire_again(retry))
+}
+
+/// The call keeps its deadline, but gets one attempt even if that has passed.
+async fn acquire_again(Retry { locker, work }: Retry) -> Result<Outcome> {
+    let with_one_attempt = |mut request: Box<Acquire>| {
+        request.schedule = request.schedule.or_once();
+        request
+    };
+    match work {
+        Work::Acquire(request) => acquire(locker, with_one_attempt(request)).await,
+        Work::AcquireAll { keys, request, in_turn } => {
+            acquire_all(locker, keys, with_one_attempt(request), in_turn).await
+        }
+        _ => Err(claim::stale_grant()),
+    }
 }

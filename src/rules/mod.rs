@@ -3,6 +3,7 @@
 
 pub mod beat;
 pub mod call;
+pub mod delivery;
 pub mod ends;
 pub mod hold;
 pub mod leaving;

@@ -72,8 +72,9 @@ impl Subscriber {
 /// Subscribes to the channel of this process. The messages end when the connection does, or when the server
 /// is no longer the primary. Dropping the receiver closes the connection.
 pub async fn subscribe(opener: Arc<Opener>) -> Result<Messages> {
+    opener.server().check_publish()?;
     let (mut subscriber, mut failover) = opener.subscribed().await?;
-    let on_wrong_server = opener.server().subscribed();
+    let is_useless = opener.server().subscribed()?;
     let (sender, messages) = unbounded_channel();
     tokio::spawn(async move {
         let forward = async {
@@ -87,7 +88,7 @@ pub async fn subscribe(opener: Arc<Opener>) -> Result<Messages> {
         select! {
             () = forward => opener.reach.lost("the Pub/Sub connection was lost"),
             () = failover.until() => {}
-            () = on_wrong_server.notified() => {}
+            () = is_useless.notified() => {}
             () = sender.closed() => {}
         }
     });

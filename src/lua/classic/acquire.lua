@@ -1,3 +1,10 @@
+-- Whether the hash is a lock that has a queue, and not somebody's data. Its expiry cannot be read: that takes
+-- another permission, and older servers forbid writes after it. So it is recognised by its fields.
+local function is_queued_lock(key, holder)
+  if type(holder) ~= 'string' or #holder ~= 25 or not string.match(holder, '^c[a-z0-9]+$') then return false end
+  return tonumber(redis.pcall('HGET', key, 'queued')) and tonumber(redis.pcall('HGET', key, 'fence'))
+end
+
 -- Take the lock if it is free. If we hold it already (a repeated call, a lost reply), renew it
 -- unless it was extended. If others queue for it, a field tells them that somebody polls, too, so that
 -- they leave us our share of the turns.
@@ -15,8 +22,7 @@ local function acquire(key, id, owner, ttl)
   if taken ~= 1 then return taken end
   local holder = redis.pcall('HGET', key, 'id')
   if holder ~= id then
-    local queued = type(holder) == 'string' and redis.pcall('HGET', key, 'queued')
-    if type(queued) == 'string' then redis.pcall('HMSET', key, 'polled', 1) end
+    if is_queued_lock(key, holder) then redis.pcall('HMSET', key, 'polled', 1) end
     return -1
   end
   -- Whoever has extended the lock was told that it has it, so this is a late copy of its attempt, which

@@ -12,7 +12,7 @@ end
 -- Set the remaining time of our share, as ../extend.lua does for a lock.
 -- returns 0 not held by us | 1 extended
 function steps.extend_share(lock, queue, id, ttl, renews)
-  local _, _, _, queued, capacity = look(lock)
+  local _, _, _, queued, capacity = look(lock, true)
   local share = capacity and share_of(lock, id)
   if not share then return 0 end
   local number = tonumber(ttl)

@@ -17,8 +17,9 @@ local function shares_of(lock, capacity)
 end
 
 -- Tell who holds a lock that has shares.
--- returns as read.lua, for the one that has had its share for the longest time
+-- returns as read.lua, for the one that has had its share for the longest time | the error DEFERRED
 function steps.read(lock)
+  if scanned > MAX_SCANNED then return { err = 'DEFERRED' } end
   local _, _, _, _, capacity = look(lock)
   local first_id, first_share, least = nil, nil, math.huge
   if capacity then
@@ -39,12 +40,12 @@ local left_to_tell = MOST_TOLD
 -- Tell all there is to know of a lock: who holds it and who waits, from the ticket `after` on.
 -- returns the holders, as read.lua; the living waiters in order, each with its id, owner, capacity
 --   (nil: alone) and how long it has waited (ms); and, if there are more, the ticket to go on from
---   | nobody, and `after`: not read, since earlier steps of the batch have left no room for its waiters
+--   | nobody, and `after`: not read, since earlier steps of the batch have left no room for its holders or waiters
 function steps.list(lock, queue, after)
   local members = redis.pcall('ZRANGEBYSCORE', queue, '(' .. after, '+inf', 'WITHSCORES', 'LIMIT', 0, left_to_tell + 1)
   local is_damaged = is_foreign(members)
   local has_more = not is_damaged and #members / 2 > left_to_tell
-  if has_more and left_to_tell < MOST_TOLD then
+  if has_more and left_to_tell < MOST_TOLD or scanned > MAX_SCANNED then
     left_to_tell = 0
     return { {}, {}, after }
   end

@@ -60,15 +60,17 @@ local function left_until(queue, name, longest)
   return left > 0 and left <= longest and left or 0
 end
 
--- Who holds the lock.
+-- Who holds the lock. A hash without an expiry is somebody's data, which waiters must not modify: it is
+-- FOREIGN, unless `allows_persistent` is set.
 -- returns its kind; its id, '' if it is free or shared; and if it is ours the token, the number of
 --   hand-offs since a barge window (nil until somebody queues), and the capacity if it is shared
-local function look(lock)
+local function look(lock, allows_persistent)
   local fields = redis.pcall('HMGET', lock, 'id', 'fence', 'queued', 'capacity', 'ends')
   if is_foreign(fields) then return FOREIGN, '' end
   local id, fence, queued, capacity, ends = unpack(fields)
   -- Without a token and a holder, it is somebody's data, in which a field may have any name.
   local is_held = id
+  if fence and not allows_persistent and call('PTTL', lock) == -1 then return FOREIGN, id or '' end
   if fence and capacity then
     is_held = forget_ended(lock, ends)
     if is_held == false then return FREE, '' end
@@ -180,11 +182,9 @@ local function grant(lock, queued, shared, waiter, token, here)
   end
   if here then return true end
   local message = string.format('granted %s %s %.0f ', id, token, now()) .. lock
-  local heard = tell_here(process, message)
-  local is_refused = type(heard) == 'table'
-  if not is_refused and heard > 0 then return true end
+  -- If this process may not publish, the grant stands: the waiter finds it with its next heartbeat.
+  if tell_here(process, message) ~= 0 then return true end
   if shared then call('HDEL', lock, '=' .. id) else call('DEL', lock) end
-  if is_refused then error(heard, 0) end
   return false
 end
 

@@ -17,7 +17,7 @@ end
 -- Release our share of a lock.
 -- returns 0 not held by us | as release
 function steps.release_share(lock, queue, id)
-  local _, _, _, queued, capacity = look(lock)
+  local _, _, _, queued, capacity = look(lock, true)
   local share = capacity and share_of(lock, id)
   if not share then return 0 end
   call('HDEL', lock, '=' .. id)

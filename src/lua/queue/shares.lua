@@ -13,9 +13,13 @@ local function parse(terms)
   return ttl, tonumber(capacity)
 end
 
+-- How many shares this script has scanned. Beyond MAX_SCANNED, it leaves reads to the next script.
+local scanned, MAX_SCANNED = 0, 2000
+
 -- Go through the shares of a lock: the id and the value of each.
 local function each_share(lock)
   local fields, at = call('HGETALL', lock), -1
+  scanned = scanned + #fields / 2
   return function()
     repeat at = at + 2 until not fields[at] or string.sub(fields[at], 1, 1) == '='
     if fields[at] then return string.sub(fields[at], 2), fields[at + 1] end

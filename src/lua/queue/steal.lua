@@ -7,7 +7,7 @@ end
 -- former holders are told.
 -- returns the token: ours | without an id: 0 nobody held it | as release
 function steps.steal(lock, queue, id, owner, ttl)
-  local kind, holder, token, queued, capacity = look(lock)
+  local kind, holder, token, queued, capacity = look(lock, true)
   if id ~= '' and holder == id then
     renew(lock, id, ttl)
     return token or next_number()

@@ -152,8 +152,8 @@ async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
 #[tokio::test]
 async fn a_subscriber_count_for_an_earlier_subscription_ends_no_connection() {
     let (_listener, opener) = listen().await;
-    let earlier = opener.server().subscribed();
-    let _later = opener.server().subscribed();
+    let earlier = opener.server().subscribed().unwrap();
+    let _later = opener.server().subscribed().unwrap();
     let mut failover = opener.primary.find().await.unwrap().confirm();
 
     opener.learn(Topic::Listeners(earlier), Value::Int(0));
