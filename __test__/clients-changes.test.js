@@ -256,24 +256,6 @@ test('the last release before quit() is answered, however many calls are refused
   await Promise.all([quit, ...refused])
 })
 
-test('a lock is not renewed after its client has given up connecting', async (t) => {
-  const socket = {
-    host: '127.0.0.1',
-    port: redis.port,
-    reconnectStrategy: () => new Error('enough'),
-  }
-  const client = require('redis-5').createClient({ socket })
-  client.on('error', () => {})
-  await client.connect()
-  t.after(() => client.isOpen && client.destroy())
-  const lock = await distLock(client).acquire('a', { ttl: 1000, autoExtend: true })
-
-  await redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
-
-  await eventually(isFree, 'it is free')
-  assert.equal(lock.state, 'lost')
-})
-
 test('the signal of a lock does not fire if its client was closed and opened before its release', async (t) => {
   const client = open(t)
   const lock = await distLock(client, { ttl: 1000 }).acquire('a')

@@ -160,30 +160,6 @@ test('renewal ends after the first call that is refused, though the client never
   await eventually(async () => (await redis.command('EXISTS', lock.key)) === 0, 'it expires')
 })
 
-test('a client that gives up and is connected again keeps its locks, except one that was to be released', async (t) => {
-  const socket = { host: '127.0.0.1', port: redis.port, reconnectStrategy: false }
-  const client = require('redis-5').createClient({ socket })
-  t.after(() => client.isOpen && client.destroy())
-  const id = await (await client.connect()).clientId()
-  const locks = distLock(client)
-  const acquire = (name) => locks.acquire(name, { ttl: 1000, autoExtend: true })
-  const [lock, done] = [await acquire('again'), await acquire(['done', 'too'])]
-  const failed = once(
-    client.on('error', () => {}),
-    'error',
-  )
-  await redis.command('CLIENT', 'KILL', 'ID', id)
-  await failed
-  await assert.rejects(done.release(), { code: 'ERR_LOCK_CLOSED' })
-
-  await client.connect()
-  const isOver = async () => (await redis.command('EXISTS', 'lock:done', 'lock:too')) === 0
-  await eventually(isOver, 'they expire')
-  await sleep(lock.remaining + 100)
-
-  assert.equal(await lock.release(), true)
-})
-
 for (const when of ['before', 'after']) {
   test(`a holder whose client was opened again hears that its lock is taken away ${when} it listens`, async (t) => {
     const client = new (require('ioredis-5'))(redis.port, redis.host)

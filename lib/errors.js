@@ -64,11 +64,9 @@ function failure(resource, [wanted, got], code, message, detail, reason) {
   return new LockError(printable(message), { code, resource, redisCode, ...replicas, cause })
 }
 
-/** For calls after the program closed the manager; or the client it was made from, which may also have given up. */
+/** For calls after the program closed the manager, or the client it was made from. */
 function closed(resource, what) {
-  const message = what
-    ? `${what} was closed`
-    : 'the client that dist-lock was made from was closed, or has given up connecting'
+  const message = `${what ?? 'the client that dist-lock was made from'} was closed`
   return new LockError(message, { code: 'ERR_LOCK_CLOSED', resource })
 }
 

@@ -16,11 +16,14 @@ const { shown, shownName } = require('./guarded.js')
  * @property {(input: any, memory: any) => import('./settings.js').Read} read
  *   the client's current settings; called for every lock, so it only reads properties
  * @property {(input: any) => string} [prefix]
- * @property {(client: any, memory: any) => boolean} [closed]  only for clients
- * @property {string[]} [endsSilentlyBy]  methods that close the client without an 'end' event
+ * @property {(client: any, memory: any) => boolean} [closed]  only for clients:
+ *   whether the program closed it. A client that lost its connection and stopped reconnecting is not closed; its memory
+ *   has `hasGivenUp` where the client's own state does not show the difference
+ * @property {string[]} [closeMethods]  methods that close the client; after it has given up, without an 'end' event
+ * @property {string[]} [endsSilentlyBy]  those of them that may omit the event at any time
  * @property {(client: any) => { length: number }} [unsent]   the commands it keeps until it is connected
  * @property {(client: any) => { length: number }} [unanswered]
- * @property {(client: any, memory: any) => boolean} [gaveUp]   whether it still has commands that it will never send
+ * @property {(client: any, memory: any) => boolean} [willNotSend]   whether it still has commands that it will never send
  *
  * @type {Row[]}
  */

@@ -160,7 +160,7 @@ class ClientSource {
     return true
   }
 
-  /** Whether the program closed its client for good; a client that is (re)connecting is open. */
+  /** Whether the program closed its client. One that is reconnecting, or has given up by itself, counts as open. */
   closed() {
     const isClosed = this.#row.closed(this.#client, this.#memory)
     // A client whose `quit` is never answered does not say that it has ended.
@@ -193,8 +193,8 @@ class ClientSource {
   }
 
   async #catchUp(end) {
-    const { unsent, unanswered, gaveUp } = this.#row
-    const isOver = () => performance.now() >= end || gaveUp(this.#client, this.#memory)
+    const { unsent, unanswered, willNotSend } = this.#row
+    const isOver = () => performance.now() >= end || willNotSend(this.#client, this.#memory)
     while (unsent(this.#client).length > 0 && !isOver()) await sleep(PAUSE)
     this.#waitsUntil = -Infinity
     end = Math.min(end, performance.now() + LONGEST)
@@ -210,17 +210,23 @@ class ClientSource {
   onEnd(listener) {
     const client = this.#client
     const tell = () => void (this.#caughtUp ? this.#caughtUp.then(listener) : listener())
-    // A Cluster client of redis tells that it disconnects, and one that gives up after an outage only of an error.
+    // A Cluster client of redis emits 'disconnect'. A client that fails while it closes may emit only an error.
     for (const event of ['end', 'disconnect']) client.on(event, tell)
     // Some programs connect it again at once.
     const tellLater = () => void setTimeout(tell, LONGEST).unref()
     client.on(errorMonitor, tellLater)
     this.#tellLater.push(tellLater)
-    for (const name of this.#row.endsSilentlyBy ?? []) {
+    const { closeMethods = [], endsSilentlyBy = [] } = this.#row
+    const memory = this.#memory
+    for (const name of closeMethods) {
       surround(client, name, function (method, args) {
-        const result = method.apply(this, args)
-        tell()
-        return result
+        const isSilent = memory.hasGivenUp || endsSilentlyBy.includes(name)
+        try {
+          return method.apply(this, args)
+        } finally {
+          // Some clients throw if they have already given up.
+          if (isSilent) tell()
+        }
       })
     }
   }

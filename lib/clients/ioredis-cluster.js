@@ -1,7 +1,6 @@
 'use strict'
 
 const cluster = require('../cluster.js')
-const { closed } = require('./ioredis.js')
 const { Pending } = require('./pending.js')
 const { withoutProfile } = require('./tls-profile.js')
 
@@ -43,10 +42,12 @@ module.exports = {
   prefix: ({ options }) => options.keyPrefix || options.redisOptions?.keyPrefix || '',
 
   // Only once it is connected again does it forget that it was closed.
-  closed: (client, memory) => client.status !== 'connecting' && closed(client, memory),
+  closed: ({ status, manuallyClosing, offlineQueue }, { quits }) =>
+    status !== 'connecting' && (manuallyClosing === true || quits.in(offlineQueue) !== undefined),
 
   // If it is reconnecting.
   endsSilentlyBy: ['disconnect', 'quit'],
+  closeMethods: ['disconnect', 'quit'],
 }
 
 function tlsOf(client, tls) {

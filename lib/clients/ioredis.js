@@ -1,6 +1,6 @@
 'use strict'
 
-const { listen } = require('./calls.js')
+const { listen, surround } = require('./calls.js')
 const { Pending } = require('./pending.js')
 const session = require('./session.js')
 const { withoutProfile } = require('./tls-profile.js')
@@ -41,13 +41,14 @@ module.exports = {
   prefix: (client) => client.options.keyPrefix || '',
 
   closed: (client, memory) =>
-    client.status === 'end' ||
+    (client.status === 'end' && !memory.hasGivenUp) ||
     // quit() and disconnect() set this at once, before anything happens.
     (client.manuallyClosing === true && !memory.isReopened && !isOpening(client)) ||
     memory.quits.in(client.offlineQueue) !== undefined,
 
   // If it is reconnecting.
   endsSilentlyBy: ['disconnect'],
+  closeMethods: ['disconnect', 'quit'],
 
   // What had no answer when the connection broke is sent again.
   unsent: ({ offlineQueue, prevCommandQueue: broken, options }) =>
@@ -55,7 +56,7 @@ module.exports = {
   unanswered: (client) => client.commandQueue,
 
   // Some stay where they are when it ends, and all after a disconnect() while it waits to connect again.
-  gaveUp: ({ status, reconnectTimeout }) =>
+  willNotSend: ({ status, reconnectTimeout }) =>
     status === 'end' || (status === 'reconnecting' && !reconnectTimeout),
 }
 
@@ -157,7 +158,18 @@ function watch(client) {
     selects: new Pending(({ command }) => isSelect(command)),
     piped: new Pending(isSelect),
     quits: new Pending(isCommand('quit')),
+    hasGivenUp: false,
   }
+
+  // The status events come a tick later, when `manuallyClosing` has already been reset.
+  surround(client, 'setStatus', function (method, args) {
+    const [status] = args
+    // A failed Sentinel lookup ends the client without a 'close'.
+    const isLost = status === 'close' || (status === 'end' && client.status === 'connecting')
+    if (isLost) memory.hasGivenUp = !client.manuallyClosing
+    else if (status !== 'end') memory.hasGivenUp = false
+    return method.apply(this, args)
+  })
 
   client.on('connecting', () => (memory.isReopened = client.manuallyClosing))
   client.on('close', () => {
@@ -181,6 +193,8 @@ function watch(client) {
 
 function hear({ status, condition }, memory, command) {
   const { name, args } = command
+  // A client that has ended rejects `quit` and keeps no trace of it.
+  if (name === 'quit') memory.hasGivenUp = false
   if (status === 'connect' && isHandshake(command, condition)) return undefined
   // Until it is connected, it keeps commands for later.
   if (status !== 'ready' && status !== 'connect') {

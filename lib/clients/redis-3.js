@@ -43,15 +43,17 @@ module.exports = {
   prefix: (client) => (client.connection_options && client.options.prefix) || '',
 
   // Before 2.0, a quit() that waits for the connection does not set `closing`.
-  closed: (client, memory) => client.closing || memory.quits.in(client.offline_queue) !== undefined,
+  closed: (client, memory) =>
+    (client.closing && !memory.hasGivenUp) || memory.quits.in(client.offline_queue) !== undefined,
 
   endsSilentlyBy: ['end'],
+  closeMethods: ['end', 'quit', 'QUIT'],
 
   unsent: (client) => client.offline_queue,
   unanswered: (client) => client.command_queue,
 
   // After end(), they stay where they are, though 0.8 and 0.10 may still connect.
-  gaveUp: ({ connected, retry_timer: retries, stream }, { hasEnded }) =>
+  willNotSend: ({ connected, retry_timer: retries, stream }, { hasEnded }) =>
     hasEnded || (!connected && !retries && stream.destroyed),
 }
 
@@ -93,6 +95,7 @@ function watch(client) {
     ),
     loginBefore: undefined,
     hasEnded: false,
+    hasGivenUp: false,
     selects: new Pending(isSelect),
     unsentSelects: new Pending(isSelect),
     quits: new Pending(isCommand('quit')),
@@ -100,10 +103,29 @@ function watch(client) {
   const { session } = memory
   client.on('end', () => session.lost())
   client.on('connect', () => session.connected())
+
+  // Versions 2 and 3 call `end(false)` on themselves when they lose the connection and do not reconnect.
+  let isHandlingLoss = false
+  surround(client, 'connection_gone', function (method, args) {
+    const before = isHandlingLoss
+    isHandlingLoss = true
+    try {
+      return method.apply(this, args)
+    } finally {
+      isHandlingLoss = before
+    }
+  })
   surround(client, 'end', function (method, args) {
     memory.hasEnded = true
+    memory.hasGivenUp = isHandlingLoss && args[0] === false && !client.closing
     return method.apply(this, args)
   })
+  for (const name of ['quit', 'QUIT']) {
+    surround(client, name, function (method, args) {
+      memory.hasGivenUp = false
+      return method.apply(this, args)
+    })
+  }
 
   // It believes in a new password before it has sent it.
   for (const name of ['auth', 'AUTH']) {

@@ -1,9 +1,12 @@
 'use strict'
 
 const { channel } = require('node:diagnostics_channel')
+const { errorMonitor } = require('node:events')
 const { listen, surround } = require('./calls.js')
 const { loginOf } = require('./redis-login.js')
 const { Session } = require('./session.js')
+
+const CLOSE_METHODS = ['close', 'destroy', 'disconnect', 'quit', 'QUIT']
 
 /** `redis` and `@redis/client` 4 to 6, for one server. */
 module.exports = {
@@ -43,8 +46,10 @@ module.exports = {
   // Before it connects, it counts as open: only its settings are needed.
   closed(client, memory) {
     if (client.isOpen) memory.opened = true
-    return memory.opened && !client.isOpen
+    return memory.opened && !client.isOpen && !memory.hasGivenUp
   },
+
+  closeMethods: CLOSE_METHODS,
 }
 
 /** Cluster clients need these, too. */
@@ -100,6 +105,7 @@ function refuseSocket(socket) {
 function watch(client) {
   const memory = {
     opened: client.isOpen,
+    hasGivenUp: false,
     address: addressOf(client),
     /** The database that it selects again when it reconnects. */
     kept: selected(client) ?? databaseOf(client),
@@ -126,9 +132,33 @@ function watch(client) {
     session.lost()
   })
 
+  detectGivingUp(client, memory)
   if (isFour(client)) hearFour(client, memory)
   else hearFive(client, memory)
   return memory
+}
+
+/** A client that stops reconnecting sets `isOpen` to false and emits an error, without a call to a close method. */
+function detectGivingUp(client, memory) {
+  let isClosedByProgram = false
+  const onClose = () => {
+    isClosedByProgram = true
+    memory.hasGivenUp = false
+  }
+  for (const name of CLOSE_METHODS) {
+    surround(client, name, function (method, args) {
+      onClose()
+      return method.apply(this, args)
+    })
+  }
+  client.on('end', onClose)
+  client.on('connect', () => (isClosedByProgram = memory.hasGivenUp = false))
+  client.on(errorMonitor, () => {
+    if (client.isOpen || isClosedByProgram) return
+    // So that a later close counts, even if the client never connected.
+    memory.opened = true
+    memory.hasGivenUp = true
+  })
 }
 
 /** Since 5, all single commands pass `sendCommand`. */
