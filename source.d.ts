@@ -184,10 +184,12 @@ export interface ClusterSettings extends CommonSettings {
   tls?: boolean | TlsSettings
 
   /**
-   * Locks in a Cluster are always in database 0, also those of a cluster client that is in another.
+   * The database that holds the locks. Values other than 0 need Valkey 9 with `cluster-databases`. The database of a
+   * Cluster client is not used. Locks in different databases do not exclude each other, so stop all processes before
+   * you change it.
    * @default 0
    */
-  db?: 0
+  db?: number
 
   host?: undefined
   path?: undefined

@@ -2,7 +2,7 @@
 
 const net = require('node:net')
 const { unbracketed, unquoted } = require('./clients/url.js')
-const { loginAmong, startupNodes } = require('./cluster.js')
+const { loginAmong, servernameFor, startupNodes, warnOfIgnoredDatabase } = require('./cluster.js')
 const { Guarded, shown } = require('./guarded.js')
 const { tlsSettings } = require('./tls.js')
 
@@ -16,6 +16,7 @@ const { tlsSettings } = require('./tls.js')
  * @property {number | string} [family]
  * @property {string} [path]
  * @property {number | string} [db]
+ * @property {number | string} [clientDb]   the database of a Cluster client, which locks do not follow
  * @property {string} [username]
  * @property {string | (() => unknown)} [password]
  * @property {() => unknown} [credentials]
@@ -26,7 +27,7 @@ const { tlsSettings } = require('./tls.js')
  * @property {string} [sentinelUsername]
  * @property {string} [sentinelPassword]
  * @property {boolean | object} [sentinelTLS]
- * @property {Record<string, { host: string, port: number | string }>} [natMap]
+ * @property {Record<string, { host: string, port: number | string }> | Function} [natMap]
  */
 
 /**
@@ -142,18 +143,22 @@ function sentinels(read) {
 function clusterSettings(read) {
   const nodes = startupNodes(read.cluster)
   const ofAny = (name) => nodes.find((node) => isSet(node[name]))?.[name]
-  if (database(read.db) !== 0) {
-    throw new TypeError(`Expected \`db\` to be 0 in a Cluster; got ${shown(read.db)}`)
+  const addresses = nodes.map((node) => address({ ...node, family: node.family ?? read.family }))
+  let { natMap } = read
+  let tls = read.tls ?? ofAny('tls')
+  if (typeof natMap === 'function') {
+    const servername = servernameFor(natMap, addresses, tls)
+    tls = { ...tls, servername: tls.servername || servername }
+    natMap = undefined
   }
-  return new Guarded({
-    cluster: new Guarded({
-      addresses: nodes.map((node) => address({ ...node, family: node.family ?? read.family })),
-      ...(isSet(read.natMap) && { natMap: addressMap(read.natMap) }),
-    }),
-    db: 0,
+  const settings = new Guarded({
+    cluster: new Guarded({ addresses, ...(isSet(natMap) && { natMap: addressMap(natMap) }) }),
+    db: database(read.db),
     ...authentication(loginAmong([read, ...nodes])),
-    ...encryption({ tls: read.tls ?? ofAny('tls') }),
+    ...encryption({ tls }),
   })
+  if (!isSet(read.db)) warnOfIgnoredDatabase([read.clientDb, ...nodes.map((node) => node.db)])
+  return settings
 }
 
 /** @returns {Record<string, Address>} */

@@ -133,7 +133,7 @@ function address(settings) {
   const scheme = tls ? 'rediss' : 'redis'
   const database = db ? `/${db}` : ''
   const all = (settings) => settings.addresses.map(hostPort).join(',')
-  if (cluster) return `${scheme}+cluster://${all(cluster)}`
+  if (cluster) return `${scheme}+cluster://${all(cluster)}${database}`
   if (sentinels) return `${scheme}+sentinel://${all(sentinels)}${database}?name=${sentinels.name}`
   return `${scheme}://${hostPort({ host, port })}${database}`
 }

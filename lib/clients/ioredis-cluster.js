@@ -26,9 +26,10 @@ module.exports = {
   read(client) {
     const { options } = client
     const { nodes, haveLogin, haveUser, haveTls } = nodesOf(client)
-    const { family, username, password, tls } = options.redisOptions ?? {}
+    const { db, family, username, password, tls } = options.redisOptions ?? {}
     return {
       cluster: nodes,
+      clientDb: db,
       natMap: options.natMap,
       family,
       // What a node says of itself goes before what is said of all.

@@ -9,7 +9,10 @@ const { loginOf } = require('./redis-login.js')
  * asked about locks.
  */
 module.exports = {
-  is: (client) => ('masters' in client && 'slots' in client) || 'getSlotMaster' in client,
+  // A store of @keyv/redis has `getSlotMaster`, too, but no `sendCommand`.
+  is: (client) =>
+    ('masters' in client && 'slots' in client) ||
+    ('getSlotMaster' in client && 'sendCommand' in client),
 
   refuse({ _options: options }) {
     if (!options) {
@@ -31,6 +34,7 @@ module.exports = {
     const { username, password, credentials } = loginOf(defaults, saysHello(client, options))
     return {
       cluster: nodesOf(options),
+      clientDb: defaults?.database,
       natMap: options.nodeAddressMap,
       family: defaults?.socket?.family,
       username,
@@ -63,6 +67,8 @@ function nodeOf({ url: text, socket, username, password }, usual) {
   return {
     // The URL goes first: other clients may write their address into the same `socket`.
     ...said,
+    // The client uses a root node only to discover the others.
+    db: undefined,
     host: said.host ?? socket?.host ?? usual?.host,
     port: said.port ?? socket?.port ?? usual?.port,
     family: socket?.family ?? said.family,

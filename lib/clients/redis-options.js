@@ -20,7 +20,8 @@ module.exports = {
     }
     const misplaced = rootNodes && OF_NODES.find((name) => input[name])
     if (misplaced) return `\`${misplaced}\` belongs into \`rootNodes\` or \`defaults\``
-    if (rootNodes && Number(database)) return 'a Cluster has no `database`'
+    if (rootNodes && Number(database))
+      return 'the settings of a Cluster have no `database`: pass `db`'
     if (defaults && !rootNodes) return '`defaults` is for `rootNodes`'
     if (rootNodes) return redisCluster.refuse({ _options: { rootNodes, defaults } })
     if (socket && typeof socket !== 'object') return '`socket` must be an object'
