@@ -61,8 +61,19 @@ function failure(resource, [wanted, got], code, message, detail, reason) {
   if (detail !== undefined) cause.code = detail
   const redisCode = code === 'ERR_LOCK_REDIS' ? detail : undefined
   const replicas = code === 'ERR_LOCK_NOT_REPLICATED' ? { wanted, got } : {}
-  return new LockError(printable(message), { code, resource, redisCode, ...replicas, cause })
+  const advice = code === 'ERR_LOCK_UNSUPPORTED' && NO_SCRIPTS.test(message) ? MAYBE_SENTINEL : ''
+  return new LockError(printable(message) + advice, {
+    code,
+    resource,
+    redisCode,
+    ...replicas,
+    cause,
+  })
 }
+
+const NO_SCRIPTS = /unknown command\W+eval/i
+const MAYBE_SENTINEL =
+  '; if this server is a Sentinel, use redis+sentinel://host:port?name=mymaster or { sentinels: [{ host, port }], name }'
 
 /** For calls after the program closed the manager, or the client it was made from. */
 function closed(resource, what) {

@@ -73,7 +73,8 @@ function refused(reason, cause) {
 /** A wrapper may have the host of its client, but not the rest: the selected database, for example. */
 function clientWithin(properties) {
   const isClient = (value) => isObject(value) && ROWS.find((row) => row.is(value)).closed
-  const name = Object.keys(properties).find((name) => isClient(underlying(properties[name])))
+  const names = Object.keys(properties).filter((name) => isClient(underlying(properties[name])))
+  const name = names.find((name) => !name.startsWith('_')) ?? names[0]
   return name && `got an object with a client in it: pass its ${shownName(name)}`
 }
 

@@ -39,7 +39,9 @@ const sources = new WeakMap()
  * @typedef {FixedSource | ClientSource | ReturnType<typeof quorumOf>} Source
  */
 function toSource(input) {
-  return isList(input) ? quorumOf(toSources(input)) : toSourceOfOne(input)
+  if (!isList(input)) return toSourceOfOne(input)
+  const members = toSources(input)
+  return members.length === 1 ? members[0] : quorumOf(members)
 }
 
 /** A Proxy that has been revoked throws. */

@@ -6,7 +6,7 @@ const { Acquire } = require('./calls.js')
 const { OPERATIONS } = require('./outbox.js')
 const { shown } = require('./guarded.js')
 
-/** An acquire of several resources: all of them, or none. */
+/** An acquire of a list of resources: all of them, or none. A list of one is sent as a plain acquire, which every backend has. */
 class AcquireTogether extends Acquire {
   /** The keys in Redis. */
   #names
@@ -16,7 +16,7 @@ class AcquireTogether extends Acquire {
   /** @param {string[]} resources */
   constructor(manager, resources, owner, request) {
     super(manager, '', owner, request)
-    this.operation = request.inTurn ? OPERATIONS.IN_TURN : OPERATIONS.ALL
+    if (resources.length > 1) this.operation = request.inTurn ? OPERATIONS.IN_TURN : OPERATIONS.ALL
     this.resource = resources
     this.key = resources.map((resource) => manager.keyOf(resource))
   }
@@ -26,17 +26,21 @@ class AcquireTogether extends Acquire {
     const prefix = this.manager.source.prefix()
     this.#names = this.key.map((key) => prefix + key)
     // Each after its length in bytes.
-    this.name = this.#names.map((name) => `${Buffer.byteLength(name)}:${name}`).join('')
+    const framed = (name) => `${Buffer.byteLength(name)}:${name}`
+    this.name = this.#names.length === 1 ? this.#names[0] : this.#names.map(framed).join('')
   }
 
-  /** @param {string} all   the id, the attempts and the token of each lock */
-  granted(all, _, waited) {
+  /** @param {string} text   `id:attempts:token` for each lock; for a plain acquire, the id alone */
+  granted(text, attempts, waited, token) {
+    const grants =
+      this.resource.length === 1
+        ? [[text, attempts, token]]
+        : text.split(' ').map((grant) => grant.split(':'))
     this.#each = this.resource.map((resource, at) => {
       const one = new Acquire(this.manager, resource, this.owner, this.request)
       return Object.assign(one, { locker: this.locker, key: this.key[at], name: this.#names[at] })
     })
-    const locks = all.split(' ').map((lock, at) => {
-      const [id, attempts, token] = lock.split(':')
+    const locks = grants.map(([id, attempts, token], at) => {
       return this.#each[at].granted(id, Number(attempts), waited, Number(token))
     })
     return new LocksTogether(locks, waited)

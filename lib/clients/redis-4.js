@@ -1,6 +1,6 @@
 'use strict'
 
-const { channel } = require('node:diagnostics_channel')
+const { channel, tracingChannel } = require('node:diagnostics_channel')
 const { errorMonitor } = require('node:events')
 const { listen, surround } = require('./calls.js')
 const { loginOf } = require('./redis-login.js')
@@ -286,21 +286,32 @@ function together(...all) {
 }
 
 /**
- * The database that a client has selected, or will when it connects. Since 5.12 it is in the client's trace of a command,
- * here one that is aborted before it is sent. Otherwise undefined.
+ * The database that a client has selected, or will select when it connects; undefined before version 5.12.
+ *
+ * The client reveals it only in the tracing context of a command. So this starts a PING and intercepts its trace,
+ * synchronously: the command is never queued, cannot fail, and is not published to the channel's subscribers.
  */
 function selected(client) {
-  if (isFour(client)) return undefined
+  // `_clientId` and tracing were added in the same version.
+  if (!('_clientId' in client) || tracingChannel === undefined) return undefined
+  const start = channel('tracing:node-redis:command:start')
+  const prototype = Object.getPrototypeOf(tracingChannel('node-redis:command'))
+  const { tracePromise } = prototype
   let database
-  const trace = channel('tracing:node-redis:command:start')
-  const listen = (context) => {
+  prototype.tracePromise = function (run, context, ...rest) {
+    if (this.start !== start) return tracePromise.call(this, run, context, ...rest)
     database = context.database
+    return Promise.resolve('PONG')
   }
-  trace.subscribe(listen)
+  // The client traces only while there is a subscriber.
+  const subscriber = () => {}
+  start.subscribe(subscriber)
   try {
+    // The signal keeps the command from being sent if the client does not trace it after all.
     client.sendCommand(['PING'], { abortSignal: { aborted: true } }).catch(() => {})
   } finally {
-    trace.unsubscribe(listen)
+    start.unsubscribe(subscriber)
+    prototype.tracePromise = tracePromise
   }
   return database
 }
