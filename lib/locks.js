@@ -5,6 +5,7 @@ const { Acquire, Extend, ForceRelease, Release } = require('./calls.js')
 const { close } = require('./closing.js')
 const { dispatchAcquire } = require('./diagnostics/tracing.js')
 const { dispatch } = require('./dispatch.js')
+const { limitError } = require('./limits.js')
 const { Lock } = require('./lock.js')
 const option = require('./options.js')
 const { Info, Read } = require('./questions.js')
@@ -37,6 +38,8 @@ function locksOf(manager) {
       if (own) owner = own.owner === undefined ? '' : own.owner
       else if (owner === undefined && callback === undefined) owner = ''
       if (typeof owner !== 'string') return refuse(callback, new Error('owner must be a string'))
+      const tooLarge = limitError(manager, resource, owner)
+      if (tooLarge) return refuse(callback, tooLarge)
 
       let request
       try {
@@ -55,6 +58,8 @@ function locksOf(manager) {
     getAcquiredLock(resource, callback) {
       mustBeCallback(callback)
       if (!isText(resource)) return refuse(callback, new Error(NAME))
+      const tooLarge = limitError(manager, resource)
+      if (tooLarge) return refuse(callback, tooLarge)
       return dispatch(new Read(manager, resource), callback)
     },
 
@@ -62,6 +67,8 @@ function locksOf(manager) {
       mustBeCallback(callback)
       if (!isText(resource)) return refuse(callback, new Error(NAME))
       if (!isText(id)) return refuse(callback, new Error(ID))
+      const tooLarge = changeLimitError(manager, resource, id)
+      if (tooLarge) return refuse(callback, tooLarge)
       return dispatch(new Release(manager, resource, id, Lock.asking(id)), callback)
     },
 
@@ -76,12 +83,16 @@ function locksOf(manager) {
       if (!milliseconds || typeof milliseconds !== 'number') {
         return refuse(callback, new Error('milliseconds is required and must be a number'))
       }
+      const tooLarge = changeLimitError(manager, resource, id)
+      if (tooLarge) return refuse(callback, tooLarge)
       return dispatch(new Extend(manager, resource, id, milliseconds, Lock.asking(id)), callback)
     },
 
     forceRelease(resource, callback) {
       mustBeCallback(callback)
       if (!isText(resource)) return refuse(callback, new Error(NAME))
+      const tooLarge = limitError(manager, resource)
+      if (tooLarge) return refuse(callback, tooLarge)
       return dispatch(new ForceRelease(manager, resource), callback)
     },
 
@@ -100,6 +111,8 @@ function locksOf(manager) {
 
     info(callback) {
       mustBeCallback(callback)
+      const tooLarge = limitError(manager, '')
+      if (tooLarge) return refuse(callback, tooLarge)
       return dispatch(new Info(manager, ''), callback)
     },
 
@@ -140,6 +153,11 @@ function checkTogether(resources, own) {
   if (!inTurn && option.sharing(own ?? {}) !== option.ALONE) {
     throw new TypeError('Expected `mode` and `permits` for several resources only with `inTurn`')
   }
+}
+
+/** A lock object can always release and extend itself, whatever its size and the manager's current prefix. */
+function changeLimitError(manager, resource, id) {
+  return Lock.asking(id) === undefined ? limitError(manager, resource, id, 'id') : undefined
 }
 
 const NAME = 'resourceName is required and must be a string'

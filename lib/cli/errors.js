@@ -1,6 +1,7 @@
 'use strict'
 
 const { LockError } = require('../errors.js')
+const { LimitError } = require('../limits.js')
 const exitCodes = require('./exit-codes.js')
 
 /** A mistake on the command line. */
@@ -8,7 +9,7 @@ class UsageError extends Error {}
 
 /** The message for people, and the exit code. */
 function explain(error) {
-  if (error instanceof UsageError)
+  if (error instanceof UsageError || error instanceof LimitError)
     return { code: exitCodes.USAGE, text: withOurOptions(error.message) }
   if (error instanceof LockError)
     return { code: exitCodes.REDIS, text: withOurOptions(error.message) }

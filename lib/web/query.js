@@ -3,6 +3,7 @@
 const { performance, sleep } = require('../clock.js')
 const { dispatch } = require('../dispatch.js')
 const engine = require('../engine.js')
+const { limitError } = require('../limits.js')
 const { List, Query } = require('../questions.js')
 const { decode, encode } = require('./name.js')
 
@@ -19,6 +20,8 @@ const MOMENT = 100
  * @param {string} [prefix]   what the names begin with
  */
 async function query(manager, prefix = '') {
+  const tooLarge = limitError(manager, prefix)
+  if (tooLarge) throw tooLarge
   // Requests made before the query count, even if it overtakes them.
   const before = [...manager.requests].filter(({ name }) => name.startsWith(prefix))
   const waited = new Set(before.filter(({ lock, ifAvailable }) => !lock && !ifAvailable))
@@ -49,6 +52,8 @@ async function query(manager, prefix = '') {
 
 /** The same for one name, without looking through the database. Requests that are not in the queue are left out. */
 async function queryOne(manager, name) {
+  const tooLarge = limitError(manager, name)
+  if (tooLarge) throw tooLarge
   const { snapshot, add } = collect(() => name)
   await dispatch(new List(manager, name, add))
   return sort(snapshot)

@@ -8,6 +8,7 @@ const { carryOut } = require('../dispatch.js')
 const engine = require('../engine.js')
 const { closed } = require('../errors.js')
 const { shown } = require('../guarded.js')
+const { limitError } = require('../limits.js')
 const { Lock } = require('../lock.js')
 const { OPERATIONS } = require('../outbox.js')
 const { printable } = require('../printable.js')
@@ -32,11 +33,12 @@ async function request(manager, args) {
   }
   const options = args.length > 2 ? args[1] : undefined
   const { mode, permits, ifAvailable, owner, request } = requestOptions(manager, options)
+  const resource = resourceOf(manager, name, owner)
   if (name.startsWith('-')) throw notSupported("a name must not start with '-'")
   const { signal } = request
   if (signal?.aborted) throw reasonOf(signal)
 
-  const call = new AcquireForRequest(manager, encode(name), owner, request)
+  const call = new AcquireForRequest(manager, resource, owner, request)
   const entry = { name, mode, permits, ifAvailable, owner, call, lock: undefined, end: undefined }
   manager.requests.add(entry)
   try {
@@ -56,6 +58,16 @@ async function request(manager, args) {
     manager.letGo()
   }
   return await callback(null)
+}
+
+/** The name as written in Redis. Throws a `RangeError` if it exceeds a limit before or after it is encoded. */
+function resourceOf(manager, name, owner) {
+  const tooLarge = limitError(manager, name, owner)
+  if (tooLarge) throw tooLarge
+  const resource = encode(name)
+  const tooLargeEncoded = resource !== name && limitError(manager, resource, owner)
+  if (tooLargeEncoded) throw tooLargeEncoded
+  return resource
 }
 
 /** Its lock is held until the callback ends, even if the lock object is garbage-collected before. */
