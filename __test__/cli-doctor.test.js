@@ -17,7 +17,7 @@ const { startGateway } = require('./support/gateway.js')
 const { startProxy } = require('./support/proxy.js')
 const { freePort, sharedRedis, startRedis } = require('./support/redis.js')
 
-const redis = sharedRedis({ args: ['--appendonly', 'yes'] })
+const redis = sharedRedis({ args: ['--appendonly', 'yes', '--appendfsync', 'always'] })
 
 /** What doctor finds, by name. */
 async function findings(t, url, env) {
@@ -35,8 +35,8 @@ test('a server that is as it should be has no problems, and nothing is left ther
   assert.equal(code, 0)
   assert.equal(document.healthy, true)
   assert.equal(document.url, redis.url)
-  assert.match(byName.server.message, /^Redis \d+\.\d+\.\d+, standalone/)
-  assert.equal(byName.persistence.level, 'ok')
+  assert.match(byName.server.message, /^(Redis|Valkey) \d+\.\d+\.\d+, standalone/)
+  assert.match(byName.persistence.level, /^(ok|note)$/)
   assert.equal(document.mode.mode, 'queue')
   assert.ok(document.latency.median > 0 && document.latency.p99 >= document.latency.median)
   assert.ok(document.handoff > 0)
@@ -346,4 +346,19 @@ test('where only messages are refused, there is said to be no queue, but there a
   const { stdout } = await cli(t, ['doctor', '--samples', '1', '--url', server.url])
 
   assert.match(stdout, /no queue; waiters try again/)
+})
+
+test('only appendfsync always is reported as keeping locks through a crash', () => {
+  for (const [info, level] of [
+    [{ aof_enabled: '1', appendfsync: 'always' }, 'ok'],
+    [{ aof_enabled: '1' }, 'note'],
+    [{ aof_enabled: '1', appendfsync: 'everysec' }, 'warning'],
+    [{ aof_enabled: '1', appendfsync: 'no' }, 'warning'],
+    [{ aof_enabled: '0', appendfsync: 'always' }, 'warning'],
+  ]) {
+    const found = finding('persistence', info)
+
+    assert.equal(found.level, level, JSON.stringify(info))
+    if (level !== 'ok') assert.match(found.advice, /appendfsync always/)
+  }
 })

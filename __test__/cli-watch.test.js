@@ -9,7 +9,7 @@ const { execFileSync, spawn } = require('node:child_process')
 const { once } = require('node:events')
 const { before, test } = require('node:test')
 const distLock = require('..')
-const { hasTerminals, shellOnTerminal } = require('./support/cli.js')
+const { cli, hasTerminals, shellOnTerminal } = require('./support/cli.js')
 const { sharedRedis, startRedis } = require('./support/redis.js')
 
 const PROGRAM = require.resolve('../bin/dist-lock.js')
@@ -136,4 +136,39 @@ test('Ctrl-C ends watch although nobody reads what it prints', async (t) => {
   child.kill('SIGINT')
 
   assert.deepEqual(await once(child, 'exit'), [null, 'SIGINT'])
+})
+
+test('the table is marked as stale while Redis is down, and no longer once it is back', async (t) => {
+  if (!hasTerminals) return t.skip('there is no script(1) here')
+  const server = await startRedis(t)
+  await distLock(server.url).acquire('before')
+  const running = terminal(t, `$WATCH --interval 50ms --connect-timeout 1m --url ${server.url}`)
+  await running.said('before')
+
+  await server.stop()
+  await running.said('stale')
+  await server.start()
+  await distLock(server.url).acquire('after')
+  await running.said('after')
+  running.child.stdin.write('\x03')
+
+  assert.doesNotMatch(picture((await running).stdout).join('\n'), /stale/)
+})
+
+test('without a terminal, a Redis that hangs is reported on stderr, and so is its return', async (t) => {
+  const server = await startRedis(t)
+  await distLock(server.url).acquire('before')
+  const running = cli(t, ['watch', '--json', '--interval', '50ms', '--url', server.url])
+  await running.said('before')
+
+  await server.pause()
+  await running.said('"stale"')
+  server.resume()
+  await running.said('"resumed"')
+  running.child.kill('SIGINT')
+
+  const { stdout, stderr } = await running
+  const events = (text) => text.match(/.+/g).map((line) => JSON.parse(line).event)
+  assert.deepEqual(events(stdout), ['held'])
+  assert.deepEqual(events(stderr).slice(0, 2), ['stale', 'resumed'])
 })

@@ -16,10 +16,13 @@ const [HOME, CLEAR_LINE, CLEAR] = ['\x1b[H', '\x1b[2K', '\x1b[J']
 class Screen {
   #title
   #snapshot
+  /** The time of day at which the snapshot arrived. */
+  #time
+  #isStale = false
   #redraw = () => this.#draw(true)
   #ignorePauses
 
-  /** @param {() => string} title   the first line */
+  /** @param {string} title   the first line, before the time */
   constructor(title) {
     this.#title = title
     stdout.write(`${HIDE_CURSOR}${HOME}${CLEAR}`)
@@ -29,6 +32,14 @@ class Screen {
 
   show(snapshot) {
     this.#snapshot = snapshot
+    this.#time = new Date().toLocaleTimeString()
+    this.#isStale = false
+    this.#draw(false)
+  }
+
+  /** Replaces the title with a warning until the next snapshot. */
+  markStale() {
+    this.#isStale = true
     this.#draw(false)
   }
 
@@ -52,8 +63,10 @@ class Screen {
   }
 
   #lines(rows, columns) {
-    const { bold, dim } = style(stdout)
-    const title = dim(fit(this.#title(), columns))
+    const { bold, dim, red } = style(stdout)
+    const title = this.#isStale
+      ? red(fit(`stale: no reply from Redis since ${this.#time}`, columns))
+      : dim(fit(`${this.#title}, ${this.#time}`, columns))
     // Besides the title, an empty line, the head, and the line of the cursor.
     const room = { rows: Math.max(0, rows - 4), columns }
     const { lines, more } = lockTable(this.#snapshot, room)

@@ -10,7 +10,7 @@ const { duration, inWords } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { look } = require('../look.js')
-const { stdout } = require('../output.js')
+const { stderr, stdout } = require('../output.js')
 const { Screen } = require('../screen.js')
 const { onSignal } = require('../signals.js')
 const { shown } = require('../table.js')
@@ -41,6 +41,9 @@ Exit codes:
 
 const options = { ...CONNECTION_OPTIONS, interval: { type: 'string' }, count: { type: 'string' } }
 
+/** A poll that takes this many milliseconds longer than usual marks the last snapshot as stale. */
+const STALE_AFTER = 2000
+
 /** @returns {Promise<number>} the exit code */
 async function execute({ values, positionals }) {
   if (positionals.length > 1)
@@ -56,20 +59,26 @@ async function execute({ values, positionals }) {
   }
   const manager = connect(values)
   const where = printable(address(manager.source.settings()))
-  const title = () => `${where}, every ${inWords(interval)}, ${new Date().toLocaleTimeString()}`
+  const title = `${where}, every ${inWords(interval)}`
   const isScreen = stdout.isTTY && !values.json && process.env.TERM !== 'dumb'
   const view = isScreen ? new Screen(title) : new Log(values.json)
 
+  let staleTimer
   const watch = async () => {
     let before = 0
+    let usual = 0
     for (let looks = 1; ; looks++) {
       const began = performance.now()
+      // A poll retries for the whole connect timeout before it fails.
+      if (looks > 1) staleTimer = setTimeout(() => view.markStale(), 2 * usual + STALE_AFTER)
       const snapshot = await look(manager, positionals[0])
+      clearTimeout(staleTimer)
       const took = performance.now() - began
       await view.show(snapshot)
       if (looks >= count) return
       // Where looks take long, Redis has as much time for others. If only one did, it has waited for Redis.
-      await sleep(Math.max(interval, Math.min(took, before)))
+      usual = Math.min(took, before)
+      await sleep(Math.max(interval, usual))
       before = took
     }
   }
@@ -79,6 +88,7 @@ async function execute({ values, positionals }) {
     const signal = await Promise.race([watch(), ended])
     if (signal && !isScreen) stdout.end(signal)
   } finally {
+    clearTimeout(staleTimer)
     restore()
     if (isScreen) view.close()
   }
@@ -88,13 +98,30 @@ async function execute({ values, positionals }) {
 /** Prints what has changed since the previous look. */
 class Log {
   #isJson
+  #isStale = false
   #before = { held: [], pending: [] }
 
   constructor(isJson) {
     this.#isJson = isJson
   }
 
+  /** Reports that Redis is not replying, so that silence is not read as "nothing changed". */
+  markStale() {
+    this.#isStale = true
+    this.#report('stale', 'no reply from Redis; changes are not being shown')
+  }
+
+  /** On stderr, because stdout has only the changes of locks. */
+  #report(event, message) {
+    const at = new Date().toISOString()
+    stderr.write(
+      `${this.#isJson ? printableJson({ at, event, message }) : `dist-lock: ${message}`}\n`,
+    )
+  }
+
   async show(snapshot) {
+    if (this.#isStale) this.#report('resumed', 'Redis is replying again')
+    this.#isStale = false
     const news = changes(this.#before, snapshot)
     this.#before = snapshot
     await stdout.writeLines(this.#lines(news))

@@ -165,21 +165,28 @@ function memory({ info }) {
   )
 }
 
-function persistence({ info, isOneOfSeveral }) {
+function persistence({ info }) {
   if (info?.aof_enabled === undefined) return
   if (info.aof_last_write_status === 'err') {
     return problem('the append-only file cannot be written', 'Look at the disk of the Redis host.')
   }
-  if (info.aof_enabled === '1' && isOneOfSeveral) {
-    return note(
-      'there is an append-only file, but it does not say whether that has the latest locks after a crash',
-      'Look at its settings: independent servers need appendfsync always.',
+  const otherwise = 'Otherwise, protect the work with fencing tokens or lock.signal.'
+  if (info.aof_enabled !== '1') {
+    return warning(
+      'a restart of Redis frees the locks that were taken since the last snapshot, or all',
+      `${set('appendonly yes and appendfsync always')} ${otherwise}`,
     )
   }
-  if (info.aof_enabled === '1') return ok('the append-only file keeps locks over a restart')
+  if (info.appendfsync === 'always') return ok('appendfsync always keeps locks through a crash')
+  if (info.appendfsync === undefined) {
+    return note(
+      'there is an append-only file, but its appendfsync setting is not known: with the default, a crash can lose the latest locks',
+      `Check that the server has appendfsync always. ${otherwise}`,
+    )
+  }
   return warning(
-    'a restart of Redis frees the locks that were taken since the last snapshot, or all',
-    `${set('appendonly yes')} Without it, make sure that holders look at lock.signal.`,
+    `a crash can lose the latest locks (appendfsync ${info.appendfsync})`,
+    `${set('appendfsync always')} ${otherwise}`,
   )
 }
 
