@@ -159,10 +159,10 @@ test('a primary that becomes a replica refuses to write, and is asked again once
   await redis.command('REPLICAOF', '127.0.0.1', await freePort())
 
   const refused = { acquire: locks.acquire('a'), r: released.release(), e: extended.extend(60000) }
-  // They may fail in any order.
-  const errors = await Promise.all(Object.values(refused).map((call) => failure(call, 500)))
-  for (const [index, resource] of Object.keys(refused).entries()) {
-    assertLockError(errors[index], {
+  // They may fail in any order, and none may be left unhandled meanwhile.
+  await Promise.all(Object.values(refused).map((call) => failure(call, 500)))
+  for (const [resource, call] of Object.entries(refused)) {
+    assertLockError(await failure(call, 500), {
       code: 'ERR_LOCK_REDIS',
       redisCode: 'READONLY',
       cause: 'READONLY',

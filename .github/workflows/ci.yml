@@ -35,6 +35,18 @@ jobs:
         with: { components: 'clippy, rustfmt' }
       - run: .ci/run
 
+  servers:
+    name: Redis 8 and Valkey 9
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v6
+        with: { node-version: 24 }
+      - uses: dtolnay/rust-toolchain@stable
+      - uses: mamba-org/setup-micromamba@v2
+      - run: npm run test:servers
+
   build:
     name: Build ${{ matrix.platform }}
     runs-on: ${{ matrix.host }}
@@ -134,7 +146,7 @@ jobs:
   publish:
     name: Publish
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [check, test, test-musl]
+    needs: [check, servers, test, test-musl]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:
