@@ -30,6 +30,7 @@ expectType<DistLock>()(new distLock(new URL('memory:')), true)
 // Sources
 distLock({ host: 'localhost' })
 distLock({ path: '/run/redis.sock', db: 2, username: 'ada', password: 'secret' })
+distLock({ cluster: ['a'], db: 3 })
 distLock({ host: 'localhost', port: 6380, family: 6, tls: true, keyPrefix: 'app:' })
 distLock(['redis://a', { host: 'b' }, new URL('redis://c')], { nodeTimeout: 100 })
 distLock(['a', 'b', 'c'].map((host) => `redis://${host}`))

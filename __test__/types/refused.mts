@@ -28,8 +28,8 @@ distLock({ sentinels: [{ host: 'a' }] })
 distLock({ sentinels: [{ host: 'a' }], name: 'mymaster', host: 'b' })
 // @ts-expect-error it is either a host or a Cluster
 distLock({ host: 'localhost', cluster: ['a'] })
-// @ts-expect-error a Cluster has the database 0 only
-distLock({ cluster: ['a'], db: 1 })
+// @ts-expect-error a database is a number
+distLock({ cluster: ['a'], db: 'one' })
 // @ts-expect-error a misspelt setting
 distLock({ host: 'localhost', pasword: 'secret' })
 
