@@ -2,36 +2,39 @@
 
 const exitCodes = require('./exit-codes.js')
 
-/** What all commands have in common; follows the help of each. */
+/** The options that all commands share; appended to each help text. */
 const COMMON = `
-Connection, for every command:
-  --url URL              redis://, rediss:// (TLS), redis+sentinel://, redis+cluster://, unix:///path;
-                         default: DIST_LOCK_URL, REDIS_URL, redis://localhost:6379; several times, or
-                         with spaces between them: independent servers, a majority holds a lock
-  --prefix TEXT          what the keys of the locks begin with; default: DIST_LOCK_PREFIX, lock:
-  --cert FILE, --key FILE      the client certificate, if the server wants one with TLS
-  --connect-timeout DURATION   how long Redis may be away (default 10s)
-A password belongs in the environment, where other users do not see it: DIST_LOCK_PASSWORD (with
-DIST_LOCK_USERNAME, if there is one), or the URL in DIST_LOCK_URL. It is never printed.
+Connection options, for every command:
+  --url URL              redis://, rediss:// (TLS), redis+sentinel://, redis+cluster:// or unix:///path
+                         (default: DIST_LOCK_URL, then REDIS_URL, then redis://localhost:6379);
+                         for Redlock, repeat the option or separate the URLs with spaces
+  --prefix TEXT          prefix of the lock keys (default: DIST_LOCK_PREFIX, then lock:)
+  --cert FILE, --key FILE      client certificate and key for mutual TLS
+  --connect-timeout DURATION   how long to wait for a connection (default 10s)
 
-A name that begins with a dash goes behind --: dist-lock show -- -x, dist-lock run -- -x -- COMMAND
+Other users can see command lines, so pass credentials in DIST_LOCK_USERNAME and DIST_LOCK_PASSWORD,
+or as part of DIST_LOCK_URL. Passwords are never printed.
+
+Put a name that starts with a dash after --: dist-lock show -- -x, dist-lock run -- -x -- COMMAND
 `
 
-/** The general help: the commands, and where to read on. */
+/** The general help: the list of commands and the common options. */
 function overview(commands) {
   const names = Object.keys(commands)
   const width = Math.max(...names.map((name) => name.length))
   const lines = names.map((name) => `  ${name.padEnd(width)}  ${commands[name].summary}`)
   return `Usage: dist-lock COMMAND [options]
 
-Locks in Redis, for shells and for people.
+Take, inspect and release Redis locks from a shell.
 
 ${lines.join('\n')}
-  ${'help'.padEnd(width)}  explain a command, with examples: dist-lock help run
+  ${'help'.padEnd(width)}  show the options and examples of a command: dist-lock help run
 
+Example:
   dist-lock run --wait 0 --min-hold 5m nightly-backup -- /usr/local/bin/backup
 ${COMMON}
-Exit codes: 0 yes, ${exitCodes.NO} no, ${exitCodes.USAGE} wrong arguments, ${exitCodes.REDIS} Redis cannot be reached or refuses; run has more of them.
+Exit codes: 0 success, ${exitCodes.NO} nothing found or a check failed, ${exitCodes.USAGE} invalid arguments, ${exitCodes.REDIS} Redis is
+unreachable or refused the request. See dist-lock help run for the codes of run.
 `
 }
 

@@ -1,6 +1,6 @@
 'use strict'
 
-/** What a user needs for the queue, besides the keys of the locks; `docs/deployments.md` has the whole line. */
+/** What a user needs for the queue, besides the keys of the locks; `docs/connections.md` has the whole line. */
 const RIGHTS =
   '~dist-lock:* &dist-lock:* +eval +evalsha +subscribe +publish +time +exists +get +set +del +hset ' +
   '+hget +hgetall +hlen +hdel +hmget +pexpire +pttl +zadd +zrem +zscore +zrangebyscore ' +

@@ -11,26 +11,27 @@ const exitCodes = require('../exit-codes.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
 
-const summary = 'say whether locks are safe with this Redis'
+const summary = 'check whether this Redis is safe for locks'
 
 const help = `Usage: dist-lock doctor [options]
 
-Connects as your program would, takes and releases a few locks of its own, asks Redis about itself,
-and says what is fine, what is not, and what to do about it. Leaves only the counter of tokens.
+Connects as your application would, takes and releases a few test locks, and checks the server's
+configuration. Suggests a fix for each problem. Only the fencing token counter is left behind.
+The test locks are named dist-lock:doctor:…; if the user may lock only some keys, set --prefix.
 
 Examples:
   dist-lock doctor --url redis://redis.internal:6379
   dist-lock doctor --json | jq '.findings[] | select(.level == "problem")'
 
 Options:
-  --samples N            how many locks to measure with (default 200)
-  --json                 one document: { url, healthy, findings: [{ name, level, message, advice }], … },
-                         or a list of them where there are several servers
+  --samples N            number of locks for the latency measurement (default 200)
+  --json                 print { url, healthy, findings: [{ name, level, message, advice }], … },
+                         or an array of those for several servers
 
 Exit codes:
-  0    fine, apart from notes and warnings
-  ${exitCodes.NO}    there is a problem, such as one of several servers that cannot be reached
-  ${exitCodes.REDIS}   Redis cannot be reached, or refuses to lock
+  0    no problems, though there may be notes and warnings
+  ${exitCodes.NO}    a problem was found, such as one of several servers being unreachable
+  ${exitCodes.REDIS}   Redis is unreachable or refused the request
 `
 
 const options = { ...CONNECTION_OPTIONS, samples: { type: 'string' } }

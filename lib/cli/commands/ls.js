@@ -9,29 +9,29 @@ const { stdout } = require('../output.js')
 const { style } = require('../style.js')
 const { lockTable } = require('../table.js')
 
-const summary = 'list the locks that are held or waited for'
+const summary = 'list the locks that have holders or waiters'
 
 const help = `Usage: dist-lock ls [options] [PATTERN]
 
-Lists who holds which lock, for how long at least, and how many wait for it. In PATTERN, * stands for
-any characters and ? for one; quote it, or the shell looks for files. Looks through the whole database,
-a little at a time.
+Lists each lock with its holders, remaining time and number of waiters. In PATTERN, * matches any
+characters and ? matches one; quote it so that the shell does not expand it. Scans the whole
+database incrementally. In the table, – marks a value that is absent or unknown.
 
 Examples:
   dist-lock ls
   dist-lock ls 'deploy:*'
-  # Locks that never end by themselves
+  # Locks without an expiry
   dist-lock ls --json | jq -r '.held[] | select(has("remaining") | not) | .name'
 
 Options:
-  --json                 one document: { held: [{ name, mode, owner, fencingToken, remaining, … }],
-                         pending: [{ name, mode, owner, position, age, … }], mode }, times in milliseconds;
-                         remaining is absent if a lock never ends, and null if that is not known;
-                         mode is classic where there is no queue, so that nobody knows who waits
+  --json                 print { held: [{ name, mode, owner, fencingToken, remaining, … }],
+                         pending: [{ name, mode, owner, position, age, … }], mode }
+                         Times are in milliseconds. remaining is absent if the lock has no expiry,
+                         and null if unknown. mode is classic in polling mode, where waiters are unknown.
 
 Exit codes:
-  0    there it is, even if there are none
-  ${exitCodes.REDIS}   Redis cannot be reached or refuses
+  0    success, even if there are no locks
+  ${exitCodes.REDIS}   Redis is unreachable or refused the request
 `
 
 /** @returns {Promise<number>} the exit code */

@@ -9,27 +9,27 @@ const exitCodes = require('../exit-codes.js')
 const { stdout } = require('../output.js')
 const { shown } = require('../table.js')
 
-const summary = 'take a lock away from whoever holds it'
+const summary = 'revoke a lock, whoever holds it'
 
 const help = `Usage: dist-lock release [options] RESOURCE
 
-Releases the lock of RESOURCE, whoever holds it, and hands it to the first who waits. Its holders are told
-that it was lost, and stop if they look at lock.signal, as run does. But that takes them some time: stop
-them first, if you can. Any key under the prefix counts as a lock: with --prefix '', your data, too.
+Revokes the lock RESOURCE and hands it to the first waiter. Its holders are notified through
+lock.signal, but they need time to stop, so stop them first if you can. Any key under the prefix
+counts as a lock: with --prefix '', this can delete your data.
 
 Examples:
   dist-lock show deploy:shop && dist-lock release deploy:shop
-  # Only if it is still the holder that you have seen
+  # Only if the holder has not changed
   dist-lock release --token 1795458676905064 deploy:shop
 
 Options:
-  --token N              only if this is its fencing token, and there is no other holder
-  --json                 one document: { name, released, held: […] }, with who held it
+  --token N              release only if the lock has a single holder with this fencing token
+  --json                 print { name, released, held: […] }, where held lists the former holders
 
 Exit codes:
-  0    released
-  ${exitCodes.NO}    no holder was found, or not only one with that token
-  ${exitCodes.REDIS}   Redis cannot be reached or refuses
+  0    the lock was released
+  ${exitCodes.NO}    the lock had no holder, or --token did not match
+  ${exitCodes.REDIS}   Redis is unreachable or refused the request
 `
 
 const options = { ...CONNECTION_OPTIONS, token: { type: 'string' } }

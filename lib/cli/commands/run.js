@@ -22,52 +22,56 @@ const summary = 'run a command while holding a lock'
 
 const help = `Usage: dist-lock run [options] RESOURCE -- COMMAND [ARGUMENT…]
 
-Waits for the lock of RESOURCE, runs COMMAND while holding it, and ends with its exit code. The lock
-is renewed until COMMAND ends; if this machine dies, it is free after --ttl.
+Waits for the lock RESOURCE, runs COMMAND while holding it, and exits with COMMAND's exit code. The
+lock is renewed until COMMAND exits. If this machine crashes, the lock expires after --ttl.
 
 Examples:
-  # In the crontab of ten hosts, below DIST_LOCK_URL=redis://…: one runs it, the others end quietly
+  # In the crontab of every host, below DIST_LOCK_URL=redis://…: one runs it, the others exit silently
   dist-lock run --wait 0 --min-hold 5m nightly-backup -- /usr/local/bin/backup
 
-  # One deployment at a time, in the order they came, for half an hour at most
+  # One deployment at a time, in arrival order, for at most half an hour each
   dist-lock run --wait 10m --max-hold 30m deploy:shop -- ./deploy.sh production
 
-  # Four at a time on all hosts together
+  # At most four at a time across all hosts
   dist-lock run --permits 4 encoding -- ffmpeg -i in.mov out.mp4
 
-  # The fencing token, for what the command writes to
+  # Pass the fencing token to the database
   dist-lock run report -- sh -c 'psql -v token="$DIST_LOCK_TOKEN" -f report.sql'
 
 Options:
-  --wait DURATION        how long to wait while it is taken: 0, 30s, 5m, forever (default)
-  --ttl DURATION         how long the lock outlives this machine (default 30s)
-  --min-hold DURATION    how long the lock is kept at least, even if COMMAND ends sooner (default 0)
-  --max-hold DURATION    how long the command may hold it before it is stopped (default forever)
-  --kill-after DURATION  from SIGTERM to SIGKILL when the command is stopped (default 10s)
-  --shared               with others who share it, while nobody has it alone
-  --permits N            with N - 1 others; all who use it must say the same N
-  --min-replicas N       how many replicas must have the lock before COMMAND runs (default 0)
-  --owner TEXT           who holds it, for people to read (default: host and process id)
-  --conflict-exit-code N what to end with if the lock is taken (default ${exitCodes.TAKEN})
-  --verbose              say on stderr what happens to the lock
-  --json                 say it as one line of JSON per event
+  --wait DURATION        how long to wait for a busy lock: 0, 30s, 5m, forever (default)
+  --ttl DURATION         when the lock expires if renewal stops (default 30s)
+  --min-hold DURATION    keep the lock this long, even if COMMAND exits sooner (default 0)
+  --max-hold DURATION    stop COMMAND after this time (default forever)
+  --kill-after DURATION  delay between SIGTERM and SIGKILL when stopping COMMAND (default 10s)
+  --shared               take a shared (read) lock
+  --permits N            take one of N semaphore permits; all users must pass the same N
+  --min-replicas N       replicas that must acknowledge the lock before COMMAND runs (default 0)
+  --owner TEXT           label for the holder (default: host name and process id)
+  --conflict-exit-code N exit code if the lock is busy (default ${exitCodes.TAKEN})
+  --verbose              log lock events to stderr
+  --json                 log them as JSON lines, where event is waiting, acquired, started, ended,
+                         released, taken (busy), kept (--min-hold), overdue (--max-hold), lost,
+                         failed (COMMAND cannot start), not-released, unguarded (memory:) or error
 
-The command finds in its environment:
-  DIST_LOCK_TOKEN        the fencing token: larger than that of every earlier holder
+Environment of COMMAND:
+  DIST_LOCK_TOKEN        the fencing token, larger than that of every earlier holder; empty if none
   DIST_LOCK_RESOURCE, DIST_LOCK_KEY, DIST_LOCK_OWNER
 
-SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGALRM are passed on to the command, and the
-lock is held until all that it has started has ended.
+SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGALRM are forwarded to COMMAND and its
+descendants, and the lock is held until they have exited.
 
-After --max-hold, or when the lock is lost (Redis was away for about two thirds of --ttl, or somebody
-released it), the command gets SIGTERM, and SIGKILL after --kill-after. But it works on without the
-lock if dist-lock itself crashes or is killed by SIGKILL.
+After --max-hold, or when the lock is lost, COMMAND receives SIGTERM, and SIGKILL after --kill-after.
+The lock is lost if it is revoked, or if Redis is unavailable for about two thirds of --ttl. If
+dist-lock itself crashes or receives SIGKILL, COMMAND continues without the lock.
 
-Exit codes: that of COMMAND, or 128 + n if signal n ended it, and
-  ${exitCodes.TAKEN}   the lock is taken, and COMMAND did not run; quiet with --wait 0
-  ${exitCodes.LOST}   the lock was or may have been lost while COMMAND ran, or --max-hold was over
-  ${exitCodes.REDIS}   Redis cannot be reached or refuses, and COMMAND did not run
-  ${exitCodes.CANNOT_RUN}  COMMAND cannot be run     ${exitCodes.NOT_FOUND}  there is no COMMAND     ${exitCodes.USAGE}   wrong arguments
+Exit codes: that of COMMAND, 128 + n if signal n ended it, or
+  ${exitCodes.TAKEN}   the lock was busy, so COMMAND did not run; silent with --wait 0
+  ${exitCodes.LOST}   the lock was or may have been lost while COMMAND ran, or --max-hold elapsed
+  ${exitCodes.REDIS}   Redis is unreachable or refused the request, so COMMAND did not run
+  ${exitCodes.USAGE}   invalid arguments
+  ${exitCodes.CANNOT_RUN}  COMMAND is not executable
+  ${exitCodes.NOT_FOUND}  COMMAND was not found
 `
 
 const options = {

@@ -11,23 +11,23 @@ const { stdout } = require('../output.js')
 const { style } = require('../style.js')
 const { left, modeOf, shown } = require('../table.js')
 
-const summary = 'show who holds a lock and who waits for it, in order'
+const summary = 'show the holders and waiters of one lock'
 
 const help = `Usage: dist-lock show [options] RESOURCE
 
-Shows who holds the lock of RESOURCE and who waits for it, in the order in which they will get it.
+Shows the holders of the lock RESOURCE, and its waiters in queue order.
 
 Examples:
   dist-lock show deploy:shop
   dist-lock show --json deploy:shop | jq -r '.held[].owner'
 
 Options:
-  --json                 one document: { name, held: […], pending: […], mode }, as of ls
+  --json                 print { name, held: […], pending: […], mode }, with the fields of ls
 
 Exit codes:
-  0    somebody holds it or waits for it
-  ${exitCodes.NO}    nobody was found
-  ${exitCodes.REDIS}   Redis cannot be reached or refuses
+  0    the lock has a holder or a waiter
+  ${exitCodes.NO}    no holder or waiter was found
+  ${exitCodes.REDIS}   Redis is unreachable or refused the request
 `
 
 /** @returns {Promise<number>} the exit code */

@@ -15,28 +15,30 @@ const { Screen } = require('../screen.js')
 const { onSignal } = require('../signals.js')
 const { shown } = require('../table.js')
 
-const summary = 'watch locks as they are taken, waited for and released'
+const summary = 'watch locks being acquired and released'
 
 const help = `Usage: dist-lock watch [options] [PATTERN]
 
-On a terminal, shows the table of ls and keeps it up to date. Elsewhere, and with --json, prints a line
-for everything that has changed between two looks; what comes and goes in between is not seen.
+On a terminal, shows the table of ls and refreshes it. When piped, or with --json, prints a line for
+each change between two scans. A lock that is acquired and released between scans is missed.
+If Redis stops replying, the table is marked as stale; otherwise the outage is reported on stderr
+(with --json, as the events stale and resumed).
 
 Examples:
   dist-lock watch 'deploy:*'
   dist-lock watch --json | jq -c 'select(.event == "waiting" and .waiting > 10)'
 
 Options:
-  --interval DURATION    the time between two looks (default 1s), longer if a look takes longer
-  --count N              how often to look (default: until you end it)
-  --json                 a document per line: { at, event, name, … }, where event is
-                         held     somebody has the lock now: owner, mode, fencingToken, remaining
-                         freed    somebody has it no more: owner, fencingToken
-                         waiting  how many wait has changed: waiting
+  --interval DURATION    time between scans (default 1s); longer if scans are slow
+  --count N              number of scans (default: until interrupted)
+  --json                 print one { at, event, name, … } per line, where event is
+                         held     a new holder: owner, mode, fencingToken, remaining
+                         freed    a holder is gone: owner, fencingToken
+                         waiting  the number of waiters changed: waiting
 
 Exit codes:
-  0    it was ended by Ctrl-C, or --count
-  ${exitCodes.REDIS}   Redis cannot be reached or refuses
+  0    ended by Ctrl-C or --count
+  ${exitCodes.REDIS}   Redis is unreachable or refused the request
 `
 
 const options = { ...CONNECTION_OPTIONS, interval: { type: 'string' }, count: { type: 'string' } }
