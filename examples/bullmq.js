@@ -1,12 +1,13 @@
 'use strict'
 
-// BullMQ workers run jobs in parallel, but never two for the same customer. A job whose customer is busy goes
-// back to the queue for a moment, so that its worker can take another. Runs on the Redis at REDIS_URL (5 or
-// newer, as BullMQ requires); needs `npm install` in this directory.
+// BullMQ workers that run jobs in parallel, but never two for the same customer. A job whose customer is
+// busy is delayed, which frees its worker for another job.
+//
+// Run `npm install` in this directory first. Uses the Redis at REDIS_URL; BullMQ needs Redis 5 or newer.
 
 const { DelayedError, Queue, Worker } = require('bullmq')
 const Redis = require('ioredis')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
 const url = process.env.REDIS_URL || 'redis://localhost:6379'
 const NAME = `invoices-${process.pid}`
@@ -26,7 +27,7 @@ function oneAtATime(locks, work) {
     try {
       return await work(job, lock.signal)
     } finally {
-      // If this threw, the job would count as failed, and might run again.
+      // Throwing here would fail a finished job, and BullMQ might run it again.
       await lock.release().catch(console.error)
     }
   }
@@ -42,7 +43,7 @@ function allCompleted(workers, count) {
 }
 
 async function main() {
-  // BullMQ requires this option for its workers' connections. The locks have connections of their own.
+  // BullMQ requires this option for its workers' connections. dist-lock opens its own.
   const connection = new Redis(url, { maxRetriesPerRequest: null })
   const locks = distLock(connection)
   const queue = new Queue(NAME, { connection })

@@ -1,29 +1,30 @@
 'use strict'
 
-// Three hosts schedule the same job, and each time one of them runs it. Runs on the Redis at REDIS_URL, or
-// without Redis if that is `memory:`; needs `npm install` in this directory.
+// Three hosts schedule the same job, and exactly one of them runs each occurrence.
+//
+// Run `npm install` in this directory first. Uses the Redis at REDIS_URL, which may be `memory:`.
 
 const cron = require('node-cron')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
 /**
- * Schedules a job that runs on one host each time, and never while its previous run is still going.
+ * Schedules a job that runs on one host per occurrence and never overlaps its previous run.
  *
  * @param {string} name   must be the same on all hosts
  */
 function schedule(locks, expression, name, job) {
   const run = async ({ date }) => {
-    // The lock is named after the scheduled time and never released, so a host whose clock is up to an hour late
-    // finds it taken.
+    // This lock is named after the scheduled time and is never released, so a host that is up to an
+    // hour late still finds it busy.
     const turn = `${name}:${date.toISOString()}`
     if (!(await locks.acquire(turn, { ttl: 3600000, timeout: 0 }))) return
 
-    // The run before this one may take longer than expected.
+    // Skip this occurrence if the previous one is still running.
     await locks.request(name, { ifAvailable: true }, async (lock) => {
       if (lock) await job(date, lock.signal)
     })
   }
-  // A random delay, so that each host gets its share of the runs.
+  // The random delay spreads the runs over the hosts.
   return cron.schedule(expression, run, { maxRandomDelay: 300 })
 }
 
@@ -43,7 +44,7 @@ async function main() {
   while (runs.length < 2) await new Promise((resolve) => setTimeout(resolve, 50))
   for (const { locks, task } of hosts) {
     await task.destroy()
-    await locks.close() // with `release: true`, it would free the lock of this turn, too
+    await locks.close() // `release: true` would also release this occurrence's lock
   }
   if (new Set(runs).size !== runs.length) process.exitCode = 1
 }

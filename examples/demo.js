@@ -6,7 +6,7 @@
 //
 //     REDIS_URL=redis://… npm run demo     on your own server
 //     REDIS_URL=memory: npm run demo       without Redis: six threads that share memory
-//     npm run demo -- --short              if you are in a hurry
+//     npm run demo -- --short              a shorter run
 //
 // To see how a program uses a lock, read demo/worker.js and demo/guards.js.
 
@@ -31,7 +31,7 @@ async function main(signal) {
   }
 }
 
-/** Lets the members increment the counter for some seconds; returns how many increments were lost. */
+/** Runs the workers for `seconds` and returns the number of lost increments. */
 async function act(title, { store, members, seconds, signal }) {
   say(`\n${title}, for ${seconds} ${seconds === 1 ? 'second' : 'seconds'}`)
   await store.counter.write(0)

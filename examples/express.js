@@ -1,12 +1,14 @@
 'use strict'
 
-// Two servers sell from one stock, and a lock around the checkout keeps them from selling more than there is.
-// Runs on the Redis at REDIS_URL, or without Redis if that is `memory:`; needs `npm install` in
-// this directory. In Express 4, wrap the `async` handler: an error in it would end the process.
+// Two servers sell from one stock, and a lock around the checkout prevents overselling. A busy lock
+// results in 409, and a Redis outage in 503.
+//
+// Run `npm install` in this directory first. Uses the Redis at REDIS_URL, which may be `memory:`.
+// In Express 4, wrap the `async` handler, or a rejection ends the process.
 
 const { once } = require('node:events')
 const express = require('express')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
 const { LockError } = distLock
 
@@ -15,28 +17,28 @@ function createShop(locks, stock) {
 
   app.post('/checkout/:item', async (request, response) => {
     const { item } = request.params
-    // Stop waiting for the lock if the customer leaves.
+    // Stop waiting for the lock if the client disconnects.
     const gone = new AbortController()
     response.once('close', () => gone.abort())
 
     const lock = await locks.acquire(`stock:${item}`, {
       timeout: 2000,
-      autoExtend: true, // however long the database takes
+      autoExtend: true, // renew the lock if the database is slow
       signal: gone.signal,
     })
-    if (!lock) return response.status(503).set('Retry-After', '1').json({ error: 'busy' })
+    if (!lock) return response.status(409).set('Retry-After', '1').json({ error: 'busy' })
     try {
       const left = await stock.read(item)
-      if (left === 0) return response.status(409).json({ error: 'sold out' })
+      if (left === 0) return response.status(410).json({ error: 'sold out' })
       await stock.write(item, left - 1)
       response.json({ left: left - 1 })
     } finally {
-      // The customer has an answer already.
+      // The response has been sent, so only log a failure.
       await lock.release().catch(console.error)
     }
   })
 
-  // Without an answer from Redis, do not sell.
+  // Refuse the sale while Redis is unavailable.
   app.use((error, request, response, next) => {
     if (response.destroyed) return
     if (!(error instanceof LockError)) return next(error)
@@ -46,7 +48,7 @@ function createShop(locks, stock) {
   return app
 }
 
-/** A slow database that does nothing to coordinate its clients. */
+/** A slow database without transactions. */
 function createStock(items) {
   const counts = new Map(Object.entries(items))
   const pause = () => new Promise((resolve) => setTimeout(resolve, 5))
@@ -72,7 +74,7 @@ async function main() {
   const statuses = await Promise.all(customers)
 
   const count = (status) => statuses.filter((other) => other === status).length
-  console.log(`${count(200)} chairs sold, ${count(409)} customers told that there are none left`)
+  console.log(`${count(200)} chairs sold, ${count(410)} requests rejected as sold out`)
   for (const { locks, server } of shops) {
     server.close()
     server.closeAllConnections()

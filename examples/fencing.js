@@ -1,13 +1,17 @@
 'use strict'
 
-// A holder is paused until its lock is over, wakes up, and writes. No lock can stop that write, but the
-// resource can, if reads and writes include the fencing token. Runs on the Redis at REDIS_URL; needs `npm install` in
-// the repository.
+// A holder pauses until its lock has expired, then resumes and writes. No lock can prevent that write,
+// but the resource can reject it if reads and writes carry the fencing token.
+//
+// Run `npm install` in the repository first. Uses the Redis at REDIS_URL.
 
-const { createClient } = require('redis-5') // elsewhere: require('redis')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const { createClient } = require('redis-5') // in your project: require('redis')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
-/** Notes the token and returns the value, after writing one if there is one; unless the holder of a newer lock was there. */
+/**
+ * A fenced read or write. ARGV[1] is the token, and ARGV[2] an optional new value. Returns null if a larger
+ * token has been seen. Otherwise records the token and returns the current value.
+ */
 const GUARDED = `
   if tonumber(redis.call('HGET', KEYS[1], 'token') or 0) > tonumber(ARGV[1]) then return false end
   redis.call('HSET', KEYS[1], 'token', ARGV[1])
@@ -23,12 +27,12 @@ async function addTwice(redis, locks, counter, access) {
 
   const paused = await locks.acquire(counter, { ttl: 200 })
   const seen = await read(paused)
-  // Here the first worker is paused: by garbage collection, a suspended machine, a slow disk.
+  // The first worker pauses here, for example during garbage collection.
 
   const other = await locks.acquire(counter)
   const seenByOther = await read(other)
-  // The paused worker continues. Checking `paused.state` here would reveal the loss, but it could just as
-  // well be paused after that check.
+  // The paused worker resumes. Checking `paused.state` would reveal the loss, but the pause could
+  // also come right after that check.
   const isRefused = (await write(paused, seen + 1)) === null
   await write(other, seenByOther + 1)
   await other.release()
@@ -53,7 +57,7 @@ async function main() {
   const without = await addTwice(redis, locks, 'counter:unguarded', unguarded)
   console.log(`without the token: 1 + 1 = ${without}, an update was lost`)
   const withToken = await addTwice(redis, locks, 'counter:guarded', guarded)
-  console.log(`with the token:    1 + 1 = ${withToken}, the late write was refused`)
+  console.log(`with the token:    1 + 1 = ${withToken}, the stale write was rejected`)
 
   await redis.del(['counter:unguarded', 'counter:guarded'])
   await redis.close()

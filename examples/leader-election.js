@@ -1,18 +1,18 @@
 'use strict'
 
-// One of several processes leads. Start a few of these, then end the leader, with Ctrl-C or `kill -9`:
+// Leader election. Start several of these processes, then stop the leader with Ctrl-C or `kill -9`:
 //
 //     REDIS_URL=redis://… node examples/leader-election.js ada
 
 const { setTimeout: sleep } = require('node:timers/promises')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
 /**
- * Calls `lead` whenever this process becomes the leader, with a signal that fires when it no longer is; `lead`
- * must stop then. Returns when `ended` has fired and `lead` has stopped.
+ * Calls `lead` whenever this process becomes the leader, and passes it a signal that aborts when
+ * leadership ends. `lead` must stop at that point. Returns once `ended` has aborted and `lead` has stopped.
  */
-async function stand(locks, name, ended, lead) {
-  // If the leader dies, another takes over after the ttl. If it cannot reach Redis, it stops before that.
+async function campaign(locks, name, ended, lead) {
+  // A crashed leader is replaced after the TTL. One that cannot reach Redis stops before then.
   const options = { ttl: 3000, signal: ended }
   while (!ended.aborted) {
     let leading
@@ -23,7 +23,7 @@ async function stand(locks, name, ended, lead) {
       })
     } catch (error) {
       if (!ended.aborted) console.log(`not leading: ${error.message}`)
-      // The lock was lost, or Redis is unavailable. Try again in a moment, but not before `lead` has ended.
+      // The lock was lost, or Redis is unavailable. Retry after a delay, once `lead` has stopped.
       await Promise.allSettled([leading, sleep(1000, undefined, { signal: ended })])
     }
   }
@@ -35,12 +35,12 @@ async function main() {
   const ended = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => ended.abort())
 
-  console.log(`${self} stands for election`)
-  await stand(locks, 'leader', ended.signal, async (stop, token) => {
+  console.log(`${self} is a candidate`)
+  await campaign(locks, 'leader', ended.signal, async (stop, token) => {
     console.log(`${self} leads, token ${token}`)
-    // Do here what only the leader may do, and send the token with everything it writes.
+    // Do the leader's work here, and send the fencing token with every write.
     while (!stop.aborted) await sleep(1000, undefined, { signal: stop }).catch(() => {})
-    console.log(`${self} steps down`)
+    console.log(`${self} resigns`)
   })
   await locks.close()
 }

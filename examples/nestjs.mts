@@ -1,11 +1,11 @@
-// Locks in NestJS: a module that provides the manager and closes it with the application, and a service that
-// uses it. Runs on the Redis at REDIS_URL, or without Redis if that is `memory:`; `npm install && npm run
-// nestjs` in this directory.
+// A NestJS module that provides the manager and closes it on shutdown, and a service that uses it.
+//
+// Run `npm install && npm run nestjs` in this directory. Uses the Redis at REDIS_URL, which may be `memory:`.
 
 import 'reflect-metadata'
 import { Global, Inject, Injectable, Module, type OnApplicationShutdown } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
-import distLock from '../index.js' // elsewhere: from 'dist-lock'
+import distLock from '../index.js' // in your project: from 'dist-lock'
 
 const url = process.env.REDIS_URL || 'redis://localhost:6379'
 const LOCKS = Symbol('locks')
@@ -23,17 +23,17 @@ class LocksModule implements OnApplicationShutdown {
   }
 }
 
-/** Sends each invoice once, however many instances are asked to. */
+/** Sends each invoice once, even for concurrent calls. A real service would keep `sent` in a database. */
 @Injectable()
 class InvoiceService {
   private readonly sent = new Set<string>()
 
   constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
 
-  send(invoice: string): Promise<'sent' | 'sent before'> {
+  send(invoice: string): Promise<'sent' | 'already sent'> {
     return this.locks.request(`invoice:${invoice}`, async () => {
-      if (this.sent.has(invoice)) return 'sent before'
-      await new Promise((resolve) => setTimeout(resolve, 20)) // what it takes to send it
+      if (this.sent.has(invoice)) return 'already sent'
+      await new Promise((resolve) => setTimeout(resolve, 20)) // simulates sending
       this.sent.add(invoice)
       return 'sent'
     })
@@ -44,7 +44,7 @@ class InvoiceService {
 class AppModule {}
 
 const app = await NestFactory.createApplicationContext(AppModule, { logger: false })
-// By `process.exit()`, because only that frees the locks of requests that are still running.
+// `process.exit()` releases the locks of requests that are still running.
 app.enableShutdownHooks([], { useProcessExit: true })
 
 const invoices = app.get(InvoiceService)

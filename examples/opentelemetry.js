@@ -1,18 +1,19 @@
 'use strict'
 
-// Spans and metrics of locks, for OpenTelemetry. Copy `instrument` into your program; the rest uses a lock
-// and prints what was recorded. Runs on the Redis at REDIS_URL, or without Redis if that is `memory:`; needs
-// `npm install` in the repository.
+// OpenTelemetry spans and metrics for locks. Copy `instrument` into your application. The rest of this file
+// takes some locks and prints what was recorded.
+//
+// Run `npm install` in the repository first. Uses the Redis at REDIS_URL, which may be `memory:`.
 
 const channels = require('node:diagnostics_channel')
 const { SpanStatusCode, context } = require('@opentelemetry/api')
 const { MeterProvider, MetricReader } = require('@opentelemetry/sdk-metrics')
 const { BasicTracerProvider } = require('@opentelemetry/sdk-trace-base')
 const { InMemorySpanExporter, SimpleSpanProcessor } = require('@opentelemetry/sdk-trace-base')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
 /**
- * Records a span for every wait and every hold, and metrics of what `locks` does.
+ * Records a span for every wait and every hold, and metrics for `locks`.
  *
  * @param {import('@opentelemetry/api').Tracer} tracer
  * @param {import('@opentelemetry/api').Meter} meter
@@ -20,9 +21,9 @@ const distLock = require('../index.js') // elsewhere: require('dist-lock')
 function instrument(tracer, meter, locks) {
   const attributes = ({ resource, owner }) => ({ 'lock.resource': resource, 'lock.owner': owner })
 
-  /** The spans of waits, by the object that all events of one call share. */
+  /** Wait spans, keyed by the context object that all events of a call share. */
   const waits = new WeakMap()
-  /** The spans of holds. Messages do not contain a lock's id, but key and token identify it. */
+  /** Hold spans, keyed by lock key and fencing token, because messages omit the lock's id. */
   const holds = new Map()
   const nameOf = ({ key, fencingToken }) => `${key} ${fencingToken}`
 
@@ -38,11 +39,11 @@ function instrument(tracer, meter, locks) {
       wait?.span.setStatus({ code: SpanStatusCode.ERROR })
     },
     asyncEnd(call) {
-      // The call may have begun before this was subscribed.
+      // The call may have started before this subscription.
       const { span, parent } = waits.get(call) ?? {}
       const outcome = call.error ? 'failed' : call.result ? 'granted' : 'taken'
       span?.setAttribute('lock.outcome', outcome).end()
-      // Several resources have a lock each.
+      // A multi-lock has one grant per name.
       for (const grant of [call.result || []].flat()) {
         const hold = tracer.startSpan('lock.hold', { attributes: attributes(grant) }, parent)
         holds.set(nameOf(grant), hold)
@@ -96,7 +97,7 @@ async function main() {
   await first.release()
   const second = await waiting
   await second.extend(10)
-  await new Promise((resolve) => setTimeout(resolve, 200)) // too long, so the lock is lost
+  await new Promise((resolve) => setTimeout(resolve, 200)) // outlives the TTL, so the lock is lost
 
   for (const { name, attributes, duration } of spans.getFinishedSpans()) {
     const { 'lock.owner': owner, 'lock.outcome': outcome } = attributes

@@ -1,23 +1,25 @@
 'use strict'
 
-// When this worker gets SIGTERM (from Kubernetes or systemd, say), it begins nothing new, finishes its current
-// job, and frees its locks for others. Runs on the Redis at REDIS_URL, or without Redis if that is `memory:`.
+// Graceful shutdown. On SIGTERM (Kubernetes, systemd) or SIGINT (pm2, Ctrl-C), this worker stops taking
+// jobs, finishes the current one, and releases its locks.
+//
+// Uses the Redis at REDIS_URL, which may be `memory:`.
 
 const { setTimeout: sleep } = require('node:timers/promises')
-const distLock = require('../index.js') // elsewhere: require('dist-lock')
+const distLock = require('../index.js') // in your project: require('dist-lock')
 
 const locks = distLock(process.env.REDIS_URL || 'redis://localhost:6379')
 const ending = new AbortController()
 
-/** Does one job after the other until it is told to end. */
+/** Runs one job after another until shutdown starts. */
 async function work() {
   for (let number = 1; !ending.signal.aborted; number++) {
-    // The signal also ends the wait for the lock.
+    // The signal also cancels the wait for the lock.
     const lock = await locks.acquire('reports', { autoExtend: true, signal: ending.signal })
     try {
-      console.log(`report ${number} begins`)
+      console.log(`report ${number} started`)
       await sleep(500)
-      console.log(`report ${number} is done`)
+      console.log(`report ${number} finished`)
     } finally {
       await lock.release().catch(console.error)
     }
@@ -29,15 +31,15 @@ async function main() {
     if (error !== ending.signal.reason) throw error
   })
 
-  await new Promise((resolve) => process.once('SIGTERM', resolve))
-  console.log('told to end')
+  await new Promise((resolve) => process.once('SIGTERM', resolve).once('SIGINT', resolve))
+  console.log('shutting down')
   ending.abort()
 
-  // Less than the time until SIGKILL follows (in Kubernetes, 30 seconds), and 10 seconds for what comes next.
+  // Kubernetes sends SIGKILL after 30 seconds, and `close` needs some of that time.
   await Promise.race([working, sleep(15000, undefined, { ref: false })])
-  // Frees what is still held now, instead of after its ttl. If Redis is down, that fails.
+  // Releases the remaining locks instead of letting them expire. Rejects if Redis is down.
   await locks.close({ release: true }).catch(console.error)
-  console.log('ended')
+  console.log('stopped')
   process.exit()
 }
 

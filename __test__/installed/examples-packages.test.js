@@ -22,7 +22,7 @@ describe('each example runs', { concurrency: 2 }, () => {
   test('express.js sells what there is and no more', async () => {
     const { code, output } = await run('express.js')
 
-    assert.equal(output, '5 chairs sold, 15 customers told that there are none left\n')
+    assert.equal(output, '5 chairs sold, 15 requests rejected as sold out\n')
     assert.equal(code, 0)
   })
 
@@ -49,28 +49,28 @@ describe('each example runs', { concurrency: 2 }, () => {
 
     const { code, output } = await run('nestjs.mjs')
 
-    assert.equal(output, `[ 'sent', 'sent before' ]\n`)
+    assert.equal(output, `[ 'sent', 'already sent' ]\n`)
     assert.equal(code, 0)
   })
 
-  test('shutdown.js ends what it is at when it is told to end, and frees its lock if it can', async (t) => {
+  test('shutdown.js finishes its job on SIGTERM or SIGINT, and releases its lock if it can', async (t) => {
     const worker = start(t, 'shutdown.js')
-    await worker.says(/report 1 begins/)
+    await worker.says(/report 1 started/)
 
     worker.kill('SIGTERM')
 
     const { code, output } = await worker.ended
-    assert.match(output, /told to end\nreport (\d+) is done\nended\n$/)
+    assert.match(output, /shutting down\nreport (\d+) finished\nstopped\n$/)
     assert.equal(code, 0)
     assert.equal(await redis.command('EXISTS', 'lock:reports'), 0)
 
     const unlucky = start(t, 'shutdown.js')
-    await unlucky.says(/report 1 begins/)
+    await unlucky.says(/report 1 started/)
     await redis.command('SET', 'lock:reports', 'not a lock')
-    unlucky.kill('SIGTERM')
+    unlucky.kill('SIGINT')
 
     const second = await unlucky.ended
-    assert.match(second.output, /WRONGTYPE[^]*\nended\n$/)
+    assert.match(second.output, /WRONGTYPE[^]*\nstopped\n$/)
     assert.equal(second.code, 0)
   })
 
@@ -78,9 +78,9 @@ describe('each example runs', { concurrency: 2 }, () => {
     const ada = start(t, 'leader-election.js', 'ada')
     await ada.says(/ada leads/)
     const bob = start(t, 'leader-election.js', 'bob')
-    await bob.says(/bob stands/)
+    await bob.says(/bob is a candidate/)
     const eve = start(t, 'leader-election.js', 'eve')
-    await eve.says(/eve stands/)
+    await eve.says(/eve is a candidate/)
 
     ada.kill('SIGKILL')
     const [second, third] = await Promise.race([
@@ -91,7 +91,7 @@ describe('each example runs', { concurrency: 2 }, () => {
     second.kill('SIGTERM')
 
     await third.says(/ leads/)
-    assert.match((await second.ended).output, / steps down\n$/)
+    assert.match((await second.ended).output, / resigns\n$/)
     third.kill('SIGINT')
     assert.equal((await third.ended).code, 0)
     assert.equal(await redis.command('EXISTS', 'lock:leader'), 0)

@@ -30,7 +30,7 @@ function run(args, env) {
 
 /** Both results of the demo: how many increments there were, and what was counted. */
 function results(output) {
-  const lines = output.matchAll(/ ([\d,]+) increments, .* says ([\d,]+): (.+)\.$/gm)
+  const lines = output.matchAll(/ ([\d,]+) increments, .* is at ([\d,]+): (.+)\.$/gm)
   const number = (text) => Number(text.replaceAll(',', ''))
   return [...lines].map(([, made, counted, fate]) => ({
     made: number(made),
@@ -81,7 +81,7 @@ test('the demo loses updates without a lock and none with it, on a server of its
   assert.deepEqual(guarded, {
     made: guarded.made,
     counted: guarded.made,
-    fate: 'not one is lost',
+    fate: 'none lost',
   })
   for (const name of ['v3-1', 'v3-2', 'v3-3', 'v2-1', 'v2-2', 'v2-3']) {
     // One of version 2 may have hardly any turns in so short a time.
@@ -94,9 +94,9 @@ test('the demo runs without a server, and says so', async () => {
   const { code, output } = await run(['demo.js', '--short'], { REDIS_URL: 'memory:' })
 
   const [without, guarded] = results(output)
-  assert.match(output, /Without Redis \(as REDIS_URL says\)/)
+  assert.match(output, /Without Redis \(selected by REDIS_URL\)/)
   assert.ok(without.counted < without.made, output)
-  assert.equal(guarded.fate, 'not one is lost')
+  assert.equal(guarded.fate, 'none lost')
   assert.equal(code, 0)
 })
 
@@ -104,7 +104,7 @@ test('the demo runs in memory where there is no redis-server', async (t) => {
   const empty = temporaryDirectory(t)
 
   const running = start(['demo.js', '--short'], { PATH: empty, REDIS_SERVER: '' })
-  await until(() => running.output().includes('there is no redis-server'))
+  await until(() => running.output().includes('redis-server is not installed'))
   running.child.kill()
 
   assert.match((await running.ended()).output, /Six threads/)
@@ -123,7 +123,7 @@ test('the demo fails when an update is lost', async (t) => {
     REDIS_URL: 'memory:',
   })
 
-  assert.match(results(output)[1].fate, /are lost/)
+  assert.match(results(output)[1].fate, /\d lost/)
   assert.equal(code, 1)
 })
 

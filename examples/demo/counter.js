@@ -4,7 +4,7 @@ const { promisify } = require('node:util')
 const { createClient } = require('./client.js')
 
 /**
- * The counter that everybody increments. It can only be read and written.
+ * The shared counter. It supports only reads and writes, so increments are not atomic.
  *
  * @param {import('./store.js').Where} where
  */
@@ -22,7 +22,7 @@ function inRedis(client, key) {
   }
 }
 
-/** In memory that threads share. */
+/** A counter in memory shared between threads. */
 function inMemory(cells) {
   return {
     read: async () => Atomics.load(cells, 0),

@@ -48,7 +48,7 @@ function showProgress(members) {
  * Shows the result.
  *
  * @param {import('./team.js').Outcome} outcome
- * @param {number} counted   what the counter says
+ * @param {number} counted   the final value of the counter
  * @returns {number} how many increments were lost
  */
 function showResult({ results, seconds }, counted) {
@@ -56,9 +56,9 @@ function showResult({ results, seconds }, counted) {
 
   const expected = results.reduce((sum, { turns }) => sum + turns, 0)
   const lost = expected - counted
-  const fate = lost === 0 ? 'not one is lost' : `${grouped(lost)} are lost`
+  const fate = lost === 0 ? 'none lost' : `${grouped(lost)} lost`
   const pace = `${Math.round(expected / seconds)} per second`
-  say(`  ${grouped(expected)} increments, ${pace}; the counter says ${grouped(counted)}: ${fate}.`)
+  say(`  ${grouped(expected)} increments, ${pace}; the counter is at ${grouped(counted)}: ${fate}.`)
   return lost
 }
 

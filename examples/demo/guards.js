@@ -2,16 +2,16 @@
 
 const { createClient } = require('./client.js')
 
-/** Ways to keep the others out. Each has a `run(name, work)` that does the work on behalf of `name`. */
+/** Locking strategies. Each provides `run(name, work)`, which runs `work` with `name` as the owner. */
 const guards = {
-  /** Hope. */
+  /** No lock. */
   nothing: () => ({
     run: (name, work) => work(),
   }),
 
   /** This version: a URL and promises. */
   version3({ url, prefix }) {
-    const distLock = require('../../index.js') // elsewhere: require('dist-lock')
+    const distLock = require('../../index.js') // in your project: require('dist-lock')
     const locks = distLock(url, { keyPrefix: `${prefix}lock:` })
 
     return {

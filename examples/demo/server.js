@@ -10,7 +10,7 @@ const path = require('node:path')
 const PROGRAMS = ['redis-server', 'valkey-server']
 
 /**
- * Starts a private server that saves nothing.
+ * Starts a private server without persistence.
  *
  * @returns {Promise<{ program: string, url: string, stop(): Promise<void> } | undefined>}
  *   undefined if no such program is installed
@@ -53,7 +53,7 @@ async function start(program) {
   }
 }
 
-/** `false` if there is no such program. */
+/** Resolves with `false` if the program is not installed. */
 function isReady(server) {
   return new Promise((resolve, reject) => {
     let log = ''

@@ -7,15 +7,15 @@ const { openCounter } = require('./counter.js')
 const { startServer } = require('./server.js')
 
 /**
- * Opens the place for the counter and the lock: the Redis at REDIS_URL, a private server, or else memory
- * that threads share.
+ * Opens the backend for the counter and the lock: the Redis at REDIS_URL, a private server, or shared
+ * memory, in that order of preference.
  *
  * @returns {Promise<Store>}
  *
  * @typedef {object} Store
  * @property {string} description
  * @property {Where} where
- * @property {{ name: string, guard: string }[]} members   who works here, and with which lock
+ * @property {{ name: string, guard: string }[]} members   the workers and their locking strategies
  * @property {{ read(): Promise<number>, write(value: number): Promise<void> }} counter
  * @property {() => Promise<void>} close   also removes what the demo wrote
  *
@@ -23,11 +23,11 @@ const { startServer } = require('./server.js')
  */
 async function openStore() {
   const url = process.env.REDIS_URL
-  if (url?.startsWith('memory:')) return memoryStore('as REDIS_URL says')
+  if (url?.startsWith('memory:')) return memoryStore('selected by REDIS_URL')
   if (url) return redisStore(url, `Redis at ${new URL(url).host || new URL(url).pathname}`)
 
   const server = await startServer()
-  if (!server) return memoryStore('there is no redis-server')
+  if (!server) return memoryStore('redis-server is not installed')
   return redisStore(server.url, `a private ${server.program} at ${server.url}`, server)
 }
 
@@ -37,8 +37,8 @@ async function redisStore(url, place, server) {
   await reach(url)
   const counter = openCounter(where)
   return {
-    description: `Six processes increment one counter: GET, 2 ms of thought, SET; in ${place}.
-v3-1 to v3-3 run this version of dist-lock, v2-1 to v2-3 the one before, dist-lock 2.0.1.`,
+    description: `Six processes increment one counter (GET, wait 2 ms, SET) in ${place}.
+v3-1 to v3-3 run this version of dist-lock; v2-1 to v2-3 run dist-lock 2.0.1.`,
     where,
     members: [...team('v3', 3, 'version3'), ...team('v2', 3, 'version2')],
     counter,
@@ -54,7 +54,7 @@ async function memoryStore(why) {
   const where = { url: 'memory:demo', prefix: '', memory: new SharedArrayBuffer(4) }
   return {
     description: `Without Redis (${why}): using worker threads on memory: instead of processes.
-Six threads increment one counter in the memory they share: read, 2 ms of thought, write.`,
+Six threads increment one counter in shared memory (read, wait 2 ms, write).`,
     where,
     members: team('v3', 6, 'version3'),
     counter: openCounter(where),

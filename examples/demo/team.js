@@ -8,7 +8,7 @@ const { Worker } = require('node:worker_threads')
 const WORKER = path.join(__dirname, 'worker.js')
 
 /**
- * Lets all members work at the same time for some seconds, each in its own process (or thread, if the
+ * Runs all members concurrently for `seconds`, each in its own process (or thread, if the
  * counter is in memory).
  *
  * @param {object} work
@@ -16,7 +16,7 @@ const WORKER = path.join(__dirname, 'worker.js')
  * @param {{ name: string, guard: string }[]} work.members
  * @param {number} work.seconds
  * @param {(name: string) => void} work.onTurn   called after each turn of a member
- * @param {AbortSignal} work.signal   ends it early, with an error
+ * @param {AbortSignal} work.signal   aborts the run
  * @returns {Promise<Outcome>}
  *
  * @typedef {object} Outcome
@@ -26,20 +26,20 @@ const WORKER = path.join(__dirname, 'worker.js')
 async function runTeam({ where, members, seconds, onTurn, signal }) {
   signal.throwIfAborted()
   const workers = members.map((member) => startWorker(where, member))
-  const all = (word) => Promise.all(workers.map((worker) => heard(worker, word)))
-  const tellAll = (word) => workers.forEach((worker) => worker.tell(word))
+  const all = (word) => Promise.all(workers.map((worker) => received(worker, word)))
+  const broadcast = (word) => workers.forEach((worker) => worker.send(word))
   const endAll = () => workers.forEach((worker) => worker.end())
   signal.addEventListener('abort', endAll)
 
   try {
     const results = workers.map(({ name, events }) => keepCount(name, events, onTurn))
     const done = all('done')
-    // If one member ends too early, this fails for all.
+    // Rejects if any member exits early.
     await Promise.race([all('ready'), done])
     const begun = Date.now()
-    tellAll('begin')
+    broadcast('begin')
     await Promise.race([sleep(seconds * 1000, undefined, { ref: false }), done])
-    tellAll('finish')
+    broadcast('finish')
     await done
     const took = (Date.now() - begun) / 1000
     await Promise.all(workers.map((worker) => worker.ended))
@@ -55,20 +55,20 @@ function startWorker(where, member) {
   const { name } = member
   if (where.memory) {
     const thread = new Worker(WORKER, { workerData: { where, member } })
-    const tell = (word) => thread.postMessage(word)
-    return { name, events: thread, ended: exit(thread), tell, end: () => thread.terminate() }
+    const send = (word) => thread.postMessage(word)
+    return { name, events: thread, ended: exit(thread), send, end: () => thread.terminate() }
   }
   const child = fork(WORKER, [JSON.stringify({ where, member })])
-  const tell = (word) => child.send(word)
-  return { name, events: child, ended: exit(child), tell, end: () => child.kill() }
+  const send = (word) => child.send(word)
+  return { name, events: child, ended: exit(child), send, end: () => child.kill() }
 }
 
 function exit(events) {
   return new Promise((resolve) => events.once('exit', resolve))
 }
 
-/** Waits until a member says `word`; fails if the member ends instead. */
-function heard({ name, events }, word) {
+/** Resolves when a member sends `word`, and rejects if it exits first. */
+function received({ name, events }, word) {
   return new Promise((resolve, reject) => {
     events.on('message', (message) => message === word && resolve())
     events.once('error', reject)

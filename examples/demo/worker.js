@@ -1,6 +1,6 @@
 'use strict'
 
-// A member of the team: a process, or a thread if there is no Redis. `team.js` starts it.
+// One worker of the demo: a process, or a thread if there is no Redis. `team.js` starts it.
 
 const { performance } = require('node:perf_hooks')
 const { setTimeout: pause } = require('node:timers/promises')
@@ -8,53 +8,53 @@ const { parentPort, workerData } = require('node:worker_threads')
 const { openCounter } = require('./counter.js')
 const { guards } = require('./guards.js')
 
-/** Milliseconds between reading and writing, and the most between two turns. */
-const THOUGHT = 2
-const REST = 10
+/** Milliseconds between the read and the write, and the longest pause between two increments. */
+const WORK_TIME = 2
+const MAX_PAUSE = 10
 
 const { where, member } = workerData ?? JSON.parse(process.argv[2])
 
 async function main() {
   const counter = openCounter(where)
   const guard = guards[member.guard](where)
-  await counter.read() // Connects now, so that everybody starts at the same time.
+  await counter.read() // Connects now, so that all workers start at the same time.
 
-  const begun = heard('begin')
+  const begun = received('begin')
   let isWorking = true
-  heard('finish').then(() => (isWorking = false))
-  tell('ready')
+  received('finish').then(() => (isWorking = false))
+  send('ready')
   await begun
 
   while (isWorking) {
-    const asked = performance.now()
+    const requestedAt = performance.now()
     let waited
     await guard.run(member.name, async () => {
-      waited = performance.now() - asked
+      waited = performance.now() - requestedAt
       await increment(counter)
     })
-    tell({ waited })
-    await pause(Math.random() * REST)
+    send({ waited })
+    await pause(Math.random() * MAX_PAUSE)
   }
 
-  tell('done')
+  send('done')
   leave()
 }
 
-/** Correct only while nobody else does the same. */
+/** Loses updates if it runs concurrently. */
 async function increment(counter) {
   const value = await counter.read()
-  await pause(THOUGHT)
+  await pause(WORK_TIME)
   await counter.write(value + 1)
 }
 
 const port = parentPort ?? process
 
-function tell(message) {
+function send(message) {
   if (parentPort) parentPort.postMessage(message)
   else process.send(message)
 }
 
-function heard(word) {
+function received(word) {
   return new Promise((resolve) => {
     port.on('message', (message) => message === word && resolve())
   })
@@ -65,7 +65,7 @@ function leave() {
   else process.disconnect()
 }
 
-// Ends the worker if the demo itself is gone.
+// Ends the worker if the demo process exits.
 process.on('disconnect', () => process.exit())
 
 main()
