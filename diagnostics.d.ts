@@ -1,196 +1,175 @@
-/**
- * What `locks.stats()` returns, and what is published on the diagnostics channels:
- *
- * ```
- * dist-lock:grant      GrantMessage        an acquire got its lock
- * dist-lock:release    ReleaseMessage      a release was answered, or failed
- * dist-lock:extend     ExtendMessage       an extend was answered, or failed
- * dist-lock:lost       LostMessage         a lock ended without being released
- * dist-lock:connection ConnectionMessage   a server was connected or lost
- *
- * tracing:dist-lock:acquire:start, :end, :asyncStart, :asyncEnd, :error     AcquireContext
- * ```
- *
- * The last five are Node's tracing channel `dist-lock:acquire`, which spans each acquire, waiting included, and that of
- * a `request` until its callback begins. Calls with bad arguments are refused before that. Messages are plain data.
- * They never contain the `id` of a lock, because anybody could release the lock with it: `key` and `fencingToken` tell
- * locks apart. A channel without subscribers has no measurable cost.
- */
-
-/** What is published on `dist-lock:grant`. */
+/** Published on `dist-lock:grant` when a lock is acquired. */
 export interface GrantMessage {
-  /** The resource that was given to `acquire`. */
+  /** The name of the lock. */
   resource: string
 
-  /** Its key in Redis. */
+  /** The key of the lock. */
   key: string
 
-  /** Who has it, as given to `acquire`. */
+  /** The `owner` option. */
   owner: string
 
-  /** Its fencing token; `undefined` where there is no queue. */
+  /** The fencing token; may be `undefined` in polling mode. */
   fencingToken: number | undefined
 
-  /** How long it lives unless released or extended, in milliseconds. */
+  /** The requested TTL in milliseconds. */
   ttl: number
 
-  /** How many tries it took. */
+  /** The number of attempts. */
   attempts: number
 
-  /** How long it took, in milliseconds. */
+  /** Milliseconds from the call to the grant. */
   waited: number
 }
 
-/** What is published on `dist-lock:release`. */
+/** Published on `dist-lock:release` when a release completes or fails. */
 export interface ReleaseMessage {
-  /** The resource. */
+  /** The name of the lock. */
   resource: string
 
-  /** Its key in Redis. */
+  /** The key of the lock. */
   key: string
 
-  /** The fencing token of the lock, if it was acquired in this process; for a call by id, only with `released`. */
+  /** The token, if this process acquired the lock. For a release by id, only with `released`. */
   fencingToken: number | undefined
 
-  /** `over`: the lock was gone already. `failed`: nobody knows, see `error`. */
+  /** `over`: the lock had already ended. `failed`: the outcome is unknown; see `error`. */
   outcome: 'released' | 'over' | 'failed'
 
-  /** With `released`, for how many milliseconds it was held, if it was acquired in this process. */
+  /** With `released`: milliseconds for which the lock was held, if this process acquired it. */
   held: number | undefined
 
-  /** With `failed`, what the caller gets. */
+  /** With `failed`: the error that the caller receives. */
   error?: unknown
 }
 
-/** What is published on `dist-lock:extend`. Renewals by `autoExtend` are not. */
+/** Published on `dist-lock:extend` when an `extend` completes or fails, but not for renewals. */
 export interface ExtendMessage {
-  /** The resource. */
+  /** The name of the lock. */
   resource: string
 
-  /** Its key in Redis. */
+  /** The key of the lock. */
   key: string
 
-  /** The fencing token of the lock that was extended, if it was acquired in this process. */
+  /** The token, if this process acquired the lock. */
   fencingToken: number | undefined
 
-  /** `over`: the lock was gone already. `released`: `ttl` was less than 3. `failed`: see `error`. */
+  /** `over`: the lock had already ended. `released`: `ttl` was below 3. `failed`: see `error`. */
   outcome: 'extended' | 'released' | 'over' | 'failed'
 
-  /** The requested time to live, in milliseconds. */
+  /** The requested TTL in milliseconds. */
   ttl: number
 
-  /** With `failed`, what the caller gets. */
+  /** With `failed`: the error that the caller receives. */
   error?: unknown
 }
 
 /**
- * What is published on `dist-lock:lost`, for locks that were acquired while somebody was subscribed. It may come a
- * moment later than `lock.signal` fires.
+ * Published on `dist-lock:lost` when a lock is lost, if the channel had a subscriber at the grant.
  */
 export interface LostMessage {
-  /** The resource that was given to `acquire`. */
+  /** The name of the lock. */
   resource: string
 
-  /** Its key in Redis. */
+  /** The key of the lock. */
   key: string
 
-  /** Who had it. */
+  /** The `owner` option. */
   owner: string
 
-  /** Its fencing token; `undefined` where there is no queue. */
+  /** The fencing token; may be `undefined` in polling mode. */
   fencingToken: number | undefined
 
-  /** The milliseconds from its grant until this message, which a blocked event loop delays. */
+  /** Milliseconds from the grant to this message, which may follow `lock.signal` slightly later. */
   held: number
 
-  /** `gone`: somebody took it away, or Redis lost it. `over`: its lease ended, and nothing more is known. */
+  /** `gone`: the lock was revoked, or Redis lost it. `over`: its lease expired. */
   reason: 'gone' | 'over'
 }
 
-/** What is published on `dist-lock:connection`, in every thread, when a server's state changes. */
+/** Published on `dist-lock:connection`, in every thread, when a server connects or disconnects. */
 export interface ConnectionMessage {
-  /** Its host and port, or its path; with sentinels, its name. In a Cluster, a node that has been asked for a lock. */
+  /** Host and port, socket path, or the primary's name with Sentinel. */
   server: string
 
-  /** `disconnected`: a connection broke, or could not be opened; the next call that needs one tries again. */
+  /** `disconnected`: a connection broke or failed to open. The next call reconnects. */
   state: 'connected' | 'disconnected'
 
-  /** With `disconnected`, why. */
+  /** With `disconnected`: the cause. */
   reason: string | undefined
 }
 
-/** The context of the tracing channel `dist-lock:acquire`: the same object for all events of a call. */
+/**
+ * The context of the tracing channel `dist-lock:acquire`, which spans each `acquire`, and each
+ * `request` until its callback starts.
+ */
 export interface AcquireContext {
-  /** The resource that was given to `acquire`, or all of them. */
+  /** The name or names. */
   resource: string | string[]
 
-  /** Its key in Redis, or all of theirs. */
+  /** The key or keys. */
   key: string | string[]
 
-  /** Who wants it. */
+  /** The `owner` option. */
   owner: string
 
-  /** How long it is to live, in milliseconds. */
+  /** The requested TTL in milliseconds. */
   ttl: number
 
-  /** Set from `asyncStart` on, unless the call failed: the lock or locks, or `false` if it was taken. */
+  /**
+   * Set from `asyncStart` on, unless the call failed: the grants, or `false` if the lock was busy.
+   */
   result?: GrantMessage | GrantMessage[] | false
 
-  /** Set from `error` on: what the caller gets. */
+  /** Set from the `error` event on: the error that the caller receives. */
   error?: unknown
 }
 
-/** What `stats` returns: the counts of this manager since it was created. */
+/** The result of `stats()`. */
 export interface Stats {
-  /** Calls of `acquire` that got the lock. */
+  /** Calls that got their lock. */
   acquired: number
 
-  /** Calls of `acquire` that answered `false`. */
+  /** Calls that gave up because the lock was busy. */
   taken: number
 
-  /** Calls of `acquire` that failed. */
+  /** Calls that failed. */
   failed: number
 
-  /** Calls of `acquire` whose `signal` was aborted. A request is counted a moment after it rejects, if it had begun. */
+  /** Calls cancelled by their `signal`. */
   aborted: number
 
-  /** Calls of `acquire` that have not ended. */
+  /** Calls in progress now. */
   waiting: number
 
-  /** Releases that answered `true`, and extends to less than 3 ms, which release. */
+  /** Successful releases. */
   released: number
 
-  /** Other extends that answered `true`; what `autoExtend` does is not counted. */
+  /** Successful `extend` calls, excluding renewals. */
   extended: number
 
-  /**
-   * Locks acquired here that expired or were taken away before their release was answered. It may go down again: while a
-   * call is under way, this and `held` may count a lock that its caller will not get, or whose `extend` is answered late.
-   */
+  /** Locks that expired or were revoked. A delayed reply can lower this count again. */
   lost: number
 
-  /** Locks acquired here that are held now. */
+  /** Locks held now. */
   held: number
 
-  /** How long the calls of `acquire` took that got the lock. */
+  /** Durations from call to grant. */
   wait: Histogram
 
-  /** How long locks were held that were acquired and released in this process, but not by `extend`. */
+  /** Durations from grant to release. */
   hold: Histogram
 }
 
 /** A histogram of durations in milliseconds. */
 export interface Histogram {
-  /**
-   * The upper bounds of the buckets, each included: 1, 2, 5, 10, 20, 50 and so on up to 1,000,000
-   * (17 minutes). They do not change.
-   */
+  /** Inclusive upper bounds of the buckets: 1, 2, 5, 10 and so on up to 1,000,000. */
   bounds: number[]
 
-  /** How many durations fell into each bucket. There is one bucket more than bounds, for anything longer. */
+  /** Samples per bucket, with one extra bucket for longer durations. */
   counts: number[]
 
-  /** How many durations there were in all. */
+  /** The number of samples. */
   count: number
 
   /** Their sum. */

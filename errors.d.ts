@@ -1,8 +1,8 @@
 import type * as index from './index'
 
 /**
- * A failed call; `code` says why. Mostly, Redis failed or could not be reached. A taken lock is never an
- * error.
+ * The error of a call that failed, usually because Redis is unreachable or refused it. A busy lock
+ * never causes a `LockError`.
  *
  * @example
  * ```js
@@ -18,41 +18,39 @@ import type * as index from './index'
 export interface LockError extends Error {
   name: 'LockError' | 'LockLostError'
 
-  /** What happened. Codes are stable between versions, messages are not. */
+  /** The kind of failure. Codes are stable across versions; messages are not. */
   code: LockErrorCode
 
-  /** The resource of the call, if it had one, or its resources. */
+  /** The name or names that the call was for, if any. */
   resource?: string | string[]
 
-  /** With `ERR_LOCK_REDIS`, the error code of Redis: `NOAUTH`, `READONLY`, `OOM`, … */
+  /** With `ERR_LOCK_REDIS`: the Redis error code, such as `NOAUTH`, `READONLY` or `OOM`. */
   redisCode?: string
 
-  /** With `ERR_LOCK_NOT_REPLICATED`, how many replicas were required. */
+  /** With `ERR_LOCK_NOT_REPLICATED`: how many replicas were required. */
   wanted?: number
 
-  /** With `ERR_LOCK_NOT_REPLICATED`, how many confirmed the lock; also 0 if that is not known. */
+  /** With `ERR_LOCK_NOT_REPLICATED`: how many replicas acknowledged; 0 if unknown. */
   got?: number
 
-  /** The underlying error, if there is one. */
+  /** The underlying error, if any. */
   cause?: unknown
 }
 
 /**
- * - `ERR_LOCK_UNREACHABLE`: no connection within `connectTimeout` or `timeout`, or the server has no valid
- *   certificate; nothing was sent, or the call was waiting in the queue.
- * - `ERR_LOCK_UNKNOWN`: sent, but the reply never came, so the outcome is unknown. That may also be so for a call in
- *   the queue that cannot hear whether it was handed the lock. An acquire that ends like this is undone as soon
- *   as Redis answers again.
- * - `ERR_LOCK_REDIS`: Redis answered with an error, see `redisCode`.
- * - `ERR_LOCK_UNSUPPORTED`: Redis lacks a command that every lock needs: `EVAL`, or the one named in the message.
- *   Or it has no queue (see `info`), which sharing and stealing locks need.
- * - `ERR_LOCK_CROSS_SLOT`: locks to be taken in one step are in different slots of a Cluster.
- * - `ERR_LOCK_PERMITS`: others hold the lock, or wait for it, with another number of `permits`, or share it
- *   without one.
- * - `ERR_LOCK_NOT_REPLICATED`: fewer than `minReplicas` replicas have it, see `wanted` and `got`. A lock that was
- *   being acquired is released; one that was being extended keeps its earlier end.
- * - `ERR_LOCK_CLOSED`: the manager, or the client it was made from, has been closed.
- * - `ERR_LOCK_LOST`: a lock that was held is over; see {@link LockLostError}.
+ * - `ERR_LOCK_UNREACHABLE`: no connection within `connectTimeout` or `timeout`, or the server's
+ *   certificate is invalid.
+ * - `ERR_LOCK_UNKNOWN`: the request was sent but no reply arrived. An acquire is rolled back once
+ *   Redis responds again.
+ * - `ERR_LOCK_REDIS`: Redis replied with an error; see `redisCode`.
+ * - `ERR_LOCK_NOT_REPLICATED`: fewer than `minReplicas` replicas acknowledged. A new lock is
+ *   released; an extension does not count.
+ * - `ERR_LOCK_UNSUPPORTED`: the server lacks a required command, or the feature is unavailable in
+ *   polling mode.
+ * - `ERR_LOCK_CROSS_SLOT`: the names of an atomic multi-lock are in different hash slots.
+ * - `ERR_LOCK_PERMITS`: other callers use this lock with a different `permits` value.
+ * - `ERR_LOCK_CLOSED`: the application closed the manager, or the client that it was created from.
+ * - `ERR_LOCK_LOST`: a held lock expired or was revoked; see {@link LockLostError}.
  */
 export type LockErrorCode =
   | 'ERR_LOCK_UNREACHABLE'
@@ -65,7 +63,7 @@ export type LockErrorCode =
   | 'ERR_LOCK_CLOSED'
   | 'ERR_LOCK_LOST'
 
-/** The reason of `lock.signal`: the lock is gone, or can no longer be proved to be yours. */
+/** The abort reason of `lock.signal`: the lock expired or was revoked. */
 export interface LockLostError extends index.LockError {
   name: 'LockLostError'
   code: 'ERR_LOCK_LOST'

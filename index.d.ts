@@ -8,39 +8,15 @@ import type * as source from './source'
 import type * as web from './web-locks'
 
 /**
- * Creates a lock manager: at any moment, each resource has at most one holder among all processes that
- * use the same Redis. A resource is any name that they agree on, such as `invoice:42`.
+ * Creates a lock manager. `source` is a Redis client, a URL, {@link Settings}, or a list of those
+ * for Redlock. The manager opens its own connections on first use.
  *
- * Nothing connects before the first call. Commands never go through the client you pass: its settings are
- * read, and the manager opens connections of its own. Managers with equal settings share them, in all
- * threads unless a function gives the password: one for commands, and one for Pub/Sub.
- * If Redis may evict locks, the process gets one `DistLockWarning` with the code `DIST_LOCK_EVICTION`.
- *
- * Throws a `TypeError` for a source that cannot be read. Options are checked by the calls that use
- * them.
+ * Throws a `TypeError` if the source is not supported. Option values are validated by the calls
+ * that use them.
  *
  * @example
  * ```js
- * const locks = distLock('redis://localhost:6379')
- *
- * const lock = await locks.acquire('invoice:42', { timeout: 5000 })
- * if (!lock) throw new Error('somebody else has been at invoice 42 for 5 seconds')
- * try {
- *   // Nobody else holds invoice:42 now, for 30 seconds at most.
- * } finally {
- *   await lock.release().catch(console.error)
- * }
- * ```
- *
- * @example
- * ```js
- * // As in version 2: a client and callbacks.
- * const locks = distLock(createClient())
- *
- * locks.acquire('invoice:42', 'worker 7', (error, lock) => {
- *   if (error) throw error
- *   if (lock) lock.release((error, released) => console.log(released))
- * })
+ * const locks = distLock('redis://localhost:6379', { ttl: 10000 })
  * ```
  */
 declare const distLock: distLock.DistLockFactory
@@ -50,37 +26,38 @@ declare namespace distLock {
     (source: Source, options?: options.Given<Options>): DistLock
     new (source: Source, options?: options.Given<Options>): DistLock
 
-    /** The same function, for `import distLock from 'dist-lock'` in every compiler. */
+    /** The same function, for `import distLock from 'dist-lock'` under any compiler setting. */
     readonly default: DistLockFactory
 
     /** The same function, for `import { distLock } from 'dist-lock'`. */
     readonly distLock: DistLockFactory
 
-    /** The class of {@link LockError}, for `instanceof`. */
+    /** The {@link LockError} class, for `instanceof`. */
     readonly LockError: LockErrorClass
 
-    /** The class of {@link LockLostError}, for `instanceof`. */
+    /** The {@link LockLostError} class, for `instanceof`. */
     readonly LockLostError: LockLostErrorClass
   }
 
-  /** A lock manager. Its methods also work detached from it. */
+  /** A lock manager. Its methods are bound, so they can be destructured. */
   interface DistLock extends web.WebLocks {
     /**
-     * Acquires the lock of a resource, waiting while somebody else holds it. Waiters are handed the lock in
-     * order of arrival, across all processes.
+     * Acquires a lock that you release yourself. The lock expires after its `ttl` unless you set
+     * `autoExtend`. A string as the second argument is the `owner`.
      *
-     * Returns the lock, or `false` if it was still taken after `maxRetries` or `timeout`; without these limits
-     * it waits as long as it takes. A string as second argument is the `owner`. A call that does
-     * not return a lock leaves none behind.
-     *
-     * Errors: an `Error` for a bad argument, a `TypeError` or `RangeError` for a bad option, a
-     * {@link LockError} when Redis fails or cannot be reached, and the reason of `signal` when it is
-     * aborted.
+     * Resolves with a {@link Lock}, or with `false` if the lock is still busy after `timeout` or
+     * `maxRetries`. By default it waits indefinitely. Rejects with a {@link LockError} if Redis
+     * fails. A failed call is rolled back, so it is safe to retry.
      *
      * @example
      * ```js
-     * const lock = await locks.acquire('invoice:42', 'worker 7')
-     * if (lock) console.log('after', lock.acquireDelay, 'ms')
+     * const lock = await locks.acquire('invoice:42', { timeout: 5000 })
+     * if (!lock) throw new Error('invoice 42 is busy')
+     * try {
+     *   // Protected for up to 30 seconds, the default ttl.
+     * } finally {
+     *   await lock.release().catch(console.error)
+     * }
      * ```
      */
     acquire(
@@ -95,21 +72,9 @@ declare namespace distLock {
     ): void
 
     /**
-     * Acquires the locks of several resources in one step: all of them or none. They share one fencing token. In a
-     * Cluster their keys must be in the same slot (put the same `{tag}` in their names), or the call fails with
-     * `ERR_LOCK_CROSS_SLOT`. With `inTurn` they may be anywhere, and each has a token of its own.
-     *
-     * While one of them is taken, the call holds none of the others. So it succeeds only at a moment when all are free,
-     * which may never come if others are always waiting for at least two of them. `inTurn` avoids that.
-     *
-     * Returns the locks, or `false` if one was still taken after `maxRetries` or `timeout`.
-     *
-     * Errors: as above, and a `TypeError` for a name that appears twice.
-     *
-     * @example
-     * ```js
-     * const both = await locks.acquire(['account:1', 'account:2'])
-     * ```
+     * Given a list of distinct names, acquires all of the locks or none, and resolves with
+     * {@link Locks} or `false`. In a Cluster, the names must share a `{hash tag}` unless you set
+     * `inTurn`.
      */
     acquire(
       resources: readonly string[],
@@ -127,41 +92,17 @@ declare namespace distLock {
     ): void
 
     /**
-     * Releases the lock of a resource by its id. Works in any process, with or without the
-     * {@link Lock} object.
-     *
-     * Returns `true`, or `false` if the lock with this id is over: released or expired. The lock of a later
-     * holder has another id and is not touched.
-     *
-     * Errors: an `Error` for a bad argument, a {@link LockError} when Redis fails or cannot be
-     * reached.
-     *
-     * @example
-     * ```js
-     * const released = await locks.releaseLock('invoice:42', id)
-     * ```
+     * Releases a lock by its `id`, from any process. Resolves with `false` if that lock was already
+     * released or has expired. A later holder has a different id and is not affected.
      */
     releaseLock(resource: string, id: string): Promise<boolean>
     releaseLock(resource: string, id: string, callback: Callback<boolean>): void
     releaseLock(resource: string, id: string, callback: ErrorCallback): void
 
     /**
-     * Sets the remaining time of a lock, given its id, to `milliseconds` from now. A holder in another process,
-     * or with other options for connections, is not told, so do not shorten its time.
-     * Its renewals leave a longer time as it is, except before Redis 7 where there is no queue. But for a few
-     * seconds after extensions of its own, it may set their time again, if an answer was lost or the servers are independent.
-     *
-     * Returns `true`, or `false` if the lock with this id is over: released, expired, or known to be `lost` in
-     * this process. Somebody else may then hold the resource already. If it was lost while the call was under way, it may
-     * have been extended all the same: release it, unless another process goes on with it.
-     *
-     * Errors: an `Error` for a bad argument, a {@link LockError} when Redis fails or cannot be
-     * reached.
-     *
-     * @example
-     * ```js
-     * const extended = await locks.extendLock('invoice:42', id, 60000)
-     * ```
+     * Sets the TTL of a lock by its `id`, from any process. Resolves with `false` if that lock was
+     * released, has expired or is known to be lost. A holder in another process is not notified, so
+     * never use this to shorten a lock.
      */
     extendLock(resource: string, id: string, milliseconds: number): Promise<boolean>
     extendLock(
@@ -173,13 +114,9 @@ declare namespace distLock {
     extendLock(resource: string, id: string, milliseconds: number, callback: ErrorCallback): void
 
     /**
-     * Looks up who holds a resource right now.
-     *
-     * Returns the details of the lock, through which it can also be released and extended, or `null` if nobody
-     * holds it.
-     *
-     * Errors: an `Error` for a bad argument, a {@link LockError} when Redis fails or cannot be
-     * reached.
+     * Looks up the current holder. Resolves with `null` if the lock is free, and otherwise with its
+     * `key`, `id`, `owner`, `resource`, `fencingToken` and `remaining`, plus `release()` and
+     * `extend()`.
      *
      * @example
      * ```js
@@ -191,138 +128,107 @@ declare namespace distLock {
     getAcquiredLock(resource: string, callback: Callback<LockDetails | null>): void
 
     /**
-     * Releases the lock of a resource no matter who holds it, and hands it to the first waiter. The former
-     * holders are told: their `signal` fires. Later holders have larger fencing tokens, so a former holder that
-     * carries on can be refused. This is for people cleaning up, not for programs.
+     * Revokes a lock, whoever holds it, and hands it to the first waiter. The former holder's
+     * `signal` aborts. Resolves with `false` if the lock was free. Intended for operators: it
+     * deletes whatever is stored under the lock's key.
      *
-     * Returns `true`, or `false` if nobody held it. Any key of that name counts as a lock, and is deleted: without a
-     * `keyPrefix`, your own data, too.
-     *
-     * Errors: an `Error` for a bad argument, a {@link LockError} when Redis fails, cannot be reached, or has no
-     * queue. After `ERR_LOCK_UNKNOWN` the reply was lost: check who holds the lock before you try again, because
-     * it may already be the next holder.
-     *
-     * @example
-     * ```js
-     * await locks.forceRelease('invoice:42')
-     * ```
+     * After `ERR_LOCK_UNKNOWN`, check who holds the lock before you retry, or you may revoke it
+     * from the next holder.
      */
     forceRelease(resource: string): Promise<boolean>
     forceRelease(resource: string, callback: Callback<boolean>): void
     forceRelease(resource: string, callback: ErrorCallback): void
 
     /**
-     * Reports how waiting works with this server and this user; connects to find out.
-     *
-     * Returns `{ mode: 'queue' }`, or `{ mode: 'classic', reason }` where a queue is not possible (old or
-     * restricted servers, and lists of servers). In classic mode waiters retry every `retryDelay`, as in version
-     * 2, and locks may lack a fencing token. In a Redis Cluster the result also has `cluster: true`, and `classic`
-     * means that at least one node cannot have a queue.
-     *
-     * Errors: a {@link LockError} when Redis cannot be reached, or is a replica, which gives no locks.
-     *
-     * @example
-     * ```js
-     * const { mode, reason } = await locks.info()
-     * if (mode === 'classic') console.warn('no queue:', reason)
-     * ```
+     * Connects and reports how waiting works with this server and user. Rejects with a
+     * {@link LockError} if the server is unreachable, refuses the login or is a replica.
      */
     info(): Promise<Info>
     info(callback: Callback<Info>): void
 
     /**
-     * Returns counts of this manager's calls and locks, with histograms of how long calls waited and locks were
-     * held. Does not ask Redis, so you can call it as often as you like.
-     *
-     * @example
-     * ```js
-     * const { waiting, held, lost } = locks.stats()
-     * console.log(waiting, 'wait,', held, 'are held,', lost, 'were lost')
-     * ```
+     * Returns this manager's counters since it was created, without contacting Redis. They cover
+     * both `request` and `acquire`.
      */
     stats(): Stats
 
     /**
-     * Closes the manager. Waiting and later calls fail with `ERR_LOCK_CLOSED`. Locks from `acquire` are no longer
-     * renewed, and end with their `ttl`. Running requests keep their locks until their callbacks end; this does not
-     * wait for them. With `release`, all are released, and running requests reject with `ERR_LOCK_CLOSED`. If the
-     * manager was made from a client, close that client only afterwards.
+     * Closes the manager. Waiting and later calls reject with `ERR_LOCK_CLOSED`. Locks from
+     * `acquire` are no longer renewed and expire after their TTL. Running `request` callbacks keep
+     * their locks, and `close` does not wait for them.
      *
-     * Holders of locks that are kept may no longer hear if those are taken away, or lost in a failover.
+     * With `{ release: true }`, it also releases every lock of this manager, even if the work is
+     * still running. Running requests then reject with `ERR_LOCK_CLOSED`, and `close` rejects if a
+     * release fails.
      *
-     * Rejects with a {@link LockError} if a release failed. With `release`, it also waits for earlier releases. A
-     * second call does what the first left undone, except for releases that are being retried in the background.
+     * Close the manager before you close the client that it was created from.
      *
      * @example
      * ```js
-     * process.once('SIGTERM', async () => {
-     *   // First wait for work that is in progress: this would take its locks away.
-     *   await locks.close({ release: true }).catch(console.error)
-     *   process.exit()
-     * })
+     * await locks.close({ release: true }).catch(console.error)
      * ```
      */
     close(callback: ErrorCallback): void
     close(options: options.Given<CloseOptions>, callback: ErrorCallback): void
     close(options?: options.Given<CloseOptions>): Promise<void>
 
-    /** `close()`, at the end of a block that begins with `await using locks = distLock(…)`. */
+    /** Calls `close()` at the end of an `await using` block. */
     [Symbol.asyncDispose](): Promise<void>
   }
 
-  /** What `info` returns. */
+  /** The result of `info()`. */
   interface Info {
-    /** `queue`: waiters are handed the lock. `classic`: they retry. */
+    /** `queue` if waiters queue in Redis; `classic` in polling mode. */
     mode: 'queue' | 'classic'
 
-    /** With `classic`, what prevents a queue, in the server's words. */
+    /** Why the manager uses polling mode. */
     reason?: string
 
-    /** Whether the locks are in a Redis Cluster. */
+    /** Set in a Cluster, where `classic` means that at least one node cannot queue. */
     cluster?: true
   }
 
   /**
-   * Called exactly once, with `(error)` or `(null, value)`, and never before the method has returned, except for
-   * a bad argument.
+   * Called exactly once, with `(error)` or `(null, value)`. The call is asynchronous, except for an
+   * invalid argument.
    */
   type Callback<T> = (
     ...outcome: [error: Error, value: undefined] | [error: null, value: T]
   ) => void
 
-  /** A callback that takes no value, in a call of which only the error matters. */
+  /** A callback that ignores the result. */
   type ErrorCallback = (error: Error | null) => void
 
-  // Interfaces, so that programs may add to them.
+  // These are interfaces so that applications can extend them by declaration merging.
 
-  /** What `acquire` returns, and what `getAcquiredLock` does; see `lock.d.ts`. */
+  /** A lock returned by `acquire`; see `lock.d.ts`. */
   interface Lock extends lock.Lock {}
   interface Locks extends lock.Locks {}
   interface LockDetails extends lock.LockDetails {}
   type LossSignal = lock.LossSignal
 
-  /** What can be set; see `options.d.ts`. */
+  /** Manager options; see `options.d.ts`. */
   interface Options extends options.Options {}
   interface AcquireOptions extends options.AcquireOptions {}
   interface TogetherOptions extends options.TogetherOptions {}
   interface CloseOptions extends options.CloseOptions {}
   interface Signal extends options.Signal {}
 
-  /** Why a call has no answer; see `errors.d.ts`. */
+  /** The error of a failed call; see `errors.d.ts`. */
   interface LockError extends errors.LockError {}
   type LockErrorCode = errors.LockErrorCode
   interface LockLostError extends errors.LockLostError {}
   interface LockErrorClass extends errors.LockErrorClass {}
   interface LockLostErrorClass extends errors.LockLostErrorClass {}
 
-  /** Where the locks are: a client, a URL or settings; see `source.d.ts`. */
+  /** A client, a URL or settings; see `source.d.ts`. */
   type Source = source.Source
   type Client = source.Client
   type Settings = source.Settings
   type Credentials = source.Credentials
   type TlsSettings = source.TlsSettings
 
-  /** The Web Locks API; see `web-locks.d.ts`. */
+  /** Options of `request`; see `web-locks.d.ts`. */
   type RequestOptions = web.RequestOptions
   type WebLock = web.WebLock
   type LockSnapshot = web.LockSnapshot
@@ -330,7 +236,7 @@ declare namespace distLock {
   type HeldLock = web.HeldLock
   type PendingLock = web.PendingLock
 
-  /** What `stats` returns, and what is published on the diagnostics channels; see `diagnostics.d.ts`. */
+  /** The result of `stats()`; see `diagnostics.d.ts`, which also has the channel messages. */
   type Stats = diagnostics.Stats
   type Histogram = diagnostics.Histogram
   type AcquireContext = diagnostics.AcquireContext

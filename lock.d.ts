@@ -1,28 +1,25 @@
 import type * as index from './index'
 
-/** A lock as Redis has it, held by this process or another. */
+/** A lock as stored in Redis. Any process may be its holder. */
 export interface LockDetails {
-  /** The key in Redis: `keyPrefix` and the resource. */
+  /** The manager's `keyPrefix` followed by the resource name. */
   key: string
 
-  /** The proof of ownership: unguessable, and new for every acquire. */
+  /** An unguessable proof of ownership, new for each acquisition. */
   id: string
 
-  /** What was given to `acquire`; `null` only if something else wrote the key. */
+  /** The holder's `owner` option; `null` if another program wrote the key. */
   owner: string | null
 
   /**
-   * Releases the lock. Also works detached from the object.
+   * Releases the lock. Resolves with `false` if it was already released or has expired.
    *
-   * Returns `true`, or `false` if the lock was already over: released or expired.
-   *
-   * Errors: a {@link index.LockError} when Redis fails or cannot be reached. A release without an answer, or one that
-   * Redis refuses only for now (`BUSY`, `READONLY`, …), is retried in the background; at the latest the lock ends with
-   * its `ttl`.
+   * Rejects with a {@link index.LockError} if Redis fails. Transient failures are retried in the
+   * background, and the lock expires after its TTL at the latest.
    *
    * @example
    * ```js
-   * if (!(await lock.release())) console.warn('the work took longer than the lock lived')
+   * if (!(await lock.release())) console.warn('the lock expired before the work finished')
    * ```
    */
   release(): Promise<boolean>
@@ -30,17 +27,12 @@ export interface LockDetails {
   release(callback: index.ErrorCallback): void
 
   /**
-   * Sets the remaining time to whole `milliseconds` from now; less than 3 releases the lock, without waiting for
-   * commands that your client has buffered, but 0 is refused. Also works detached from the object.
+   * Sets the TTL to a whole number of `milliseconds` from now. A value below 3 releases the lock,
+   * except that 0 is an error.
    *
-   * Returns `true`, or `false` if the lock is over: released, expired or `lost`. Then stop: somebody else may hold
-   * the resource already. Release it all the same: if only the answer came too late, Redis keeps it for the new time.
-   *
-   * A longer time counts from when Redis's answer is read. So await it before work that blocks the event loop, or
-   * use `autoExtend`, which needs no event loop.
-   *
-   * Errors: an `Error` for a bad argument, a {@link index.LockError} when Redis fails or cannot be
-   * reached.
+   * Resolves with `false` if the lock was released or lost. In that case, stop working and still
+   * call `release()`. If it rejects, the lock may or may not have been extended: rely on
+   * `remaining`. Await the result before you block the event loop.
    *
    * @example
    * ```js
@@ -51,58 +43,53 @@ export interface LockDetails {
   extend(milliseconds: number, callback: index.Callback<boolean>): void
   extend(milliseconds: number, callback: index.ErrorCallback): void
 
-  /** The resource that was given to `acquire` or `getAcquiredLock`. Not enumerable, like the next two. */
+  /** The name of the lock. */
   readonly resource: string
 
-  /** Its fencing token; `undefined` where version 2 holds the lock, or there is no queue. */
+  /** The fencing token; `undefined` if version 2 holds the lock or tokens are unavailable. */
   readonly fencingToken: number | undefined
 
-  /** The milliseconds until it ends unless extended, as of the look-up (on independent servers, at least); 0 if that is not known. */
+  /**
+   * Milliseconds until expiry at the time of the lookup (a lower bound with Redlock); 0 if unknown.
+   */
   readonly remaining: number
 }
 
-/** A lock that `acquire` got. Its properties cannot be read through a `Proxy`: in Vue, mark it with `markRaw`. */
+/** A lock returned by `acquire`. */
 export interface Lock extends index.LockDetails {
+  /** The `owner` option. */
   owner: string
 
-  /** How many attempts it took; 1 if the lock was free, or was handed on within the process. */
+  /** The number of attempts; 1 if the lock was free. */
   acquiredOnAttempt: number
 
-  /** How long it took, in milliseconds. */
+  /** Milliseconds from the call to the grant. */
   acquireDelay: number
 
   /**
-   * A number larger than that of every earlier holder of the resource. Send it along with every read and write of what
-   * the lock guards, and have the other side refuse a token smaller than one it has seen. Nothing else can stop a
-   * holder that was paused until its lock was over. `undefined` where there is no queue, see
-   * {@link index.DistLock.info}.
+   * A number larger than that of every earlier holder. Send it with each read and write of the
+   * protected resource. May be `undefined` in polling mode.
    */
   readonly fencingToken: number | undefined
 
-  /** The time to live that was last set, in milliseconds; `undefined` once the lock is over. */
+  /** The most recently set TTL; `undefined` once the lock has ended. */
   readonly ttl: number | undefined
 
   /**
-   * For how many more milliseconds the lock is certainly yours; 0 when it is over. Counted from when the
-   * last successful acquire or extension was sent, less 1 % and 2 ms. Correct even right after the event loop was
-   * blocked or the machine slept. Read this, `state` or `signal` when the work begins: only from a moment later
-   * does the process hear if somebody takes the lock away.
+   * Milliseconds left in the lease; 0 once the lock has ended. Correct even after a blocked event
+   * loop or system sleep.
    */
   readonly remaining: number
 
   /**
-   * - `held`: proven to be yours.
-   * - `suspect`: the last renewal failed or its answer is overdue, but there is time left.
-   * - `lost`: taken away or expired. Somebody else may hold the resource.
-   * - `released`: by `release`. Also by `close`, or `releaseLock` of a manager that shares the connection; that is
-   *   certain only until its first ttl is over.
+   * `held`; `suspect` if a renewal failed or is overdue but the lease is still valid; `lost` if the
+   * lock expired or was revoked; or `released`.
    */
   readonly state: 'held' | 'suspect' | 'lost' | 'released'
 
   /**
-   * Aborts with a {@link index.LockLostError} when the lock is lost, at the latest when `remaining` reaches 0, even
-   * without a network. Does not abort on a release that is answered before the lease is over. Pass it to the work that
-   * the lock guards. Its listeners run in the `AsyncLocalStorage` context of whoever read it first.
+   * Aborts with a {@link index.LockLostError} when the lock is lost, at the latest when `remaining`
+   * reaches 0. Releasing the lock in time does not abort it.
    *
    * @example
    * ```js
@@ -111,51 +98,48 @@ export interface Lock extends index.LockDetails {
    */
   readonly signal: LossSignal
 
-  /**
-   * Releases the lock at the end of a block that begins with `await using lock = …`. If that fails, the
-   * block is not told, and the lock ends with its ttl at the latest.
-   */
+  /** Releases the lock at the end of an `await using` block, and ignores a failure. */
   [Symbol.asyncDispose](): Promise<void>
 }
 
-/** Several locks that were acquired together. */
+/**
+ * The result of acquiring a list of names. It also has `owner`, `acquiredOnAttempt`,
+ * `acquireDelay`, `remaining`, `state` and `signal`, which apply to the whole set.
+ */
 export interface Locks extends Pick<
   index.Lock,
   'owner' | 'acquiredOnAttempt' | 'acquireDelay' | 'remaining' | 'state' | 'signal'
 > {
-  /** The individual locks, in the order of the resources. */
+  /** The individual locks, in the order of the names. */
   readonly locks: index.Lock[]
 
-  /** The resources that were given to `acquire`. */
+  /** The names. */
   readonly resource: string[]
 
-  /** Their keys in Redis. */
+  /** The keys. */
   readonly key: string[]
 
   /**
-   * Their fencing token; with `inTurn` the largest of them. In a Cluster, where tokens in different slots do not
-   * compare, use those of the individual `locks`.
+   * The common token, or with `inTurn` the largest. Across Cluster slots, use each lock's own
+   * token.
    */
   readonly fencingToken: number | undefined
 
-  /** Releases all of them; `true` if all were still held. Also works detached from the object. */
+  /** Releases every lock; `true` if all were still held. */
   release(): Promise<boolean>
   release(callback: index.Callback<boolean>): void
   release(callback: index.ErrorCallback): void
 
-  /**
-   * Sets the remaining time of all of them to `milliseconds`; `true` if all were still held. Also works detached from
-   * the object.
-   */
+  /** Extends every lock; `true` if all were still held. */
   extend(milliseconds: number): Promise<boolean>
   extend(milliseconds: number, callback: index.Callback<boolean>): void
   extend(milliseconds: number, callback: index.ErrorCallback): void
 
-  /** Releases all of them at the end of a block that begins with `await using both = …`, as a lock does. */
+  /** Supports `await using`. */
   [Symbol.asyncDispose](): Promise<void>
 }
 
-/** The global `AbortSignal`, or as much of it as is needed where there are no types for that. */
+/** The global `AbortSignal`, or a minimal equivalent if that type is not declared. */
 export type LossSignal = typeof globalThis extends { AbortSignal: { prototype: infer T } }
   ? T
   : index.Signal

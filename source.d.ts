@@ -1,76 +1,57 @@
 /**
- * Where the locks are: one server, or a list of independent ones.
+ * Where locks are stored: one deployment, or a list of independent servers (Redlock). A list of one
+ * server is treated as that server.
  *
- * With a list, a lock is held by whoever has it on a majority of the servers, so use an odd number. They must
- * not replicate each other, and one that restarts must either keep its data or stay away for the longest
- * `ttl`. There is no queue and no fencing token. The manager closes when so many of its clients are closed that
- * the rest are no majority.
+ * With Redlock, a lock is held on a majority of the servers, so use an odd number. The servers must
+ * not replicate each other. Waiters poll, and there are no fencing tokens.
  */
 export type Source = SourceOfOne | readonly SourceOfOne[]
 
 /**
- * One server: a client, a URL or settings. Only a client may leave out the address.
+ * A client, settings, or one of these URLs:
  *
- * - `redis://[[username]:password@]host[:port][/db]`, or `valkey://…`
- * - `rediss://…`, `valkeys://…`: the same with TLS
- * - `redis+sentinel://[[username]:password@]host[:port][,host[:port]…][/db]?name=mymaster`: the
- *   primary that these sentinels report. The credentials are the primary's; those of the sentinels go into the
- *   parameters `sentinelUsername` and `sentinelPassword`. `rediss+sentinel://` uses TLS for both
+ * - `redis://[[username]:password@]host[:port][/db]`, or `rediss://` for TLS
+ * - `redis+sentinel://[[username]:password@]host[:port][,…][/db]?name=mymaster`
+ * - `redis+cluster://[[username]:password@]host[:port][,…]`
  * - `unix:///path/to/redis.sock[?db=1&username=…&password=…]`
- * - `redis+cluster://[[username]:password@]host[:port][,host[:port]…]`: a Cluster, found through some of its
- *   nodes; also `valkey+cluster:`, and with TLS `rediss+cluster:`, `valkeys+cluster:`
- * - `memory:` or `memory:name`: no server; locks between the threads of this process
+ * - `memory:` or `memory:name`, which locks between the threads of this process
  *
- * Special characters in a password are percent-encoded. In a parameter, so is `+`, which stands for a space there.
+ * Percent-encode special characters in passwords. See docs/connections.md for more schemes.
  */
 export type SourceOfOne = Client | Settings | ClientOptions | Url | string
 
 /**
- * A client object, connected or not: node_redis 0.8 to 3, `redis` and `@redis/client` 4 to 6,
- * ioredis 3 to 6 (also with `sentinels`), or iovalkey; for a Cluster, a cluster client of one of these, except
- * that of `redis` 4 and 5.0. The options of that one, and of a client made by `createSentinel`, cannot be read: pass them
- * as settings. A pool, and a client made by `createMultiDbClient`, are refused.
+ * A client, connected or not: `redis` 0.8 to 6, `@redis/client`, `ioredis` 3 to 6 or `iovalkey`.
+ * The manager reads the client's address, database, credentials, TLS options and key prefix, and
+ * opens its own connections. Closing the client also closes the manager.
  *
- * The server, database, credentials, TLS settings and key prefix of a client are read when they are
- * needed, so they may change until then; but to change a list of nodes or a `natMap`, replace it. While the client is
- * closed, so is the manager; but running requests keep their locks until their callbacks end.
+ * Set the database and credentials in the client's options: a `select()` or `auth()` before
+ * `distLock()` is not always detected. Await your own writes before you release a lock.
  *
- * Put the database and the login into the client's options. Of what was called before `distLock()`, these cannot be seen: a
- * `select()` on `redis` 4 and 5 before 5.12, a raw `SELECT` or an `auth()` on `redis` 4 to 6 and `ioredis`; and on `redis` 4
- * to 6, any that is still under way. Nor can a `database` beside a URL that ends in `/0`, on `redis` 5 before 5.12. Locks would
- * go to another database than the client's commands.
- *
- * To learn its database, a client of `redis` 5 or 6 is given a `PING` that is aborted already, once for each connection. Tracing shows that.
- *
- * Give `redis` clients of different servers or databases their own options, each with its own `socket`, also in
- * `duplicate({ url, socket })`. They write the address of a `url` into that object, and the locks of one could go where the other's do.
- *
- * node_redis up to 3 and ioredis buffer commands until they are connected, and ioredis sends those again that had no
- * answer. Those may be writes under the lock, so a release waits for them (`connectTimeout` at most), and for earlier
- * releases. Until then, other calls find the lock held. It does not wait with `redis` 4 and newer, `enableAutoPipelining`,
- * a cluster client or a list of clients: there, await your commands before you release.
+ * Pools, `createSentinel` and `createMultiDbClient` clients, and Cluster clients of `redis` before
+ * 5.1 are not supported. Pass a URL or settings instead.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient
 
-/** A client of `redis` or `@redis/client`, 4 to 6. */
+/** A client of `redis` or `@redis/client`, versions 4 to 6. */
 export interface NodeRedisClient {
   readonly isOpen: boolean
   sendCommand(...args: any[]): any
 }
 
-/** A client of `redis`, 0.8 to 3. */
+/** A client of `redis`, versions 0.8 to 3. */
 export interface LegacyNodeRedisClient {
   send_command(...args: any[]): any
 }
 
-/** A client of ioredis or iovalkey. */
+/** A client of `ioredis` or `iovalkey`. */
 export interface IORedisClient {
   sendCommand(...args: any[]): any
   readonly status: string
   readonly options: object
 }
 
-/** A cluster client of ioredis or iovalkey, or of `redis` or `@redis/client`, 5 and 6. */
+/** A Cluster client of `ioredis`, `iovalkey`, or `redis` 5.1 and newer. */
 export type ClusterClient = IORedisCluster | NodeRedisCluster
 
 export interface IORedisCluster {
@@ -90,10 +71,10 @@ export interface Url {
 }
 
 /**
- * The options that you have for your client: those of `redis` (`url`, `socket`, `database`; or `rootNodes` for a
- * Cluster), those of ioredis, or a `url` beside other settings, as for BullMQ. What says where and how to connect
- * applies; `db` and `keyPrefix` do even where your client would ignore them, unless the URL names a database; `/0` beside
- * another one is refused, and so is `db` beside `socket`. How a client retries or queues does not matter here.
+ * The options object of your `redis` or `ioredis` client, or a `url` with other settings as in
+ * BullMQ. Connection options apply; retry and offline queue options are ignored. `db` and
+ * `keyPrefix` apply even where your client would ignore them, but a database in the URL takes
+ * precedence.
  */
 export type ClientOptions = (
   | Settings
@@ -102,16 +83,16 @@ export type ClientOptions = (
   | { readonly rootNodes: readonly object[]; readonly defaults?: object }
 ) & { readonly [name in IgnoredOption]?: unknown }
 
-/** Options of `redis` beside its `url` or `socket`. */
+/** Options of `redis` that accompany its `url` or `socket`. */
 export interface RedisOptions extends CommonSettings {
-  /** The number of the database, unless the URL has one. */
+  /** The database number, unless the URL has one. */
   database?: number
 
-  /** Asked for user and password at each connection. */
+  /** Supplies the username and password for each connection. */
   credentialsProvider?: object
 }
 
-/** Options that say how a client works, and are ignored here. There are more of them. */
+/** Common client options that dist-lock accepts and ignores. The list is not exhaustive. */
 export type IgnoredOption =
   | 'commandTimeout'
   | 'connectTimeout'
@@ -128,27 +109,27 @@ export type IgnoredOption =
   | 'reconnectOnError'
   | 'retryStrategy'
 
-/**
- * A server by its `host`, by the `path` of its unix socket, or by the `sentinels` that watch it; or some nodes of
- * a Cluster.
- */
+/** Connection settings. Give exactly one of `host`, `path`, `sentinels` and `cluster`. */
 export type Settings = HostSettings | SocketSettings | SentinelSettings | ClusterSettings
 
 export interface HostSettings extends CommonSettings {
-  /** Its name or address. */
+  /** Host name or IP address. */
   host: string
 
-  /** @default 6379 */
+  /**
+   * TCP port.
+   * @default 6379
+   */
   port?: number
 
   /**
-   * The kind of address to use where the host has several: 4 for IPv4, 6 for IPv6, 0 for either.
+   * IP version: 4, 6, or 0 for either.
    * @default 0
    */
   family?: 0 | 4 | 6
 
   /**
-   * Encrypts the connection: `true`, or how.
+   * `true` or {@link TlsSettings} to encrypt connections to Redis.
    * @default false
    */
   tls?: boolean | TlsSettings
@@ -159,27 +140,24 @@ export interface HostSettings extends CommonSettings {
 }
 
 export interface ClusterSettings extends CommonSettings {
-  /**
-   * Some of the nodes, as `{ host, port }`, a URL, or `'host:port'`. The other primaries are found through them; so
-   * list a replica, too, or a name that follows the nodes, if all primaries may be replaced while the process is idle.
-   */
+  /** Seed nodes, each `{ host, port }`, `'host:port'` or a URL. */
   cluster: readonly (ClusterNode | Url | string)[]
 
   /**
-   * Maps the addresses that the nodes report to addresses that can be reached from here.
+   * Maps each `'host:port'` that a Cluster or Sentinel announces to a reachable `{ host, port }`.
    * @default none
    */
   natMap?: { readonly [address: string]: { readonly host: string; readonly port: number } }
 
   /**
-   * The kind of address to use where a host has several: 4 for IPv4, 6 for IPv6, 0 for either.
+   * IP version: 4, 6, or 0 for either.
    * @default 0
    */
   family?: 0 | 4 | 6
 
   /**
-   * Encrypts the connections: `true`, or how. `false` turns that off even for nodes in `cluster` with `rediss:`.
-   * @default as the nodes say
+   * `true` or {@link TlsSettings} to encrypt connections. `false` overrides `rediss:` node URLs.
+   * @default as in the node URLs
    */
   tls?: boolean | TlsSettings
 
@@ -199,7 +177,7 @@ export interface ClusterSettings extends CommonSettings {
 /** A node of a Cluster. */
 export interface ClusterNode {
   /**
-   * Its name or address.
+   * Host name or IP address.
    * @default 'localhost'
    */
   host?: string
@@ -209,7 +187,7 @@ export interface ClusterNode {
 }
 
 export interface SocketSettings extends CommonSettings {
-  /** The unix socket it listens on. */
+  /** Path of a Unix socket. */
   path: string
 
   host?: undefined
@@ -219,38 +197,38 @@ export interface SocketSettings extends CommonSettings {
 }
 
 export interface SentinelSettings extends CommonSettings {
-  /** The sentinels, each with its `host`, also in a client. List all of them, so that it does no harm if one is down. */
+  /** All sentinels, each `{ host, port }`. The port defaults to 26379. */
   sentinels: readonly SentinelAddress[]
 
   /** The name under which the sentinels monitor the primary. */
   name: string
 
   /**
-   * The ACL user at the sentinels.
+   * ACL user on the sentinels.
    * @default none
    */
   sentinelUsername?: string
 
   /**
-   * The password at the sentinels; `password` is for the primary.
+   * Password on the sentinels.
    * @default none
    */
   sentinelPassword?: string
 
   /**
-   * Encrypts the connections to the sentinels: `true`, or how.
+   * Like `tls`, for connections to the sentinels.
    * @default false
    */
   sentinelTLS?: boolean | TlsSettings
 
   /**
-   * Encrypts the connections to the primary: `true`, or how.
+   * `true` or {@link TlsSettings} to encrypt connections to Redis.
    * @default false
    */
   tls?: boolean | TlsSettings
 
   /**
-   * Maps the `host:port` that the sentinels report to an address that can be reached from here.
+   * Maps each `'host:port'` that a Cluster or Sentinel announces to a reachable `{ host, port }`.
    * @default none
    */
   natMap?: { readonly [address: string]: { readonly host: string; readonly port: number } }
@@ -261,14 +239,14 @@ export interface SentinelSettings extends CommonSettings {
 }
 
 export interface SentinelAddress {
-  /** Its name or address. */
+  /** Host name or IP address. */
   host: string
 
   /** @default 26379 */
   port?: number
 
   /**
-   * The kind of address to use: 4 for IPv4, 6 for IPv6, 0 for either.
+   * IP version: 4, 6, or 0 for either.
    * @default 0
    */
   family?: 0 | 4 | 6
@@ -276,35 +254,31 @@ export interface SentinelAddress {
 
 export interface CommonSettings {
   /**
-   * The number of the database.
+   * Database number.
    * @default 0
    */
   db?: number
 
   /**
-   * The ACL user.
-   * @default none: Redis takes the user `default`
+   * ACL user.
+   * @default none
    */
   username?: string
 
   /**
-   * The password, or a function that returns it, called for every connection: for tokens that expire. It gets no
-   * `this`, so bind a method.
+   * The password, or a function that supplies it for each new connection.
    * @default none
    */
   password?: string | ((this: void) => string | Promise<string>)
 
   /**
-   * Called for every connection; returns both user and password, instead of `username` and `password`. If Redis
-   * refuses them it is called again, until the deadline of the call that needs the connection. It gets no `this`, so bind
-   * a method.
+   * A function that supplies `{ username, password }` for each new connection.
    * @default none
    */
   credentials?: (this: void) => Credentials | Promise<Credentials>
 
   /**
-   * A prefix of every key that is not part of `lock.key`, like the key prefix of a client. Set it if other
-   * processes create their managers from a client with this prefix.
+   * Equivalent to a client's key prefix: it precedes every key but is not part of `lock.key`.
    * @default ''
    */
   keyPrefix?: string
@@ -312,29 +286,29 @@ export interface CommonSettings {
 
 export interface Credentials {
   username?: string
-  /** Without it, nobody logs in; for a user who needs none, return any text. */
+  /** If omitted, no `AUTH` is sent. For a user without a password, return any string. */
   password?: string
 }
 
 /**
- * TLS, in the words of Node's `tls.connect`, where each option takes what it takes there. Other options of it that say
- * whom to trust or how to encrypt are refused; unknown ones are ignored, as in Node.
+ * A subset of the options of Node's `tls.connect`, with the same meanings. Other options that
+ * affect trust or encryption, such as `crl`, `ciphers` and `secureContext`, are rejected.
  */
 export interface TlsSettings {
   /**
-   * The certificate authorities to trust, instead of the default ones.
-   * @default those that Node trusts (`NODE_EXTRA_CA_CERTS` adds to them), and those of the system
+   * The CAs to trust instead of the defaults.
+   * @default Node's CAs, including `NODE_EXTRA_CA_CERTS`, and the system's
    */
   ca?: Pem | readonly Pem[]
 
   /**
-   * Whether to trust any authority in `ca`; `false` trusts only those that signed themselves, and those they vouch for.
-   * @default true; as in Node, false with a `pfx`
+   * Whether an intermediate certificate in `ca` counts as a trust anchor.
+   * @default true, or false with `pfx`
    */
   allowPartialTrustChain?: boolean
 
   /**
-   * The client certificate, together with its `key`, if the server asks for one.
+   * The client certificate. Requires `key`.
    * @default none
    */
   cert?: Pem | readonly Pem[]
@@ -346,7 +320,7 @@ export interface TlsSettings {
   key?: Pem | readonly (Pem | { pem: Pem; passphrase?: string })[]
 
   /**
-   * The client certificate and its key in one PKCS #12 file, instead of `cert` and `key`.
+   * A PKCS #12 bundle, instead of `cert` and `key`.
    * @default none
    */
   pfx?:
@@ -361,20 +335,19 @@ export interface TlsSettings {
   passphrase?: string
 
   /**
-   * The name the server's certificate must be for.
+   * The name that the server's certificate must match.
    * @default the host
    */
   servername?: string
 
   /**
-   * Says whether a trusted certificate is that of the host, instead of the rules for its names: an error if not.
-   * It gets the certificate as Node's `tls` describes it, and is called for each connection.
-   * @default Node's own
+   * Replaces the host name check on each connection. Return an error to reject the certificate.
+   * @default Node's check
    */
   checkServerIdentity?: (host: string, certificate: any) => Error | undefined
 
   /**
-   * `false` accepts any certificate: anybody between this process and Redis can then read and change everything.
+   * `false` accepts any certificate, which allows man-in-the-middle attacks.
    * @default true, unless `NODE_TLS_REJECT_UNAUTHORIZED` is `0`
    */
   rejectUnauthorized?: boolean
@@ -386,5 +359,5 @@ export interface TlsSettings {
   maxVersion?: 'TLSv1.2' | 'TLSv1.3'
 }
 
-/** PEM: the text, or a `Buffer` of it; not the name of a file. */
+/** PEM content as a string or `Buffer`, not a file name. */
 export type Pem = string | Uint8Array

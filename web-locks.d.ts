@@ -1,34 +1,26 @@
 import type * as index from './index'
 import type { Given } from './options'
 
-/** The Web Locks API, over all processes that share the Redis; the words are those of the W3C specification. */
+/** The W3C Web Locks API, across all processes that use the same Redis. */
 export interface WebLocks {
   /**
-   * Holds the lock of a name, and renews it, while `callback` runs and until the promise it returns is settled.
-   * Then releases the lock, hands it to the next waiter, and returns the callback's result.
+   * Acquires a lock, renews it while `callback` runs, and releases it when the callback's promise
+   * settles. Resolves with the callback's result. The callback receives a {@link WebLock}. A name
+   * refers to the same lock as in `acquire`.
    *
-   * All requests for a name are served in order, whatever their `mode`. With `ifAvailable` the callback gets
-   * `null` if the lock is not free or somebody is already waiting for it. A name is the same lock as for `acquire`,
-   * unless it has half of a surrogate pair, which only `request` and `query` keep, or U+10FFFD, by which they do.
+   * Rejects with:
    *
-   * If the program ends or the worker is terminated while the callback runs, the lock is released, after the program's
-   * listeners of `exit`. But it stays until its `ttl` is over if Redis has not heard of that in 100 ms, or if a signal ends the
-   * process: SIGKILL, or SIGTERM and SIGINT (Ctrl-C) where the program does not handle them.
-   * `process.once('SIGTERM', () => process.exit())` is enough.
-   *
-   * Errors: what the callback throws; the reason of `signal` if it is aborted before the lock is granted; an
-   * `AbortError` (a `DOMException`) as soon as the lock is stolen or lost, whatever the callback does then; a
-   * `TimeoutError` if the lock is still taken after `timeout`; a `NotSupportedError` for a name that starts with `-`
-   * or options that exclude each other; a `TypeError` or `RangeError` for a bad option; a {@link index.LockError}
-   * when Redis fails or cannot be reached. A failed release is not reported. It is retried as that of
-   * {@link index.LockDetails.release} is; after a lasting refusal (`NOPERM`, …) the lock stays until its `ttl` is over.
+   * - whatever the callback throws;
+   * - a `TimeoutError` if the lock is still busy after `timeout`;
+   * - an `AbortError` as soon as the lock is lost, even though the callback may still be running;
+   * - the reason of `signal`, if it aborts before the grant;
+   * - a {@link index.LockError} if Redis fails. A failed release is not reported.
    *
    * @example
    * ```js
-   * const total = await locks.request('report', async (lock) => {
-   *   lock.signal.addEventListener('abort', stop)
-   *   return makeReport({ token: lock.fencingToken })
-   * })
+   * const total = await locks.request('report', { timeout: 5000 }, (lock) =>
+   *   makeReport({ signal: lock.signal }),
+   * )
    * ```
    */
   request<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T>>
@@ -44,113 +36,102 @@ export interface WebLocks {
   ): Promise<Awaited<T>>
 
   /**
-   * Lists who holds and who waits for the locks with this manager's `keyPrefix`, in all processes; waiters in
-   * order. It is for people and tools, not for every request of a web server.
-   *
-   * The names are found first, with `SCAN`, so one that is first taken during the query may be missing. A query may
-   * overtake a request of this manager that Redis has not answered yet. It then lists that request as waiting, or not at
-   * all if it has `ifAvailable`. If its lock is stolen meanwhile, it may be listed so until it hears of that; and if it takes
-   * more than 100 ms to hear that it has the lock, both as holding and as waiting.
-   *
-   * Each name is read at one moment, except that its waiters beyond the first 500 are read later, when its holders may have
-   * changed. On a single server with a queue, so are up to 500 names together, if they have up to 500 waiters in all.
-   * Another program's key under the prefix may be listed as held.
-   *
-   * Errors: a {@link index.LockError} when Redis fails or cannot be reached. A `SCAN` that has taken longer than
-   * `connectTimeout` is not tried again.
-   *
-   * @example
-   * ```js
-   * const { held, pending } = await locks.query()
-   * console.log(held.length, 'held,', pending.length, 'waiting')
-   * ```
+   * Lists the holders and waiters of all locks under this manager's `keyPrefix`, across all
+   * processes. Resolves with `{ held, pending }`. It scans the database, so use it for diagnostics
+   * and keep it off hot paths.
    */
   query(): Promise<LockSnapshot>
 
-  /** The `clientId` of this manager's holders and waiters in `query`. With dozens of managers or threads, two may have the same. */
+  /** Identifies this manager's entries in `query()`. Not guaranteed to be unique. */
   readonly clientId: string
 }
 
-/** The options of one request. */
+/** Options of `request`. */
 export interface RequestOptions {
   /**
-   * `exclusive`: nobody else holds the lock. `shared`: any number of other `shared` requests may.
+   * `'shared'` admits any number of shared holders, but no exclusive one.
    * @default 'exclusive'
    */
   mode?: 'exclusive' | 'shared'
 
   /**
-   * How many may hold the lock at once, from 1 up; its `mode` is then `shared`. All callers must give the same
-   * number, or the request fails with `ERR_LOCK_PERMITS`. Excludes `mode` and `steal`. Needs a server with a queue.
+   * Makes the lock a semaphore for this many holders. All callers must pass the same number. Cannot
+   * be combined with `mode` or `steal`.
    * @default none
    */
   permits?: number
 
   /**
-   * Does not wait: the callback gets `null` if the lock is not available.
+   * Does not wait: the callback receives `null` if the lock is busy. Cannot be combined with
+   * `signal`.
    * @default false
    */
   ifAvailable?: boolean
 
   /**
-   * Takes the lock from its holders, ahead of all waiters. As `forceRelease` does, it deletes whatever has the lock's key.
+   * Revokes the lock, like `forceRelease`, and takes it ahead of all waiters. Cannot be combined
+   * with `signal`, `ifAvailable`, `permits` or shared mode.
    * @default false
    */
   steal?: boolean
 
   /**
-   * Aborts the request, unless the lock has already been granted.
+   * Cancels the wait. It has no effect once the callback has started.
    * @default none
    */
   signal?: index.Signal
 
   /**
-   * Who takes the lock: free text for people to read.
+   * A label for the holder, shown by `query` and the command line.
    * @default ''
    */
   owner?: string
 
-  /** How long the lock lives without renewal, in milliseconds; defaults to the manager's. */
+  /** Milliseconds until the lock expires if renewal stops. Defaults to the manager's `ttl`. */
   ttl?: number
 
-  /** As in {@link index.Options}. */
+  /** Milliseconds between attempts in polling mode. Defaults to the manager's `retryDelay`. */
   retryDelay?: number
 
   /**
-   * How long to wait, in milliseconds.
+   * Milliseconds to wait for a busy lock before rejecting with a `TimeoutError`.
    * @default Infinity
    */
   timeout?: number
 
-  /** As in {@link index.Options}. */
+  /** Milliseconds for which renewal keeps the lock at most. Defaults to the manager's `maxHold`. */
   maxHold?: number
 }
 
-/** The lock passed to the callback of a request. */
+/**
+ * The lock that a `request` callback receives. It has no `release()`: return from the callback
+ * instead.
+ */
 export interface WebLock {
+  /** The name of the lock. */
   readonly name: string
+  /** `exclusive` or `shared`. A semaphore permit counts as `shared`. */
   readonly mode: 'exclusive' | 'shared'
 
-  /** As that of {@link index.Lock}. */
+  /** As on {@link index.Lock}. */
   readonly fencingToken: number | undefined
 
-  /** As that of {@link index.Lock}. */
+  /** As on {@link index.Lock}. */
   readonly remaining: number
 
-  /** As that of {@link index.Lock}. */
+  /** As on {@link index.Lock}. */
   readonly state: index.Lock['state']
 
-  /** As that of {@link index.Lock}, but also aborts if anybody releases the lock while the callback runs. */
+  /**
+   * As on {@link index.Lock}, but also aborts if anyone releases the lock while the callback runs.
+   */
   readonly signal: index.LossSignal
 
-  /**
-   * As that of {@link index.Lock}. If the answer comes when the lock is lost, it is released for you; if none comes, Redis
-   * may keep it for the new time.
-   */
+  /** As on {@link index.Lock}. */
   extend(milliseconds: number): Promise<boolean>
 }
 
-/** What `query` returns. */
+/** The result of `query()`. */
 export interface LockSnapshot {
   held: HeldLock[]
   pending: PendingLock[]
@@ -158,33 +139,35 @@ export interface LockSnapshot {
 
 /** A holder or a waiter. */
 export interface LockInfo {
+  /** The name of the lock. */
   name: string
+  /** `exclusive` or `shared`. */
   mode: 'exclusive' | 'shared'
 
-  /** The {@link WebLocks.clientId} of the manager. */
+  /** The caller's `locks.clientId`. */
   clientId: string
 
-  /** The `owner` it gave; `(damaged)` if somebody else has overwritten what Redis knows of it. */
+  /** The `owner` option, or `(damaged)` if another program overwrote the entry. */
   owner: string
 
-  /** With `permits`, how many may hold the lock at once. */
+  /** The capacity of a semaphore. */
   permits?: number
 }
 
-/** A holder. */
+/** An entry of `held`. */
 export interface HeldLock extends LockInfo {
-  /** `undefined` if version 2 holds the lock, or there are no tokens. */
+  /** The holder's token, if it has one. */
   fencingToken?: number
 
-  /** The milliseconds until the lock ends unless it is renewed; `undefined` if never, or not known. */
+  /** Milliseconds until the holder's lock expires, if known. */
   remaining?: number
 }
 
-/** A waiter. */
+/** An entry of `pending`. */
 export interface PendingLock extends LockInfo {
-  /** Its place in the queue of the name, from 1. */
+  /** The waiter's queue position, from 1. */
   position: number
 
-  /** How long it has waited, in milliseconds. */
+  /** Milliseconds that the waiter has spent waiting. */
   age: number
 }

@@ -112,7 +112,7 @@ test('a user who may not queue learns what is missing, and so does one who may n
 })
 
 test('the rights that doctor names are those that are documented', () => {
-  const page = fs.readFileSync(path.join(__dirname, '../docs/deployments.md'), 'utf8')
+  const page = fs.readFileSync(path.join(__dirname, '../docs/connections.md'), 'utf8')
   const [, documented] = /```acl\nACL SETUSER locks (.*)\n```/.exec(page)
 
   const others = ['on', '>password', '~lock:*', 'resetchannels', '-@all']

@@ -4,24 +4,30 @@ const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const path = require('node:path')
 const { describe, test } = require('node:test')
+const { generatedParts } = require('../bench/report/pages.js')
+const { readRuns } = require('../bench/report/runs.js')
+const distLock = require('..')
 const { anchors } = require('../scripts/anchor.js')
 const { apiPage } = require('../scripts/api.js')
 const { ROOT, read, testExamples } = require('./support/pages.js')
 
-const GUIDES = ['docs/guide.md', 'docs/upgrading.md']
 const PAGES = [
   ...fs.readdirSync(ROOT).filter((name) => name.endsWith('.md')),
   ...fs.readdirSync(path.join(ROOT, 'docs')).map((name) => `docs/${name}`),
 ].sort()
 
-for (const page of GUIDES) testExamples(page)
+// readme.test.js runs the README's examples, and installed/types.test.js compiles those of the API page.
+for (const page of PAGES) {
+  const isGuide = page.startsWith('docs/') && page !== 'docs/api.md'
+  if (isGuide && read(page).includes('```js')) testExamples(page)
+}
 
-test('docs/api.md is what `npm run docs` makes of the declarations', async () => {
+test('docs/api.md matches the declarations', async () => {
   const isCurrent = read('docs/api.md') === (await apiPage())
-  assert.ok(isCurrent, 'the declarations have changed: `npm run docs`')
+  assert.ok(isCurrent, 'the declarations have changed: run `npm run docs`')
 })
 
-describe('every link leads to a file that is there, and to a heading in it', () => {
+describe('every link points to an existing file and heading', () => {
   for (const page of PAGES) {
     test(page, () =>
       assert.deepEqual(
@@ -32,33 +38,53 @@ describe('every link leads to a file that is there, and to a heading in it', () 
   }
 })
 
-test('each entry of the contents of docs/api.md leads to a heading of its own', () => {
-  const [contents] = read('docs/api.md').split('\n## ')
-  const targets = [...contents.matchAll(/\]\((#[^)]+)\)/g)].map(([, target]) => target)
+test('docs/api.md has a section for every member of a manager', () => {
+  const page = read('docs/api.md')
 
-  assert.deepEqual(targets, [...new Set(targets)])
+  for (const name of Object.keys(distLock('memory:'))) {
+    assert.match(page, new RegExp(`^## locks\\.${name}(\\(\\))?$`, 'm'))
+  }
 })
 
-test('every test that docs/promises.md names is there', () => {
-  const named = [...read('docs/promises.md').matchAll(/^- \[(.+)\]\(\.\.\/(.+)\)$/gm)]
-  assert.ok(named.length > 30)
+test('docs/errors.md lists every error code and every warning code', () => {
+  const errors = read('errors.d.ts').match(/ERR_LOCK_[A-Z_]+/g)
+  const warnings = ['lib', 'src']
+    .flatMap((folder) => sourcesIn(folder))
+    .filter((file) => !file.startsWith(path.join('lib', 'cli')))
+    .flatMap((file) => read(file).match(/(?<=['"])DIST_LOCK_[A-Z_]+(?=['"])/g) ?? [])
+  const documented = read('docs/errors.md').match(/(?<=^\| `)(ERR|DIST)_LOCK_[A-Z_]+/gm)
 
-  const missing = named.filter(([, name, file]) => !testsOf(file).includes(plain(name)))
+  assert.ok(warnings.length > 0)
   assert.deepEqual(
-    missing.map(([line]) => line),
+    [...errors, ...warnings].filter((code) => !documented.includes(code)),
     [],
   )
 })
 
-test('dist-lock has the reasons for a lost lock that docs/guide.md explains', () => {
-  const quoted = [...read('docs/guide.md').matchAll(/`the lock is lost: (.+?)`/g)]
-  assert.equal(quoted.length, 2)
+test('every guarantee links to a test', () => {
+  const guarantees = read('docs/guarantees.md')
+    .split(/^\d+\. /m)
+    .slice(1)
 
-  const code = read('lib/errors.js')
-  for (const [, reason] of quoted) assert.ok(code.includes(`'${reason}'`), reason)
+  assert.ok(guarantees.length >= 15)
+  for (const text of guarantees) assert.match(text, /Tests: \[.+?\]\(\.\.\/(tests|__test__)\//)
 })
 
-/** The targets of the links of a page that lead to files of ours. */
+test('the benchmark figures match bench/results/latest.json', () => {
+  for (const [page, paragraphs] of Object.entries(generatedParts(readRuns()))) {
+    const isCurrent = read(page).includes(paragraphs.join('\n\n'))
+    assert.ok(isCurrent, `${page} is out of date: run \`node bench/index.js --report\``)
+  }
+})
+
+function sourcesIn(folder) {
+  return fs.readdirSync(path.join(ROOT, folder), { withFileTypes: true }).flatMap((entry) => {
+    const file = path.join(folder, entry.name)
+    return entry.isDirectory() ? sourcesIn(file) : [file]
+  })
+}
+
+/** The targets of a page's links within the repository. */
 function links(page) {
   const text = read(page).replaceAll(/```.*?```|`[^`\n]*`/gs, '``')
   const targets = [...text.matchAll(/\]\(([^)\s]+)\)/g)].map(([, target]) => target)
@@ -77,19 +103,4 @@ function anchorsOf(page) {
   return anchors(
     [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading]) => heading.replaceAll('\\', '')),
   )
-}
-
-/** The names of the tests of a file as sentences, whatever the language. */
-function testsOf(file) {
-  const text = read(file)
-  const rust = [...text.matchAll(/\bfn (\w+)\(/g)].map(([, name]) => name.replaceAll('_', ' '))
-  const javascript = [...text.matchAll(/\btest\(\s*(['`])(.+?)\1,/gs)].map(([, , name]) =>
-    plain(name),
-  )
-  return [...rust, ...javascript]
-}
-
-/** A name without what is written differently in a page. */
-function plain(name) {
-  return name.replaceAll(/[`\\]/g, '').replaceAll(/\$\{[^}]*\}/g, '…')
 }

@@ -1,6 +1,6 @@
 'use strict'
 
-// What the guide says of fencing tokens, run: with the token a late write is refused, without it an update is
+// Runs the SQL of docs/recipes.md: with the token a late write is refused, without it an update is
 // lost.
 
 const assert = require('node:assert/strict')
@@ -17,7 +17,7 @@ const ROOT = join(__dirname, '..')
 
 const redis = sharedRedis()
 
-const page = readFileSync(join(ROOT, 'docs/guide.md'), 'utf8')
+const page = readFileSync(join(ROOT, 'docs/recipes.md'), 'utf8')
 const [addColumn, reads, writes] = [...page.matchAll(/```sql\n(.*?)\n```/gs)].map(
   ([, code]) => code,
 )
@@ -51,7 +51,7 @@ async function addTwice(reading) {
   return accepted
 }
 
-test('the statements in the guide refuse the write of a holder that was paused', async () => {
+test('the statements in the recipe refuse the write of a holder that was paused', async () => {
   assert.deepEqual(await addTwice(reads), { paused: false, other: true })
 })
 
@@ -81,6 +81,6 @@ test('examples/fencing.js loses an update without the token and none with it', a
 
   assert.deepEqual(stdout.trim().split('\n'), [
     'without the token: 1 + 1 = 1, an update was lost',
-    'with the token:    1 + 1 = 2, the late write was refused',
+    'with the token:    1 + 1 = 2, the stale write was rejected',
   ])
 })

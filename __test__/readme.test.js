@@ -8,6 +8,7 @@ const path = require('node:path')
 const { after, before, test } = require('node:test')
 const ts = require('typescript')
 const { ROOT, read, testExamples } = require('./support/pages.js')
+const { startRedis } = require('./support/redis.js')
 
 testExamples('README.md')
 
@@ -49,6 +50,17 @@ test('the first example is TypeScript, too', () => {
     [],
   )
   assert.deepEqual(run(path.join(folder, 'typed.mjs')), printed)
+})
+
+test('the callback example also runs on version 2', async (t) => {
+  const { url } = await startRedis(t)
+  const [, example] = page.match(/## Upgrading from version 2.*?```js\n(.*?)```/s)
+  const code = example
+    .replace("'dist-lock'", JSON.stringify(require.resolve('dist-lock-2')))
+    .replace("'ioredis'", JSON.stringify(require.resolve('ioredis-5')))
+    .replace('redis://localhost:6379', url)
+
+  assert.deepEqual(run(save('version-2.cjs', code)), ['worker 7'])
 })
 
 function save(name, code) {

@@ -1,6 +1,6 @@
 'use strict'
 
-// docs/deployments.md, "Users with few rights": the lines there are sufficient, and minimal.
+// docs/connections.md, "ACL": the lines there are sufficient, and minimal.
 
 const assert = require('node:assert/strict')
 const fs = require('node:fs')
@@ -15,7 +15,7 @@ const read = (file) => fs.readFileSync(path.join(root, file), 'utf8')
 
 /** The rules of the lines, in the order of the page. */
 const [WITH_QUEUE, WITHOUT, IN_SELECTOR] = [
-  ...read('docs/deployments.md').matchAll(/```acl\nACL SETUSER locks (.*)\n```/g),
+  ...read('docs/connections.md').matchAll(/```acl\nACL SETUSER locks (.*)\n```/g),
 ].map(([, rules]) => rules.split(' '))
 
 const commandsOf = (rules) =>

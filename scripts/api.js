@@ -1,274 +1,226 @@
 'use strict'
 
-// `npm run docs`: writes docs/api.md from the declarations, which are the manual. A test fails if the page
-// does not match them.
+// `npm run docs`: generates docs/api.md from the comments in the .d.ts files. This file only decides the
+// order and the layout. A test fails if the page is out of date.
 
 const fs = require('node:fs')
 const path = require('node:path')
 const prettier = require('prettier')
 const ts = require('typescript')
-const { anchors } = require('./anchor.js')
 
 const ROOT = path.join(__dirname, '..')
 const PAGE = path.join(ROOT, 'docs', 'api.md')
+const FILES = ['index', 'lock', 'options', 'web-locks', 'source', 'diagnostics']
 
-const CHAPTERS = {
-  'index.d.ts': 'Managers',
-  'lock.d.ts': 'Acquired locks',
-  'options.d.ts': 'What can be set',
-  'errors.d.ts': 'Errors',
-  'web-locks.d.ts': 'The Web Locks API',
-  'source.d.ts': 'Sources',
-  'diagnostics.d.ts': 'Statistics and diagnostics',
+/** Where `{@link Name}` points. */
+const LINKS = {
+  Lock: '#lock',
+  Locks: '#locks',
+  WebLock: '#weblock',
+  Settings: '#settings',
+  TlsSettings: '#tls-settings',
+  LockError: 'errors.md',
+  LockLostError: 'errors.md',
 }
 
-/** Interfaces whose members get a section each, with the prefix of their names there. Others get a table. */
-const SECTIONED = {
-  DistLock: 'locks',
-  WebLocks: 'locks',
-  Lock: 'lock',
-  Locks: 'both',
-  LockDetails: 'lock',
-  Options: 'Options',
-  AcquireOptions: 'AcquireOptions',
-  RequestOptions: 'RequestOptions',
-  CloseOptions: 'CloseOptions',
-}
+/** These are listed first. The others follow in the order of their declarations. */
+const COMMON_OPTIONS = ['ttl', 'timeout', 'ifAvailable', 'signal', 'autoExtend', 'maxHold', 'owner']
+const COMMON_PROPERTIES = ['state', 'remaining', 'signal', 'fencingToken', 'resource', 'key', 'id']
 
-const INTRODUCTION = `# API
+/** The values of the "Set on" column, with the interface that each stands for. */
+const OPTION_SCOPES = { manager: 'Options', acquire: 'TogetherOptions', request: 'RequestOptions' }
 
-<!-- Written by \`npm run docs\` from the declarations; change those. -->
+const SETTINGS = ['HostSettings', 'SocketSettings', 'SentinelSettings', 'ClusterSettings']
+const MESSAGES = ['Grant', 'Release', 'Extend', 'Lost', 'Connection'].map(
+  (kind) => `${kind}Message`,
+)
 
-Every call, option and error. The text is that of the declarations, which an editor shows as you type:
-${Object.keys(CHAPTERS)
-  .map((file) => `[${file}](../${file})`)
-  .join(', ')}. How to put them to use is in the [guide](guide.md).`
-
-/** The page as the declarations define it. */
-async function apiPage() {
-  const chapters = Object.entries(CHAPTERS).map(([file, title]) => readChapter(file, title))
-  giveAnchors(chapters)
-  const links = linksTo(chapters)
-  const page = [INTRODUCTION, contents(chapters), ...chapters.map((chapter) => write(chapter))]
-  const text = resolve(page.join('\n\n'), links)
-  return prettier.format(text, { parser: 'markdown', ...(await prettier.resolveConfig(PAGE)) })
-}
-
-/** Gives everything that has a heading its `anchor`, in the order of the page. */
-function giveAnchors(chapters) {
-  const parts = chapters.flatMap((chapter) => [
-    chapter,
-    ...chapter.entries.flatMap((entry) =>
-      isSectioned(entry.name) ? [entry, ...entry.members] : entry,
-    ),
-  ])
-  const all = anchors(parts.map(({ title, heading }) => title ?? heading))
-  parts.forEach((part, at) => (part.anchor = all[at]))
-}
-
-/** What a file declares, in the same order. A type that only renames another is described in that one's file. */
-function readChapter(file, title) {
-  const text = fs.readFileSync(path.join(ROOT, file), 'utf8')
-  const { statements } = ts.createSourceFile(file, text, ts.ScriptTarget.Latest, true)
-  const isModule = (node) => ts.isModuleDeclaration(node)
-  const all = statements.flatMap((node) => (isModule(node) ? node.body.statements : [node]))
-  const described = all.filter((node) => isDescribed(node))
-  const [about] = (described[0].jsDoc ?? []).slice(0, -1)
-  return {
-    title,
-    about: about && textOf(about).text,
-    entries: described.map((node) => readEntry(node)),
-  }
-}
-
-function isDescribed(node) {
-  if (ts.isVariableStatement(node)) return true
-  if (ts.isInterfaceDeclaration(node)) return !/ extends \w+\.\w+ \{\}$/.test(node.getText())
-  if (!ts.isTypeAliasDeclaration(node) || ts.isMappedTypeNode(node.type)) return false
-  return !/^\w+\.\w+$/.test(node.type.getText())
-}
-
-function readEntry(node) {
-  if (ts.isVariableStatement(node)) {
-    const [{ name }] = node.declarationList.declarations
-    const heading = `${name.text}(source, options?)`
-    return { name: name.text, heading, ...docOf(node), members: [] }
-  }
-  const name = node.name.text
-  const entry = { name, heading: name, ...docOf(node), members: [] }
-  if (ts.isTypeAliasDeclaration(node)) return { ...entry, signature: declared(node) }
-
-  const members = node.members.filter((member) => member.type?.getText() !== 'undefined')
-  const parents = (node.heritageClauses ?? []).flatMap(({ types }) => types)
-  const isPlain = members.every((member) => !member.jsDoc)
-  return {
-    ...entry,
-    parents: parents.map((type) => unqualified(type.getText()).replaceAll(/\s+/g, '')),
-    signature: isPlain && members.length > 0 ? declared(node) : undefined,
-    members: isPlain ? [] : readMembers(name, members),
-  }
-}
-
-/** The members of an interface. Overloads are one member, which lists those with their own comment as `others`. */
-function readMembers(owner, nodes) {
-  const members = new Map()
-  for (const node of nodes) {
-    const name = node.name?.getText() ?? (ts.isCallSignatureDeclaration(node) ? '()' : 'new')
-    const known = members.get(name)
-    if (!known) members.set(name, readMember(owner, name, node))
-    else if (node.jsDoc) known.others.push({ signature: declared(node), ...docOf(node) })
-    else (known.others.at(-1) ?? known).signature += `\n${declared(node)}`
-  }
-  // A member without a comment of its own is described in the parent.
-  return [...members.values()].filter(({ text }) => text !== '' || !isSectioned(owner))
-}
-
-function readMember(owner, name, node) {
-  const prefix = SECTIONED[owner]
-  const isMethod = !ts.isPropertySignature(node)
-  const full = name.startsWith('[') ? `${prefix}${name}` : `${prefix}.${name}`
-  return {
-    name,
-    isMethod,
-    heading: isMethod ? `${full}()` : full,
-    isOptional: Boolean(node.questionToken),
-    type: node.type && declared(node.type),
-    signature: declared(node),
-    ...docOf(node),
-    others: [],
-  }
-}
-
-/** The text of a declaration, without `export`, the names of modules, what is for compilers only, and its indentation. */
-function declared(node) {
-  const text = unqualified(node.getText().replace(/^export /, ''))
-  const indent = /\n( *)[^\n]*$/.exec(text)?.[1] ?? ''
-  return text.replaceAll(`\n${indent}`, '\n')
-}
-
-function unqualified(text) {
-  return text.replaceAll(/\b[a-z]+\.(?=[A-Z])/g, '').replaceAll(/\bGiven<(.+?)>/g, '$1')
-}
-
-function docOf(node) {
-  return node.jsDoc ? textOf(node.jsDoc.at(-1)) : { text: '', examples: [] }
-}
-
-/** Splits a comment into its text, its examples and its default. */
-function textOf(comment) {
-  const lines = comment
-    .getText()
-    .replace(/^\/\*\* ?/, '')
-    .replace(/\*\/$/, '')
-    .split('\n')
-    .map((line) => line.replace(/^\s*\* ?/, ''))
-  const [text, ...tags] = lines.join('\n').split(/^@(?=example|default)/m)
-  const of = (tag) =>
-    tags.filter((other) => other.startsWith(tag)).map((other) => other.slice(tag.length).trim())
-  return { text: text.trim(), examples: of('example'), value: of('default')[0] }
-}
-
-function contents(chapters) {
-  return chapters
-    .map(({ title, anchor, entries }) => {
-      const lines = entries.map(({ name, heading, anchor, members }) => {
-        const inside = isSectioned(name)
-          ? members.map((member) => `[${escapeName(member.name)}](#${member.anchor})`)
-          : []
-        return `- ${[`[${heading}](#${anchor})`, inside.join(', ')].filter(Boolean).join(': ')}`
-      })
-      return `**[${title}](#${anchor})**\n\n${lines.join('\n')}`
-    })
-    .join('\n\n')
-}
-
-function isSectioned(name) {
-  return name in SECTIONED
-}
-
-function escapeName(name) {
-  return name.replaceAll(/[[\]]/g, '\\$&')
-}
-
-function write({ title, about, entries }) {
-  return [`## ${title}`, about, ...entries.map((entry) => writeEntry(entry))]
-    .filter(Boolean)
-    .join('\n\n')
-}
-
-function writeEntry({ name, heading, parents = [], signature, text, examples, members }) {
-  const inherited = signature ? [] : parents.filter((parent) => parent !== 'Error')
-  return [
-    `### ${heading}`,
-    signature && code(signature),
-    text,
-    ...inherited.map((parent) => has(parent)),
-    ...examples,
-    ...(isSectioned(name) ? members.map(writeMember) : [table(members)]),
+/** The sections of the page, most used first, as `[heading, ...paragraphs]`. */
+function outline(api) {
+  const method = (name, ...more) => [
+    `locks.${name}()`,
+    describeMethod('locks', api.member('DistLock', name)),
+    ...more,
   ]
-    .filter(Boolean)
-    .join('\n\n')
+  const type = (name, members = api.members(name)) => [name, api.text(name), list(members)]
+  const isProperty = ({ name }) => name !== 'release' && name !== 'extend'
+  const lockMethod = (name) => [`lock.${name}()`, describeMethod('lock', api.member('Lock', name))]
+  return [
+    ['distLock()', code('distLock(source: Source, options?: Options): DistLock'), api.factory()],
+    method('request'),
+    method('acquire'),
+    [
+      'Options',
+      'Durations are in milliseconds. Options of a call override those of the manager. An unknown option is a `TypeError` on a call and a warning on the manager.',
+      optionsTable(api),
+    ],
+    type('Lock', sorted(api.members('Lock').filter(isProperty), COMMON_PROPERTIES)),
+    lockMethod('release'),
+    lockMethod('extend'),
+    type('WebLock'),
+    type('Locks', api.ownMembers('Locks')),
+    method('close'),
+    method('releaseLock'),
+    method('extendLock'),
+    method('getAcquiredLock'),
+    method('forceRelease'),
+    method('query', list(api.members('LockInfo', 'HeldLock', 'PendingLock'))),
+    ['locks.clientId', api.member('DistLock', 'clientId').text],
+    method('info', list(api.members('Info'))),
+    method(
+      'stats',
+      list(api.members('Stats')),
+      '`wait` and `hold` are histograms in milliseconds:',
+      list(api.members('Histogram')),
+    ),
+    ['Settings', api.text('Settings'), list(api.members(...SETTINGS))],
+    ['TLS settings', api.text('TlsSettings'), `Supported: ${names(api.members('TlsSettings'))}.`],
+    [
+      'Diagnostics channels',
+      'Subscribe with `node:diagnostics_channel`. Messages never contain a lock `id`; identify a lock by `key` and `fencingToken`. [diagnostics.d.ts](../diagnostics.d.ts) describes each field.',
+      [...MESSAGES, 'AcquireContext']
+        .map(
+          (name) =>
+            `- \`${name}\`: ${oneLine(api.text(name))} Fields: ${names(api.members(name))}.`,
+        )
+        .join('\n'),
+    ],
+  ]
 }
 
-function writeMember({ heading, others, ...member }) {
-  return [`#### ${escapeName(heading)}`, ...[member, ...others].map(writeForm)].join('\n\n')
+/** The page that the declarations currently define. */
+async function apiPage() {
+  const api = readDeclarations()
+  const acceptsCallback = ({ overloads }) => overloads.some(({ isCallback }) => isCallback)
+  const withCallbacks = [...api.members('DistLock'), ...api.members('Lock')].filter(acceptsCallback)
+  const page = [
+    '# API',
+    '<!-- Generated by `npm run docs` from the .d.ts files. Edit those instead. -->',
+    `Below, \`locks\` is a manager. These methods accept a Node-style callback as their last argument instead of returning a promise: ${names(withCallbacks)}. Failures are listed under [Errors](errors.md).`,
+    ...outline(api).flatMap(([heading, ...paragraphs]) => [`## ${heading}`, ...paragraphs]),
+  ].join('\n\n')
+  const options = { parser: 'markdown', ...(await prettier.resolveConfig(PAGE)) }
+  return prettier.format(resolveLinks(page), options)
 }
 
-function writeForm({ signature, text, value, examples }) {
-  return [code(signature), text, value && `Default: ${inWords(value)}`, ...examples]
-    .filter(Boolean)
-    .join('\n\n')
+/** Parses the .d.ts files and returns functions to look up their comments and members. */
+function readDeclarations() {
+  const files = FILES.map((name) => path.join(ROOT, `${name}.d.ts`))
+  const program = ts.createProgram(files, { types: [], lib: ['lib.es2022.d.ts'] })
+  const checker = program.getTypeChecker()
+  const statements = files
+    .flatMap((file) => program.getSourceFile(file).statements)
+    .flatMap((node) => (ts.isModuleDeclaration(node) ? node.body.statements : [node]))
+  // index.d.ts comes first and re-exports most types, so the last declaration is the original.
+  const find = (name) => statements.findLast((node) => node.name?.text === name)
+
+  /** The documented members of these types, inherited ones included. The first of each name wins. */
+  function members(...types) {
+    const all = types
+      .flatMap((name) => checker.getTypeAtLocation(find(name)).getProperties())
+      .map(({ declarations }) => readMember(declarations))
+      .filter(({ text, value }) => text || value)
+    return all.filter(({ name }, at) => all.findIndex((other) => other.name === name) === at)
+  }
+
+  return {
+    members,
+    member: (type, name) => members(type).find((member) => member.name === name),
+    ownMembers: (type) => members(type).filter(({ parent }) => parent === type),
+    text: (name) => readComment(find(name)).text,
+    factory: () => withExamples(readComment(statements.find(ts.isVariableStatement))),
+  }
 }
 
-function table(members) {
-  if (members.length === 0) return ''
-  const rows = members.map(({ name, isMethod, isOptional, type, signature, text, value }) => {
-    const what = isMethod ? signature : type
-    const told = [text, value && `Default: ${inWords(value)}.`].filter(Boolean).join(' ')
-    return `| \`${name}${isOptional ? '?' : ''}\` | ${inCell(`\`${what}\``)} | ${inCell(told)} |`
-  })
-  return ['| | | |', '| - | - | - |', ...rows].join('\n')
+/** @param {ts.Declaration[]} declarations   of a property, or the overloads of a method */
+function readMember(declarations) {
+  const [first] = declarations
+  return {
+    name: first.name.getText(),
+    parent: first.parent.name.text,
+    isMethod: ts.isMethodSignature(first),
+    ...readComment(first),
+    overloads: declarations.filter(ts.isMethodSignature).map((node) => ({
+      signature: oneLine(node.getText())
+        .replaceAll(/\b[a-z]+\.(?=[A-Z])/g, '')
+        .replaceAll(/\bGiven<(.+?)>/g, '$1'),
+      isCallback: node.type.kind === ts.SyntaxKind.VoidKeyword,
+      ...readComment(node),
+    })),
+  }
 }
 
-/** A default is a value, or a phrase that describes it. */
-function inWords(value) {
-  return value.startsWith('none') || value.includes(' ') ? value : `\`${value}\``
+/** Splits a doc comment into its text, its `@example`s and its `@default` value. */
+function readComment(node) {
+  const comment = (node.jsDoc?.at(-1).getText() ?? '')
+    .replaceAll(/^\/\*\* ?|\*\/$/g, '')
+    .replaceAll(/^ *\* ?/gm, '')
+  const [text, ...tags] = comment.split(/^@(?=example|default)/m)
+  const valuesOf = (tag) =>
+    tags.filter((other) => other.startsWith(tag)).map((other) => other.slice(tag.length).trim())
+  return { text: text.trim(), examples: valuesOf('example'), value: valuesOf('default')[0] }
 }
 
-/** Says what an interface inherits. */
-function has(parent) {
-  const [, name, some] = /^Pick<(\w+),(.*)>$/.exec(parent) ?? []
-  if (!name) return `Has all that {@link ${parent}} has.`
-  const names = some.match(/\w+/g).map((member) => `\`${member}\``)
-  return `Has of {@link ${name}}: ${names.join(', ')}.`
+function describeMethod(receiver, { overloads }) {
+  const signatures = overloads
+    .filter(({ isCallback }) => !isCallback)
+    .map(({ signature }) => `${receiver}.${signature}`)
+  return [code(signatures.join('\n')), ...overloads.map(withExamples)].filter(Boolean).join('\n\n')
 }
 
-function inCell(text) {
-  return text.replaceAll(/\s*\n\s*/g, ' ').replaceAll('|', '\\|')
+function withExamples({ text, examples }) {
+  return [text, ...examples].join('\n\n')
 }
 
+function optionsTable(api) {
+  const scopes = Object.entries(OPTION_SCOPES)
+  const options = api.members('TogetherOptions', 'RequestOptions', 'Options')
+  const rows = sorted(options, COMMON_OPTIONS).map(({ name, value, text }) => [
+    `\`${name}\``,
+    value === 'none' ? value : `\`${value}\``,
+    scopes.flatMap(([scope, type]) => (api.member(type, name) ? scope : [])).join(', '),
+    oneLine(text),
+  ])
+  return [['Option', 'Default', 'Set on', 'Description'], Array(4).fill('-'), ...rows]
+    .map((cells) => `| ${cells.join(' | ')} |`)
+    .join('\n')
+}
+
+/** Moves the members named in `first` to the front. */
+function sorted(members, first) {
+  const rank = ({ name }) => (first.includes(name) ? first.indexOf(name) : first.length)
+  return [...members].sort((one, other) => rank(one) - rank(other))
+}
+
+function list(members) {
+  return members
+    .map(({ name, isMethod, text, value }) => {
+      const fallback = value && value !== 'none' ? ` Default: \`${value}\`.` : ''
+      return `- \`${name}${isMethod ? '()' : ''}\`: ${oneLine(text)}${fallback}`
+    })
+    .join('\n')
+}
+
+function names(members) {
+  return members.map(({ name }) => `\`${name}\``).join(', ')
+}
+
+function oneLine(text) {
+  return text
+    .replaceAll(/\(\n\s*/g, '(')
+    .replaceAll(/,\n\s*\)/g, ')')
+    .replaceAll(/\s*\n\s*/g, ' ')
+}
+
+/** A fenced block of signatures. */
 function code(text) {
   return `\`\`\`ts\n${text}\n\`\`\``
 }
 
-/** The anchors of all names, and of members as `Interface.member`. */
-function linksTo(chapters) {
-  const links = new Map()
-  for (const { name, anchor, members } of chapters.flatMap(({ entries }) => entries)) {
-    links.set(name, anchor)
-    for (const member of isSectioned(name) ? members : []) {
-      links.set(`${name}.${member.name}`, member.anchor)
-    }
-  }
-  return links
-}
-
-/** Turns `{@link Lock}` into a link; a name that is not described is an error. */
-function resolve(text, links) {
-  return text.replaceAll(/\{@link (?:\w+\.)??((?:\w+\.)?\w+)\}/g, (found, name) => {
-    const known = [name, name.replace(/^\w+\./, '')].find((other) => links.has(other))
-    if (!known) throw new Error(`docs/api.md does not describe ${found}`)
-    return `[\`${known}\`](#${links.get(known)})`
+function resolveLinks(text) {
+  return text.replaceAll(/\{@link (?:index\.)?(\w+)\}/g, (found, name) => {
+    if (!LINKS[name]) throw new Error(`docs/api.md has no target for ${found}; add one to LINKS`)
+    return `[\`${name}\`](${LINKS[name]})`
   })
 }
 

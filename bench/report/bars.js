@@ -1,87 +1,87 @@
 'use strict'
 
-const { OURS, UPGRADED, ORIGINAL, FLOORS, BARE } = require('../contenders/index.js')
+const { format } = require('./libraries.js')
 const { MARGIN, HEADER, card, text, line, round } = require('./svg.js')
 
 const WIDTH = 880
-const NAMES = 250
-const ROW = 25
-const BAR = 13
-/** Between two columns. */
-const GAP = 20
-/** Room for the label beside the longest bar. */
-const LABEL = 104
+const LABEL_WIDTH = 230
+const ROW_HEIGHT = 25
+const BAR_HEIGHT = 13
+const PANEL_GAP = 20
+/** Space for the figure next to the longest bar. */
+const FIGURE_WIDTH = 70
+
+const LEGEND = { ours: 'dist-lock 3', original: 'dist-lock 2', other: 'Other libraries' }
+const LEGEND_SPACING = 130
 
 /**
- * Draws a row for each contender and a column of bars for each panel, with the names only once.
+ * Draws a bar chart with one row per library and one column per panel.
  *
- * @param {{ title: string, subtitle: string }} words
- * @param {Panel[]} panels
+ * @param {{ title: string, subtitle: string }} heading
+ * @param {Panel[]} panels   the first one determines the order of the rows
  *
  * @typedef {object} Panel
  * @property {string} title
  * @property {string} note   which direction is better
- * @property {Bar[]} bars
- *
- * @typedef {object} Bar
- * @property {string} contender
- * @property {string} name
- * @property {import('../summary.js').Spread} value
- * @property {string} label
- * @property {string} [ratio]   relative to the original
+ * @property {string} unit   appended to each figure
+ * @property {import('./libraries.js').Result[]} results
  */
-function drawBars(words, panels) {
-  const names = inOrder(panels)
-  const width = (WIDTH - 2 * MARGIN - NAMES - GAP * (panels.length - 1)) / panels.length
+function drawBars(heading, panels) {
+  const all = panels.flatMap(({ results }) => results)
+  const rows = [...new Map(all.map((result) => [result.contender, result])).values()]
+  const width = (WIDTH - 2 * MARGIN - LABEL_WIDTH - PANEL_GAP * (panels.length - 1)) / panels.length
   const top = HEADER + 44
-  const height = top + names.length * ROW + MARGIN - 6
-  const rows = names.map(({ contender, name }, index) => {
-    const kind = contender === OURS ? 'strong' : ''
-    return text(MARGIN, top + index * ROW + BAR - 2, name, kind)
-  })
-  const columns = panels.flatMap((panel, index) => {
-    const x = MARGIN + NAMES + index * (width + GAP)
-    const most = Math.max(...panel.bars.map(({ value }) => value.high))
-    const scale = (width - LABEL) / most
+  const bottom = top + rows.length * ROW_HEIGHT
+  const yOf = ({ contender }) =>
+    top + rows.findIndex((row) => row.contender === contender) * ROW_HEIGHT
+
+  const labels = rows.map((row) => caption(MARGIN, yOf(row), row.label, row.kind))
+  const columns = panels.flatMap(({ title, note, unit, results }, index) => {
+    const x = MARGIN + LABEL_WIDTH + index * (width + PANEL_GAP)
+    const scale = (width - FIGURE_WIDTH) / Math.max(...results.map(({ value }) => value.high))
     return [
-      text(x, HEADER + 4, panel.title, 'head'),
-      text(x, HEADER + 20, panel.note, 'muted'),
-      line(x, top - 6, x, top + names.length * ROW - 8, 'line'),
-      ...panel.bars.flatMap((bar) => {
-        const row = names.findIndex(({ contender }) => contender === bar.contender)
-        return drawBar(bar, x, top + row * ROW, scale)
-      }),
+      text(x, HEADER + 8, title, 'head'),
+      text(x, HEADER + 24, note, 'muted'),
+      line(x, top - 6, x, bottom - 6, 'line'),
+      ...results.flatMap((result) => drawBar(result, unit, x, yOf(result), scale)),
     ]
   })
-  return card({ ...words, width: WIDTH, height }, [...rows, ...columns])
+  const content = [...labels, ...columns, ...drawLegend(bottom + 14)]
+  return card({ ...heading, width: WIDTH, height: bottom + 28 + MARGIN }, content)
 }
 
-function drawBar({ contender, value, label, ratio }, x, y, scale) {
+function drawBar({ kind, value }, unit, x, y, scale) {
   const length = Math.max(1.5, value.median * scale)
   const end = x + Math.max(length, value.high * scale)
-  const middle = y + BAR / 2
   return [
-    `<rect class="${kindOf(contender)}" x="${round(x)}" y="${round(y)}" width="${round(length)}"` +
-      ` height="${BAR}" rx="2"/>`,
-    line(x + value.low * scale, middle, x + value.high * scale, middle, 'noise'),
-    text(end + 6, y + BAR - 2, label, contender === OURS ? 'strong' : '', ratio),
+    bar(x, y, length, kind),
+    whisker(x + value.low * scale, x + value.high * scale, y),
+    caption(end + 6, y, format(value.median) + unit, kind),
   ]
 }
 
-function kindOf(contender) {
-  if ([OURS, UPGRADED].includes(contender)) return 'ours'
-  if (contender === ORIGINAL) return 'original'
-  return [...FLOORS, BARE].includes(contender) ? 'floor' : 'other'
+function drawLegend(y) {
+  const swatches = Object.entries(LEGEND).flatMap(([kind, label], index) => {
+    const x = MARGIN + index * LEGEND_SPACING
+    return [bar(x, y, BAR_HEIGHT, kind), caption(x + BAR_HEIGHT + 6, y, label)]
+  })
+  const x = MARGIN + Object.keys(LEGEND).length * LEGEND_SPACING + 20
+  const explanation = 'Interquartile range of the rounds; bars show the median'
+  return [...swatches, whisker(x, x + 24, y), caption(x + 30, y, explanation)]
 }
 
-/** Sorted by the last panel, best first. */
-function inOrder(panels) {
-  const { bars, isBetter } = panels.at(-1)
-  const sign = isBetter === 'less' ? 1 : -1
-  const sorted = [...bars].sort((one, other) => sign * (one.value.median - other.value.median))
-  const rest = panels.flatMap((panel) => panel.bars)
-  const known = new Map([...sorted, ...rest].map((bar) => [bar.contender, bar.name]))
-  return [...known].map(([contender, name]) => ({ contender, name }))
+function bar(x, y, length, kind) {
+  const size = `width="${round(length)}" height="${BAR_HEIGHT}"`
+  return `<rect class="${kind}" x="${round(x)}" y="${round(y)}" ${size} rx="2"/>`
+}
+
+function whisker(from, to, y) {
+  return line(from, y + BAR_HEIGHT / 2, to, y + BAR_HEIGHT / 2, 'noise')
+}
+
+/** Text on the baseline of a bar, bold for this package. */
+function caption(x, y, words, kind) {
+  return text(x, y + BAR_HEIGHT - 2, words, kind === 'ours' ? 'strong' : '')
 }
 
 module.exports = { drawBars }

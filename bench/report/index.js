@@ -6,8 +6,8 @@ const { judge } = require('../judge.js')
 const { summarize } = require('../summary.js')
 const { WORKLOADS } = require('../workloads/index.js')
 const { NAME } = require('./columns.js')
+const { updatePages } = require('./pages.js')
 const { drawPictures } = require('./pictures.js')
-const { updateReadme } = require('./readme.js')
 const { RESULTS, readRuns, writeRuns } = require('./runs.js')
 const { textTable, markdownTable } = require('./table.js')
 const { verdicts } = require('./verdicts.js')
@@ -26,7 +26,7 @@ function printRun(workload, run) {
 }
 
 /**
- * Saves a run in `results/`, with pictures, and the main figures in the README. Workloads that were not
+ * Saves a run in `results/`, and regenerates the report, the charts and the manual's tables. Workloads that were not
  * measured keep their results.
  */
 function saveRun(workload, run) {
@@ -43,7 +43,8 @@ function writeReport() {
   const sections = known.flatMap((workload) => section(workload, runs[workload.name]))
   const text = ['# npm run bench', '', ...targetSection(known, runs), ...sections, ''].join('\n')
   fs.writeFileSync(path.join(RESULTS, 'latest.md'), text)
-  updateReadme(runs)
+  drawPictures(runs)
+  updatePages(runs)
 }
 
 /** All targets, missed ones first. */
@@ -59,9 +60,9 @@ function targetSection(workloads, runs) {
     ...[
       '## Targets',
       '',
-      `${met.length} of ${lines.length} are met. In brackets is where the middle`,
+      `${met.length} of ${lines.length} are met. Brackets show the interquartile range`,
     ],
-    ...['half of the rounds lies.', ...list([...missed, ...met])],
+    ...['of the rounds.', ...list([...missed, ...met])],
   ]
 }
 
@@ -71,14 +72,7 @@ function section(workload, run) {
     ...markdownTable([NAME, ...workload.columns], rows),
     ...list(failures(rows)),
   ])
-  const pictures = drawPictures(workload, run).flatMap((file) => [
-    '',
-    `![${workload.title}](${file})`,
-  ])
-  return [
-    ...['', `## ${workload.title}`, '', conditions(run), '', workload.legend],
-    ...[...pictures, ...tables],
-  ]
+  return ['', `## ${workload.title}`, '', conditions(run), '', workload.legend, ...tables]
 }
 
 function list(lines) {

@@ -2,51 +2,44 @@
 
 const fs = require('node:fs')
 const path = require('node:path')
-const { summarize } = require('../summary.js')
 const { drawBars } = require('./bars.js')
+const { METRICS, resultsOf } = require('./libraries.js')
 const { RESULTS } = require('./runs.js')
 
-/**
- * A picture that a workload asks for.
- *
- * @typedef {object} Picture
- * @property {string} file   without `.svg`
- * @property {string} title
- * @property {string} subtitle
- * @property {Panel[]} panels
- *
- * @typedef {object} Panel
- * @property {string} title
- * @property {number} size
- * @property {string} figure
- * @property {(number: number) => string} format
- * @property {'more' | 'less'} isBetter
- * @property {boolean} [hasRatio]   whether to show the ratio to the original
- */
+/** The charts of the manual. Rows are sorted by the first panel. */
+const CHARTS = [
+  {
+    file: 'free-locks.svg',
+    title: 'Uncontended locks per second',
+    subtitle: 'Each caller acquires and releases its own lock in a loop.',
+    panels: [
+      { title: '1,000 concurrent callers', metric: METRICS.concurrent },
+      { title: 'One caller', metric: METRICS.sequential },
+    ],
+  },
+  {
+    file: 'processes.svg',
+    title: 'Eight processes competing for one lock',
+    subtitle: 'Each process holds the lock for 1 ms, releases it and acquires it again.',
+    panels: [
+      { title: 'Longest wait', metric: METRICS.longestWait, unit: ' ms' },
+      { title: 'Grants per second', metric: METRICS.grants },
+    ],
+  },
+]
 
-/** Draws the pictures for which there are results. @returns {string[]} the files */
-function drawPictures(workload, run) {
-  const summary = summarize(workload, run.samples)
-  return (workload.pictures ?? []).flatMap(({ file, title, subtitle, panels }) => {
-    const drawn = panels.map((panel) => toBars(panel, summary)).filter(Boolean)
-    if (drawn.length === 0) return []
-    fs.writeFileSync(path.join(RESULTS, `${file}.svg`), drawBars({ title, subtitle }, drawn))
-    return [`${file}.svg`]
-  })
-}
-
-function toBars({ title, size, figure, format, isBetter, hasRatio }, summary) {
-  const rows = summary.find((one) => one.size === size)?.rows ?? []
-  const bars = rows
-    .filter(({ values }) => values[figure])
-    .map(({ contender, name, values, ratios }) => ({
-      contender,
-      name,
-      value: values[figure],
-      label: format(values[figure].median),
-      ratio: hasRatio && ratios[figure] && `${ratios[figure].median.toFixed(2)} ×`,
+/** Writes each chart whose metrics have been measured. */
+function drawPictures(runs) {
+  for (const { file, panels, ...heading } of CHARTS) {
+    const filled = panels.map(({ title, metric, unit = '' }) => ({
+      title,
+      note: `${metric.better} is better`,
+      unit,
+      results: resultsOf(runs, metric),
     }))
-  return bars.length > 0 && { title, note: `${isBetter} is better`, isBetter, bars }
+    if (filled.some(({ results }) => results.length === 0)) continue
+    fs.writeFileSync(path.join(RESULTS, file), drawBars(heading, filled))
+  }
 }
 
 module.exports = { drawPictures }

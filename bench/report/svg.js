@@ -3,17 +3,15 @@
 /** Pictures are cards with their own background, so that they can be read on any page, light or dark. */
 const STYLE = `
   .card { fill: #ffffff; stroke: #d5dae0 }
-  text { font: 12px system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans-serif; fill: #1f2328 }
+  text { font-size: 12px; font-family: system-ui, -apple-system, 'Segoe UI', Helvetica, Arial, sans-serif; fill: #1f2328 }
   .title { font-size: 17px; font-weight: 600 }
   .head { font-weight: 600 }
   .muted { fill: #626b75 }
   .strong { font-weight: 600 }
-  .light { font-weight: 400 }
   .line { stroke: #d5dae0 }
   .ours { fill: #0b6bcb }
-  .original { fill: #7b8794 }
+  .original { fill: #d98324 }
   .other { fill: #c4ccd4 }
-  .floor { fill: none; stroke: #98a2ad; stroke-dasharray: 3 2 }
   .noise { stroke: #1f2328; stroke-opacity: 0.55 }
   @media (prefers-color-scheme: dark) {
     .card { fill: #0f141a; stroke: #323a43 }
@@ -21,9 +19,8 @@ const STYLE = `
     .muted { fill: #98a3af }
     .line { stroke: #323a43 }
     .ours { fill: #4da3ff }
-    .original { fill: #8793a0 }
+    .original { fill: #e3a04f }
     .other { fill: #46505b }
-    .floor { stroke: #6b7682 }
     .noise { stroke: #e6edf3 }
   }
 `
@@ -54,10 +51,8 @@ function card({ title, subtitle, width, height }, content) {
   ].join('\n')
 }
 
-/** @param {string} [more]   text that follows in a lighter colour */
-function text(x, y, words, kind = '', more = '') {
-  const rest = more && `<tspan dx="7" class="muted light">${escaped(more)}</tspan>`
-  return `<text x="${round(x)}" y="${round(y)}" class="${kind}">${escaped(words)}${rest}</text>`
+function text(x, y, words, kind = '') {
+  return `<text x="${round(x)}" y="${round(y)}" class="${kind}">${escaped(words)}</text>`
 }
 
 function line(x1, y1, x2, y2, kind) {
