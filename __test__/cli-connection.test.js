@@ -1,6 +1,12 @@
 'use strict'
 
 // Which Redis `dist-lock` connects to, and as whom.
+//
+// Known limits, too rare for docs/limitations.md:
+// - DIST_LOCK_USERNAME and DIST_LOCK_PASSWORD override a URL from the environment, but only complete a --url
+//   that has no password and no other user.
+// - An empty DIST_LOCK_PREFIX counts as unset; an empty prefix takes --prefix ''. Quotes and whitespace
+//   around values are stripped, except in passwords.
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')

@@ -1,6 +1,10 @@
 'use strict'
 
 // `dist-lock doctor` where there are several servers: a Cluster, or independent ones.
+//
+// Known limits, too rare for docs/limitations.md:
+// - In a Cluster, `doctor` takes locks in only a few slots, so it can miss a primary that merely rejects
+//   writes.
 
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')

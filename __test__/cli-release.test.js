@@ -1,6 +1,10 @@
 'use strict'
 
 // `dist-lock release` where many hold the lock, or nobody is named; `cli-ls.test.js` has the rest.
+//
+// Known limits, too rare for docs/limitations.md:
+// - With Redlock, `release` succeeds on a majority and waits one more second for the others. A slower server
+//   keeps the key until it expires, and this is not reported.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')

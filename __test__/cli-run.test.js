@@ -1,6 +1,16 @@
 'use strict'
 
 // `dist-lock run`: a command that runs only while its lock is held.
+//
+// Known limits, too rare for docs/limitations.md:
+// - Without a terminal, the command leads its own session: `setpgid` fails, and `setsid` needs --wait.
+// - Arguments and variables that are not UTF-8 are altered, the soft limit on open files is raised to the
+//   hard one, and inherited descriptors 3 to 15 are closed.
+// - `nohup` and `trap ''` work only inside the command, not in front of `dist-lock`.
+// - Node 20.12 to 20.17 consumes the command's --env-file, and Node 22 its --experimental-config-file. Wrap
+//   the command in `sh -c`.
+// - If a real-time signal ends the command, Node reports exit code 0, and so does `run`.
+// - The `acquired` line may appear after the command's first output.
 
 const assert = require('node:assert/strict')
 const fs = require('node:fs')

@@ -1,6 +1,13 @@
 'use strict'
 
 // How `dist-lock run` stops its command, or lets it be stopped, without letting go of the lock too early.
+//
+// Known limits, too rare for docs/limitations.md:
+// - After SIGTERM, SIGINT or SIGQUIT, `run` waits only a second for the release, and with Redlock only for a
+//   majority. No SIGKILL follows a forwarded signal.
+// - On a terminal, SIGINT and SIGQUIT are forwarded only to processes outside the foreground group, and a
+//   process that is just starting may miss a signal.
+// - A nested `run` doubles SIGTERM. A command that is killed may leave the terminal without echo.
 
 const assert = require('node:assert/strict')
 const { spawnSync } = require('node:child_process')

@@ -1,6 +1,18 @@
 'use strict'
 
 // A Redis Cluster as the store: each lock is at the node that has its slot.
+//
+// Known limits, too rare for docs/limitations.md:
+// - A single node's URL or client works only for that node's slots, and polls unless the node owns all of
+//   them.
+// - Only the seed nodes and the last known primaries are used for discovery. A client's `dnsLookup` is
+//   ignored. A `rediss:` seed enables TLS, although ioredis itself uses only its `tls` option.
+// - With `cluster-allow-reads-when-down yes`, a process leaves an isolated primary only at its next write.
+//   Until then, losses go unnoticed and locks may appear busy.
+// - A process that waits or watches a lock connects to every primary. Thousands of locks on a hung primary
+//   delay loss detection on the others by some seconds.
+// - If another service takes over a failed primary's address, calls fail briefly or waiters poll for half a
+//   minute.
 
 const assert = require('node:assert/strict')
 const { after, afterEach, before, test } = require('node:test')

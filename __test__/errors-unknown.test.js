@@ -1,6 +1,6 @@
 'use strict'
 
-// Promises 5 and 12 of docs/promises.md: a call whose reply was lost is safe to
+// Guarantees 5 and 12 of docs/guarantees.md: a call whose reply was lost is safe to
 // retry, and one that failed has locked nobody out.
 
 const assert = require('node:assert/strict')

@@ -1,6 +1,12 @@
 'use strict'
 
 // The program's own listeners of `exit` come before its locks are given back.
+//
+// Known limits, too rare for docs/limitations.md:
+// - The 100 ms wait applies to each thread in turn, and can be too short for thousands of locks or waiters.
+// - Locks are left to expire if a listener kills the process, a prepended listener throws or exits, all
+//   listeners are removed, or an uncaughtException handler throws.
+// - A listener can release other locks only if it awaits nothing first.
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')

@@ -2,6 +2,13 @@
 
 // Where there can be no queue, a manager
 // works as version 2 did, and says so.
+//
+// Known limits, too rare for docs/limitations.md:
+// - If only SUBSCRIBE is refused, callers that could share a lock get it one after another, and one whose
+//   deadline passes before its turn fails with an error.
+// - On a Cluster node in that state, a `retryDelay` above 50 ms costs a waiter most of its turns.
+// - A Cluster user with only version 2's permissions notices a failover at its next call or renewal, and
+//   causes one refused command per second for a TTL after each call.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Promises 8 to 10 of docs/promises.md: who waits gets the lock whatever becomes of others who wait, of
+// Guarantees 8 to 10 of docs/guarantees.md: who waits gets the lock whatever becomes of others who wait, of
 // its holder, of messages and of the server.
 
 const assert = require('node:assert/strict')

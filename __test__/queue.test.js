@@ -1,7 +1,14 @@
 'use strict'
 
-// Promises 9, 11 and 12 of docs/promises.md: who waits is handed the lock in order of arrival, and who
+// Guarantees 9, 11 and 12 of docs/guarantees.md: who waits is handed the lock in order of arrival, and who
 // gives up leaves nothing behind.
+//
+// Known limits, too rare for docs/limitations.md:
+// - A waiter that gives up can keep its queue entry until its turn if its process is cut off for over a
+//   minute, or if a proxy delivers its request later than its TTL.
+// - A call made just as Pub/Sub stops reaching its process may overtake that process's earlier calls.
+// - If the last holder of a shared lock lets it expire, version 2 may find it busy until the latest expiry of
+//   any of its holders.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')

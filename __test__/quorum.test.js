@@ -2,6 +2,19 @@
 
 // A lock that is held with a majority of independent servers; its rules are tested in tests/quorum.rs,
 // on a paused clock.
+//
+// Known limits, too rare for docs/limitations.md:
+// - Each new list of clients stays in memory, with its listeners, while any of those clients lives. The
+//   manager closes once the open clients are no longer a majority.
+// - `getAcquiredLock` and `query` fail if their result depends on a server that does not respond.
+// - If the majority depends on a missing server, a call takes up to three seconds longer, and may fail at its
+//   deadline instead of returning false.
+// - For a second after a lock was shortened, a longer `extend` does not show in `remaining`. It is then sent
+//   again, so the lock lasts up to a second longer.
+// - What remains of a lost lock on other servers can block the next holder until it is released or expires.
+// - A server that returns within a minute, or within the manager's longest TTL, receives up to 4,096 missed
+//   releases. Rollbacks and releases on slow servers run in the background, so an exit leaves those keys to
+//   expire.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')

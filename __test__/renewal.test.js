@@ -1,6 +1,6 @@
 'use strict'
 
-// Promise 13 of docs/promises.md: what `autoExtend` renews, until when, and what that costs.
+// Guarantee 13 of docs/guarantees.md: what `autoExtend` renews, until when, and what that costs.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Bun and Deno, where they are on the PATH: `npm run test:platforms bun deno` puts them there. The README says what holds.
+// Bun and Deno, where they are on the PATH: `npm run test:platforms bun deno` puts them there. See docs/installation.md.
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Promise 6 of docs/promises.md: `lock.signal` fires when a lock is lost, and only then.
+// Guarantee 6 of docs/guarantees.md: `lock.signal` fires when a lock is lost, and only then.
 
 const assert = require('node:assert/strict')
 const { AsyncLocalStorage } = require('node:async_hooks')

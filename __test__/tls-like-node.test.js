@@ -2,6 +2,27 @@
 
 // The options of TLS mean what they mean to Node: where Node connects, there is a lock, and where it does not, there
 // is none.
+//
+// Known limits, too rare for docs/limitations.md:
+// - Key exchange must use X25519, P-256 or P-384. Keys must be RSA of at least 2048 bits (client keys: 2048,
+//   3072 or 4096, with exponent 65537), ECDSA on P-256 or P-384, or Ed25519.
+// - Rejected although Node accepts them: SHA-224, SHA-3, ECDSA with SHA-512, RSA-PSS keys, RSA-PSS with a
+//   salt length other than the hash length, dates before 1970, SGC as the only usage, critical policy or
+//   Netscape extensions, name constraints on anything but hosts and addresses, and an issuer name that is
+//   encoded differently in the CA's own certificate.
+// - A version 1 or CA:TRUE server certificate needs its direct issuer in `ca`.
+// - More lenient than Node: name constraints are not applied to such certificates or to a common name. The
+//   key usage of intermediates, the extended key usage and `pathlen` of a certificate in `ca`, and
+//   `nsCertType` are not checked. Any certificate in `ca` is a trust anchor unless `allowPartialTrustChain`
+//   is false or there is a `pfx`.
+// - A replaced global `tls.checkServerIdentity` is not called; it has to be passed as an option.
+// - The host name is sent as SNI by default. `servername` must be one host name without a wildcard or port,
+//   and its last label must not be numeric.
+// - System CAs are read once per process, and are ignored if `tls.setDefaultCACertificates` removed any of
+//   Node's. Node's CAs and NODE_TLS_REJECT_UNAUTHORIZED are read when a manager is created or its client
+//   changes. Before Node 22.15, NODE_EXTRA_CA_CERTS must be absolute if the program changes its directory.
+// - A port that also accepts plain text is reported as having no TLS if the first handshake takes over a
+//   second. A silent handshake is retried after 3.5 seconds.
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')

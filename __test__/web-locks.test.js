@@ -2,6 +2,14 @@
 
 // The Web Locks API, as the specification of the W3C has it, in one process: what a request is given,
 // and what `query` tells.
+//
+// Known limits, too rare for docs/limitations.md:
+// - `request` and `query` preserve lone surrogates in names by escaping them with U+10FFFD. A name that
+//   contains either is a different lock from the same name in `acquire`.
+// - `query` can overtake this manager's own in-flight request and list it as waiting, or as both holding and
+//   waiting if the grant is delayed by over 100 ms.
+// - `query` reads waiters beyond the first 500 of a name later, when the holders may have changed. A SCAN
+//   that exceeds `connectTimeout` is not retried.
 
 const assert = require('node:assert/strict')
 const { AsyncLocalStorage } = require('node:async_hooks')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Promises 8 and 12 of docs/promises.md: many threads on one core; a thread may end at any moment.
+// Guarantees 8 and 12 of docs/guarantees.md: many threads on one core; a thread may end at any moment.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
