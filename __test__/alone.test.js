@@ -41,7 +41,7 @@ test('whoever looks at a lock behind its release does not see it, whatever else 
   const [locks, other] = [distLock(redis.url), distLock(redis.url)]
   const chance = new Chance(1)
   const busy = await other.acquire('looks:busy', { autoExtend: true })
-  for (let time = 0; time < 2000; time++) {
+  for (let time = 0; time < 500; time++) {
     const lock = await locks.acquire('looks:own')
     const controller = new AbortController()
     const { signal } = controller

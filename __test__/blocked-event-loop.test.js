@@ -83,7 +83,8 @@ test('a reply that came while the event loop was blocked is not overdue', async 
   const proxy = await startProxy(t, redis)
   const { said } = await runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
     const locks = distLock(url, { commandTimeout: 1000 })
-    await locks.getAcquiredLock('before')
+    // Opens both connections.
+    await locks.info()
     const acquired = locks.acquire('blocked', { maxRetries: 0 })
     setImmediate(() => {
       const end = Date.now() + 2500
@@ -93,7 +94,7 @@ test('a reply that came while the event loop was blocked is not overdue', async 
   })
 
   assert.deepEqual(said, [[true]])
-  assert.equal(proxy.connections, 1)
+  assert.equal(proxy.connections, 2)
 })
 
 test('a connection is kept if its server was only slow, though its late replies are not read at once', async (t) => {

@@ -108,5 +108,5 @@ test('on independent servers, an append-only file alone is not called enough', a
 
   const { stdout } = await cli(t, ['doctor', '--samples', '1', '--url', urls])
 
-  assert.match(stdout, /^[·!] persistence .*\n.*appendfsync always/m)
+  assert.match(stdout, /^! persistence .*\n.*appendfsync always/m)
 })

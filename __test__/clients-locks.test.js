@@ -213,8 +213,7 @@ test('managers share one connection, of all clients with equal settings', async 
   const clients = clientKinds.map((kind) => kind.open(t, address))
   const managers = clients.flatMap((client) => Array.from({ length: 5 }, () => distLock(client)))
   managers.push(distLock(`redis://127.0.0.1:${own.port}`), distLock(address))
-  // Many calls at once may take the connection of the other thread, or both.
-  for (const locks of managers) await locks.acquire(newResource())
+  for (const locks of managers) await locks.getAcquiredLock(newResource())
 
   // A first attempt to connect that is slow has a second one beside it for a while.
   await eventually(async () => !(await ourConnections(own)).includes('\n'), 'there is one')

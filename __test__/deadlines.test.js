@@ -25,7 +25,8 @@ for (const maxRetries of [0, 1, 2, 5]) {
   test(`without a queue maxRetries: ${maxRetries} in a call tries ${maxRetries + 1} times`, async (t) => {
     const { host, port } = redis
     const classic = distLock({ host, port, username: 'classic', password: 'secret' })
-    await locks.acquire('a')
+    // A holder of this process would check its lock with a script, too.
+    await redis.command('HSET', 'lock:a', 'id', 'another', 'owner', '')
     const monitor = await redis.monitor()
     t.after(() => monitor.stop())
 

@@ -87,8 +87,8 @@ test('a burst of calls after an outage shares one connection', async (t) => {
     await locks.getAcquiredLock('before')
     say('connected')
     await told('over')
-    const calls = Array.from({ length: 500 }, (_, at) => locks.acquire(`a${at}`))
-    say('locks', (await Promise.all(calls)).filter(Boolean).length)
+    const calls = Array.from({ length: 500 }, (_, at) => locks.getAcquiredLock(`a${at}`))
+    say('locks', (await Promise.all(calls)).length)
   }
 
   const child = runChild(t, { url: proxy.url }, program)

@@ -144,6 +144,9 @@ test('a lock is given back where a test runner gives the package a process of it
 test('a lock is given back also where a bundler has removed the exports that nobody uses', async (t) => {
   const program = async ({ distLock, url }) => {
     await distLock(url).request('a', async () => {
+      // The watch for a loss starts on a timer, and still needs the exports.
+      await new Promise(setImmediate)
+      await new Promise((resolve) => setTimeout(resolve, 10))
       // As far as the end is concerned, nobody uses any.
       const engine = require('./lib/engine.js')
       for (const name of Object.keys(engine)) delete engine[name]

@@ -150,9 +150,11 @@ test('where no connection for messages can be had a waiter polls', async (t) => 
   const locks = distLock(server.url, { retryDelay: 5 })
   // This opens all connections.
   assert.equal(await locks.acquire('a', { timeout: 1000 }), false)
+  const channels = () => server.command('PUBSUB', 'CHANNELS')
+  await eventually(async () => (await channels()).length === 2, 'holder and waiter have subscribed')
   const clients = (await server.command('CLIENT', 'LIST')).trim().split('\n')
-  await server.command('CONFIG', 'SET', 'maxclients', clients.length - 1)
-  assert.equal(await server.command('CLIENT', 'KILL', 'TYPE', 'pubsub'), 1)
+  await server.command('CONFIG', 'SET', 'maxclients', clients.length - 2)
+  assert.equal(await server.command('CLIENT', 'KILL', 'TYPE', 'pubsub'), 2)
   const waiting = locks.acquire('a')
   await locks.getAcquiredLock('a round trip')
 

@@ -165,6 +165,8 @@ test('an extension that waits for replicas does not take its connection to be st
   t.after(() => replica.resume())
   const proxy = await startProxy(t, primary)
   const locks = distLock(proxy.url, { minReplicas: 1, replicaTimeout: 1000 })
+  // Opens both connections.
+  await locks.info()
   const lock = await locks.acquire('waits', { ttl: 1500 })
   await replica.pause()
   const before = proxy.connections

@@ -52,12 +52,14 @@ test('a worker that uses another Redis, or none, leaves the connection of the ma
   const proxy = await startProxy(t, redis)
   const data = { url: proxy.url, other: redis.url }
   await runChild(t, data, async ({ distLock, thread, url, other }) => {
+    // Opens both connections.
+    await distLock(url).info()
     const lock = await distLock(url).acquire('alone')
     await thread({ other }, ({ distLock, other }) => distLock(other).getAcquiredLock('a')).ended
     await lock.release()
   })
 
-  assert.equal(proxy.connections, 1)
+  assert.equal(proxy.connections, 2)
 })
 
 test('calls that always overlap keep their order when a second thread comes', async (t) => {

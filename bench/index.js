@@ -4,6 +4,7 @@
 
 const { installContenders, buildBare } = require('./install.js')
 const { readOptions } = require('./options.js')
+const { buildAddon } = require('../scripts/addon.js')
 const { startRedis } = require('../__test__/support/redis.js')
 const { measureInRounds } = require('./rounds.js')
 const { describeMachine } = require('./report/machine.js')
@@ -13,6 +14,8 @@ async function main() {
   const { chosen, isReport, save } = readOptions()
   if (isReport) return writeReport()
 
+  // Replaces a debug addon, which must never be measured.
+  await buildAddon('release')
   installContenders()
   buildBare()
 

@@ -226,7 +226,7 @@ fn remedy(code: &str) -> &'static str {
     match code {
         "NOAUTH" => " (the server has a password: pass it in the URL or the settings)",
         "WRONGPASS" => " (check the user and the password)",
-        "NOPERM" => " (docs/deployments.md lists the rights that a user needs)",
+        "NOPERM" => " (docs/connections.md lists the ACL permissions that a user needs)",
         "LOADING" => " (a longer connectTimeout waits until it has read its data)",
         "READONLY" | "MASTERDOWN" => " (connect to the primary: this is a replica)",
         "MISCONF" => " (no lock can be taken before the server can save its data again)",
@@ -343,7 +343,7 @@ mod tests {
             [
                 "cannot reach Redis: connection refused",
                 "no answer from Redis, the outcome is unknown: connection refused",
-                "NOPERM no (docs/deployments.md lists the rights that a user needs)",
+                "NOPERM no (docs/connections.md lists the ACL permissions that a user needs)",
             ]
         );
     }

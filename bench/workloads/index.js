@@ -13,7 +13,6 @@
  * @property {{ rounds: number, seconds?: number }} full   how long, per contender and size; no
  *   seconds if the workload itself determines the time
  * @property {{ rounds: number, seconds?: number }} quick
- * @property {import('../report/pictures.js').Picture[]} [pictures]   pictures of the results
  * @property {(redis: object, plan: object) => Promise<object[]>} measureRound   the samples of one
  *   round, see `rounds.js`
  * @property {object[]} columns   of the tables, see `report/columns.js`

@@ -30,18 +30,6 @@ ran; in them: for how many microseconds; Redis µs: all its processor time.`,
   sizeTitle: (size) => `${size} processes`,
   full: { rounds: 5, seconds: 0.5 },
   quick: { rounds: 1, seconds: 0.5 },
-  pictures: [
-    {
-      file: 'processes',
-      title: 'Eight processes want one lock',
-      subtitle:
-        'Each holds it for 1 ms, over and over. A fair turn: eight times the mean time from grant to grant',
-      panels: [
-        { title: 'Longest wait, in fair turns', figure: 'longestWait', isBetter: 'less' },
-        { title: 'Changes of owner per second', figure: 'changes', isBetter: 'more' },
-      ].map((panel) => ({ ...panel, size: 8, format: (number) => number.toPrecision(3) })),
-    },
-  ],
   measureRound: (redis, plan) =>
     eachInTurn(plan, (contender, count) => measureOne(redis, contender, count, plan)),
   columns: [
