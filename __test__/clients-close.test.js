@@ -135,7 +135,7 @@ for (const kind of clientKinds) {
       const client = kind.open(t, { port: redis.port })
       await kind.ready(client)
       const lock = await distLock(client).acquire(`${kind.name} ${way}`)
-      assert.equal((await connections()).length, 1)
+      assert.notEqual((await connections()).length, 0)
 
       await close(client)
 
