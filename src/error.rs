@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::sharing::Sharing;
+use crate::lock_mode::Sharing;
 
 /// The result of everything that asks a backend.
 pub type Result<T> = std::result::Result<T, Error>;

@@ -26,25 +26,18 @@
 #![recursion_limit = "256"]
 
 pub mod backend;
-pub mod claim;
 pub mod clock;
+pub mod diagnostics;
 pub mod error;
-pub mod holds;
 pub mod id;
 mod id_hash;
 pub mod key;
 pub mod lease;
+pub mod lock_mode;
 pub mod locker;
-mod mutex;
-pub mod notice;
-pub mod patience;
-pub mod registry;
-pub mod rules;
-pub mod schedule;
-pub mod sharing;
+pub mod retry;
 mod task;
-mod undo;
-pub mod waiting;
+pub mod waiters;
 
 #[cfg(feature = "node")]
 mod node;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use dist_lock::backend::{Acquired, Store, Wait, Waiter};
-use dist_lock::schedule::Schedule;
+use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker, Settings};
 use futures_util::FutureExt;
 use tokio::task::unconstrained;

@@ -19,16 +19,17 @@ use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
-use super::extending::Extending;
-use super::pace::Pace;
+use super::extend::Extending;
+use super::throttle::Pace;
 use crate::backend::{Backend, Lasts, Sharing, Text};
 use crate::clock::{LOOK, Moment};
+use crate::diagnostics;
+use crate::diagnostics::Notice;
 use crate::error::Result;
-use crate::holds::{Due, End, Holds, TOGETHER};
-use crate::notice::{self, Notice};
-use crate::rules::ends::Purpose;
+use crate::lease::expiry::Purpose;
+use crate::lease::table::{Due, End, Holds, TOGETHER};
 use crate::task::pause_until;
-use crate::waiting::Waiting;
+use crate::waiters::Waiting;
 
 /// The pause before asking again who holds a key, and the most keys to ask about at a time.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
@@ -122,7 +123,7 @@ impl<F: Future<Output = ()>> Together<F> {
 
 async fn renew<B: Backend>(holds: &Holds, waiting: &Arc<Waiting<B>>, due: Due) {
     if let Some(max_hold) = due.ends_with {
-        notice::tell(Notice::MaxHold { key: due.key.clone(), max_hold });
+        diagnostics::tell(Notice::MaxHold { key: due.key.clone(), max_hold });
     }
     let Due { id, key, step, .. } = &due;
     let lasts = match step.purpose {

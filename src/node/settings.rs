@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use napi_derive::napi;
 
-use super::mailbox::Mailbox;
+use super::completions::Mailbox;
 use crate::backend::Settings;
 use crate::backend::quorum::Settings as Quorum;
 use crate::backend::redis::cluster::Settings as Cluster;
-use crate::backend::redis::login::{Ask, Credentials, Login, Provider, Shown};
+use crate::backend::redis::handshake::credentials::{Ask, Credentials, Login, Provider, Shown};
 use crate::backend::redis::settings::{
     Endpoint, Family, Replication, Sentinels, Settings as Redis, Target,
 };

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dist_lock::backend::Text;
-use dist_lock::holds::{End, Renewal, State};
+use dist_lock::lease::table::{End, Renewal, State};
 use dist_lock::{Acquire, Backend, Result};
 use tokio::time::{Instant, sleep};
 

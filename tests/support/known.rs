@@ -1,7 +1,7 @@
 //! What callers know in the small worlds, where the store never fails for long.
 
 use dist_lock::Error;
-use dist_lock::rules::sight::Sight;
+use dist_lock::locker::acquire::sight::Sight;
 
 /// What a caller knows of the store.
 pub struct Known {

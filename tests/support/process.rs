@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dist_lock::backend::{Memory, Mode, Text};
-use dist_lock::holds::State;
-use dist_lock::schedule::Schedule;
+use dist_lock::lease::table::State;
+use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Lock, Locker, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dist_lock::backend::memory::Memory;
 use dist_lock::backend::{Quorum, Text};
-use dist_lock::schedule::Schedule;
+use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
 use tokio::time::sleep;
 

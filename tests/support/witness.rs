@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
 use dist_lock::backend::{Holder, Sharing, Text, Token};
-use dist_lock::holds::End;
+use dist_lock::lease::table::End;
 use dist_lock::{Backend, Lock, Locker};
 use futures_util::FutureExt;
 use tokio::time::Instant;

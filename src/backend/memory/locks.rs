@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-use super::end::{after, is_earlier};
+use super::expiry::{after, is_earlier};
 use super::queue::Queue;
 use super::shares::{PACE, Share, Shares};
 use crate::backend::{Holder, Sharing, Text, Token, Waiter};

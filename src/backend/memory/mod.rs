@@ -13,15 +13,15 @@ use super::{
 };
 use crate::error::Result;
 use crate::id;
-use crate::mutex::lock;
+use crate::task::lock;
 
-mod end;
-mod hand_on;
+mod expiry;
+mod handoff;
 mod locks;
+mod operation;
 mod queue;
 mod shares;
 mod steal;
-mod step;
 
 use locks::Locks;
 
@@ -103,10 +103,10 @@ pub struct Client {
 }
 
 impl Client {
-    fn step<T>(&self, act: impl FnOnce(&mut step::Step<'_>) -> T) -> T {
+    fn step<T>(&self, act: impl FnOnce(&mut operation::Step<'_>) -> T) -> T {
         let tell = |process: &Text, message| self.memory.tell(process, message);
         let mut locks = lock(&self.memory.locks);
-        act(&mut step::Step { locks: &mut locks, process: &self.process, tell: &tell })
+        act(&mut operation::Step { locks: &mut locks, process: &self.process, tell: &tell })
     }
 }
 

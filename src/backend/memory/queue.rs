@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::end::after;
+use super::expiry::after;
 use crate::backend::{Text, Ticket, Waiter};
 
 /// The longest time that those who queue have the lock before version 2 has another window.

@@ -1,7 +1,7 @@
 //! Locks that are taken from their holders.
 
 use super::locks::Lock;
-use super::step::Step;
+use super::operation::Step;
 use crate::backend::{Acquired, Handed, Message, Released, Text, Waiter};
 use crate::id;
 

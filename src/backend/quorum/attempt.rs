@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::ballot::{Ballot, Verdict};
-use super::member::Member;
+use super::node::Member;
 use super::round::Round;
+use super::tally::{Ballot, Verdict};
 use crate::backend::{Acquired, Backend, Text, Waiter};
 use crate::error::{Error, Result};
 

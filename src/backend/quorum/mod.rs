@@ -24,18 +24,18 @@ use super::{
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
 use crate::id;
-use crate::mutex::lock;
-use crate::undo::RELEASE_FOR;
+use crate::retry::RELEASE_FOR;
+use crate::task::lock;
 
 mod attempt;
-mod ballot;
-mod member;
+mod node;
 mod round;
+mod tally;
 
 use attempt::{Attempt, Outcome};
-use ballot::{Ballot, Verdict};
-use member::Member;
+use node::Member;
 use round::Round;
+use tally::{Ballot, Verdict};
 
 /// An acquire waits no longer than its ttl divided by this, so that most of the lease is left.
 const SHARE_OF_TTL: u32 = 5;
@@ -328,7 +328,7 @@ impl<B: Backend> Backend for Quorum<B> {
 
     fn is_connected(&self) -> bool {
         let connected = self.members.iter().filter(|member| member.store().is_connected());
-        connected.count() >= ballot::majority(self.members.len())
+        connected.count() >= tally::majority(self.members.len())
     }
 
     /// Until a majority has settled: the votes of the others do not count.
@@ -336,7 +336,7 @@ impl<B: Backend> Backend for Quorum<B> {
         let settles = |member: &Arc<Member<B>>| member.store().settles_until();
         let mut ends: Vec<_> = self.members.iter().map(settles).collect();
         ends.sort();
-        ends.into_iter().nth(ballot::majority(self.members.len()) - 1)?
+        ends.into_iter().nth(tally::majority(self.members.len()) - 1)?
     }
 
     fn is_majority(&self) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::select;
 use tokio::time::Instant;
 
-use super::member::Member;
+use super::node::Member;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::task::{in_background, passed};

@@ -20,10 +20,10 @@ use tokio::select;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::timeout;
 
-use super::answer;
 use super::client::{Client, without_handshake};
-use super::opener::Opener;
-use super::stream::SharedStream;
+use super::command::reply;
+use super::connector::Opener;
+use super::connector::stream::SharedStream;
 use crate::backend::Messages;
 use crate::error::Result;
 
@@ -52,7 +52,7 @@ impl Subscriber {
         let error_reply = |error: RedisError| Some(error.into_server_errors()?.first()?.1.clone());
         match self.pubsub.subscribe(channel).await.map_err(error_reply) {
             Ok(()) => Ok(()),
-            Err(Some(reply)) => answer::or_unknown(Value::ServerError(reply)).map(drop),
+            Err(Some(reply)) => reply::or_unknown(Value::ServerError(reply)).map(drop),
             Err(None) => Err(self.stream.error()),
         }
     }
@@ -79,7 +79,7 @@ pub async fn subscribe(opener: Arc<Opener>) -> Result<Messages> {
     tokio::spawn(async move {
         let forward = async {
             while let Some(payload) = subscriber.next().await {
-                if let Some(message) = answer::message(&payload) {
+                if let Some(message) = reply::message(&payload) {
                     let _ = sender.send(message);
                 }
             }

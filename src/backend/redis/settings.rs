@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use super::login::{Credentials, Login};
+pub use super::handshake::credentials::{Credentials, Login};
 use super::tls::TlsSettings;
 
 /// How to connect. Equal settings share one connection.

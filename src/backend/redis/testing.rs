@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::io::DuplexStream;
 
+use super::command::operation::{Action, Step};
+use super::connector::stream::Stream;
 use super::settings::{Credentials, Endpoint, Settings, Target};
-use super::step::{Action, Step};
-use super::stream::Stream;
 use crate::backend::{Wait, Waiter};
 
 /// Far longer than anything that a test waits for.

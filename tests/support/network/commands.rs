@@ -82,7 +82,7 @@ pub fn carry_out(process: &Process, words: &[String]) -> String {
     }
 }
 
-/// The steps of a batch, as `src/lua/batch.lua` takes them.
+/// The steps of a batch, as `src/backend/redis/lua/batch.lua` takes them.
 fn batch(process: &Process, words: &[String]) -> String {
     let (keys, words) = words[1..].split_at(words[0].parse().expect("it is the number of keys"));
     // The first key is the fence, and the first argument the process.

@@ -55,7 +55,7 @@ pub fn acquired(answer: Acquired) -> String {
         Acquired::Held(Some(token)) => bulk(&token.to_string()),
         Acquired::Held(None) => number(1),
         Acquired::Taken => number(0),
-        // As `src/lua/usual.lua` says it.
+        // As `src/backend/redis/lua/fast_path.lua` says it.
         Acquired::Waits(View { held: Held::Ours(Handed { id, token }), left }, Some(ticket)) => {
             let left = left.map_or(-1, |left| left.as_millis() as i64);
             bulk(&format!("{left} {id} {token} {ticket}"))

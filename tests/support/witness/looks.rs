@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use dist_lock::Backend;
 use dist_lock::backend::Text;
-use dist_lock::holds::End;
+use dist_lock::lease::table::End;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 

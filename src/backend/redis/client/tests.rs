@@ -10,8 +10,8 @@ use tokio::io::{
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 
-use super::super::testing::Commands;
 use super::*;
+use crate::backend::redis::testing::Commands;
 use crate::error::{Cause, Error};
 
 async fn connect(capacity: usize) -> (Client, DuplexStream) {

@@ -19,30 +19,30 @@ use redis::Value;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::Instant;
 
-mod alone;
-mod listener;
-mod look;
-mod map;
+mod discovery;
+mod migrating;
+mod monitor;
 mod node;
 pub mod settings;
+mod slot_map;
 mod slots;
+mod subscriber;
 mod topology;
-mod watch;
 
-use super::opener::Opener;
-use super::servers::{Servers, list_by_slot, mode_after};
-use super::step::{Route, Step};
+use super::command::operation::{Route, Step};
+use super::connector::Opener;
+use super::router::{Servers, list_by_slot, mode_after};
 use crate::backend::{Messages, Mode, Text};
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
 use crate::key;
 use crate::task::Task;
-use listener::Ear;
-use look::no_node;
+use discovery::no_node;
 use node::Node;
 use settings::Address;
 pub use settings::Settings;
 use slots::Redirection;
+use subscriber::Ear;
 use topology::Topology;
 
 /// The most nodes that one step is sent to. After that, its caller pauses before it tries again.
@@ -66,7 +66,7 @@ impl Cluster {
 
     /// The map, which is [watched](watch) from now on.
     fn watched(&self) -> &Topology {
-        self.watch.get_or_init(|| Task::start(watch::watch(Arc::downgrade(&self.topology))));
+        self.watch.get_or_init(|| Task::start(monitor::watch(Arc::downgrade(&self.topology))));
         &self.topology
     }
 
@@ -130,7 +130,11 @@ impl Cluster {
                 Ok(Value::Int(0)) if *is_done && !step.grants() => return Ok(Value::Int(1)),
                 Ok(answer) => {
                     node.took(took);
-                    return if route.alone { alone::answer_to(step, answer) } else { Ok(answer) };
+                    return if route.alone {
+                        migrating::answer_to(step, answer)
+                    } else {
+                        Ok(answer)
+                    };
                 }
                 Err(error) => error,
             };
@@ -140,7 +144,7 @@ impl Cluster {
                 // Some keys of the slot have been moved, others have not. A lock that is held can
                 // be extended and released all the same.
                 None if error.redis_code() == Some("TRYAGAIN") && !route.alone => {
-                    alone = Some(alone::instead_of(step).ok_or(error)?);
+                    alone = Some(migrating::instead_of(step).ok_or(error)?);
                     route.alone = true;
                 }
                 None => return Err(self.in_trouble(error)),

@@ -8,13 +8,13 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::backend::redis;
+use crate::backend::redis::command::operation::Action;
 use crate::backend::redis::settings::{Credentials, Endpoint, Target};
-use crate::backend::redis::step::Action;
 use crate::backend::redis::testing::Commands;
 use crate::backend::{Wait, Waiter};
 use crate::id;
 
-mod doubts;
+mod stale_primary;
 
 const LIMIT: Duration = Duration::from_secs(5);
 
@@ -356,7 +356,8 @@ async fn the_next_node_is_asked_however_short_the_time_to_connect_is() {
     let short = redis::Settings { connect_timeout: Duration::from_millis(200), ..first.node };
 
     let asked =
-        look::ask_around([first.seeds, next.seeds].concat(), &Opener::new(short).unwrap()).await;
+        discovery::ask_around([first.seeds, next.seeds].concat(), &Opener::new(short).unwrap())
+            .await;
 
     assert!(asked.is_err(), "both are silent");
     listeners[1].set_nonblocking(true).unwrap();

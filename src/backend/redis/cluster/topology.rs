@@ -10,19 +10,19 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::listener::Ear;
-use super::look::ask_around;
-use super::map::Map;
+use super::discovery::ask_around;
 use super::node::Node;
 use super::settings::{Address, Settings};
+use super::slot_map::Map;
 use super::slots::Range;
+use super::subscriber::Ear;
 use crate::backend::Text;
-use crate::backend::redis::opener::Opener;
+use crate::backend::redis::connector::Opener;
 use crate::backend::redis::settings::Endpoint;
 use crate::clock::Moment;
 use crate::error::{Cause, Error, Result};
 use crate::key::Slot;
-use crate::mutex::lock;
+use crate::task::lock;
 
 /// The shortest time between two looks at the whole map, however many steps went astray.
 pub const BETWEEN_LOOKS: Duration = Duration::from_millis(200);

@@ -12,12 +12,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::super::pubsub;
-use super::super::server::Topic;
-use super::super::settings::Endpoint;
-use super::super::step::Action;
-use super::super::testing::{Commands, LIMIT, acquire, release, settings};
 use super::*;
+use crate::backend::redis::command::operation::Action;
+use crate::backend::redis::handshake::server::Topic;
+use crate::backend::redis::pubsub;
+use crate::backend::redis::settings::Endpoint;
+use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
 use crate::backend::{Messages, Waiter};
 
 /// The commands of a handshake: `CLIENT SETNAME`, two `SCRIPT LOAD`, `SCRIPT EXISTS`, the capability probe
@@ -61,7 +61,7 @@ async fn serve_as(run_id: u16, error: Option<&str>, stream: &mut TcpStream, coun
         let reply = match &*command[0] {
             "SUBSCRIBE" => "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n",
             "INFO" => &info,
-            "EVAL" if command[1] == include_str!("../../../lua/run.lua") => {
+            "EVAL" if command[1] == include_str!("../lua/server_id.lua") => {
                 error.as_ref().unwrap_or(&info)
             }
             _ => ":1\r\n",

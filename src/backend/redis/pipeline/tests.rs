@@ -8,10 +8,10 @@ use tokio::sync::oneshot::Receiver;
 use tokio::task::unconstrained;
 use tokio::time::advance;
 
-use super::super::settings::{Endpoint, Settings};
-use super::super::step::{Action, Step};
-use super::super::testing::{Commands, LIMIT, acquire, release, settings};
 use super::*;
+use crate::backend::redis::command::operation::{Action, Step};
+use crate::backend::redis::settings::{Endpoint, Settings};
+use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
 
 const TWO_REPLICAS: Replication = Replication { replicas: 2, timeout: Duration::from_secs(1) };
 const NOSCRIPT: &str = "-NOSCRIPT No matching script.\r\n";
@@ -44,7 +44,7 @@ impl Fixture {
     /// Makes the next write include an `INFO`.
     fn make_server_check_due(&self) {
         let opener = &self.pipeline.opener;
-        *opener.server() = super::super::server::Server::at(&opener.settings);
+        *opener.server() = super::super::handshake::server::Server::at(&opener.settings);
     }
 
     /// Performs all I/O that is possible now.

@@ -9,7 +9,7 @@ use sha1_smol::{Digest, Sha1};
 use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, VerifiedPath};
 
 use super::certificate::{Certificate, Date};
-use crate::mutex::lock;
+use crate::task::lock;
 
 /// A list of authorities, which is read when first needed: that takes milliseconds, and some programs pass a
 /// list of all, and never use it.

@@ -26,11 +26,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SupportedProtocolVersion, version};
 
-use self::authorities::Authorities;
-use self::certificate::Certificate;
-use self::verifier::{Trust, Verifier};
-use super::login::Provider;
+use super::handshake::credentials::Provider;
 use crate::error::{Error, Result};
+use authorities::Authorities;
+use certificate::Certificate;
+use verifier::{Trust, Verifier};
 
 pub mod authorities;
 mod certificate;

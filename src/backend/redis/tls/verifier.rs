@@ -8,7 +8,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use webpki::RawPublicKeyEntity;
 
-use super::authorities::{self, Authorities};
+use super::authorities;
+use super::authorities::Authorities;
 use super::certificate::Certificate;
 use super::{name, refusal};
 

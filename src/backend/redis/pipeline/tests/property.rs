@@ -8,8 +8,8 @@ use std::collections::HashSet;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 
-use super::super::super::step::Route;
 use super::*;
+use crate::backend::redis::command::operation::Route;
 
 /// Small enough for a burst to block the writer.
 const SOCKET_BUFFER: usize = 4096;

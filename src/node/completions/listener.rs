@@ -1,0 +1,22 @@
+//! Warnings and events, which end no call, take the same way into JavaScript.
+
+use std::sync::Arc;
+
+use super::{Completion, Mailbox, Outcome};
+use crate::diagnostics::{Event, Listen, Notice};
+use crate::task::lock;
+
+impl Listen for Mailbox {
+    fn notice(self: Arc<Self>, notice: &Notice) -> bool {
+        let mailbox = lock(&self.contents);
+        let is_open = !mailbox.closed;
+        let outcome = Outcome::Notice(notice.clone());
+        self.post(mailbox, Completion { call: 0, outcome });
+        is_open
+    }
+
+    fn event(self: Arc<Self>, event: &Event) {
+        let outcome = Outcome::Event(event.clone());
+        self.post(lock(&self.contents), Completion { call: 0, outcome });
+    }
+}

@@ -1,0 +1,363 @@
+//! How a call ended, and how that crosses into JavaScript: numbers in one array, texts in one
+//! string, because making an object per call costs more than the whole round trip.
+
+use std::iter::{once, zip};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::operation::Work;
+use super::runtime;
+use crate::backend::redis::handshake::credentials::Shown;
+use crate::backend::{Holder, Mode, Store, Token};
+use crate::clock::Moment;
+use crate::diagnostics::{Event, Notice};
+use crate::error::Error;
+use crate::lease::table::{End, Past, Renewal};
+use crate::locker::{Lock, Locker};
+use crate::waiters::local_queue::Order;
+use crate::waiters::table::next_order;
+
+/// The numbers of one completion: the call's number, the outcome (from 10 on it ends no call), three
+/// values, and the lengths of four texts in UTF-16 units, −1 for a text that is absent.
+/// `lib/engine.js` reads them.
+pub const FIELDS: usize = 9;
+
+/// The outcomes, as `lib/engine.js` numbers them.
+mod outcome {
+    pub const GRANTED: u8 = 1;
+    pub const NO: u8 = 2;
+    pub const YES: u8 = 3;
+    pub const HELD: u8 = 4;
+    pub const FREE: u8 = 5;
+    pub const CANCELLED: u8 = 6;
+    pub const FAILED: u8 = 7;
+    pub const MODE: u8 = 8;
+    pub const TEXT: u8 = 9;
+    pub const ASK: u8 = 10;
+    pub const ENDED: u8 = 11;
+    pub const NOTICE: u8 = 13;
+    pub const EVENT: u8 = 14;
+    pub const PART: u8 = 15;
+}
+
+/// The end of one call.
+pub struct Completion {
+    /// The number JavaScript gave the call.
+    pub call: u32,
+    /// How it ended.
+    pub outcome: Outcome,
+}
+
+/// How a call ended.
+pub enum Outcome {
+    /// A lock was acquired.
+    Granted(Granted),
+    /// A lock was acquired and released again, because the event loop hung. The call is retried when this is
+    /// drained, so JavaScript never sees it.
+    Withdrawn(Retry),
+    /// Somebody else holds the lock, or `id` does not (any more).
+    No,
+    /// It was done, to a lock of which this is known.
+    Yes(Past),
+    /// Who holds the lock.
+    Held(Holder),
+    /// Nobody holds it.
+    Free,
+    /// The call failed.
+    Failed(Error),
+    /// The call was cancelled, and nothing is left of it.
+    Cancelled,
+    /// How waiting works.
+    Mode(Mode),
+    /// An answer in words, if there is one.
+    Text(Option<String>),
+    /// Not the end of a call: a part of its answer, which may be long.
+    Part(String),
+    /// Not the end of a call: a lock that was watched ended.
+    Ended(End),
+    /// Not the end of a call: a function is asked, for credentials or about a certificate.
+    Ask {
+        /// The number JavaScript gave the function.
+        provider: u32,
+        /// What a server has shown.
+        shown: Option<Shown>,
+    },
+    /// Not the end of a call: something people should know.
+    Notice(Notice),
+    /// Not the end of a call: something programs may want to hear of.
+    Event(Event),
+}
+
+/// A lock on its way to JavaScript, which may no longer be there to take it.
+pub struct Granted {
+    /// Where the lock was acquired.
+    pub locker: Arc<Locker<Store>>,
+    /// Its key.
+    pub key: Arc<str>,
+    /// Its time to live.
+    pub ttl: Duration,
+    /// The lock.
+    pub lock: Lock,
+    /// The locks that were taken with it, and their keys; `None` for a call that asked for just one.
+    pub others: Option<Vec<(Arc<str>, Lock)>>,
+    /// How they are renewed once JavaScript has them: what a program that hangs has not even begun to use goes to others.
+    pub renewal: Option<Renewal>,
+    /// The work that acquires all of them again; `None` once a [`Retry`] has taken it.
+    pub again: Option<Work>,
+    /// Whether the previous grant of this call expired before JavaScript received it.
+    pub follows_expired: bool,
+}
+
+/// An acquire that has to be repeated, because its grant did not reach JavaScript.
+pub struct Retry {
+    /// Where the lock was acquired.
+    pub locker: Arc<Locker<Store>>,
+    /// What to acquire.
+    pub work: Work,
+}
+
+impl Granted {
+    /// The same, but the locks are not renewed yet.
+    pub fn keep_for(self, renewal: Option<Renewal>) -> Self {
+        if renewal.is_some() {
+            self.locks().for_each(|lock| self.locker.holds().stop_renewal(&lock.id));
+        }
+        Granted { renewal, ..self }
+    }
+
+    /// JavaScript gets the locks now.
+    pub fn hand_over(&mut self) {
+        if let Some(renewal) = self.renewal.take() {
+            let holds = self.locker.holds();
+            self.locks().for_each(|lock| holds.hand_over(&lock.id, Some(renewal.clone())));
+        }
+    }
+
+    fn locks(&self) -> impl Iterator<Item = &Lock> {
+        once(&self.lock).chain(self.others.iter().flatten().map(|(_, lock)| lock))
+    }
+
+    /// Takes what is needed to acquire the locks again.
+    pub fn take_retry(&mut self) -> Option<Retry> {
+        Some(Retry { locker: self.locker.clone(), work: self.again.take()? })
+    }
+
+    /// [`Locker::is_stale`], for any of the locks.
+    pub fn is_stale(&self, now: Moment) -> bool {
+        self.locks().any(|lock| self.locker.is_stale(lock, now))
+    }
+
+    /// Releases the lock in the background, since nobody is there to take it. Whoever asks for it from now on
+    /// is not told that it is taken.
+    pub fn give_back(self) {
+        let keys = once(&self.key).chain(self.others.iter().flatten().map(|(key, _)| key));
+        let order = next_order();
+        let undo = |key| self.locker.waiting.callers.undo(key, order);
+        let leaving: Vec<_> = keys.clone().map(undo).collect();
+        // Nor is it shown to whoever looks at the locks, or closes its manager.
+        zip(keys, self.locks())
+            .for_each(|(key, lock)| self.locker.holds().given_back(key, &lock.id));
+        let untried = self.locker.callers().untried().subscribe();
+        runtime::spawn(async move {
+            self.undo(order);
+            drop((leaving, untried));
+        });
+    }
+
+    /// The same on the tokio thread, for the call with this number.
+    pub fn undo(self, order: Order) {
+        self.locker.give_back_for(order, self.key, self.lock.id, self.ttl);
+        for (key, lock) in self.others.into_iter().flatten() {
+            self.locker.give_back_for(order, key, lock.id, self.ttl);
+        }
+    }
+}
+
+impl Outcome {
+    /// Nobody will take it: a lock goes back.
+    pub fn give_back(self) {
+        if let Outcome::Granted(grant) = self {
+            grant.give_back();
+        }
+    }
+
+    /// Whether this grants a lock that the call had to wait for, so that others are likely to want it, too.
+    pub fn is_contended_grant(&self) -> bool {
+        matches!(self, Outcome::Granted(grant) if grant.locks().any(|lock| lock.was_taken))
+    }
+
+    /// Releases the locks of a grant, and leaves the call to be retried.
+    pub fn withdraw(&mut self) {
+        if let Outcome::Granted(grant) = self
+            && let Some(retry) = grant.take_retry()
+        {
+            std::mem::replace(self, Outcome::Withdrawn(retry)).give_back();
+        }
+    }
+
+    /// Whether a call ends with this.
+    pub fn is_end_of_call(&self) -> bool {
+        !matches!(
+            self,
+            Outcome::Part(_)
+                | Outcome::Ask { .. }
+                | Outcome::Ended(_)
+                | Outcome::Notice(_)
+                | Outcome::Event(_)
+        )
+    }
+}
+
+impl Completion {
+    /// Whether it must not wait until JavaScript has worked off thousands of others: a lock is lost, or may be without
+    /// a new connection.
+    pub fn is_urgent(&self) -> bool {
+        matches!(self.outcome, Outcome::Ended(End::Gone | End::Over) | Outcome::Ask { .. })
+    }
+
+    /// Writes the numbers into `record` and appends the texts to `texts`.
+    pub fn write(&self, record: &mut [f64], texts: &mut String) {
+        let (all, message): (String, String);
+        let (outcome, values, written): (u8, [f64; 3], [Option<&str>; 4]) = match &self.outcome {
+            Outcome::Granted(Granted { lock, others: None, .. }) => {
+                // Whole milliseconds, as version 2 counted them.
+                let waited = lock.waited.as_millis() as f64;
+                let values = [lock.attempts as f64, waited, number(lock.token)];
+                (outcome::GRANTED, values, [Some(&lock.id), None, None, None])
+            }
+            Outcome::Granted(Granted { lock, others: Some(others), .. }) => {
+                all = others.iter().fold(each(lock), |all, (_, lock)| all + " " + &each(lock));
+                let values = [0.0, lock.waited.as_millis() as f64, 0.0];
+                (outcome::GRANTED, values, [Some(&all), None, None, None])
+            }
+            Outcome::No => (outcome::NO, [0.0; 3], [None; 4]),
+            Outcome::Yes(Past { token, held }) => {
+                let held = held.map_or(-1.0, |held| held.as_millis() as f64);
+                (outcome::YES, [held, number(*token), 0.0], [None; 4])
+            }
+            Outcome::Held(Holder { id, owner, token, left, .. }) => {
+                let left = left.map_or(-1.0, |left| left.as_secs_f64() * 1000.0);
+                (
+                    outcome::HELD,
+                    [left, number(*token), 0.0],
+                    [Some(id), owner.as_deref(), None, None],
+                )
+            }
+            Outcome::Free => (outcome::FREE, [0.0; 3], [None; 4]),
+            Outcome::Cancelled | Outcome::Withdrawn(_) => (outcome::CANCELLED, [0.0; 3], [None; 4]),
+            Outcome::Failed(error) => {
+                message = error.to_string();
+                let (detail, reason) = detail(error);
+                let values = match error {
+                    Error::NotReplicated { wanted, got, .. } => [*wanted, *got, 0].map(f64::from),
+                    _ => [0.0; 3],
+                };
+                (outcome::FAILED, values, [Some(error.code()), Some(&message), detail, reason])
+            }
+            Outcome::Mode(Mode::Queue) => (outcome::MODE, [0.0; 3], [None; 4]),
+            Outcome::Mode(Mode::Polling(reason) | Mode::Classic(reason)) => {
+                (outcome::MODE, [0.0; 3], [Some(reason), None, None, None])
+            }
+            Outcome::Part(text) => (outcome::PART, [0.0; 3], [Some(text), None, None, None]),
+            Outcome::Text(text) => (outcome::TEXT, [0.0; 3], [text.as_deref(), None, None, None]),
+            Outcome::Ask { provider, shown } => {
+                let host = shown.as_ref().map(|shown| &*shown.host);
+                let certificates = shown.iter().flat_map(|shown| &shown.certificates);
+                message = certificates.map(|byte| format!("{byte:02x}")).collect();
+                let certificates = host.map(|_| &*message);
+                let provider = f64::from(*provider);
+                (outcome::ASK, [provider, 0.0, 0.0], [host, certificates, None, None])
+            }
+            Outcome::Ended(end) => {
+                // In the order of `ended` in `lib/engine.js`.
+                let kind = match end {
+                    End::Released => 0.0,
+                    End::Gone => 1.0,
+                    End::Over => 2.0,
+                };
+                (outcome::ENDED, [kind, 0.0, 0.0], [None; 4])
+            }
+            Outcome::Notice(notice) => {
+                message = notice.to_string();
+                (
+                    outcome::NOTICE,
+                    [0.0; 3],
+                    [Some(notice.code()), Some(&message), Some(notice.advice()), None],
+                )
+            }
+            Outcome::Event(Event::Connection { server, is_connected, reason }) => {
+                let is_connected = f64::from(u8::from(*is_connected));
+                (
+                    outcome::EVENT,
+                    [is_connected, 0.0, 0.0],
+                    [Some(server), reason.as_deref(), None, None],
+                )
+            }
+        };
+        record[0] = f64::from(self.call);
+        record[1] = f64::from(outcome);
+        record[2..5].copy_from_slice(&values);
+        for (field, text) in record[5..FIELDS].iter_mut().zip(written) {
+            *field = match text {
+                None => -1.0,
+                Some(text) => {
+                    texts.push_str(text);
+                    if text.is_ascii() {
+                        text.len() as f64
+                    } else {
+                        text.encode_utf16().count() as f64
+                    }
+                }
+            };
+        }
+    }
+}
+
+/// One of several locks as JavaScript gets it.
+fn each(lock: &Lock) -> String {
+    format!("{}:{}:{}", lock.id, lock.attempts, number(lock.token))
+}
+
+/// A token as JavaScript gets it: zero if there is none.
+fn number(token: Option<Token>) -> f64 {
+    token.map_or(0.0, |token| token as f64)
+}
+
+/// What an error says beyond its own words: the server's or the system's code, and the reason
+/// underneath.
+fn detail(error: &Error) -> (Option<&str>, Option<&str>) {
+    match error {
+        Error::Redis { code, message }
+        | Error::Credentials { code, message }
+        | Error::Sentinel { code, message } => (Some(code), Some(message)),
+        Error::Unreachable(cause)
+        | Error::Unknown(cause)
+        | Error::Untrusted(cause)
+        | Error::Refused(cause)
+        | Error::Encrypted(cause)
+        | Error::Foreign(cause)
+        | Error::Unsupported(cause)
+        | Error::NotReplicated { cause, .. } => (cause.code, Some(&cause.message)),
+        Error::CrossSlot | Error::Permits(_) | Error::Settings(_) | Error::Closed => (None, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::Sharing;
+
+    #[test]
+    fn a_completion_is_its_numbers_and_its_texts_with_their_lengths_in_utf_16() {
+        let (owner, left) = (Some("Zoë 🔒".into()), Some(Duration::from_millis(5)));
+        let sharing = Sharing::Exclusive;
+        let holder = Holder { id: "c1".into(), owner, token: Some(9), left, sharing };
+        let mut record = [0.0; FIELDS];
+        let mut texts = String::from("before");
+
+        Completion { call: 7, outcome: Outcome::Held(holder) }.write(&mut record, &mut texts);
+
+        assert_eq!(record, [7.0, 4.0, 5.0, 9.0, 0.0, 2.0, 6.0, -1.0, -1.0]);
+        assert_eq!(texts, "beforec1Zoë 🔒");
+    }
+}

@@ -1,0 +1,325 @@
+//! What a holder may believe while it extends its lock, alone and together with renewal.
+
+use std::sync::Arc;
+
+use crate::support::flaky::Fate;
+use crate::support::holder::*;
+use crate::support::process::*;
+use dist_lock::lease::lease;
+use dist_lock::lease::table::State;
+use tokio::time::{sleep, timeout};
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_sets_the_lease_anew_from_when_it_was_sent() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    sleep(seconds(20)).await;
+    process.store.set([Fate::Late(seconds(1))]);
+
+    assert_eq!(process.extend(&id, seconds(60)).await, Ok(true));
+
+    assert!(about(process.remaining(&id), lease(seconds(60)) - seconds(1)));
+    assert_eq!(process.locker.holds().ttl(&id), Some(seconds(60)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_of_another_s_lock_is_refused_and_ends_what_was_believed() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert!(process.store.memory().release_as_version_2(&KEY.into(), &id));
+
+    assert_eq!(process.extend(&id, TTL).await, Ok(false));
+
+    assert_eq!(process.state(&id), State::Lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortened_lock_is_not_believed_in_for_its_old_time_while_the_answer_is_late() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.store.set([Fate::Late(seconds(5))]);
+
+    let extension = process.extend(&id, milliseconds(100));
+    let look = async {
+        sleep(milliseconds(200)).await;
+        (process.believes(&id), process.has(&id).await)
+    };
+    let (_, (believes, has)) = tokio::join!(extension, look);
+
+    assert_eq!((believes, has), (false, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortened_lock_is_not_believed_in_for_its_old_time_when_the_answer_was_lost() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.store.set([Fate::ReplyLost]);
+    process.store.set_always(Fate::NotSent);
+
+    process.extend(&id, milliseconds(100)).await.unwrap_err();
+
+    assert_eq!((process.believes(&id), process.has(&id).await), (false, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_to_nothing_that_failed_is_done_in_the_background_when_the_store_is_back() {
+    let process = Process::new();
+    let id = process.take(seconds(120), None).await;
+    process.store.set_always(Fate::NotSent);
+    process.locker.extend(&KEY.into(), &id, 0.0).await.unwrap_err();
+
+    process.store.set_always(Fate::Answered);
+    sleep(seconds(5)).await;
+
+    assert!(!process.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_was_said_to_be_lost() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    let told = process.watch(&id);
+    sleep(lease(TTL) + milliseconds(5)).await;
+    assert_eq!(told.lock().unwrap().len(), 1);
+    assert!(process.has(&id).await, "the store counts a little longer");
+
+    let extended = process.extend(&id, TTL).await.unwrap();
+
+    assert_eq!(extended, process.believes(&id));
+    sleep(seconds(1)).await;
+    assert_eq!(extended, process.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_was_never_sent_costs_no_time_while_it_is_tried_again() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.store.set_always(Fate::NotSent);
+
+    process.extend(&id, milliseconds(300)).await.unwrap_err();
+
+    assert_eq!((process.believes(&id), process.has(&id).await), (true, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_being_given_back_cannot_be_extended() {
+    let process = Process::new();
+    let id = process.take(seconds(120), None).await;
+    process.store.set_always(Fate::NotSent);
+    process.try_release(&id).await.unwrap_err();
+    sleep(milliseconds(500)).await;
+    process.store.set_always(Fate::Answered);
+
+    assert_eq!(process.extend(&id, seconds(120)).await, Ok(false));
+
+    sleep(seconds(5)).await;
+    assert!(!process.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_ended_long_ago() {
+    let process = Process::new();
+    let id = process.take(seconds(9), None).await;
+    process.watch(&id);
+    process.store.set_for("extend", [Fate::Late(seconds(9))]);
+    sleep(seconds(1)).await;
+
+    let others = async {
+        sleep(milliseconds(8990)).await;
+        process.take_others(200).await;
+    };
+    let (extended, ()) = tokio::join!(process.extend(&id, seconds(60)), others);
+
+    assert_eq!(extended, Ok(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_its_holder_extends_is_not_suspect_any_more() {
+    let process = Process::new();
+    let id = process.take(TTL, process.renewal(None)).await;
+    process.store.set_always(Fate::NotSent);
+    sleep(seconds(15)).await;
+    assert_eq!(process.state(&id), State::Suspect);
+    process.store.set_always(Fate::Answered);
+
+    assert_eq!(process.extend(&id, TTL).await, Ok(true));
+
+    assert_eq!(process.state(&id), State::Held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_fails_does_not_put_off_the_next_renewal() {
+    for fates in [vec![Fate::Refused], vec![Fate::ReplyLost, Fate::Refused, Fate::Refused]] {
+        let process = Process::new();
+        let id = process.take(TTL, process.renewal(None)).await;
+        process.store.set_always(Fate::NotSent);
+        sleep(seconds(21)).await;
+
+        process.store.set_for("extend", fates.clone());
+        process.extend(&id, TTL).await.unwrap_err();
+        process.store.set_always(Fate::Answered);
+        sleep(seconds(2)).await;
+
+        assert_eq!(process.state(&id), State::Held, "{fates:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewal_goes_on_with_the_ttl_of_an_extension() {
+    let process = Process::new();
+    let id = process.take(TTL, process.renewal(None)).await;
+
+    process.extend(&id, seconds(6)).await.unwrap();
+    sleep(seconds(9)).await;
+
+    assert_eq!(process.store.count("extend"), 1 + 4);
+    assert!(process.remaining(&id) < seconds(6));
+    assert!(process.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_to_nothing_ends_the_lock() {
+    let process = Process::new();
+    let id = process.take(TTL, process.renewal(None)).await;
+    let told = process.watch(&id);
+
+    assert_eq!(process.locker.extend(&KEY.into(), &id, 0.0).await, Ok(true));
+
+    assert_eq!(told.lock().unwrap().len(), 1);
+    assert!(!process.believes(&id));
+    assert!(!process.has(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extended_lock_that_was_released_is_said_to_be_until_its_last_ttl_is_over() {
+    let process = Process::new();
+    let id = process.take(seconds(1), None).await;
+    assert_eq!(process.extend(&id, TTL).await, Ok(true));
+    sleep(seconds(2)).await;
+
+    assert!(process.release(&id).await);
+    sleep(TTL - seconds(3)).await;
+    process.take_others(200).await;
+
+    assert_eq!(process.state(&id), State::Released);
+    assert_eq!(process.extend(&id, TTL).await, Ok(false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extended_lock_that_was_released_before_its_first_ttl_is_over_takes_no_memory() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert_eq!(process.extend(&id, 2 * TTL).await, Ok(true));
+
+    assert!(process.release(&id).await);
+
+    assert_eq!(process.state(&id), State::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_was_shortened_and_lost_is_said_to_be_until_its_longest_ttl_is_over() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert_eq!(process.extend(&id, seconds(1)).await, Ok(true));
+
+    sleep(TTL - seconds(1)).await;
+    process.take_others(200).await;
+
+    assert_eq!(process.state(&id), State::Lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_past_the_longest_hold_is_kept_and_ends_renewal() {
+    let process = Process::new();
+    let id = process.take(seconds(9), process.renewal(Some(seconds(11)))).await;
+    process.extend(&id, TTL).await.unwrap();
+
+    sleep(seconds(29)).await;
+    assert_eq!((process.believes(&id), process.has(&id).await), (true, true));
+    sleep(seconds(2)).await;
+
+    assert_eq!((process.believes(&id), process.has(&id).await), (false, false));
+    assert_eq!(process.store.count("extend"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_whose_release_goes_on_in_the_background_is_not_extended() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.store.set_always(Fate::NotSent);
+    process.try_release(&id).await.unwrap_err();
+
+    assert_eq!(process.extend(&id, TTL).await, Ok(false));
+
+    assert_eq!(process.store.count("extend"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_that_is_given_up_does_not_shorten_the_lock_for_ever() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.store.set_for("extend", [Fate::NeverSent]);
+
+    assert!(timeout(milliseconds(100), process.extend(&id, seconds(1))).await.is_err());
+    sleep(seconds(2)).await;
+
+    assert_eq!(process.state(&id), State::Held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shorter_extension_that_is_carried_out_late_does_not_end_a_lock_that_is_believed_in() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.store.set_for("extend", [Fate::CarriedOutLate(milliseconds(500))]);
+    assert_eq!(process.extend(&id, seconds(5)).await, Ok(true));
+    assert_eq!(process.extend(&id, seconds(60)).await, Ok(true));
+
+    sleep(seconds(10)).await;
+
+    assert_eq!((process.believes(&id), process.has(&id).await), (true, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_has_its_new_ttl_though_its_connection_was_opened_again_and_an_answer_was_lost() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    let process = process.reopened();
+
+    process.store.set_for("extend", [Fate::ReplyLost]);
+    assert_eq!(process.extend(&id, seconds(5)).await, Ok(true));
+    assert_eq!(process.extend(&id, seconds(60)).await, Ok(true));
+    sleep(seconds(10)).await;
+
+    assert_eq!((process.believes(&id), process.has(&id).await), (true, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_goes_on_after_its_connection_was_opened_again_leaves_a_caller_its_lock() {
+    let memory = Arc::default();
+    let (one, other) = (Process::on(&memory), Process::on(&memory));
+    let id = one.holds(TTL).await;
+    one.store.set_for("release", [Fate::NotSent; 1000]);
+    one.store.set_for("abandon", [Fate::NotSent; 3]);
+    one.try_release(&id).await.unwrap_err();
+
+    one.store.set_for("abandon", [Fate::Slow(milliseconds(300)), Fate::ReplyLost]);
+    let one = one.reopened();
+    let mine = id_of(one.queues().await).await;
+    let waiting = other.queues().await;
+    sleep(TTL / 2).await;
+
+    assert_eq!((one.state(&mine), waiting.is_finished()), (State::Held, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_of_a_lock_that_is_gone_says_so_though_its_release_is_under_way() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert!(process.store.memory().release_as_version_2(&KEY.into(), &id));
+    process.store.set([Fate::Late(seconds(1)), Fate::Late(seconds(2))]);
+
+    let key = KEY.into();
+    let answers = tokio::join!(process.extend(&id, TTL), process.locker.release(&key, &id));
+
+    assert_eq!(answers, (Ok(false), Ok(false)));
+}

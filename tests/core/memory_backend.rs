@@ -1,0 +1,191 @@
+//! How long the memory store gives processes, offers and windows, on a clock that is paused. `tests/redis/conformance.rs` compares
+//! it with Redis.
+
+use std::time::Duration;
+
+use crate::support::waiter;
+use crate::support::world::{Hand, InMemory, TTL};
+use dist_lock::Backend;
+use dist_lock::backend::memory::Client;
+use dist_lock::backend::{
+    Acquired, Beat, Handed, Held, Messages, OFFER, Released, Sharing, Text, Wait, Waiter,
+};
+use tokio::time::advance;
+
+/// Three processes on the specification, subscribed, the first of which holds the lock.
+async fn specification() -> (Vec<Client>, Vec<Messages>) {
+    let clients = InMemory::new().processes();
+    let mut messages = Vec::new();
+    for client in &clients {
+        messages.push(client.subscribe().await.unwrap());
+    }
+    join(&clients[0], "holder").await;
+    (clients, messages)
+}
+
+async fn join(client: &Client, id: &str) -> Acquired {
+    client.acquire(&"k".into(), &waiter(id, TTL), Wait::Queues).await.unwrap()
+}
+
+async fn release(client: &Client, id: &str) -> Released {
+    client.release(&"k".into(), &id.into()).await.unwrap()
+}
+
+async fn beat(client: &Client, id: &str) -> Beat {
+    let delay = Duration::from_millis(80);
+    client.beat(&"k".into(), &waiter(id, TTL), delay).await.unwrap()
+}
+
+async fn holder(client: &Client) -> Option<String> {
+    client.read(&"k".into()).await.unwrap().map(|holder| holder.id)
+}
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_is_taken_to_be_alive_for_three_seconds_after_its_last_beat() {
+    for (silent, expected) in [(2_999, Some("a".to_owned())), (3_000, Some("b".to_owned()))] {
+        let (clients, _messages) = specification().await;
+        join(&clients[1], "a").await;
+        advance(Duration::from_millis(silent)).await;
+        join(&clients[2], "b").await;
+
+        release(&clients[0], "holder").await;
+
+        assert_eq!(holder(&clients[0]).await, expected, "after {silent} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_process_that_has_not_beaten_for_three_seconds_is_not_said_to_wait() {
+    let (clients, _messages) = specification().await;
+    join(&clients[1], "a").await;
+    advance(seconds(2)).await;
+    join(&clients[2], "b").await;
+    let waiters = async || {
+        let listings = clients[0].list(&["k".into()]).await.unwrap();
+        let waiters = listings.into_iter().flat_map(|listing| listing.waiters);
+        waiters.map(|waiter| waiter.id).collect::<Vec<_>>()
+    };
+    assert_eq!(waiters().await, ["a", "b"]);
+
+    advance(seconds(1)).await;
+
+    assert_eq!(waiters().await, ["b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_writer_keeps_no_reader_out_for_more_than_three_seconds() {
+    let (clients, mut messages) = specification().await;
+    join(&clients[1], "writer").await;
+    drop(messages.remove(1));
+    release(&clients[0], "holder").await;
+    let reads = async |id| {
+        let reader = Waiter { sharing: Sharing::Shared, ..waiter(id, TTL) };
+        let asked = clients[0].acquire(&"k".into(), &reader, Wait::No).await.unwrap();
+        matches!(asked, Acquired::Held(_))
+    };
+    assert!(reads("first").await, "the writer is silent");
+    assert!(!reads("second").await, "it may be alive");
+
+    advance(seconds(3)).await;
+
+    assert!(reads("second").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_granted_by_a_message_ends_after_the_offer_and_one_that_was_asked_for_does_not() {
+    let (clients, _messages) = specification().await;
+    join(&clients[1], "a").await;
+    join(&clients[0], "b").await;
+    release(&clients[0], "holder").await;
+
+    advance(OFFER - Duration::from_millis(1)).await;
+    assert_eq!(holder(&clients[0]).await, Some("a".into()));
+    advance(Duration::from_millis(1)).await;
+    assert_eq!(holder(&clients[0]).await, None);
+    assert!(matches!(beat(&clients[0], "b").await, Beat::Known(_)));
+    advance(2 * OFFER).await;
+
+    assert_eq!(holder(&clients[0]).await, Some("b".into()), "its process beat, so it knows");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_offer_is_confirmed_by_asking_again() {
+    let (clients, _messages) = specification().await;
+    join(&clients[1], "a").await;
+    release(&clients[0], "holder").await;
+    advance(OFFER / 2).await;
+
+    assert!(matches!(join(&clients[1], "a").await, Acquired::Held(_)));
+    advance(10 * OFFER).await;
+
+    assert_eq!(holder(&clients[0]).await, Some("a".into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_asks_a_last_time_has_what_is_free_before_those_who_came_later() {
+    for sharing in [Sharing::Exclusive, Sharing::of(2)] {
+        let clients = InMemory::new().processes();
+        let _messages = clients[1].subscribe().await.unwrap();
+        let asks = async |id, ttl, wait| {
+            let waiter = Waiter { sharing, ..waiter(id, ttl) };
+            clients[1].acquire(&"k".into(), &waiter, wait).await.unwrap()
+        };
+        asks("short", seconds(1), Wait::Queues).await;
+        for id in ["long", "early", "late"] {
+            asks(id, TTL, Wait::Queues).await;
+        }
+        advance(seconds(1)).await;
+        let first = if sharing == Sharing::Exclusive { "long" } else { "early" };
+
+        let asked = asks(first, TTL, Wait::Leaves).await;
+
+        assert!(matches!(asked, Acquired::Held(_)), "{sharing:?}: {asked:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_goes_ten_seconds_after_the_last_beat_of_anybody() {
+    let (clients, _messages) = specification().await;
+    join(&clients[1], "a").await;
+    advance(seconds(9)).await;
+    assert!(matches!(beat(&clients[1], "a").await, Beat::Known(_)));
+    advance(seconds(9)).await;
+    assert!(matches!(beat(&clients[1], "a").await, Beat::Known(_)));
+
+    advance(seconds(10)).await;
+
+    assert!(matches!(beat(&clients[1], "a").await, Beat::Lost(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_barge_window_is_a_quarter_longer_than_the_delay_and_nobody_in_the_queue_has_it() {
+    let memory = InMemory::new();
+    let clients = memory.processes();
+    let key = Text::from("k");
+    let _messages = clients[0].subscribe().await.unwrap();
+    assert!(memory.take_as_version_2(&key, &"old".into()));
+    for id in ["a", "b", "c", "d", "e", "f"] {
+        join(&clients[0], id).await;
+    }
+    beat(&clients[0], "a").await;
+    advance(seconds(1)).await;
+    memory.release_as_version_2(&key, &"old".into());
+    beat(&clients[0], "a").await;
+    advance(seconds(2)).await;
+
+    for id in ["a", "b", "c"] {
+        assert!(matches!(release(&clients[0], id).await, Released::HandedOn(_)));
+    }
+    assert_eq!(release(&clients[0], "d").await, Released::Yes);
+    advance(Duration::from_millis(99)).await;
+    let Beat::Known(during) = beat(&clients[0], "e").await else { panic!("it waits") };
+    advance(Duration::from_millis(1)).await;
+    let Beat::Known(after) = beat(&clients[0], "e").await else { panic!("it waits") };
+
+    assert_eq!(during.held, Held::Window);
+    assert!(matches!(after.held, Held::Ours(Handed { id, .. }) if *id == *"e"));
+}

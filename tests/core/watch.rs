@@ -1,0 +1,241 @@
+//! What whoever watches a lock is told of its end, and when; on a clock that is paused.
+
+use crate::support::flaky::Fate;
+use crate::support::holder::*;
+use crate::support::process::*;
+use dist_lock::backend::{Backend, Lasts, Text};
+use dist_lock::lease::lease;
+use dist_lock::lease::table::{End, Holds, State};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, timeout};
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_told_at_the_end_of_the_lease_without_any_network() {
+    let process = Process::new();
+    let taken = Instant::now();
+    let id = process.take(TTL, None).await;
+    process.store.set_always(Fate::NeverSent);
+
+    let told = process.watch(&id);
+    sleep(TTL).await;
+
+    let told = told.lock().unwrap().clone();
+    let [(End::Over, at)] = told[..] else { panic!("{told:?}") };
+    assert!(about(at - taken, lease(TTL)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_told_at_the_end_of_the_lease_though_a_release_has_no_answer() {
+    let process = Process::new();
+    let taken = Instant::now();
+    let id = process.take(seconds(3), None).await;
+    let told = process.watch(&id);
+    process.store.set_always(Fate::Silence);
+
+    let _ = timeout(seconds(5), process.try_release(&id)).await;
+
+    let told = told.lock().unwrap().clone();
+    let [(_, at)] = told[..] else { panic!("{told:?}") };
+    assert!(about(at - taken, lease(seconds(3))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_on_a_lock_that_is_over_is_told_at_once() {
+    let process = Process::new();
+    let id = process.take(seconds(1), None).await;
+    sleep(seconds(1)).await;
+
+    let told = process.watch(&id);
+
+    assert_eq!(told.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_released_in_the_background_is_released_and_not_lost() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    let told = process.watch(&id);
+    process.store.set_always(Fate::NotSent);
+
+    process.try_release(&id).await.unwrap_err();
+    assert_eq!(process.state(&id), State::Released);
+    process.store.set_always(Fate::Answered);
+    sleep(seconds(1)).await;
+    assert!(!process.release(&id).await);
+    sleep(TTL).await;
+
+    assert_eq!(process.state(&id), State::Released);
+    let ends: Vec<End> = told.lock().unwrap().iter().map(|(end, _)| *end).collect();
+    assert_eq!(ends, [End::Released]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_was_told_to_be_lost_stays_so_when_an_extension_came_too_late() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    process.watch(&id);
+    sleep(lease(TTL) + milliseconds(5)).await;
+
+    assert_eq!(process.extend(&id, TTL).await, Ok(false));
+
+    assert_eq!(process.state(&id), State::Lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_that_somebody_was_told_of_is_final() {
+    let questions: [fn(&Holds, &Text) -> bool; 4] = [
+        |holds, id| holds.loss(id) == End::Over,
+        |holds, id| holds.state(id) == State::Lost,
+        |holds, id| holds.remaining(id).is_zero(),
+        |holds, id| holds.ttl(id).is_none(),
+    ];
+    for is_over in questions {
+        let process = Process::new();
+        let id = process.take(TTL, None).await;
+        sleep(lease(TTL) + milliseconds(5)).await;
+        assert!(is_over(process.locker.holds(), &id));
+
+        assert_eq!(process.extend(&id, TTL).await, Ok(false));
+
+        assert!(!process.believes(&id));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_two_releases_the_one_that_finds_nothing_tells_of_no_loss() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    let told = process.watch(&id);
+    process.store.set_for("release", [Fate::ReplyLost]);
+
+    let second = async {
+        sleep(milliseconds(1)).await;
+        process.try_release(&id).await
+    };
+    let (first, second) = tokio::join!(process.try_release(&id), second);
+
+    assert!(first.is_err());
+    assert_eq!(second, Ok(false));
+    let ends: Vec<End> = told.lock().unwrap().iter().map(|(end, _)| *end).collect();
+    assert_eq!(ends, [End::Released]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_told_of_the_end_though_the_locker_is_gone() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    let told = process.watch(&id);
+
+    drop(process);
+    sleep(TTL).await;
+
+    assert_eq!(told.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_was_handed_over_lives_for_its_ttl_though_its_locker_is_gone() {
+    let [first, second, third] = processes();
+    let holder = first.holds(TTL).await;
+    let releases = async {
+        sleep(milliseconds(1)).await;
+        first.release(&holder).await
+    };
+    let (lock, _) = tokio::join!(second.locker.acquire(request(TTL, None)), releases);
+    assert!(lock.unwrap().is_some());
+
+    drop(second);
+    sleep(3 * BEAT).await;
+
+    assert_eq!(third.asks(TTL, Some(seconds(0))).await.unwrap(), Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_is_watched_costs_no_more_each_time_its_connection_is_opened_again() {
+    let mut process = Process::new();
+    let id = process.take(TTL, None).await;
+    let told = process.watch(&id);
+
+    for _ in 0..100 {
+        process = process.reopened();
+        assert_eq!(process.extend(&id, TTL).await, Ok(true));
+        sleep(milliseconds(1)).await;
+        process.listens().await;
+        sleep(milliseconds(1)).await;
+    }
+
+    let tasks = Handle::current().metrics().num_alive_tasks();
+    assert!(tasks < 20, "{tasks} tasks");
+    drop(process);
+    sleep(TTL).await;
+    assert_eq!(told.lock().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_ends_in_time_if_the_server_that_takes_over_has_missed_its_extension() {
+    let process = Process::new();
+    let id = process.take(TTL, None).await;
+    assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
+    let told = process.watch(&id);
+
+    let other = process.store.memory().clone().client();
+    other.extend(&KEY.into(), &id, Lasts::Exactly(5000.0)).await.unwrap();
+    process.store.moves();
+
+    sleep(seconds(4)).await;
+    assert!(process.believes(&id));
+    sleep(seconds(1)).await;
+    assert!(matches!(told.lock().unwrap()[..], [(End::Over, _)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_crosses_an_extension() {
+    for (fate, extends) in [(Fate::Slow(seconds(3)), false), (Fate::Late(seconds(3)), true)] {
+        let process = Process::new();
+        process.listens().await;
+        sleep(seconds(1)).await;
+        let id = process.take(TTL, None).await;
+        process.store.set_for("read", [fate]);
+        process.store.moves();
+        sleep(seconds(1)).await;
+        if extends {
+            assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
+        }
+        let before = process.locker.holds().remaining(&id);
+
+        sleep(seconds(3)).await;
+
+        assert_eq!(process.store.count("read"), 1);
+        assert_eq!(process.locker.holds().remaining(&id), before - seconds(3), "{fate:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_whose_extension_beyond_the_longest_hold_was_missed_is_renewed_unless_that_shortens_it()
+ {
+    for (left, lasts) in [(5000.0, 90), (300_000.0, 290)] {
+        let process = Process::new();
+        let id = process.take(TTL, process.renewal(Some(seconds(100)))).await;
+        assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
+
+        let other = process.store.memory().clone().client();
+        other.extend(&KEY.into(), &id, Lasts::Exactly(left)).await.unwrap();
+        process.store.moves();
+
+        sleep(seconds(lasts)).await;
+        assert!(process.believes(&id) && process.has(&id).await, "{left} ms were left");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_found_though_thousands_of_other_locks_cannot_be_looked_up() {
+    let process = Process::new();
+    process.take_others(3000).await;
+    let id = process.take(TTL, None).await;
+    process.store.memory().clone().client().release(&KEY.into(), &id).await.unwrap();
+    process.store.cut_off(" of 3000".into());
+
+    process.store.moves();
+    sleep(seconds(1)).await;
+
+    assert_eq!(process.state(&id), State::Lost);
+}

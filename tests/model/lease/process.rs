@@ -1,0 +1,344 @@
+//! What one process of the small world does about its lock, and what must be true of it.
+
+use std::time::Duration;
+
+use dist_lock::clock::Moment;
+use dist_lock::lease::expiry::TtlStep;
+use dist_lock::lease::state::{Answer, End, Hold, State};
+use dist_lock::lease::{Grant, lease};
+
+use super::{Held, Move, Plan, TTL, Without};
+
+/// What a step asks the store for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Asks {
+    Acquire,
+    /// `None`: the step was not noted before it was sent, because that rule is missing.
+    Extend(Option<TtlStep>, Duration),
+    Renew(TtlStep),
+    Release,
+}
+
+/// A step that is under way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Sent {
+    pub asks: Asks,
+    pub at: Moment,
+    /// How many steps its process has sent up to this one.
+    pub number: u8,
+    pub answer: Option<bool>,
+    /// That of the lock which it got.
+    pub token: u8,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Process {
+    pub plan: Plan,
+    renewed_until: Option<Moment>,
+    pub hold: Option<Hold>,
+    /// They take any connection, so they may overtake one another.
+    pub steps: Vec<Sent>,
+    /// Steps whose connection broke before they were carried out, when, and how many had been sent by then.
+    pub ghosts: Vec<(Sent, Moment, u8)>,
+    pub is_paused: bool,
+    /// The token of its lock that was taken away; the message is on its way.
+    pub robbed: Option<u8>,
+    /// The store has carried out a release.
+    has_freed: bool,
+    /// How many steps it has sent.
+    pub sent: u8,
+    /// It still wants the lock.
+    wants: bool,
+    /// An attempt for the lock was never answered.
+    has_lost: bool,
+    /// The token of its lock.
+    token: u8,
+    /// That of a lock that was taken away before it heard that it had it.
+    missed: Option<u8>,
+    /// Somebody was told that the lock is lost.
+    has_heard: bool,
+    /// Its lock has ended.
+    has_ended: bool,
+    /// The end of the lease that the store had given it by then.
+    left: Option<Moment>,
+    /// Something has to be given back.
+    pub undoes: bool,
+    /// A step was not answered in time that could have kept the lock.
+    is_late: bool,
+    /// An answer was lost to a step that may have kept the lock, or came too late to an extension: then only its ttl ends it.
+    is_left: bool,
+    extensions: Vec<Duration>,
+    releases: u8,
+    /// The end of the lease that it last asked for and got, and the number of that step.
+    asked: (u8, Option<Moment>),
+}
+
+impl Process {
+    pub fn new(plan: &Plan, now: Moment) -> Self {
+        Process {
+            plan: *plan,
+            renewed_until: plan.renews.then_some(now + 100 * TTL),
+            hold: None,
+            steps: Vec::new(),
+            ghosts: Vec::new(),
+            is_paused: false,
+            robbed: None,
+            has_freed: false,
+            sent: 0,
+            wants: true,
+            has_lost: false,
+            token: 0,
+            missed: None,
+            has_heard: false,
+            has_ended: false,
+            left: None,
+            undoes: false,
+            is_late: false,
+            is_left: false,
+            extensions: plan.extensions.to_vec(),
+            releases: plan.releases,
+            asked: (0, None),
+        }
+    }
+
+    /// Whether it has nothing to do any more, or has never begun.
+    pub fn is_idle(&self) -> bool {
+        let wants = self.wants && self.sent > 0;
+        !self.is_open() && !wants && !self.undoes && self.steps.is_empty()
+    }
+
+    fn is_open(&self) -> bool {
+        self.hold.as_ref().is_some_and(Hold::is_open)
+    }
+
+    fn is_asking(&self, asks: Asks) -> bool {
+        self.steps.iter().any(|step| step.asks == asks)
+    }
+
+    fn is_due(&self, without: Without, now: Moment) -> bool {
+        let is_due = |hold: &Hold| {
+            let is_left_out = without == Without::OnceMore && !hold.is_renewed();
+            !is_left_out && hold.is_due(now, Duration::ZERO)
+        };
+        self.hold.as_ref().is_some_and(is_due)
+    }
+
+    /// Whether its lease is over, and nobody was told.
+    fn is_over(&self, now: Moment) -> bool {
+        // Nor does it matter while a release is under way, except where there are several.
+        let matters = |hold: &Hold| hold.is_open() || self.plan.releases > 0;
+        let is_over = |hold: &Hold| hold.ended().is_none() && hold.valid_until() <= now;
+        !self.has_heard && self.hold.as_ref().is_some_and(|hold| is_over(hold) && matters(hold))
+    }
+
+    /// Whether it does something before any time passes.
+    pub fn is_busy(&self, without: Without, now: Moment) -> bool {
+        let is_renewed = self.hold.as_ref().is_some_and(Hold::is_renewed);
+        let is_busy = self.undoes || self.is_due(without, now) || (is_renewed && self.is_over(now));
+        is_busy && !self.is_paused
+    }
+
+    /// When it has something to do next.
+    pub fn next(&self, now: Moment) -> Option<Moment> {
+        let hold = self.hold.as_ref().filter(|hold| hold.is_open() && !self.is_paused)?;
+        let dues = [hold.next(), Some(hold.valid_until())].into_iter().flatten();
+        dues.filter(|due| *due > now).min()
+    }
+
+    /// Time passes.
+    pub fn waits(&mut self) {
+        self.is_late |= self.is_paused || self.steps.iter().any(|step| self.counts(step));
+    }
+
+    /// Whether the lock may end if this step is not answered in time. One that is renewed is kept however long an
+    /// extension takes, but not once its holder wanted to release it.
+    fn counts(&self, step: &Sent) -> bool {
+        !self.plan.renews || matches!(step.asks, Asks::Renew(_) | Asks::Release)
+    }
+
+    /// What it can do now. Once the world `ends`, it only releases.
+    pub fn moves(&self, p: usize, without: Without, now: Moment, ends: bool) -> Vec<Move> {
+        let mut moves = Vec::new();
+        let mut may = |may: bool, next: Move| moves.extend(may.then_some(next));
+        let acquires = self.wants && !self.is_asking(Asks::Acquire);
+        let releases = self.is_open() || (self.is_asking(Asks::Release) && self.releases > 0);
+        may(acquires && (!ends || self.sent > 0), Move::Acquire(p));
+        may(self.undoes, Move::Undo(p));
+        may(self.robbed.is_some(), Move::Message(p));
+        may(self.is_due(without, now), Move::Renew(p));
+        may(self.is_over(now), Move::Look(p));
+        may(!self.has_ended && releases, Move::Release(p));
+        for ttl in &self.extensions {
+            may(!self.has_ended && self.is_open() && !ends, Move::Extend(p, *ttl));
+        }
+        moves
+    }
+
+    fn send(&mut self, asks: Asks, at: Moment) {
+        self.sent += 1;
+        self.steps.push(Sent { asks, at, number: self.sent, answer: None, token: 0 });
+    }
+
+    pub fn go(&mut self, next: Move, without: Without, now: Moment) {
+        match (next, &mut self.hold) {
+            (Move::Acquire(_), _) => self.send(Asks::Acquire, now),
+            (Move::Wake(_), _) => self.is_paused = false,
+            (Move::Message(_), hold) => {
+                let robbed = self.robbed.take();
+                match hold {
+                    Some(hold) if robbed == Some(self.token) => hold.end(End::Gone),
+                    Some(_) => {}
+                    None => self.missed = robbed.filter(|_| without != Without::Thefts),
+                }
+            }
+            (Move::Extend(_, ttl), Some(hold)) => {
+                let step = (without != Without::EarliestEnd).then(|| hold.extending(ttl, now));
+                self.extensions.retain(|one| *one != ttl);
+                self.send(Asks::Extend(step, ttl), now);
+            }
+            (Move::Renew(_), Some(hold)) => {
+                if let Some(step) = hold.renewing(now) {
+                    self.send(Asks::Renew(step), now);
+                }
+            }
+            (Move::Release(_), Some(hold)) => {
+                if without != Without::LettingGo {
+                    hold.releasing(now);
+                }
+                self.releases -= u8::from(self.is_asking(Asks::Release));
+                self.send(Asks::Release, now);
+            }
+            (Move::Look(_), Some(hold)) => {
+                if without != Without::Finality {
+                    hold.is_held(now);
+                }
+                self.has_heard |= hold.state(now) == State::Lost;
+            }
+            _ => {}
+        }
+    }
+
+    /// What became of a step.
+    pub fn hears(&mut self, step: &Sent, answer: Answer, without: Without, now: Moment) {
+        let is_done = answer == Answer::Done;
+        let mut is_held = true;
+        self.is_late |= !is_done && self.counts(step);
+        self.is_left |= answer == Answer::Unknown && step.asks != Asks::Acquire;
+        match (step.asks, &mut self.hold) {
+            (Asks::Acquire, _) => self.is_answered(step, answer, now),
+            (Asks::Extend(noted, ttl), Some(hold)) => {
+                let noted = noted.unwrap_or_else(|| hold.extending(ttl, step.at));
+                is_held = hold.answered(noted, answer, now);
+                if is_done && self.asked.0 < step.number {
+                    self.asked = (step.number, Some(step.at + lease(ttl)));
+                }
+            }
+            (Asks::Renew(noted), Some(hold)) => is_held = hold.answered(noted, answer, now),
+            (Asks::Release, Some(hold)) => {
+                if without == Without::LettingGo {
+                    hold.releasing(now);
+                }
+                if without == Without::NotOurs && answer == Answer::NotOurs {
+                    hold.end(End::Gone);
+                }
+                hold.released(answer, now);
+                self.undoes |= answer == Answer::Unknown;
+            }
+            _ => {}
+        }
+        // Both cases of the rule occur: who extends stands for one whose id was given out.
+        if is_done && !is_held && matches!(step.asks, Asks::Extend(..)) {
+            self.is_left = true;
+        } else {
+            self.undoes |= is_done && !is_held && without != Without::GivingBack;
+        }
+    }
+
+    /// What became of an attempt for the lock.
+    fn is_answered(&mut self, step: &Sent, answer: Answer, now: Moment) {
+        match answer {
+            // Too late: it asks once more.
+            Answer::Done | Answer::DoneByMost if step.at + lease(TTL) <= now => {}
+            Answer::Done | Answer::DoneByMost => {
+                let grant = Grant { token: None, since: step.at, ttl: TTL };
+                let mut hold = Hold::new(&grant, self.renewed_until);
+                self.token = step.token;
+                if self.missed == Some(step.token) {
+                    hold.end(End::Gone);
+                }
+                self.hold = Some(hold);
+                self.asked = (step.number, Some(step.at + lease(TTL)));
+                self.wants = false;
+            }
+            Answer::NotOurs => {
+                self.wants = false;
+                self.undoes |= self.has_lost;
+            }
+            Answer::NotDone => {}
+            Answer::Unknown => self.has_lost = true,
+        }
+    }
+
+    /// A release was carried out, for the lock with this token.
+    pub fn frees(&mut self, token: Option<u8>) {
+        self.has_freed |= token == Some(self.token);
+    }
+
+    /// An attempt for the lock was carried out late. It is looked for until none can come any more.
+    pub fn finds_late_attempt(&mut self, without: Without) {
+        let has_ended = self.hold.as_ref().is_none_or(|hold| hold.ended().is_some());
+        self.undoes |= !self.wants && has_ended && without != Without::Late;
+    }
+
+    /// Looks for what must not be, given what the store has for it.
+    pub fn check(
+        &mut self,
+        held: Option<Held>,
+        without: Without,
+        now: Moment,
+    ) -> Result<(), &'static str> {
+        let is_quiet = self.steps.is_empty() && self.ghosts.is_empty() && !self.undoes;
+        // What the store will have for it for longer than a moment.
+        let lease = held.map(|held| held.lease).filter(|lease| *lease > now);
+        let Some(hold) = &self.hold else {
+            let is_left = is_quiet && !self.wants && lease.is_some();
+            return if is_left { Err("leaves a lock that it never had") } else { Ok(()) };
+        };
+        if self.sent > 15 {
+            return Err("asks the store without end");
+        }
+        let valid_until = hold.valid_until();
+        let believes = hold.is_open() && valid_until > now;
+        if believes
+            && self.robbed != Some(self.token)
+            && held.is_none_or(|held| held.ends < valid_until)
+        {
+            return Err("believes in a lock that it does not have");
+        }
+        if believes && self.has_heard {
+            return Err("has a lock back that was said to be lost");
+        }
+        if let Some(end) = hold.ended().filter(|_| !self.has_ended) {
+            (self.has_ended, self.left) = (true, lease);
+            self.undoes |= self.has_lost && without != Without::Late;
+            if self.has_freed && end == End::Gone {
+                return Err("is told that it lost the lock that it released");
+            }
+            let is_kept = self.plan.renews || (is_quiet && self.asked.1 > Some(now));
+            if end == End::Over && is_kept && !self.is_late {
+                return Err("loses a lock though it was answered in time");
+            }
+            return Ok(());
+        }
+        let is_known = self.left.filter(|_| self.is_late);
+        if is_quiet && !self.is_left && self.has_ended && lease > is_known {
+            return Err("leaves a lock in which it does not believe");
+        }
+        if is_quiet && self.has_ended && held.is_none() && self.robbed.is_none() {
+            // Nothing can happen to it any more, so it does not matter what did.
+            let renewed_until = self.renewed_until;
+            *self = Process { wants: false, renewed_until, ..Process::new(&self.plan, now) };
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,6 @@
+//! Model checks: every interleaving of events in small worlds, with and without each rule.
+
+mod acquire;
+mod delivery;
+mod lease;
+mod multi_lock;
