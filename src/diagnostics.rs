@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use crate::backend::Text;
+use crate::SharedStr;
 use crate::task::lock;
 
-/// Something about a server or its use that people should know. [`Notice::code`] is stable, the
+/// Something about a server or its use that people should know. [`Warning::code`] is stable, the
 /// text is not.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Notice {
+pub enum Warning {
     /// The server drops keys when its memory is full, and locks are among those it may drop.
     Eviction {
         /// Where it listens.
@@ -36,33 +36,33 @@ pub enum Notice {
     /// A lock that is renewed is about to reach the longest time it may be held.
     MaxHold {
         /// Its key.
-        key: Text,
+        key: SharedStr,
         /// The longest time it may be held.
         max_hold: Duration,
     },
     /// A lock that was renewed is not any more, because the program has dropped its handle.
     Dropped {
         /// Its key.
-        key: Text,
+        key: SharedStr,
     },
 }
 
-impl Notice {
+impl Warning {
     /// The stable name of this notice, the `code` of a warning.
     pub fn code(&self) -> &'static str {
         match self {
-            Notice::Eviction { .. } => "DIST_LOCK_EVICTION",
-            Notice::ShortTtl { .. } => "DIST_LOCK_SHORT_TTL",
-            Notice::ClockStep { .. } => "DIST_LOCK_CLOCK_STEP",
-            Notice::MaxHold { .. } => "DIST_LOCK_MAX_HOLD",
-            Notice::Dropped { .. } => "DIST_LOCK_DROPPED",
+            Warning::Eviction { .. } => "DIST_LOCK_EVICTION",
+            Warning::ShortTtl { .. } => "DIST_LOCK_SHORT_TTL",
+            Warning::ClockStep { .. } => "DIST_LOCK_CLOCK_STEP",
+            Warning::MaxHold { .. } => "DIST_LOCK_MAX_HOLD",
+            Warning::Dropped { .. } => "DIST_LOCK_DROPPED",
         }
     }
 
     /// What it is about: each notice is given once per subject.
     fn subject(&self) -> String {
         match self {
-            Notice::Eviction { server, policy } => format!("{server} {policy}"),
+            Warning::Eviction { server, policy } => format!("{server} {policy}"),
             _ => String::new(),
         }
     }
@@ -70,24 +70,24 @@ impl Notice {
     /// What it means for locks, and what can be done.
     pub fn advice(&self) -> &'static str {
         match self {
-            Notice::Eviction { .. } => {
+            Warning::Eviction { .. } => {
                 "A lock that is dropped is free for others while its holder believes in it. Set \
                  maxmemory-policy to noeviction, or keep locks in a Redis of their own."
             }
-            Notice::ShortTtl { .. } => {
+            Warning::ShortTtl { .. } => {
                 "What is left may be over before the work is done. Use a ttl of ten times what a grant \
                  takes, or more; and see whether the event loop is blocked at times."
             }
-            Notice::ClockStep { .. } => {
+            Warning::ClockStep { .. } => {
                 "A lock lives by that clock: set forward it ends leases early, while their holders \
                  believe in them; set back it keeps the locks of the dead. Have the clock of the Redis \
                  host slewed, not set, and those of the nodes of a Cluster agree."
             }
-            Notice::MaxHold { .. } => {
+            Warning::MaxHold { .. } => {
                 "It will not be renewed again: others get it when its ttl ends, even if the holder is only \
                  slow. Look at lock.signal, or raise maxHold."
             }
-            Notice::Dropped { .. } => {
+            Warning::Dropped { .. } => {
                 "Others get it when its ttl ends, even if the work under it goes on. Keep the lock object \
                  until the lock is released, or use request(). Set autoExtend to false for a lock that is \
                  to end by itself."
@@ -96,28 +96,28 @@ impl Notice {
     }
 }
 
-impl std::fmt::Display for Notice {
+impl std::fmt::Display for Warning {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Notice::Eviction { server, policy } => write!(
+            Warning::Eviction { server, policy } => write!(
                 f,
                 "Redis at {server} may drop locks when its memory is full: its maxmemory-policy is {policy}"
             ),
-            Notice::ShortTtl { ttl, took } => {
+            Warning::ShortTtl { ttl, took } => {
                 let (ttl, took) = (ttl.as_millis(), took.as_millis());
                 write!(
                     f,
                     "a lock with a ttl of {ttl} ms was granted {took} ms after it was asked for"
                 )
             }
-            Notice::ClockStep { by, forward } => {
+            Warning::ClockStep { by, forward } => {
                 let direction = if *forward { "forward" } else { "back" };
                 write!(f, "the clock of Redis was set {direction} by {} ms or more", by.as_millis())
             }
-            Notice::MaxHold { key, max_hold } => {
+            Warning::MaxHold { key, max_hold } => {
                 write!(f, "{key} is about to reach its maxHold of {} ms", max_hold.as_millis())
             }
-            Notice::Dropped { key } => {
+            Warning::Dropped { key } => {
                 write!(f, "{key} is not renewed any more: the program has dropped its lock object")
             }
         }
@@ -139,9 +139,9 @@ pub enum Event {
 }
 
 /// Passes notices on to people, and events to programs.
-pub trait Listen: Send + Sync {
+pub trait DiagnosticsSink: Send + Sync {
     /// Passes `notice` on. Returns `false` if nobody is left who could get it.
-    fn notice(self: Arc<Self>, notice: &Notice) -> bool;
+    fn warning(self: Arc<Self>, notice: &Warning) -> bool;
 
     /// Passes `event` on.
     fn event(self: Arc<Self>, _event: &Event) {}
@@ -150,7 +150,7 @@ pub trait Listen: Send + Sync {
 #[derive(Default)]
 struct Said {
     /// In the order in which they began to listen.
-    listeners: Vec<Weak<dyn Listen>>,
+    listeners: Vec<Weak<dyn DiagnosticsSink>>,
     notices: HashSet<(&'static str, String)>,
 }
 
@@ -158,7 +158,7 @@ static SAID: LazyLock<Mutex<Said>> = LazyLock::new(Mutex::default);
 
 /// Adds a listener, for as long as it lives. It gets all events, and the notices that no listener
 /// before it passes on.
-pub fn listen(listener: Weak<dyn Listen>) {
+pub fn listen(listener: Weak<dyn DiagnosticsSink>) {
     let listeners = &mut said().listeners;
     listeners.retain(|listener| listener.strong_count() > 0);
     listeners.push(listener);
@@ -166,14 +166,14 @@ pub fn listen(listener: Weak<dyn Listen>) {
 
 /// Gives `notice` to one listener, unless it was given before. If nobody passes it on, it does not
 /// count as given.
-pub fn tell(notice: Notice) {
+pub fn warn(notice: Warning) {
     let name = (notice.code(), notice.subject());
     let mut said = said();
     if said.notices.contains(&name) {
         return;
     }
     let mut listeners = said.listeners.iter().filter_map(Weak::upgrade);
-    if listeners.any(|listener| listener.notice(&notice)) {
+    if listeners.any(|listener| listener.warning(&notice)) {
         said.notices.insert(name);
     }
 }
@@ -199,8 +199,8 @@ mod tests {
         is_there: bool,
     }
 
-    impl Listen for Listener {
-        fn notice(self: Arc<Self>, _: &Notice) -> bool {
+    impl DiagnosticsSink for Listener {
+        fn warning(self: Arc<Self>, _: &Warning) -> bool {
             self.told.fetch_add(1, Ordering::SeqCst);
             self.is_there
         }
@@ -214,7 +214,7 @@ mod tests {
     }
 
     fn tell_of(server: &str) {
-        tell(Notice::Eviction { server: server.into(), policy: "allkeys-lru".into() });
+        warn(Warning::Eviction { server: server.into(), policy: "allkeys-lru".into() });
     }
 
     #[test]

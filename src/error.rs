@@ -6,7 +6,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::lock_mode::Sharing;
+use crate::lock_mode::LockMode;
 
 /// The result of everything that asks a backend.
 pub type Result<T> = std::result::Result<T, Error>;
@@ -29,15 +29,15 @@ pub enum Error {
     /// The server ended the encrypted connection: it wants a client certificate, or another version
     /// of TLS. Trying again would not help.
     #[error("Redis refuses the encrypted connection: {0}")]
-    Refused(Cause),
+    TlsRejected(Cause),
 
     /// The server expects encryption, and the settings ask for none. Trying again would not help.
     #[error("Redis expects an encrypted connection: {0}")]
-    Encrypted(Cause),
+    TlsRequired(Cause),
 
     /// Something else than Redis listens there. Trying again would not help.
     #[error("this is no Redis: {0}")]
-    Foreign(Cause),
+    NotRedis(Cause),
 
     /// Redis answered with an error.
     #[error("{code} {message}{}", remedy(code))]
@@ -89,7 +89,7 @@ pub enum Error {
 
     /// Others share the lock, or wait to, with another number of permits: this one.
     #[error("the lock is shared: {}", described(.0))]
-    Permits(Sharing),
+    Permits(LockMode),
 
     /// The program has closed the connection.
     #[error("the connection was closed")]
@@ -102,7 +102,7 @@ pub enum Error {
 
 impl Error {
     /// Another server took over, and no lock is granted for the time that is `left`.
-    pub fn settling(left: Duration) -> Self {
+    pub fn grace_period(left: Duration) -> Self {
         let left = left.as_millis();
         let message = format!("another server took over; no lock is granted for {left} ms more");
         Error::Unreachable(Cause::new(message))
@@ -113,9 +113,9 @@ impl Error {
         match self {
             Error::Unreachable(_)
             | Error::Untrusted(_)
-            | Error::Refused(_)
-            | Error::Encrypted(_)
-            | Error::Foreign(_) => "ERR_LOCK_UNREACHABLE",
+            | Error::TlsRejected(_)
+            | Error::TlsRequired(_)
+            | Error::NotRedis(_) => "ERR_LOCK_UNREACHABLE",
             Error::Unknown(_) => "ERR_LOCK_UNKNOWN",
             Error::Redis { .. } | Error::Credentials { .. } | Error::Sentinel { .. } => {
                 "ERR_LOCK_REDIS"
@@ -145,7 +145,7 @@ impl Error {
     }
 
     /// Whether this is how a server refuses whoever connects.
-    pub fn is_not_let_in(&self) -> bool {
+    pub fn is_auth_failure(&self) -> bool {
         match self {
             Error::Redis { code, message } | Error::Credentials { code, message } => {
                 matches!(&**code, "NOAUTH" | "DENIED") || is_wrong_password(code, message)
@@ -156,17 +156,17 @@ impl Error {
     }
 
     /// Whether there was no connection of any use, so that this says nothing about what was asked.
-    pub fn is_of_connection(&self) -> bool {
-        self.is_transient() || self.is_unreachable() || self.is_not_let_in()
+    pub fn is_connection_failure(&self) -> bool {
+        self.is_transient() || self.is_unreachable() || self.is_auth_failure()
     }
 
     /// Whether a Cluster node refused a script because of its slot, and so would for any key there.
-    pub fn is_of_whole_slot(&self) -> bool {
+    pub fn affects_whole_slot(&self) -> bool {
         matches!(self.redis_code(), Some("MOVED" | "CLUSTERDOWN"))
     }
 
     /// Whether all that is known is that there was no answer in time.
-    pub fn is_silence(&self) -> bool {
+    pub fn is_timeout(&self) -> bool {
         match self {
             Error::Unreachable(cause) | Error::Unknown(cause) => cause.code == Some("ETIMEDOUT"),
             _ => false,
@@ -174,7 +174,7 @@ impl Error {
     }
 
     /// Whether the step that failed was, or may have been, carried out.
-    pub fn may_be_done(&self) -> bool {
+    pub fn may_have_executed(&self) -> bool {
         matches!(self, Error::Unknown(_) | Error::NotReplicated { .. })
     }
 
@@ -188,9 +188,9 @@ impl Error {
                 matches!(&**code, "LOADING" | "MASTERDOWN" | "CLUSTERDOWN" | "TRYAGAIN")
             }
             Error::Untrusted(_)
-            | Error::Refused(_)
-            | Error::Encrypted(_)
-            | Error::Foreign(_)
+            | Error::TlsRejected(_)
+            | Error::TlsRequired(_)
+            | Error::NotRedis(_)
             | Error::Sentinel { .. }
             | Error::CrossSlot
             | Error::Permits(_)
@@ -202,14 +202,14 @@ impl Error {
     }
 
     /// Whether the key holds something that is no lock.
-    pub fn is_of_foreign_key(&self) -> bool {
+    pub fn is_wrong_type(&self) -> bool {
         self.redis_code() == Some("WRONGTYPE")
     }
 
     /// Whether to go on waiting, or in the background, though a caller that asks for the first time is
     /// told: the error is [transient](Self::is_transient), or the server is busy or does not write for
     /// now, because it is full, is a replica, has too few replicas or cannot save its data.
-    pub fn is_passing(&self) -> bool {
+    pub fn is_retryable(&self) -> bool {
         let codes = ["BUSY", "OOM", "READONLY", "NOREPLICAS", "MISCONF"];
         self.is_transient() || self.redis_code().is_some_and(|code| codes.contains(&code))
     }
@@ -239,9 +239,9 @@ fn remedy(code: &str) -> &'static str {
     }
 }
 
-fn described(sharing: &Sharing) -> String {
+fn described(sharing: &LockMode) -> String {
     match sharing {
-        Sharing::Permits(permits) => format!("its holders say that there are {permits} permits"),
+        LockMode::Permits(permits) => format!("its holders say that there are {permits} permits"),
         _ => "its holders set no limit".into(),
     }
 }
@@ -262,7 +262,7 @@ impl Cause {
     }
 
     /// The other side closed the connection.
-    pub fn hung_up() -> Self {
+    pub fn closed_by_server() -> Self {
         Cause { code: Some("ECONNRESET"), message: "the server hung up".into() }
     }
 
@@ -283,7 +283,7 @@ impl From<&io::Error> for Cause {
     fn from(error: &io::Error) -> Self {
         // With TLS, its text is advice for programmers of Rust.
         if error.kind() == io::ErrorKind::UnexpectedEof {
-            return Cause::hung_up();
+            return Cause::closed_by_server();
         }
         let code = name_of(error.kind()).or_else(|| name_of_shortage(error.raw_os_error()?));
         Cause { code, message: error.to_string() }
@@ -354,7 +354,7 @@ mod tests {
 
         assert!(redis("LOADING").is_transient());
         assert!(!redis("NOPERM").is_transient());
-        assert!(!redis("NOPERM").is_passing());
+        assert!(!redis("NOPERM").is_retryable());
         assert!(!redis("WRONGPASS").is_transient());
         let (code, message) = ("WRONGPASS".into(), String::new());
         assert!(Error::Credentials { code, message }.is_transient());

@@ -48,7 +48,7 @@ pub fn fence(slot: Slot) -> String {
 
 /// A key in `slot` with which `process` tries out whether there can be a queue. Without one, it is in another slot
 /// than [`FENCE`], which shows whether a server wants all keys of a script in one.
-pub fn trial(slot: Option<Slot>, process: &str) -> String {
+pub fn probe_key(slot: Option<Slot>, process: &str) -> String {
     format!("{QUEUE}?{{{}}}:{process}", slot.map_or(0, tag_in))
 }
 
@@ -137,7 +137,7 @@ mod tests {
         for lock in locks {
             assert_eq!(slot(&queue(lock)), slot(lock), "{lock} {}", queue(lock));
             assert_eq!(slot(&fence(slot(lock))), slot(lock), "{lock}");
-            assert_eq!(slot(&trial(Some(slot(lock)), "p1")), slot(lock), "{lock}");
+            assert_eq!(slot(&probe_key(Some(slot(lock)), "p1")), slot(lock), "{lock}");
         }
     }
 
@@ -161,6 +161,6 @@ mod tests {
     #[test]
     fn no_process_has_its_first_trial_in_the_slot_of_the_fence() {
         // This name is in that slot itself.
-        assert_ne!(slot(&trial(None, FENCE)), slot(FENCE));
+        assert_ne!(slot(&probe_key(None, FENCE)), slot(FENCE));
     }
 }

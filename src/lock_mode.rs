@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 /// Who may hold a lock at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Sharing {
+pub enum LockMode {
     /// A single holder.
     Exclusive,
     /// Any number of holders, all of which ask for this mode.
@@ -13,18 +13,18 @@ pub enum Sharing {
     Permits(NonZeroU32),
 }
 
-impl Sharing {
+impl LockMode {
     /// How many may hold the lock at once: 0 for any number, `None` for a single exclusive holder.
     pub fn capacity(self) -> Option<u32> {
         match self {
-            Sharing::Exclusive => None,
-            Sharing::Shared => Some(0),
-            Sharing::Permits(permits) => Some(permits.get()),
+            LockMode::Exclusive => None,
+            LockMode::Shared => Some(0),
+            LockMode::Permits(permits) => Some(permits.get()),
         }
     }
 
     /// The mode of a shared lock with this [`capacity`](Self::capacity).
-    pub fn of(capacity: u32) -> Self {
-        NonZeroU32::new(capacity).map_or(Sharing::Shared, Sharing::Permits)
+    pub fn from_capacity(capacity: u32) -> Self {
+        NonZeroU32::new(capacity).map_or(LockMode::Shared, LockMode::Permits)
     }
 }

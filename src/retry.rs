@@ -1,4 +1,9 @@
-//! How long a call bears trouble with the server before it gives up.
+//! Retry policies: exponential backoff, the retry budget of a call, and the retries of a rollback.
+//!
+//! Invariants:
+//!
+//! - Every retry loop ends: a [`RetryBudget`] and a [`Rollback`] both have a time limit.
+//! - Once the outcome of an attempt is [unknown](Error::Unknown), no later failure replaces that error.
 
 use std::time::Duration;
 
@@ -6,234 +11,297 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result};
 
-/// The pause after the first failure; each further failure doubles it.
-pub const FIRST_PAUSE: Duration = Duration::from_millis(25);
+/// The minimum time to wait for a reply. The memory backend has a retry limit of zero, but still needs
+/// a moment to reply.
+pub const MIN_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest pause, so that a server that is back is noticed within a second.
-pub const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// How long a rollback is retried when its target has no known expiry: a queue entry, or a lock whose
+/// TTL another process may have set.
+pub const MAX_ROLLBACK_TIME: Duration = Duration::from_secs(60);
 
-/// The least time to wait for the store: one in this process has a patience of zero, but still
-/// takes a moment to answer. A store that takes longer counts as silent.
-pub const LEAST: Duration = Duration::from_secs(1);
-
-/// What one call has gone through since the server last answered it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Patience {
-    limit: Duration,
-    /// How often the pause was doubled.
-    doubled: u8,
-    /// Whether the server has answered the call.
-    has_answer: bool,
-    /// Boxed, because most calls have none.
-    trouble: Option<Box<Trouble>>,
+/// An exponential backoff policy. The caller stores the previous delay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Backoff {
+    /// The delay after the first failure.
+    pub initial: Duration,
+    /// The upper limit of all delays.
+    pub max: Duration,
+    factor: u32,
 }
 
-/// A series of failures without an answer in between.
+impl Backoff {
+    /// The policy for transient errors. A server that has recovered is noticed within one second.
+    pub const DEFAULT: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_secs(1));
+
+    /// A delay that doubles from `initial` to `max`.
+    pub const fn new(initial: Duration, max: Duration) -> Self {
+        Backoff { initial, max, factor: 2 }
+    }
+
+    /// The delay that follows `previous`. Pass zero for the first delay.
+    pub fn next(self, previous: Duration) -> Duration {
+        previous.saturating_mul(self.factor).min(self.max).max(self.initial)
+    }
+}
+
+/// Consecutive failures without a reply in between.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Trouble {
-    /// When the first try that failed began.
+pub struct Failure {
+    /// When the first failed attempt was sent.
     pub since: Instant,
-    /// The error that sums it up.
+    /// The error to report for the whole series.
     pub error: Error,
 }
 
-impl Trouble {
-    /// The error for a caller that waited behind the one that had the trouble.
-    pub fn into_error_of_another(self) -> Error {
+impl Failure {
+    /// The error for a call that was queued behind the one that failed.
+    pub fn into_shared_error(self) -> Error {
         match self.error {
-            // Nothing was sent for this caller.
+            // Nothing was sent for the queued call, so its outcome is known.
             Error::Unknown(cause) => Error::Unreachable(cause),
             error => error,
         }
     }
 }
 
-impl Patience {
-    /// Bears trouble that lasts less than `limit`.
+/// The retry budget of one call: how long it retries consecutive failures, and with what backoff.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RetryBudget {
+    limit: Duration,
+    /// The previous delay, before jitter.
+    delay: Duration,
+    /// Whether the server has ever replied to this call.
+    has_reply: bool,
+    /// Boxed, because most calls never fail.
+    failure: Option<Box<Failure>>,
+}
+
+impl RetryBudget {
+    /// Retries until failures have lasted for `limit`.
     pub fn new(limit: Duration) -> Self {
-        Patience { limit, doubled: 0, has_answer: false, trouble: None }
+        RetryBudget { limit, delay: Duration::ZERO, has_reply: false, failure: None }
     }
 
-    /// The current trouble, if any.
-    pub fn trouble(&self) -> Option<&Trouble> {
-        self.trouble.as_deref()
+    /// Runs `attempt` until it succeeds, fails permanently, or the budget is used up.
+    pub async fn retry<T, F: Future<Output = Result<T>>>(
+        &mut self,
+        attempt: impl FnMut() -> F,
+    ) -> Result<T> {
+        self.retry_with(attempt, |_| ()).await
     }
 
-    /// The error that sums it up, if there is trouble.
+    /// Like [`retry`](Self::retry), and calls `before_delay` after each failure that will be retried.
+    pub async fn retry_with<T, F: Future<Output = Result<T>>>(
+        &mut self,
+        mut attempt: impl FnMut() -> F,
+        mut before_delay: impl FnMut(&Failure),
+    ) -> Result<T> {
+        loop {
+            let sent_at = Instant::now();
+            match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(error) => self.record(error, sent_at, Instant::now())?,
+            }
+            self.failure().into_iter().for_each(&mut before_delay);
+            self.wait().await;
+        }
+    }
+
+    /// The current series of failures, if any.
+    pub fn failure(&self) -> Option<&Failure> {
+        self.failure.as_deref()
+    }
+
+    /// The error of the current series of failures, if any.
     pub fn error(&self) -> Option<Error> {
-        self.trouble().map(|trouble| trouble.error.clone())
+        self.failure().map(|failure| failure.error.clone())
     }
 
-    /// Redis answered, so earlier failures no longer count.
-    pub fn rest(&mut self) {
-        self.doubled = 0;
-        self.has_answer = true;
-        self.trouble = None;
+    /// Records a reply from the server. Earlier failures no longer count.
+    pub fn reset(&mut self) {
+        self.delay = Duration::ZERO;
+        self.has_reply = true;
+        self.failure = None;
     }
 
-    /// How long it waits for an answer before it gives up.
+    /// How long the call waits for a reply before it gives up.
     pub fn limit(&self) -> Duration {
-        self.limit.max(LEAST)
+        self.limit.max(MIN_REPLY_TIMEOUT)
     }
 
-    /// Takes over the `trouble` that another caller had while this one, which began at `began`,
-    /// waited for its turn. Returns the error if that is more than this one bears.
-    pub fn share(&mut self, trouble: Trouble, began: Instant, now: Instant) -> Result<()> {
-        let own = self.trouble.take();
-        let since = trouble.since.max(began);
-        let since = own.as_ref().map_or(since, |own| own.since.min(since));
-        let error = match own.map(|own| own.error) {
-            // What became of its own try is no better known.
-            Some(error @ Error::Unknown(_)) => error,
-            _ => trouble.into_error_of_another(),
-        };
-        self.trouble = Some(Box::new(Trouble { since, error }));
-        self.check(now)
+    /// How much longer the current failures may last.
+    pub fn remaining(&self, now: Instant) -> Duration {
+        let since = self.failure.as_ref().map_or(now, |failure| failure.since);
+        self.limit.saturating_sub(now - since)
     }
 
-    /// Notes that a try that began at `tried` failed. Returns the error if another try is useless:
-    /// the error is final, or the trouble has lasted too long. A call that was answered before also
-    /// bears what [passes](Error::is_passing).
-    pub fn note(&mut self, error: Error, tried: Instant, now: Instant) -> Result<()> {
-        let is_borne = if self.has_answer { error.is_passing() } else { error.is_transient() };
-        if !is_borne {
+    /// Records a failed attempt. Returns the error if it is permanent or the budget is used up.
+    ///
+    /// Before its first reply, a call retries only [transient](Error::is_transient) errors, so that a
+    /// misconfiguration fails fast. Afterwards it retries all [retryable](Error::is_retryable) ones.
+    pub fn record(&mut self, error: Error, sent_at: Instant, now: Instant) -> Result<()> {
+        let should_retry = if self.has_reply { error.is_retryable() } else { error.is_transient() };
+        if !should_retry {
             return Err(error);
         }
-        let trouble = self
-            .trouble
-            .get_or_insert_with(|| Box::new(Trouble { since: tried, error: error.clone() }));
-        // Once the outcome of one try is unknown, no later failure to connect makes it known.
-        if !matches!(trouble.error, Error::Unknown(_)) {
-            trouble.error = error;
+        let failure = self
+            .failure
+            .get_or_insert_with(|| Box::new(Failure { since: sent_at, error: error.clone() }));
+        if !matches!(failure.error, Error::Unknown(_)) {
+            failure.error = error;
         }
         self.check(now)
     }
 
-    /// How long to wait before the next try. `end`: of the call, if it has one. `jitter`, a number from 0 to 1, keeps
-    /// many processes from coming back in the same instant.
-    pub fn pause(&mut self, now: Instant, end: Option<Instant>, jitter: f64) -> Duration {
-        let longest = (FIRST_PAUSE * (1 << self.doubled)).min(LONGEST_PAUSE);
-        if longest < LONGEST_PAUSE {
-            self.doubled += 1;
-        }
-        let pause = longest.mul_f64(0.5 + jitter / 2.0);
-        let left = self.left(now);
-        // Tries come closer together towards the end, or a server that is back by then would not be noticed.
-        let until_end = end.map_or(left, |end| left.min(end.saturating_duration_since(now)));
-        pause.min((until_end / 2).max(FIRST_PAUSE)).min(left)
+    /// Counts the `failure` of a call that is ahead in the local queue against this call, from when
+    /// this one `started`. Returns the error if the budget is used up.
+    pub fn inherit(&mut self, failure: Failure, started: Instant, now: Instant) -> Result<()> {
+        let own = self.failure.take();
+        let since = failure.since.max(started);
+        let since = own.as_ref().map_or(since, |own| own.since.min(since));
+        let error = match own.map(|own| own.error) {
+            Some(error @ Error::Unknown(_)) => error,
+            _ => failure.into_shared_error(),
+        };
+        self.failure = Some(Box::new(Failure { since, error }));
+        self.check(now)
     }
 
-    /// Waits for the [`pause`](Self::pause).
+    /// The delay before the next attempt. `jitter`, from 0 to 1, keeps processes from retrying in step.
+    pub fn next_delay(&mut self, now: Instant, deadline: Option<Instant>, jitter: f64) -> Duration {
+        self.delay = Backoff::DEFAULT.next(self.delay);
+        let delay = self.delay.mul_f64(0.5 + jitter / 2.0);
+        let remaining = self.remaining(now);
+        // Delays shrink towards the end, so that a server that recovers just in time is noticed.
+        let until_end =
+            deadline.map_or(remaining, |end| remaining.min(end.saturating_duration_since(now)));
+        delay.min((until_end / 2).max(Backoff::DEFAULT.initial)).min(remaining)
+    }
+
+    /// Sleeps for the [next delay](Self::next_delay).
     pub async fn wait(&mut self) {
-        let pause = self.pause(Instant::now(), None, rand::random());
-        sleep(pause).await;
+        let delay = self.next_delay(Instant::now(), None, rand::random());
+        sleep(delay).await;
     }
 
-    /// [`note`](Self::note), then [`wait`](Self::wait).
-    pub async fn bear(&mut self, error: Error, tried: Instant) -> Result<()> {
-        self.note(error, tried, Instant::now())?;
+    /// [Records](Self::record) a failed attempt, then [waits](Self::wait).
+    pub async fn back_off(&mut self, error: Error, sent_at: Instant) -> Result<()> {
+        self.record(error, sent_at, Instant::now())?;
         self.wait().await;
         Ok(())
     }
 
     fn check(&self, now: Instant) -> Result<()> {
-        match &self.trouble {
-            Some(trouble) if self.left(now).is_zero() => Err(trouble.error.clone()),
+        match &self.failure {
+            Some(failure) if self.remaining(now).is_zero() => Err(failure.error.clone()),
             _ => Ok(()),
         }
     }
+}
 
-    /// For how long it bears the current trouble still.
-    pub fn left(&self, now: Instant) -> Duration {
-        let since = self.trouble.as_ref().map_or(now, |trouble| trouble.since);
-        self.limit.saturating_sub(now - since)
+/// Randomized backoff after a split vote: several calls each got a part of what they need, and none
+/// got the lock.
+///
+/// The window starts at two round trips and doubles, so one call nearly always wins within a few round
+/// trips, however many compete. That is why `retryDelay` needs no jitter.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct SplitVoteBackoff {
+    rounds: u32,
+}
+
+impl SplitVoteBackoff {
+    /// The window stops growing after this many rounds.
+    const MAX_ROUNDS: u32 = 6;
+    /// A shorter round trip would not separate the competing calls.
+    const MIN_ROUND_TRIP: Duration = Duration::from_millis(1);
+    /// A longer round trip was not all spent in the network.
+    const MAX_ROUND_TRIP: Duration = Duration::from_millis(50);
+
+    /// The delay before the next attempt: the fraction `jitter`, from 0 to 1, of the current window.
+    pub fn next_delay(&mut self, round_trip: Duration, jitter: f64) -> Duration {
+        self.rounds = (self.rounds + 1).min(Self::MAX_ROUNDS);
+        let unit = round_trip.clamp(Self::MIN_ROUND_TRIP, Self::MAX_ROUND_TRIP);
+        (unit * (1 << self.rounds)).mul_f64(jitter)
+    }
+
+    /// Whether the window has stopped growing. By then, another call must want or hold the same lock.
+    pub fn is_at_max(&self) -> bool {
+        self.rounds == Self::MAX_ROUNDS
     }
 }
 
-/// The factor by which the pauses between tries to undo grow. A lost attempt can reach the server
-/// late, so one look is not enough; seven looks in 30 s are.
-const GROWTH: u32 = 3;
-const FIRST_UNDO_PAUSE: Duration = Duration::from_millis(50);
-
-/// The longest pause while there is no answer, or a refusal that passes: whoever asks for the lock waits for a server that is back to be
-/// told.
-const LONGEST_UNDO_PAUSE: Duration = Duration::from_millis(250);
-
-/// The same at one of several stores, without which the others can decide.
-const LONGEST_UNDO_PAUSE_OF_VOTE: Duration = Duration::from_secs(2);
-
-/// How long to go on where nobody knows when it ends by itself: a lock whose ttl another process may have set, or a
-/// place in a queue.
-pub const RELEASE_FOR: Duration = Duration::from_secs(60);
-
-/// The undoing of one attempt.
+/// The retry policy for rolling back one acquire attempt.
 #[derive(Debug)]
-pub struct Undo {
-    since: Instant,
+pub struct Rollback {
+    started: Instant,
     ttl: Duration,
-    /// For how long steps that fail are tried again.
-    tried_for: Duration,
-    /// The longest pause after a step that has failed.
-    longest_pause: Duration,
-    lost: bool,
-    found: Duration,
-    failed: Duration,
+    /// How long failed operations are retried.
+    retry_limit: Duration,
+    /// The upper limit of the delay after a retryable error.
+    max_retry_delay: Duration,
+    /// Whether an attempt got no reply, so that it may still execute after a successful rollback.
+    may_arrive_late: bool,
+    recheck_delay: Duration,
+    retry_delay: Duration,
 }
 
-impl Undo {
-    /// Undoes what lasts for `ttl` from now at most.
-    ///
-    /// `lost`: an attempt was never answered, so it may still be carried out after a step that
-    /// found nothing to undo, or after another attempt.
-    pub fn new(ttl: Duration, lost: bool) -> Self {
-        Undo {
-            since: Instant::now(),
+impl Rollback {
+    /// A delayed attempt can reach the server long after it was sent, so one check is not enough. This
+    /// factor gives seven checks in 30 s.
+    const BACKOFF: Backoff =
+        Backoff { initial: Duration::from_millis(50), max: Duration::MAX, factor: 3 };
+    /// Short, because later calls for the same lock wait until the rollback has succeeded.
+    const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
+    /// Longer, because the other nodes of a quorum can decide without this one.
+    const MAX_QUORUM_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+    /// Rolls back a lock that expires within `ttl`. Pass `may_arrive_late` if an attempt got no reply.
+    pub fn new(ttl: Duration, may_arrive_late: bool) -> Self {
+        Rollback {
+            started: Instant::now(),
             ttl,
-            tried_for: ttl,
-            longest_pause: LONGEST_UNDO_PAUSE,
-            lost,
-            found: FIRST_UNDO_PAUSE,
-            failed: FIRST_UNDO_PAUSE,
+            retry_limit: ttl,
+            max_retry_delay: Self::MAX_RETRY_DELAY,
+            may_arrive_late,
+            recheck_delay: Duration::ZERO,
+            retry_delay: Duration::ZERO,
         }
     }
 
-    /// The same for one who may have a place in the queue, which does not end with the ttl.
-    pub fn of_place(ttl: Duration, lost: bool) -> Self {
-        Undo { tried_for: ttl.max(RELEASE_FOR), ..Undo::new(ttl, lost) }
+    /// Rolls back an attempt that may have left a queue entry, which does not expire with the TTL.
+    pub fn for_queue_entry(ttl: Duration, may_arrive_late: bool) -> Self {
+        Rollback { retry_limit: ttl.max(MAX_ROLLBACK_TIME), ..Rollback::new(ttl, may_arrive_late) }
     }
 
-    /// The same at one of several stores.
-    pub fn of_vote(ttl: Duration, lost: bool) -> Self {
-        Undo { longest_pause: LONGEST_UNDO_PAUSE_OF_VOTE, ..Undo::new(ttl, lost) }
+    /// Rolls back an attempt on one node of a quorum.
+    pub fn for_quorum_node(ttl: Duration, may_arrive_late: bool) -> Self {
+        let max_retry_delay = Self::MAX_QUORUM_RETRY_DELAY;
+        Rollback { max_retry_delay, ..Rollback::new(ttl, may_arrive_late) }
     }
 
-    /// Makes one step, whatever comes of it.
+    /// Sends one operation and never retries.
     pub fn once() -> Self {
-        Undo::new(Duration::ZERO, false)
+        Rollback::new(Duration::ZERO, false)
     }
 
-    /// Takes the outcome of a step, which has undone something, found nothing, or failed. Returns
-    /// whether another one is needed, after the pause before it.
-    pub async fn goes_on(&mut self, step: Result<bool>) -> bool {
-        let limit = if step.is_ok() { self.ttl } else { self.tried_for };
-        let pause = match step {
-            Ok(_) if !self.lost => return false,
-            Ok(_) => &mut self.found,
-            // A refusal that will not pass by itself is worth no more than a look now and then.
-            Err(error) if !error.is_passing() => &mut self.found,
-            Err(_) => {
-                // If the connection broke, the attempt may have been on it, too, and be carried out
-                // late.
-                self.lost = true;
-                &mut self.failed
+    /// Takes the result of a rollback operation. If another one is needed, sleeps and returns `true`.
+    pub async fn should_retry(&mut self, result: Result<bool>) -> bool {
+        let limit = if result.is_ok() { self.ttl } else { self.retry_limit };
+        let (delay, max) = match result {
+            Ok(_) if !self.may_arrive_late => return false,
+            Err(error) if error.is_retryable() => {
+                // If the connection broke, the attempt may have been on it too, and may execute later.
+                self.may_arrive_late = true;
+                (&mut self.retry_delay, self.max_retry_delay.min(limit))
             }
+            // A permanent error only deserves an occasional check, like a successful rollback.
+            _ => (&mut self.recheck_delay, limit),
         };
-        if self.since.elapsed() >= limit {
+        if self.started.elapsed() >= limit {
             return false;
         }
-        sleep(*pause).await;
-        *pause = pause.saturating_mul(GROWTH).min(limit);
-        self.failed = self.failed.min(self.longest_pause);
+        *delay = Backoff { max, ..Self::BACKOFF }.next(*delay);
+        sleep(*delay).await;
         true
     }
 }
@@ -250,53 +318,53 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn trouble_is_borne_up_to_its_limit_with_few_tries() {
-        let mut patience = Patience::new(LIMIT);
+    async fn failures_are_resent_at_with_backoff_until_the_limit() {
+        let mut budget = RetryBudget::new(LIMIT);
         let started = Instant::now();
 
-        let mut tries = 1;
-        while patience.bear(unreachable(), Instant::now()).await.is_ok() {
-            tries += 1;
+        let mut attempts = 1;
+        while budget.back_off(unreachable(), Instant::now()).await.is_ok() {
+            attempts += 1;
         }
 
         assert_eq!(started.elapsed().as_secs(), LIMIT.as_secs());
-        assert!((10..40).contains(&tries), "{tries} tries");
+        assert!((10..40).contains(&attempts), "{attempts} attempts");
     }
 
     #[test]
-    fn the_last_try_comes_just_before_the_end() {
-        let (mut patience, mut now) = (Patience::new(LIMIT), Instant::now());
+    fn the_last_attempt_comes_just_before_the_deadline() {
+        let (mut budget, mut now) = (RetryBudget::new(LIMIT), Instant::now());
         let end = now + Duration::from_secs(2);
 
         let mut last = now;
         while now < end {
             last = now;
-            patience.note(unreachable(), now, now).unwrap();
-            now += patience.pause(now, Some(end), 1.0);
+            budget.record(unreachable(), now, now).unwrap();
+            now += budget.next_delay(now, Some(end), 1.0);
         }
 
-        assert!(end - last <= 2 * FIRST_PAUSE, "{:?} before the end", end - last);
+        assert!(end - last <= 2 * Backoff::DEFAULT.initial, "{:?} before the end", end - last);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_makes_patience_whole_again() {
-        let mut patience = Patience::new(LIMIT);
-        while patience.bear(unreachable(), Instant::now()).await.is_ok() {}
+    async fn a_reply_resets_the_budget() {
+        let mut budget = RetryBudget::new(LIMIT);
+        while budget.back_off(unreachable(), Instant::now()).await.is_ok() {}
 
-        patience.rest();
+        budget.reset();
 
-        assert!(patience.trouble().is_none());
-        assert!(patience.bear(unreachable(), Instant::now()).await.is_ok());
+        assert!(budget.failure().is_none());
+        assert!(budget.back_off(unreachable(), Instant::now()).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn an_unknown_outcome_is_not_forgotten_when_the_connection_then_fails() {
-        let mut patience = Patience::new(LIMIT);
+        let mut budget = RetryBudget::new(LIMIT);
         let unknown = Error::Unknown(Cause::new("reset"));
-        patience.bear(unknown, Instant::now()).await.unwrap();
+        budget.back_off(unknown, Instant::now()).await.unwrap();
 
         let last = loop {
-            if let Err(error) = patience.bear(unreachable(), Instant::now()).await {
+            if let Err(error) = budget.back_off(unreachable(), Instant::now()).await {
                 break error;
             }
         };
@@ -305,55 +373,85 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_unknown_outcome_is_not_forgotten_when_another_caller_then_has_trouble() {
-        let mut patience = Patience::new(LIMIT);
+    async fn an_unknown_outcome_is_not_forgotten_when_another_call_then_fails() {
+        let mut budget = RetryBudget::new(LIMIT);
         let unknown = Error::Unknown(Cause::new("reset"));
-        patience.bear(unknown.clone(), Instant::now()).await.unwrap();
-        let trouble = Trouble { since: Instant::now(), error: unreachable() };
+        budget.back_off(unknown.clone(), Instant::now()).await.unwrap();
+        let failure = Failure { since: Instant::now(), error: unreachable() };
 
-        patience.share(trouble, Instant::now(), Instant::now()).unwrap();
+        budget.inherit(failure, Instant::now(), Instant::now()).unwrap();
 
-        assert_eq!(patience.trouble().map(|trouble| &trouble.error), Some(&unknown));
+        assert_eq!(budget.failure().map(|failure| &failure.error), Some(&unknown));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_is_not_borne_at_all() {
-        let refusal = Error::Redis { code: "NOPERM".into(), message: String::new() };
+    async fn a_permanent_error_is_not_resent_at() {
+        let rejection = Error::Redis { code: "NOPERM".into(), message: String::new() };
 
-        let borne = Patience::new(LIMIT).bear(refusal.clone(), Instant::now()).await;
+        let result = RetryBudget::new(LIMIT).back_off(rejection.clone(), Instant::now()).await;
 
-        assert_eq!(borne, Err(refusal));
+        assert_eq!(result, Err(rejection));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_that_passes_is_borne_once_the_server_has_answered() {
-        let refusal = Error::Redis { code: "NOREPLICAS".into(), message: String::new() };
-        let mut patience = Patience::new(LIMIT);
-        assert_eq!(patience.bear(refusal.clone(), Instant::now()).await, Err(refusal.clone()));
+    async fn a_temporary_rejection_is_resent_at_once_the_server_has_replied() {
+        let rejection = Error::Redis { code: "NOREPLICAS".into(), message: String::new() };
+        let mut budget = RetryBudget::new(LIMIT);
+        assert_eq!(
+            budget.back_off(rejection.clone(), Instant::now()).await,
+            Err(rejection.clone())
+        );
 
-        patience.rest();
+        budget.reset();
 
-        assert_eq!(patience.bear(refusal, Instant::now()).await, Ok(()));
+        assert_eq!(budget.back_off(rejection, Instant::now()).await, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_try_that_took_as_long_as_the_limit_is_the_only_one() {
-        let mut patience = Patience::new(LIMIT);
-        let tried = Instant::now();
+    async fn an_attempt_that_took_as_long_as_the_limit_is_the_only_one() {
+        let mut budget = RetryBudget::new(LIMIT);
+        let sent_at = Instant::now();
         sleep(LIMIT).await;
 
-        assert_eq!(patience.note(unreachable(), tried, Instant::now()), Err(unreachable()));
+        assert_eq!(budget.record(unreachable(), sent_at, Instant::now()), Err(unreachable()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn trouble_of_others_counts_from_when_one_began_to_wait() {
-        let trouble = Trouble { since: Instant::now(), error: unreachable() };
+    async fn an_inherited_failure_counts_from_the_start_of_the_call() {
+        let failure = Failure { since: Instant::now(), error: unreachable() };
         sleep(LIMIT / 2).await;
         let began = Instant::now();
         sleep(LIMIT / 2).await;
         let now = Instant::now();
 
-        assert_eq!(Patience::new(LIMIT).share(trouble.clone(), began, now), Ok(()));
-        assert_eq!(Patience::new(LIMIT).share(trouble, began - LIMIT, now), Err(unreachable()));
+        assert_eq!(RetryBudget::new(LIMIT).inherit(failure.clone(), began, now), Ok(()));
+        assert_eq!(
+            RetryBudget::new(LIMIT).inherit(failure, began - LIMIT, now),
+            Err(unreachable())
+        );
+    }
+
+    #[test]
+    fn backoff_grows_from_the_initial_delay_to_the_maximum() {
+        let backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
+
+        let delays = std::iter::successors(Some(Duration::ZERO), |last| Some(backoff.next(*last)));
+
+        let seconds: Vec<_> = delays.skip(1).take(5).map(|delay| delay.as_secs()).collect();
+        assert_eq!(seconds, [1, 2, 4, 5, 5]);
+    }
+
+    #[test]
+    fn the_split_vote_window_starts_at_two_round_trips_and_doubles_six_times() {
+        let ms = Duration::from_millis;
+        for (round_trip, clamped) in [(0, 1), (10, 10), (50, 50), (60_000, 50)] {
+            let mut backoff = SplitVoteBackoff::default();
+            for factor in [2, 4, 8, 16, 32, 64, 64] {
+                let window = ms(clamped) * factor;
+                assert_eq!(backoff.clone().next_delay(ms(round_trip), 0.5), window / 2);
+                assert_eq!(backoff.next_delay(ms(round_trip), 1.0), window);
+                assert_eq!(backoff.is_at_max(), factor == 64);
+            }
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dist_lock::backend::{Acquired, Store, Wait, Waiter};
+use dist_lock::backend::{Acquired, AnyBackend, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker, Settings};
 use futures_util::FutureExt;
@@ -48,8 +48,8 @@ fn request(number: usize, timeout: Option<Duration>) -> Acquire {
 }
 
 /// A locker that messages reach, and in which all keys are held.
-async fn taken(name: &str) -> Locker<Store> {
-    let store = Store::open("p".into(), &Settings::Memory(name.into())).unwrap();
+async fn taken(name: &str) -> Locker<AnyBackend> {
+    let store = AnyBackend::open("p".into(), &Settings::Memory(name.into())).unwrap();
     let locker = Locker::new(store, Duration::ZERO);
     for number in 0..WAITERS / PER_KEY {
         assert!(locker.acquire(request(number, None)).await.unwrap().is_some());
@@ -91,7 +91,7 @@ async fn measure(timeout: Option<Duration>) -> usize {
 
 /// The bytes for each of many locks that are held.
 async fn measure_held() -> usize {
-    let store = Store::open("p".into(), &Settings::Memory("held".into())).unwrap();
+    let store = AnyBackend::open("p".into(), &Settings::Memory("held".into())).unwrap();
     let locker = Locker::new(store, Duration::ZERO);
     let request = |number| Acquire { key: format!("lock:{number}").into(), ..request(0, None) };
     assert!(locker.acquire(request(0)).await.unwrap().is_some());

@@ -4,10 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    Acquired, AcquiredAll, Backend, Beat, Holder, Lasts, Listing, Memory, Messages, Mode, Quorum,
-    Redis, Released, Text, Wait, Waiter, memory, quorum, redis,
+    Acquired, AcquiredAll, Backend, Heartbeat, Holder, Listing, Memory, Messages, Mode, Quorum,
+    Redis, Released, SharedStr, Ttl, Wait, Waiter, memory, quorum, redis,
 };
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::Result;
 
 /// Where locks are kept. Equal settings share one store and its connection.
@@ -25,13 +25,13 @@ pub enum Settings {
 
 impl Settings {
     /// How long a call waits for a connection.
-    pub fn patience(&self) -> Duration {
+    pub fn retry_limit(&self) -> Duration {
         match self {
             Settings::Memory(_) => Duration::ZERO,
             Settings::Redis(settings) => settings.connect_timeout,
             Settings::Cluster(settings) => settings.node.connect_timeout,
             Settings::Quorum(settings) => {
-                settings.members.iter().map(Settings::patience).max().unwrap_or_default()
+                settings.nodes.iter().map(Settings::retry_limit).max().unwrap_or_default()
             }
         }
     }
@@ -47,14 +47,14 @@ impl fmt::Display for Settings {
                 Some(seed) => write!(f, "the Cluster of {seed}"),
                 None => f.write_str("a Cluster"),
             },
-            Settings::Quorum(settings) => write!(f, "{} servers", settings.members.len()),
+            Settings::Quorum(settings) => write!(f, "{} servers", settings.nodes.len()),
         }
     }
 }
 
 /// The store that some [`Settings`] name.
 #[derive(Debug)]
-pub enum Store {
+pub enum AnyBackend {
     /// In this process.
     Memory(memory::Client),
     /// In a Redis server.
@@ -62,21 +62,21 @@ pub enum Store {
     /// In a Redis Cluster.
     Cluster(Box<Redis<redis::Cluster>>),
     /// With a majority of several independent stores.
-    Quorum(Quorum<Store>),
+    Quorum(Quorum<AnyBackend>),
 }
 
-impl Store {
+impl AnyBackend {
     /// The store for `settings`, for the process with this name; nothing is connected before the first step.
-    pub fn open(process: Text, settings: &Settings) -> Result<Self> {
+    pub fn open(process: SharedStr, settings: &Settings) -> Result<Self> {
         Ok(match settings {
-            Settings::Memory(name) => Store::Memory(Memory::named(name).client_of(process)),
+            Settings::Memory(name) => AnyBackend::Memory(Memory::named(name).client_of(process)),
             Settings::Redis(settings) => {
-                Store::Redis(Box::new(Redis::of(process, (**settings).clone())?))
+                AnyBackend::Redis(Box::new(Redis::of(process, (**settings).clone())?))
             }
             Settings::Cluster(settings) => {
-                Store::Cluster(Box::new(Redis::cluster(process, (**settings).clone())?))
+                AnyBackend::Cluster(Box::new(Redis::cluster(process, (**settings).clone())?))
             }
-            Settings::Quorum(settings) => Store::Quorum(Quorum::open(process, settings)?),
+            Settings::Quorum(settings) => AnyBackend::Quorum(Quorum::open(process, settings)?),
         })
     }
 }
@@ -85,75 +85,80 @@ impl Store {
 macro_rules! either {
     ($self:ident.$step:ident($($argument:expr),*)) => {
         match $self {
-            Store::Memory(store) => store.$step($($argument),*).await,
-            Store::Redis(store) => store.$step($($argument),*).await,
+            AnyBackend::Memory(store) => store.$step($($argument),*).await,
+            AnyBackend::Redis(store) => store.$step($($argument),*).await,
             // Boxed, so that the other stores' steps do not take as much memory as these, and
             // because a quorum consists of stores itself.
-            Store::Cluster(store) => Box::pin(store.$step($($argument),*)).await,
-            Store::Quorum(store) => Box::pin(store.$step($($argument),*)).await,
+            AnyBackend::Cluster(store) => Box::pin(store.$step($($argument),*)).await,
+            AnyBackend::Quorum(store) => Box::pin(store.$step($($argument),*)).await,
         }
     };
 }
 
-impl Backend for Store {
-    async fn acquire(&self, key: &Text, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
+impl Backend for AnyBackend {
+    async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
         either!(self.acquire(key, waiter, wait))
     }
 
-    async fn acquire_all(&self, wanted: &[(Text, Waiter)]) -> Result<AcquiredAll> {
+    async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
         either!(self.acquire_all(wanted))
     }
 
-    async fn steal(&self, key: &Text, waiter: &Waiter) -> Result<Acquired> {
+    async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
         either!(self.steal(key, waiter))
     }
 
-    async fn force(&self, key: &Text) -> Result<Released> {
-        either!(self.force(key))
+    async fn force_release(&self, key: &SharedStr) -> Result<Released> {
+        either!(self.force_release(key))
     }
 
-    async fn names(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         either!(self.names(prefix))
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Listing>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         either!(self.list(keys))
     }
 
-    fn part(&self, key: &Text) -> u16 {
+    fn slot_of(&self, key: &SharedStr) -> u16 {
         match self {
-            Store::Redis(store) => store.part(key),
-            Store::Cluster(store) => store.part(key),
-            Store::Memory(_) | Store::Quorum(_) => 0,
+            AnyBackend::Redis(store) => store.slot_of(key),
+            AnyBackend::Cluster(store) => store.slot_of(key),
+            AnyBackend::Memory(_) | AnyBackend::Quorum(_) => 0,
         }
     }
 
-    fn process(&self) -> &Text {
+    fn process(&self) -> &SharedStr {
         match self {
-            Store::Memory(store) => store.process(),
-            Store::Redis(store) => store.process(),
-            Store::Cluster(store) => store.process(),
-            Store::Quorum(store) => store.process(),
+            AnyBackend::Memory(store) => store.process(),
+            AnyBackend::Redis(store) => store.process(),
+            AnyBackend::Cluster(store) => store.process(),
+            AnyBackend::Quorum(store) => store.process(),
         }
     }
 
-    async fn release(&self, key: &Text, id: &Text) -> Result<Released> {
+    async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
         either!(self.release(key, id))
     }
 
-    async fn extend(&self, key: &Text, id: &Text, lasts: Lasts) -> Result<Released> {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
         either!(self.extend(key, id, lasts))
     }
 
-    async fn abandon(&self, key: &Text, waiter: &Waiter) -> Result<Released> {
-        either!(self.abandon(key, waiter))
+    async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
+        either!(self.cancel(key, waiter))
     }
 
-    async fn beat(&self, key: &Text, first: &Waiter, delay: Duration) -> Result<Beat> {
-        either!(self.beat(key, first, delay))
+    async fn heartbeat(
+        &self,
+        key: &SharedStr,
+        first: &Waiter,
+        delay: Duration,
+    ) -> Result<Heartbeat> {
+        either!(self.heartbeat(key, first, delay))
     }
 
-    async fn read(&self, key: &Text) -> Result<Option<Holder>> {
+    async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
         either!(self.read(key))
     }
 
@@ -161,7 +166,7 @@ impl Backend for Store {
         either!(self.subscribe())
     }
 
-    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+    async fn mode(&self, key: Option<&SharedStr>) -> Result<Mode> {
         either!(self.mode(key))
     }
 
@@ -171,36 +176,36 @@ impl Backend for Store {
 
     fn is_connected(&self) -> bool {
         match self {
-            Store::Memory(store) => store.is_connected(),
-            Store::Redis(store) => store.is_connected(),
-            Store::Cluster(store) => store.is_connected(),
-            Store::Quorum(store) => store.is_connected(),
+            AnyBackend::Memory(store) => store.is_connected(),
+            AnyBackend::Redis(store) => store.is_connected(),
+            AnyBackend::Cluster(store) => store.is_connected(),
+            AnyBackend::Quorum(store) => store.is_connected(),
         }
     }
 
-    async fn moved(&self) {
-        either!(self.moved())
+    async fn failed_over(&self) {
+        either!(self.failed_over())
     }
 
-    fn proves_grants(&self) -> bool {
+    fn waits_for_replicas(&self) -> bool {
         match self {
-            Store::Memory(store) => store.proves_grants(),
-            Store::Redis(store) => store.proves_grants(),
-            Store::Cluster(store) => store.proves_grants(),
-            Store::Quorum(store) => store.proves_grants(),
+            AnyBackend::Memory(store) => store.waits_for_replicas(),
+            AnyBackend::Redis(store) => store.waits_for_replicas(),
+            AnyBackend::Cluster(store) => store.waits_for_replicas(),
+            AnyBackend::Quorum(store) => store.waits_for_replicas(),
         }
     }
 
-    fn settles_until(&self) -> Option<Moment> {
+    fn grace_period_end(&self) -> Option<BootInstant> {
         match self {
-            Store::Memory(store) => store.settles_until(),
-            Store::Redis(store) => store.settles_until(),
-            Store::Cluster(store) => store.settles_until(),
-            Store::Quorum(store) => store.settles_until(),
+            AnyBackend::Memory(store) => store.grace_period_end(),
+            AnyBackend::Redis(store) => store.grace_period_end(),
+            AnyBackend::Cluster(store) => store.grace_period_end(),
+            AnyBackend::Quorum(store) => store.grace_period_end(),
         }
     }
 
-    fn is_majority(&self) -> bool {
-        matches!(self, Store::Quorum(_))
+    fn is_quorum(&self) -> bool {
+        matches!(self, AnyBackend::Quorum(_))
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use super::Moment;
-use crate::backend::Token;
+use super::BootInstant;
+use crate::Token;
 use crate::task::lock;
 
 /// The smallest jump to notice, on top of the error of a reading.
@@ -21,7 +21,7 @@ const RENEWED: Duration = Duration::from_secs(60);
 
 /// Compares the store's clock with ours.
 #[derive(Debug, Default)]
-pub struct ClockWatch(Mutex<Option<(u16, Moment, Token)>>);
+pub struct ClockWatch(Mutex<Option<(u16, BootInstant, Token)>>);
 
 /// A step of the store's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl ClockWatch {
     pub fn read(
         &self,
         part: u16,
-        since: Moment,
+        since: BootInstant,
         took: Duration,
         token: Token,
     ) -> Option<ClockStep> {
@@ -76,7 +76,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_goes_as_ours_is_no_news() {
-        let (watch, start) = (ClockWatch::default(), Moment::now());
+        let (watch, start) = (ClockWatch::default(), BootInstant::now());
 
         for second in 0..1000 {
             let drifted = seconds(second).mul_f64(1.0005);
@@ -87,7 +87,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_two_clocks_drift_apart_in_a_day_without_locks_is_no_step() {
-        let (watch, start, day) = (ClockWatch::default(), Moment::now(), seconds(86_400));
+        let (watch, start, day) = (ClockWatch::default(), BootInstant::now(), seconds(86_400));
         watch.read(0, start, Duration::ZERO, START);
 
         assert_eq!(watch.read(0, start + day, Duration::ZERO, token(day.mul_f64(1.0005))), None);
@@ -95,7 +95,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_was_set_is_noticed_once() {
-        let (watch, start) = (ClockWatch::default(), Moment::now());
+        let (watch, start) = (ClockWatch::default(), BootInstant::now());
         let read = |at, token| watch.read(0, start + seconds(at), Duration::ZERO, token);
         assert_eq!(read(0, START), None);
 
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn that_two_parts_of_a_store_have_clocks_of_their_own_is_no_step() {
-        let (watch, start) = (ClockWatch::default(), Moment::now());
+        let (watch, start) = (ClockWatch::default(), BootInstant::now());
         let read = |part, at, token| watch.read(part, start + seconds(at), Duration::ZERO, token);
         assert_eq!(read(1, 0, START), None);
 
@@ -123,7 +123,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_answer_that_was_long_on_its_way_is_no_step() {
-        let (watch, start) = (ClockWatch::default(), Moment::now());
+        let (watch, start) = (ClockWatch::default(), BootInstant::now());
         watch.read(0, start, Duration::ZERO, START);
 
         assert_eq!(watch.read(0, start, seconds(5), token(seconds(5))), None);

@@ -11,54 +11,54 @@ pub mod jump;
 
 /// A moment on that clock. In tests with paused time it follows tokio's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Moment(Instant);
+pub struct BootInstant(Instant);
 
 /// Stands in for a duration that is too long for the clock.
-pub const A_LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+pub const FAR_FUTURE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// How often to check the clock while waiting for a moment: a timer does not count the time that the
 /// machine sleeps.
-pub const LOOK: Duration = Duration::from_secs(1);
+pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Moment {
+impl BootInstant {
     /// Now.
     pub fn now() -> Self {
         // Tests pause tokio's clock.
-        Moment(if cfg!(feature = "paused-time") { Instant::now() } else { awake_or_asleep() })
+        BootInstant(if cfg!(feature = "paused-time") { Instant::now() } else { awake_or_asleep() })
     }
 
     /// The time left until this moment; zero if it has passed.
-    pub fn left(self) -> Duration {
-        self - Moment::now()
+    pub fn remaining(self) -> Duration {
+        self - BootInstant::now()
     }
 
     /// Whether this moment has passed.
-    pub fn is_over(self) -> bool {
-        self <= Moment::now()
+    pub fn has_passed(self) -> bool {
+        self <= BootInstant::now()
     }
 }
 
-impl Add<Duration> for Moment {
-    type Output = Moment;
+impl Add<Duration> for BootInstant {
+    type Output = BootInstant;
 
-    fn add(self, duration: Duration) -> Moment {
-        Moment(self.0.checked_add(duration).unwrap_or(self.0 + A_LIFETIME))
+    fn add(self, duration: Duration) -> BootInstant {
+        BootInstant(self.0.checked_add(duration).unwrap_or(self.0 + FAR_FUTURE))
     }
 }
 
-impl Sub<Duration> for Moment {
-    type Output = Moment;
+impl Sub<Duration> for BootInstant {
+    type Output = BootInstant;
 
-    fn sub(self, duration: Duration) -> Moment {
-        Moment(self.0.checked_sub(duration).unwrap_or(self.0))
+    fn sub(self, duration: Duration) -> BootInstant {
+        BootInstant(self.0.checked_sub(duration).unwrap_or(self.0))
     }
 }
 
-impl Sub for Moment {
+impl Sub for BootInstant {
     type Output = Duration;
 
     /// Zero if `other` is the later one.
-    fn sub(self, other: Moment) -> Duration {
+    fn sub(self, other: BootInstant) -> Duration {
         self.0.saturating_duration_since(other.0)
     }
 }
@@ -104,15 +104,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_moment_follows_the_paused_clock() {
-        let end = Moment::now() + Duration::from_secs(10);
+        let end = BootInstant::now() + Duration::from_secs(10);
 
         tokio::time::advance(Duration::from_secs(9)).await;
-        assert!(!end.is_over());
-        assert!(end.left() <= Duration::from_secs(1) + Duration::from_millis(1));
+        assert!(!end.has_passed());
+        assert!(end.remaining() <= Duration::from_secs(1) + Duration::from_millis(1));
 
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(end.is_over());
-        assert_eq!(end.left(), Duration::ZERO);
+        assert!(end.has_passed());
+        assert_eq!(end.remaining(), Duration::ZERO);
     }
 
     #[test]
@@ -128,6 +128,6 @@ mod tests {
 
     #[test]
     fn times_beyond_the_clock_are_far_away_instead_of_an_overflow() {
-        assert!(!(Moment::now() + Duration::MAX).is_over());
+        assert!(!(BootInstant::now() + Duration::MAX).has_passed());
     }
 }

@@ -9,14 +9,14 @@
 
 use std::time::Duration;
 
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 
 /// How much later a step may be carried out whose connection has broken.
 const LATE: Duration = Duration::from_secs(1);
 
 /// The possible ends of a lock in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Ends {
+pub struct ExpiryBounds {
     /// Of the steps that were surely carried out, the one that was sent last.
     known: Sent,
     /// Those that may have been carried out after it, or may be yet.
@@ -27,13 +27,13 @@ pub struct Ends {
 
 /// A step that sets the ttl in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct TtlStep {
+pub struct TtlUpdate {
     /// Larger than the numbers of all earlier steps for the same lock.
     pub number: u32,
     /// The new ttl.
     pub ttl: Duration,
     /// A moment before it is sent.
-    pub sent: Moment,
+    pub sent_at: BootInstant,
     /// Why it is sent.
     pub purpose: Purpose,
 }
@@ -51,27 +51,27 @@ pub enum Purpose {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Sent {
-    step: TtlStep,
+    step: TtlUpdate,
     /// The number of its answer; zero while it is under way.
     answer: u32,
     /// When it was clear that it has none.
-    lost: Option<Moment>,
+    lost: Option<BootInstant>,
     /// Whether most of several stores have carried it out, so that only the others may do so yet.
     is_done_by_most: bool,
 }
 
 impl Sent {
     /// Whether it may be carried out after a `later` step that was answered.
-    fn may_be_late(&self, later: &TtlStep) -> bool {
-        self.lost.is_some_and(|lost| later.sent < lost + LATE)
+    fn may_be_late(&self, later: &TtlUpdate) -> bool {
+        self.lost.is_some_and(|lost| later.sent_at < lost + LATE)
     }
 }
 
-impl Ends {
+impl ExpiryBounds {
     /// A lock that was granted for `ttl`, no earlier than `since`.
-    pub fn new(ttl: Duration, since: Moment) -> Self {
-        let step = TtlStep { number: 0, ttl, sent: since, purpose: Purpose::Extends };
-        Ends {
+    pub fn new(ttl: Duration, since: BootInstant) -> Self {
+        let step = TtlUpdate { number: 0, ttl, sent_at: since, purpose: Purpose::Extends };
+        ExpiryBounds {
             known: Sent { step, answer: 1, lost: None, is_done_by_most: false },
             others: Vec::new(),
             events: 1,
@@ -79,21 +79,21 @@ impl Ends {
     }
 
     /// The earliest moment that is so long after the step that counts.
-    pub fn earliest(&self, after: impl Fn(&TtlStep) -> Duration) -> Moment {
+    pub fn earliest(&self, after: impl Fn(&TtlUpdate) -> Duration) -> BootInstant {
         let known = self.known.step;
         // If another one counts, it was carried out after the known one was sent.
-        let other = |other: &Sent| other.step.sent.max(known.sent) + after(&other.step);
-        self.others.iter().map(other).fold(known.sent + after(&known), Moment::min)
+        let other = |other: &Sent| other.step.sent_at.max(known.sent_at) + after(&other.step);
+        self.others.iter().map(other).fold(known.sent_at + after(&known), BootInstant::min)
     }
 
     /// A moment after which it was surely ours.
-    pub fn known_since(&self) -> Moment {
-        self.known.step.sent
+    pub fn known_since(&self) -> BootInstant {
+        self.known.step.sent_at
     }
 
     /// From when on another step can tell if the lock has this `ttl`, if only that can.
-    pub fn unsure_until(&self, ttl: Duration) -> Option<Moment> {
-        let TtlStep { number, sent, ttl: known, .. } = self.known.step;
+    pub fn unsure_until(&self, ttl: Duration) -> Option<BootInstant> {
+        let TtlUpdate { number, sent_at: sent, ttl: known, .. } = self.known.step;
         // A few of several stores cannot make it last longer.
         let is_harmless =
             |other: &Sent| other.is_done_by_most && other.answer <= number && other.step.ttl > ttl;
@@ -104,30 +104,30 @@ impl Ends {
     }
 
     /// When the renewal was sent that has no answer yet.
-    pub fn renewing_since(&self) -> Option<Moment> {
+    pub fn renewing_since(&self) -> Option<BootInstant> {
         let renews = |other: &&Sent| other.answer == 0 && other.step.purpose != Purpose::Extends;
-        self.others.iter().find(renews).map(|renewal| renewal.step.sent)
+        self.others.iter().find(renews).map(|renewal| renewal.step.sent_at)
     }
 
     /// Whether a step may have set more than this `ttl`, other than an extension after the one with this `number`.
     pub fn may_exceed(&self, ttl: Duration, number: u32) -> bool {
-        let is_wanted = |step: &TtlStep| step.purpose == Purpose::Extends && step.number > number;
+        let is_wanted = |step: &TtlUpdate| step.purpose == Purpose::Extends && step.number > number;
         let mut steps = self.others.iter().chain([&self.known]).map(|sent| &sent.step);
         steps.any(|step| step.ttl > ttl && !is_wanted(step))
     }
 
     /// A step that sets the ttl is sent at `sent`.
-    pub fn sending(&mut self, ttl: Duration, sent: Moment, purpose: Purpose) -> TtlStep {
-        let step = TtlStep { number: self.next(), ttl, sent, purpose };
+    pub fn sending(&mut self, ttl: Duration, sent: BootInstant, purpose: Purpose) -> TtlUpdate {
+        let step = TtlUpdate { number: self.next(), ttl, sent_at: sent, purpose };
         self.others.push(Sent { step, answer: 0, lost: None, is_done_by_most: false });
         step
     }
 
     /// The step was carried out. `lost`: but one of several stores may do so yet, of which that is clear since then.
-    pub fn done(&mut self, step: TtlStep, lost: Option<Moment>) {
-        self.not_done(step);
+    pub fn executed(&mut self, step: TtlUpdate, lost: Option<BootInstant>) {
+        self.not_executed(step);
         let mut other = Sent { step, answer: self.next(), lost, is_done_by_most: lost.is_some() };
-        if step.sent >= self.known.step.sent {
+        if step.sent_at >= self.known.step.sent_at {
             std::mem::swap(&mut self.known, &mut other);
         }
         self.others.push(other);
@@ -139,20 +139,20 @@ impl Ends {
     }
 
     /// The step was carried out or not, or may be yet: it is clear `now` that there is no answer.
-    pub fn maybe_done(&mut self, step: TtlStep, now: Moment) {
+    pub fn maybe_executed(&mut self, step: TtlUpdate, now: BootInstant) {
         let answer = self.next();
         let sent = self.others.iter_mut().find(|other| other.step == step);
         sent.into_iter().for_each(|sent| (sent.answer, sent.lost) = (answer, Some(now)));
     }
 
     /// The store has said that the step that was known to be carried out lasts only until this `end`.
-    pub fn shorten(&mut self, end: Moment) {
+    pub fn shorten(&mut self, end: BootInstant) {
         let step = &mut self.known.step;
-        step.ttl = step.ttl.min(end - step.sent);
+        step.ttl = step.ttl.min(end - step.sent_at);
     }
 
     /// The step was refused or never sent.
-    pub fn not_done(&mut self, step: TtlStep) {
+    pub fn not_executed(&mut self, step: TtlUpdate) {
         self.others.retain(|other| other.step != step);
     }
 

@@ -12,19 +12,19 @@
 //! 7. **Never shorter.** A renewal takes no time away, since it may be carried out after a longer extension. Only
 //!    what its holder has shortened is shortened once more.
 //!
-//! Those rules rely on a store that forgets nothing. What a server says that took over is [`Hold::seen`], which
+//! Those rules rely on a store that forgets nothing. What a server says that took over is [`Lease::seen`], which
 //! `tests/core/watch.rs` tests by example.
 
 use std::time::Duration;
 
-use super::expiry::{Ends, Purpose, TtlStep};
-use super::{Grant, lease};
-use crate::clock::Moment;
+use super::expiry::{ExpiryBounds, Purpose, TtlUpdate};
+use super::{Grant, validity};
+use crate::clock::BootInstant;
 use crate::error::Result;
+use crate::retry::Backoff;
 
 /// The pause after a failed renewal; each further failure doubles it.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const RENEWAL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// What a holder may know about its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,34 +43,34 @@ pub enum State {
 
 /// What became of a step for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Answer {
+pub enum UpdateOutcome {
     /// It was carried out.
-    Done,
+    Executed,
     /// Most of several stores have carried it out, and the others may do so yet.
-    DoneByMost,
+    ExecutedByQuorum,
     /// The lock is not ours.
-    NotOurs,
+    NotHeld,
     /// It was refused, or never sent.
-    NotDone,
+    NotExecuted,
     /// It was carried out, or not, or may be yet.
     Unknown,
 }
 
-impl Answer {
+impl UpdateOutcome {
     /// What an answer of the store says, or the lack of one.
     pub fn of(answer: &Result<bool>) -> Self {
         match answer {
-            Ok(true) => Answer::Done,
-            Ok(false) => Answer::NotOurs,
-            Err(error) if error.is_of_foreign_key() => Answer::NotOurs,
-            Err(error) if error.may_be_done() => Answer::Unknown,
-            Err(_) => Answer::NotDone,
+            Ok(true) => UpdateOutcome::Executed,
+            Ok(false) => UpdateOutcome::NotHeld,
+            Err(error) if error.is_wrong_type() => UpdateOutcome::NotHeld,
+            Err(error) if error.may_have_executed() => UpdateOutcome::Unknown,
+            Err(_) => UpdateOutcome::NotExecuted,
         }
     }
 
     /// Whether it was carried out, for all that its caller has to know.
-    pub fn is_done(self) -> bool {
-        matches!(self, Answer::Done | Answer::DoneByMost)
+    pub fn is_executed(self) -> bool {
+        matches!(self, UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum)
     }
 }
 
@@ -80,23 +80,23 @@ pub enum End {
     /// Its holder released it.
     Released,
     /// It is no longer ours in the store: somebody else has the lock, or nobody.
-    Gone,
+    Revoked,
     /// Its lease is over.
-    Over,
+    Expired,
 }
 
 /// A look at a lock in the store that is under way.
 #[derive(Debug, Clone, Copy)]
-pub struct Look {
-    asked: Moment,
-    /// [`Hold::known_since`] at that moment.
-    known_since: Moment,
+pub struct HolderCheck {
+    asked: BootInstant,
+    /// [`Lease::known_since`] at that moment.
+    known_since: BootInstant,
 }
 
 /// One lock that is held, or was.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Hold {
-    ends: Ends,
+pub struct Lease {
+    ends: ExpiryBounds,
     /// The ttl that its holder has last set.
     ttl: Duration,
     /// The number of the extension that set it.
@@ -104,25 +104,25 @@ pub struct Hold {
     /// The longest ttl that it may have had.
     longest_ttl: Duration,
     /// Until when it is renewed, or was to be: no renewal makes it last longer.
-    renewed_until: Option<Moment>,
+    renewed_until: Option<BootInstant>,
     /// Whether an extension makes it last longer than that, so that a renewal would shorten it.
     outlasts_renewal: bool,
     is_stopped: bool,
     /// By how much its first renewal comes early.
     early: Duration,
     /// The pause after the last renewal, if that failed, and when it ends.
-    failed: Option<(Duration, Moment)>,
+    failed: Option<(Duration, BootInstant)>,
     /// How many releases are under way: it may be somebody else's already.
     releases: u32,
     /// How it ended, once somebody was told.
     ended: Option<End>,
 }
 
-impl Hold {
+impl Lease {
     /// A lock as it was granted. It is renewed until then, if at all.
-    pub fn new(grant: &Grant, renewed_until: Option<Moment>) -> Self {
-        Hold {
-            ends: Ends::new(grant.ttl, grant.since),
+    pub fn new(grant: &Grant, renewed_until: Option<BootInstant>) -> Self {
+        Lease {
+            ends: ExpiryBounds::new(grant.ttl, grant.since),
             ttl: grant.ttl,
             extended: 0,
             longest_ttl: grant.ttl,
@@ -137,19 +137,19 @@ impl Hold {
     }
 
     /// Until when its holder may believe in it, unless it has ended.
-    pub fn valid_until(&self) -> Moment {
-        self.ends.earliest(|step| lease(step.ttl))
+    pub fn valid_until(&self) -> BootInstant {
+        self.ends.earliest(|step| validity(step.ttl))
     }
 
     /// For how long its holder may still believe in it.
-    pub fn remaining(&self, now: Moment) -> Duration {
+    pub fn remaining(&self, now: BootInstant) -> Duration {
         if self.is_open() { self.valid_until() - now } else { Duration::ZERO }
     }
 
     /// What its holder may know about it.
-    pub fn state(&self, now: Moment) -> State {
+    pub fn state(&self, now: BootInstant) -> State {
         match self.ended {
-            Some(End::Gone | End::Over) => State::Lost,
+            Some(End::Revoked | End::Expired) => State::Lost,
             Some(End::Released) => State::Released,
             None if self.releases > 0 => State::Released,
             None if self.valid_until() <= now => State::Lost,
@@ -161,7 +161,7 @@ impl Hold {
     }
 
     /// Whether a renewal has had no answer for half the time until the next.
-    fn is_overdue(&self, now: Moment) -> bool {
+    fn is_overdue(&self, now: BootInstant) -> bool {
         self.ends.renewing_since().is_some_and(|sent| now - sent >= period(self.ttl) / 2)
     }
 
@@ -176,7 +176,7 @@ impl Hold {
     }
 
     /// A moment after which it was surely ours.
-    pub fn known_since(&self) -> Moment {
+    pub fn known_since(&self) -> BootInstant {
         self.ends.known_since()
     }
 
@@ -197,9 +197,9 @@ impl Hold {
 
     /// Somebody is told now whether its end was not told yet: if its lease is over, that is final. Whoever waits for
     /// the end need not wait for the answer to a release.
-    pub fn is_held(&mut self, now: Moment) -> bool {
+    pub fn is_held(&mut self, now: BootInstant) -> bool {
         if self.ended.is_none() && self.valid_until() <= now {
-            self.end(End::Over);
+            self.end(End::Expired);
         }
         self.ended.is_none()
     }
@@ -211,20 +211,20 @@ impl Hold {
 
     /// The store says that it is not ours. Unless a release is under way, which may be the reason, it was lost: taken
     /// away, if its lease is not over.
-    pub fn not_ours(&mut self, now: Moment) {
+    pub fn not_held(&mut self, now: BootInstant) {
         if self.is_open() && self.is_held(now) {
-            self.end(End::Gone);
+            self.end(End::Revoked);
         }
     }
 
     /// The store is about to be asked for it.
-    pub fn looking(&self, now: Moment) -> Look {
-        Look { asked: now, known_since: self.known_since() }
+    pub fn start_check(&self, now: BootInstant) -> HolderCheck {
+        HolderCheck { asked: now, known_since: self.known_since() }
     }
 
     /// The store says that it is ours, and has so much time `left`. A server that took over may have missed the
     /// step on which the lease rests; one that was answered since the look began counts for more.
-    pub fn seen(&mut self, look: Look, left: Duration, now: Moment) {
+    pub fn finish_check(&mut self, look: HolderCheck, left: Duration, now: BootInstant) {
         if look.known_since == self.known_since() && now + left < self.valid_until() {
             self.ends.shorten(look.asked + left);
             self.outlasts_renewal &= self.renewal_ends_before(look.asked + left);
@@ -232,7 +232,7 @@ impl Hold {
     }
 
     /// Its holder is about to release it: from now on it may be somebody else's. One that is over counts as lost.
-    pub fn releasing(&mut self, now: Moment) {
+    pub fn releasing(&mut self, now: BootInstant) {
         self.is_held(now);
         self.releases += 1;
         self.is_stopped = true;
@@ -240,24 +240,26 @@ impl Hold {
 
     /// What became of a release. One without an answer goes on in the background, so the lock counts as released.
     /// After a refusal it is held as before, but no longer renewed.
-    pub fn released(&mut self, answer: Answer, now: Moment) {
+    pub fn released(&mut self, answer: UpdateOutcome, now: BootInstant) {
         // It may have begun before the lock was known to be held here.
         self.releases = self.releases.saturating_sub(1);
         match answer {
-            Answer::Done | Answer::DoneByMost | Answer::Unknown => self.end(End::Released),
-            Answer::NotOurs => self.not_ours(now),
-            Answer::NotDone => {}
+            UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum | UpdateOutcome::Unknown => {
+                self.end(End::Released)
+            }
+            UpdateOutcome::NotHeld => self.not_held(now),
+            UpdateOutcome::NotExecuted => {}
         }
     }
 
     /// Its holder is about to set its ttl.
-    pub fn extending(&mut self, ttl: Duration, now: Moment) -> TtlStep {
+    pub fn extending(&mut self, ttl: Duration, now: BootInstant) -> TtlUpdate {
         self.longest_ttl = self.longest_ttl.max(ttl);
         self.ends.sending(ttl, now, Purpose::Extends)
     }
 
     /// Renews it until then, or no more.
-    pub fn renew_until(&mut self, until: Option<Moment>) {
+    pub fn renew_until(&mut self, until: Option<BootInstant>) {
         self.is_stopped = until.is_none();
         self.renewed_until = until.or(self.renewed_until);
     }
@@ -267,11 +269,11 @@ impl Hold {
         self.is_open() && !self.is_stopped && self.renewal_ends().is_some()
     }
 
-    fn renewal_ends_before(&self, end: Moment) -> bool {
+    fn renewal_ends_before(&self, end: BootInstant) -> bool {
         self.renewed_until.is_some_and(|until| until < end)
     }
 
-    fn renewal_ends(&self) -> Option<Moment> {
+    fn renewal_ends(&self) -> Option<BootInstant> {
         self.renewed_until.filter(|_| !self.outlasts_renewal)
     }
 
@@ -281,27 +283,28 @@ impl Hold {
     }
 
     /// When to tell the store its ttl next: at once where that alone can tell when the lock ends.
-    pub fn next(&self) -> Option<Moment> {
+    pub fn next(&self) -> Option<BootInstant> {
         let unsure = self.ends.unsure_until(self.ttl).filter(|_| self.is_open());
         if self.ends.renewing_since().is_some() || !(unsure.is_some() || self.is_renewed()) {
             return None;
         }
         // The last renewals have less and less, but come no more often.
-        let is_cut =
-            |step: &TtlStep| self.renewal_ends().is_some_and(|end| end <= step.sent + step.ttl);
-        let ttl = |step: &TtlStep| if is_cut(step) { self.ttl } else { step.ttl };
+        let is_cut = |step: &TtlUpdate| {
+            self.renewal_ends().is_some_and(|end| end <= step.sent_at + step.ttl)
+        };
+        let ttl = |step: &TtlUpdate| if is_cut(step) { self.ttl } else { step.ttl };
         let renewal = self.ends.earliest(|step| period(ttl(step))) - self.early;
         let planned = unsure.map_or(renewal, |until| until.min(renewal));
         Some(self.failed.map_or(planned, |(_, pause_ends)| pause_ends))
     }
 
     /// Whether to do so now. It may come up to `early` ahead of time, but no more than a small part of the ttl.
-    pub fn is_due(&self, now: Moment, early: Duration) -> bool {
+    pub fn is_due(&self, now: BootInstant, early: Duration) -> bool {
         self.next().is_some_and(|next| next <= now + early.min(self.ttl / 16))
     }
 
     /// The step that tells the store its ttl. `None`: it is renewed no more.
-    pub fn renewing(&mut self, now: Moment) -> Option<TtlStep> {
+    pub fn renewing(&mut self, now: BootInstant) -> Option<TtlUpdate> {
         let ttl = self.renewal_ends().map_or(self.ttl, |until| self.ttl.min(until - now));
         if ttl < Duration::from_millis(1) {
             self.renewed_until = None;
@@ -314,35 +317,42 @@ impl Hold {
     }
 
     /// Whether this renewal may leave no time for another one: its lease is shorter, and the next may be late.
-    pub fn is_last(&self, renewal: TtlStep) -> bool {
+    pub fn is_last(&self, renewal: TtlUpdate) -> bool {
         renewal.ttl <= self.ttl / 2
     }
 
     /// What became of a step that sets its ttl. Returns whether the lock is held. No error is final: a renewal may
     /// work again before the lease is over.
-    pub fn answered(&mut self, step: TtlStep, answer: Answer, now: Moment) -> bool {
+    pub fn update_finished(
+        &mut self,
+        step: TtlUpdate,
+        answer: UpdateOutcome,
+        now: BootInstant,
+    ) -> bool {
         match answer {
-            Answer::Done => self.done(step, None),
-            Answer::DoneByMost => self.done(step, Some(now)),
-            Answer::NotOurs => self.not_ours(now),
-            Answer::NotDone => self.ends.not_done(step),
-            Answer::Unknown => self.ends.maybe_done(step, now),
+            UpdateOutcome::Executed => self.done(step, None),
+            UpdateOutcome::ExecutedByQuorum => self.done(step, Some(now)),
+            UpdateOutcome::NotHeld => self.not_held(now),
+            UpdateOutcome::NotExecuted => self.ends.not_executed(step),
+            UpdateOutcome::Unknown => self.ends.maybe_executed(step, now),
         }
-        if !answer.is_done() && step.purpose != Purpose::Extends {
-            let pause = self.failed.map_or(FIRST_PAUSE, |(pause, _)| 2 * pause).min(LONGEST_PAUSE);
+        if !answer.is_executed() && step.purpose != Purpose::Extends {
+            let pause =
+                RENEWAL_BACKOFF.next(self.failed.map_or(Duration::ZERO, |(pause, _)| pause));
             // Towards the end of the lease, the tries come closer again: the store may be back just in time.
-            let longest = ((self.valid_until() - now) / 3).max(FIRST_PAUSE).min(self.ttl / 8);
+            let longest =
+                ((self.valid_until() - now) / 3).max(RENEWAL_BACKOFF.initial).min(self.ttl / 8);
             self.failed = Some((pause, now + pause.min(longest)));
         }
         self.is_held(now)
     }
 
-    fn done(&mut self, step: TtlStep, lost: Option<Moment>) {
-        self.ends.done(step, lost);
+    fn done(&mut self, step: TtlUpdate, lost: Option<BootInstant>) {
+        self.ends.executed(step, lost);
         (self.failed, self.early) = (None, Duration::ZERO);
         if step.purpose == Purpose::Extends && step.number > self.extended {
             (self.extended, self.ttl) = (step.number, step.ttl);
-            self.outlasts_renewal = self.renewal_ends_before(step.sent + step.ttl);
+            self.outlasts_renewal = self.renewal_ends_before(step.sent_at + step.ttl);
         }
     }
 }

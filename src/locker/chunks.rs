@@ -8,7 +8,7 @@
 //! waiters found no room; only where one name has more is the rest asked for by its ticket. The answer
 //! crosses into JavaScript in parts, since a text there has a largest size.
 
-use crate::backend::Text;
+use crate::backend::SharedStr;
 
 /// So many names are looked at in one moment.
 const MOST: usize = 500;
@@ -18,7 +18,7 @@ const MOST: usize = 500;
 const FEW: usize = 100;
 
 /// Splits `keys` into portions.
-pub fn portions(keys: &[Text]) -> Vec<&[Text]> {
+pub fn chunks(keys: &[SharedStr]) -> Vec<&[SharedStr]> {
     let most = if keys.iter().map(weigh).sum::<usize>() <= MOST { MOST } else { FEW };
     let mut portions = Vec::new();
     let (mut start, mut weight) = (0, 0);
@@ -36,7 +36,7 @@ pub fn portions(keys: &[Text]) -> Vec<&[Text]> {
 }
 
 /// A long key is as much work as several short ones.
-fn weigh(key: &Text) -> usize {
+fn weigh(key: &SharedStr) -> usize {
     1 + key.len() / 1024
 }
 
@@ -44,13 +44,13 @@ fn weigh(key: &Text) -> usize {
 mod tests {
     use super::*;
 
-    fn sizes(keys: &[Text]) -> Vec<usize> {
-        let portions = portions(keys);
+    fn sizes(keys: &[SharedStr]) -> Vec<usize> {
+        let portions = chunks(keys);
         assert_eq!(portions.concat(), keys, "each key is in one of them, in order");
         portions.iter().map(|keys| keys.len()).collect()
     }
 
-    fn names(count: usize) -> Vec<Text> {
+    fn names(count: usize) -> Vec<SharedStr> {
         (0..count).map(|number| format!("{number:04}").into()).collect()
     }
 
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn a_long_key_counts_as_many() {
-        let long: Vec<Text> = (0..4).map(|_| "k".repeat(1 << 20).into()).collect();
+        let long: Vec<SharedStr> = (0..4).map(|_| "k".repeat(1 << 20).into()).collect();
 
         assert_eq!(sizes(&long), [1, 1, 1, 1]);
     }

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::backend::OFFER;
+use crate::backend::PROVISIONAL_TTL;
 
 /// The usual grace period: as long as a stopped process delays the others.
-const MIN_GRACE: Duration = OFFER;
+const MIN_GRACE: Duration = PROVISIONAL_TTL;
 
 /// The grants of one event loop that JavaScript has not drained yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -5,20 +5,20 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use super::Locker;
-use crate::backend::{Settings, Store, Text};
+use crate::backend::{AnyBackend, Settings, SharedStr};
 use crate::error::Result;
 use crate::id;
-use crate::lease::table::Holds;
+use crate::lease::table::Leases;
 use crate::task::lock;
 use crate::waiters::table::Callers;
 
 /// The last locker with some settings.
 struct Last {
-    locker: Weak<Locker<Store>>,
+    locker: Weak<Locker<AnyBackend>>,
     /// The locks that are held there, which may outlive it.
-    holds: Weak<Holds>,
+    holds: Weak<Leases>,
     /// The name of this process there: whoever takes one of them away tells who has this name.
-    process: Text,
+    process: SharedStr,
     /// Its callers: what it still gives back may be handed to one of the next locker.
     callers: Callers,
 }
@@ -27,7 +27,7 @@ static LOCKERS: LazyLock<Mutex<HashMap<Settings, Last>>> = LazyLock::new(Mutex::
 
 /// The locker for `settings`, which lives as long as anybody refers to it. The next one with the same settings knows
 /// the locks that are held still. An error names what cannot be used in the settings.
-pub fn locker(settings: Settings) -> Result<Arc<Locker<Store>>> {
+pub fn locker(settings: Settings) -> Result<Arc<Locker<AnyBackend>>> {
     let mut lockers = lock(&LOCKERS);
     let last = lockers.get(&settings);
     if let Some(locker) = last.and_then(|last| last.locker.upgrade()) {
@@ -36,8 +36,8 @@ pub fn locker(settings: Settings) -> Result<Arc<Locker<Store>>> {
     let process = last.map_or_else(id::process, |last| last.process.clone());
     let holds = last.and_then(|last| last.holds.upgrade()).unwrap_or_default();
     let callers = last.map(|last| last.callers.clone()).unwrap_or_default();
-    let store = Store::open(process.clone(), &settings)?;
-    let locker = Locker::with(store, settings.patience(), holds.clone(), callers.clone());
+    let store = AnyBackend::open(process.clone(), &settings)?;
+    let locker = Locker::with(store, settings.retry_limit(), holds.clone(), callers.clone());
     let locker = Arc::new(locker);
     lockers.retain(|_, last| last.holds.strong_count() > 0);
     let (last, holds) = (Arc::downgrade(&locker), Arc::downgrade(&holds));
@@ -46,7 +46,7 @@ pub fn locker(settings: Settings) -> Result<Arc<Locker<Store>>> {
 }
 
 /// All lockers of the process.
-pub fn lockers() -> Vec<Arc<Locker<Store>>> {
+pub fn lockers() -> Vec<Arc<Locker<AnyBackend>>> {
     lock(&LOCKERS).values().filter_map(|last| last.locker.upgrade()).collect()
 }
 
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    fn memory(name: &str) -> Arc<Locker<Store>> {
+    fn memory(name: &str) -> Arc<Locker<AnyBackend>> {
         locker(Settings::Memory(name.to_owned())).unwrap()
     }
 
@@ -76,10 +76,10 @@ mod tests {
     #[tokio::test]
     async fn what_is_undone_for_a_locker_that_is_gone_can_be_waited_for() {
         let locker = memory("undoing");
-        locker.give_back("k".into(), "id".into(), Duration::from_secs(1));
+        locker.roll_back("k".into(), "id".into(), Duration::from_secs(1));
         drop(locker);
 
-        assert!(callers().iter().any(|callers| !callers.untried().is_closed()));
+        assert!(callers().iter().any(|callers| !callers.unsent_rollbacks().is_closed()));
     }
 
     #[test]

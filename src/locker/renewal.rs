@@ -19,17 +19,17 @@ use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
-use super::extend::Extending;
-use super::throttle::Pace;
-use crate::backend::{Backend, Lasts, Sharing, Text};
-use crate::clock::{LOOK, Moment};
+use super::extend::PendingExtend;
+use super::throttle::Throttle;
+use crate::backend::{Backend, LockMode, SharedStr, Ttl};
+use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
 use crate::diagnostics;
-use crate::diagnostics::Notice;
+use crate::diagnostics::Warning;
 use crate::error::Result;
 use crate::lease::expiry::Purpose;
-use crate::lease::table::{Due, End, Holds, TOGETHER};
-use crate::task::pause_until;
-use crate::waiters::Waiting;
+use crate::lease::table::{Due, End, Leases, RENEWAL_BATCH};
+use crate::task::sleep_until_some;
+use crate::waiters::Waiters;
 
 /// The pause before asking again who holds a key, and the most keys to ask about at a time.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
@@ -40,8 +40,8 @@ const MOST_LOOKS: usize = 256;
 const SUBSCRIBE_AFTER: Duration = Duration::from_millis(100);
 
 /// Looks after `holds` for as long as it is polled.
-pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
-    let mut pace = Pace::default();
+pub async fn run<B: Backend>(holds: Arc<Leases>, waiting: Arc<Waiters<B>>) {
+    let mut pace = Throttle::default();
     let mut told = FuturesUnordered::new();
     let mut looks = FuturesUnordered::new();
     // They come last: those for a node that is down must not keep the others waiting.
@@ -49,7 +49,7 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
     let mut subscribing = pin!(subscribe_to_revocations(&holds, &waiting));
     loop {
         loop {
-            let due = holds.take_due(pace.room().min(TOGETHER));
+            let due = holds.take_due(pace.room().min(RENEWAL_BATCH));
             if due.is_empty() {
                 break;
             }
@@ -58,23 +58,25 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
             told.push(Together { number, renewals: renewals.collect() }.some_answered());
         }
         while looks.len() < MOST_LOOKS
-            && let Some(to_look_up) = holds.next_to_look_up().or_else(|| failed_looks.pop_front())
+            && let Some(to_look_up) = holds.next_key_to_check().or_else(|| failed_looks.pop_front())
         {
             looks.push(look_up(&holds, waiting.backend(), to_look_up));
         }
-        let look = holds.next_due().map(|next| Instant::now() + next.left().min(LOOK));
+        let look = holds
+            .next_due()
+            .map(|next| Instant::now() + next.remaining().min(CLOCK_CHECK_INTERVAL));
         select! {
-            () = pause_until([look, pace.next_room()].into_iter().flatten().min()) => {}
+            () = sleep_until_some([look, pace.next_room()].into_iter().flatten().min()) => {}
             () = holds.changed() => {}
             () = &mut subscribing => {}
-            () = waiting.backend().moved() => {
-                holds.may_be_lost(Moment::now());
-                waiting.release_again();
+            () = waiting.backend().failed_over() => {
+                holds.check_granted_before(BootInstant::now());
+                waiting.replay_releases();
             }
-            until = waiting.subscription.missed() => holds.may_be_lost(until),
+            until = waiting.subscription.missed() => holds.check_granted_before(until),
             Some(failed) = looks.next() => failed_looks.extend(failed),
             Some(together) = told.next() => {
-                pace.answered(together.number, together.renewals.len());
+                pace.completed(together.number, together.renewals.len());
                 if !together.renewals.is_empty() {
                     told.push(together.some_answered());
                 }
@@ -85,20 +87,24 @@ pub async fn run<B: Backend>(holds: Arc<Holds>, waiting: Arc<Waiting<B>>) {
 
 /// Subscribes as soon as a lock has been held for [`SUBSCRIBE_AFTER`]. A new subscription checks all held locks,
 /// which reveals the revocations before it. Never returns.
-async fn subscribe_to_revocations<B: Backend>(holds: &Holds, waiting: &Waiting<B>) {
+async fn subscribe_to_revocations<B: Backend>(holds: &Leases, waiting: &Waiters<B>) {
     loop {
         holds.added_unsubscribed.notified().await;
         sleep(SUBSCRIBE_AFTER).await;
         if holds.has_revocable_older_than(SUBSCRIBE_AFTER) {
-            waiting.listen();
+            waiting.subscribe();
         }
     }
 }
 
 /// Tells when a lease is over that outlives the locker, and so the task above.
-pub async fn end_in_time(holds: Arc<Holds>, id: Text) {
-    while let Some(left) = holds.lease(&id) {
-        if left.is_zero() { holds.end(&id, End::Over) } else { sleep(left.min(LOOK)).await }
+pub async fn expire_detached(holds: Arc<Leases>, id: SharedStr) {
+    while let Some(left) = holds.validity(&id) {
+        if left.is_zero() {
+            holds.end(&id, End::Expired)
+        } else {
+            sleep(left.min(CLOCK_CHECK_INTERVAL)).await
+        }
     }
 }
 
@@ -121,52 +127,55 @@ impl<F: Future<Output = ()>> Together<F> {
     }
 }
 
-async fn renew<B: Backend>(holds: &Holds, waiting: &Arc<Waiting<B>>, due: Due) {
+async fn renew<B: Backend>(holds: &Leases, waiting: &Arc<Waiters<B>>, due: Due) {
     if let Some(max_hold) = due.ends_with {
-        diagnostics::tell(Notice::MaxHold { key: due.key.clone(), max_hold });
+        diagnostics::warn(Warning::MaxHold { key: due.key.clone(), max_hold });
     }
-    let Due { id, key, step, .. } = &due;
+    let Due { id, key, update: step, .. } = &due;
     let lasts = match step.purpose {
-        Purpose::Renews => Lasts::AtLeast(step.ttl),
-        Purpose::Extends | Purpose::Corrects => Lasts::Exactly(step.ttl.as_millis() as f64),
+        Purpose::Renews => Ttl::AtLeast(step.ttl),
+        Purpose::Extends | Purpose::Corrects => Ttl::Exactly(step.ttl.as_millis() as f64),
     };
-    let extending = Extending { waiting, holds, key, id, step: Some(*step) };
+    let extending = PendingExtend { waiters: waiting, leases: holds, key, id, update: Some(*step) };
     // The hold hears of it.
-    let _ = extending.to(lasts).await;
+    let _ = extending.execute(lasts).await;
 }
 
 /// A key, and the ids of the locks to look up there.
-type Looks = (Text, Vec<Text>);
+type Looks = (SharedStr, Vec<SharedStr>);
 
 /// Tells the holds with these ids what the store knows of them, unless their leases are over. Returns them if that has failed.
-async fn look_up<B: Backend>(holds: &Holds, backend: &B, (key, ids): Looks) -> Option<Looks> {
-    ids.iter().find(|id| holds.lease(id).is_some_and(|left| !left.is_zero()))?;
-    let looking = |id| Some((id, holds.of(&key, id, |hold, now| hold.looking(now))?));
+async fn look_up<B: Backend>(holds: &Leases, backend: &B, (key, ids): Looks) -> Option<Looks> {
+    ids.iter().find(|id| holds.validity(id).is_some_and(|left| !left.is_zero()))?;
+    let looking = |id| Some((id, holds.with_lease(&key, id, |hold, now| hold.start_check(now))?));
     let looks: Vec<_> = ids.iter().filter_map(looking).collect();
     let Ok(holders) = holders(backend, &key).await else {
         sleep(BETWEEN_LOOKS).await;
         return Some((key, ids));
     };
     for (id, look) in looks {
-        holds.of(&key, id, |hold, now| match holders.get(&**id) {
-            Some(Some(left)) => hold.seen(look, *left, now),
+        holds.with_lease(&key, id, |hold, now| match holders.get(&**id) {
+            Some(Some(left)) => hold.finish_check(look, *left, now),
             Some(None) => {}
-            None => hold.not_ours(now),
+            None => hold.not_held(now),
         });
     }
     None
 }
 
 /// The ids of all who hold a key, each with the time that it has left, if that is known.
-async fn holders<B: Backend>(backend: &B, key: &Text) -> Result<HashMap<String, Option<Duration>>> {
+async fn holders<B: Backend>(
+    backend: &B,
+    key: &SharedStr,
+) -> Result<HashMap<String, Option<Duration>>> {
     let holders = match backend.read(key).await {
-        Err(error) if error.is_of_foreign_key() => Vec::new(),
+        Err(error) if error.is_wrong_type() => Vec::new(),
         // This is only one of several.
-        Ok(Some(holder)) if holder.sharing != Sharing::Exclusive => {
+        Ok(Some(holder)) if holder.mode != LockMode::Exclusive => {
             let listed = backend.list(std::slice::from_ref(key)).await?;
             listed.into_iter().flat_map(|listing| listing.holders).collect()
         }
         one => Vec::from_iter(one?),
     };
-    Ok(holders.into_iter().map(|holder| (holder.id, holder.left)).collect())
+    Ok(holders.into_iter().map(|holder| (holder.id, holder.ttl_left)).collect())
 }

@@ -14,14 +14,14 @@ const LONG: Duration = Duration::from_millis(250);
 
 /// The steps that were sent and not answered yet.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct Throttle {
     /// By the number of each batch: when it was sent, and how many of its steps have no answer.
     sent: BTreeMap<u64, (Instant, usize)>,
     count: usize,
     next: u64,
 }
 
-impl Pace {
+impl Throttle {
     /// How many more may be sent now.
     pub fn room(&mut self) -> usize {
         while let Some(first) = self.sent.first_entry()
@@ -49,7 +49,7 @@ impl Pace {
 
     /// Some steps of a batch were answered, and so many are `left`. Earlier batches without an
     /// answer went to another server, or are lost, so they no longer count.
-    pub fn answered(&mut self, number: u64, left: usize) {
+    pub fn completed(&mut self, number: u64, left: usize) {
         while let Some(first) = self.sent.first_entry()
             && *first.key() < number
         {
@@ -71,33 +71,33 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn answers_make_room() {
-        let mut pace = Pace::default();
+        let mut pace = Throttle::default();
         let all = pace.send(MOST);
         assert_eq!(pace.room(), 0);
 
-        pace.answered(all, 40);
+        pace.completed(all, 40);
         assert_eq!((pace.room(), pace.next_room()), (MOST - 40, None));
-        pace.answered(all, 0);
+        pace.completed(all, 0);
 
         assert_eq!(pace.room(), MOST);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_others_overtook_holds_up_nobody() {
-        let mut pace = Pace::default();
+        let mut pace = Throttle::default();
         let stuck = pace.send(MOST - 10);
         let other = pace.send(10);
 
-        pace.answered(other, 4);
+        pace.completed(other, 4);
         assert_eq!(pace.room(), MOST - 4);
-        pace.answered(stuck, 1);
+        pace.completed(stuck, 1);
 
         assert_eq!(pace.room(), MOST - 4);
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_has_no_answer_for_long_makes_room_as_it_is() {
-        let mut pace = Pace::default();
+        let mut pace = Throttle::default();
         pace.send(MOST - 1);
         tokio::time::advance(LONG / 2).await;
         pace.send(1);

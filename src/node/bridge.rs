@@ -27,7 +27,7 @@ use super::outcome::Outcome;
 use super::runtime;
 use super::submission;
 use super::submission::Submissions;
-use crate::backend::Store;
+use crate::backend::AnyBackend;
 use crate::locker::Locker;
 
 /// The arrays in which JavaScript and Rust write for each other. To pass an array with each call
@@ -40,21 +40,21 @@ pub struct Memory {
 }
 
 /// Where calls cross into Rust, and their completions cross back.
-pub struct Crossing {
+pub struct Bridge {
     environment: Rc<Environment>,
-    lockers: RefCell<HashMap<u32, Arc<Locker<Store>>>>,
+    lockers: RefCell<HashMap<u32, Arc<Locker<AnyBackend>>>>,
     memory: RefCell<Memory>,
 }
 
-impl Crossing {
+impl Bridge {
     /// The crossing of `environment`, over `memory`.
     pub fn new(environment: Rc<Environment>, memory: Memory) -> Rc<Self> {
         let (lockers, memory) = (RefCell::default(), RefCell::new(memory));
-        Rc::new(Crossing { environment, lockers, memory })
+        Rc::new(Bridge { environment, lockers, memory })
     }
 
     /// The lockers that are open, by number.
-    pub fn lockers(&self) -> RefMut<'_, HashMap<u32, Arc<Locker<Store>>>> {
+    pub fn lockers(&self) -> RefMut<'_, HashMap<u32, Arc<Locker<AnyBackend>>>> {
         self.lockers.borrow_mut()
     }
 
@@ -105,7 +105,7 @@ impl Crossing {
     }
 }
 
-impl Drop for Crossing {
+impl Drop for Bridge {
     /// A locker whose last user ends still has something to do.
     fn drop(&mut self) {
         let _runtime = runtime::enter();

@@ -35,7 +35,7 @@ const WATCHDOG_DELAY: Duration = Duration::from_secs(1);
 pub type Waker = ThreadsafeFunction<(), (), (), Status, false>;
 
 /// The mailbox of one JavaScript environment.
-pub struct Mailbox {
+pub struct CompletionQueue {
     waker: Waker,
     contents: Mutex<Contents>,
     /// How many calls JavaScript waits for; while there are any, the process stays alive.
@@ -85,10 +85,10 @@ impl Contents {
     }
 }
 
-impl Mailbox {
+impl CompletionQueue {
     /// A mailbox whose environment `waker` wakes. The waker alone does not keep its event loop alive.
     pub fn new(env: &Env, waker: Waker) -> Arc<Self> {
-        let mailbox = Mailbox {
+        let mailbox = CompletionQueue {
             waker,
             contents: Mutex::default(),
             pending: AtomicU32::new(0),
@@ -236,7 +236,7 @@ impl Mailbox {
             if !mailbox.delivery.post(call, Instant::now()) {
                 outcome.withdraw();
             } else if !std::mem::replace(&mut mailbox.has_watchdog, true) {
-                runtime::spawn(Mailbox::watchdog(Arc::downgrade(self)));
+                runtime::spawn(CompletionQueue::watchdog(Arc::downgrade(self)));
             }
         }
         self.post(mailbox, Completion { call, outcome });

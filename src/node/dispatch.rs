@@ -1,4 +1,4 @@
-//! What each kind of [`Work`] asks of a locker.
+//! What each kind of [`NativeOperation`] asks of a locker.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -7,71 +7,73 @@ use std::task::{Poll, ready};
 use futures_util::FutureExt;
 
 use super::calls::Task;
-use super::completions::Mailbox;
+use super::completions::CompletionQueue;
 use super::listing;
-use super::operation::Work;
+use super::operation::NativeOperation;
 use super::outcome::{Granted, Outcome, Retry};
-use crate::backend::{Store, Text};
+use crate::backend::{AnyBackend, SharedStr};
 use crate::error::Result;
-use crate::lease::table::Past;
+use crate::lease::table::LeaseSummary;
 use crate::locker::acquire::attempt;
 use crate::locker::{Acquire, Acquiring, Locker};
-use crate::waiters::table::next_order;
+use crate::waiters::table::next_sequence;
 
 /// Makes a call. `mailbox` takes the parts of a long answer.
 pub fn carry_out(
-    mailbox: &Arc<Mailbox>,
+    mailbox: &Arc<CompletionQueue>,
     call: u32,
-    locker: Arc<Locker<Store>>,
-    work: Work,
+    locker: Arc<Locker<AnyBackend>>,
+    work: NativeOperation,
 ) -> Task {
     match work {
-        Work::Acquire(request) => complete(acquire(locker, request)),
-        Work::AcquireAll { keys, request, in_turn } => {
+        NativeOperation::Acquire(request) => complete(acquire(locker, request)),
+        NativeOperation::AcquireAll { keys, request, in_turn } => {
             complete(acquire_all(locker, keys, request, in_turn))
         }
-        Work::Release { key, id } => complete(async move {
-            Ok(locker.let_go(&key, &id).await?.map_or(Outcome::No, Outcome::Yes))
+        NativeOperation::Release { key, id } => complete(async move {
+            Ok(locker.release_with_summary(&key, &id).await?.map_or(Outcome::No, Outcome::Yes))
         }),
-        Work::Extend { key, id, milliseconds } => complete(async move {
-            let token = locker.holds().token(&id);
+        NativeOperation::Extend { key, id, milliseconds } => complete(async move {
+            let token = locker.leases().token(&id);
             Ok(if locker.extend(&key, &id, milliseconds).await? {
-                Outcome::Yes(Past { token, held: None })
+                Outcome::Yes(LeaseSummary { token, held: None })
             } else {
                 Outcome::No
             })
         }),
-        Work::Read { key } => {
+        NativeOperation::Read { key } => {
             complete(
                 async move { Ok(locker.read(&key).await?.map_or(Outcome::Free, Outcome::Held)) },
             )
         }
-        Work::ForceRelease { key } => complete(async move {
+        NativeOperation::ForceRelease { key } => complete(async move {
             Ok(if locker.force_release(&key).await? {
-                Outcome::Yes(Past { token: None, held: None })
+                Outcome::Yes(LeaseSummary { token: None, held: None })
             } else {
                 Outcome::No
             })
         }),
-        Work::List { key } => {
+        NativeOperation::List { key } => {
             let mailbox = mailbox.clone();
             complete(async move {
                 listing::write(&locker.list(&[key]).await?, |rows| mailbox.tell(call, rows));
                 Ok(Outcome::Text(None))
             })
         }
-        Work::Query { prefix } => {
+        NativeOperation::Query { prefix } => {
             let mailbox = mailbox.clone();
             complete(async move {
                 let tell = |some: Vec<_>| listing::write(&some, |rows| mailbox.tell(call, rows));
-                locker.survey(&prefix, tell).await?;
+                locker.query(&prefix, tell).await?;
                 Ok(Outcome::Text(None))
             })
         }
-        Work::Mode => complete(async move { Ok(Outcome::Mode(locker.mode().await?)) }),
-        Work::Describe => complete(async move { Ok(Outcome::Text(locker.describe().await?)) }),
-        Work::Undone => complete(async move {
-            locker.undone().await;
+        NativeOperation::Mode => complete(async move { Ok(Outcome::Mode(locker.mode().await?)) }),
+        NativeOperation::Describe => {
+            complete(async move { Ok(Outcome::Text(locker.describe().await?)) })
+        }
+        NativeOperation::Undone => complete(async move {
+            locker.rollbacks_sent().await;
             Ok(Outcome::Text(None))
         }),
     }
@@ -84,7 +86,7 @@ fn complete(work: impl Future<Output = Result<Outcome>> + Send + 'static) -> Tas
 
 /// No `async fn`, which would keep more than a waiter's row for as long as it waits.
 fn acquire(
-    locker: Arc<Locker<Store>>,
+    locker: Arc<Locker<AnyBackend>>,
     request: Box<Acquire>,
 ) -> impl Future<Output = Result<Outcome>> + Send {
     let mut acquiring = Acquiring::new(locker, request);
@@ -93,7 +95,7 @@ fn acquire(
             return Poll::Ready(Ok(Outcome::No));
         };
         let (key, ttl, renewal) = (request.key.clone(), request.ttl, request.renewal.clone());
-        let (locker, again) = (acquiring.locker().clone(), Some(Work::Acquire(request)));
+        let (locker, again) = (acquiring.locker().clone(), Some(NativeOperation::Acquire(request)));
         let granted = Granted {
             locker,
             key,
@@ -109,21 +111,21 @@ fn acquire(
 }
 
 async fn acquire_all(
-    locker: Arc<Locker<Store>>,
-    keys: Vec<Text>,
+    locker: Arc<Locker<AnyBackend>>,
+    keys: Vec<SharedStr>,
     request: Box<Acquire>,
     in_turn: bool,
 ) -> Result<Outcome> {
     let (ttl, renewal) = (request.ttl, request.renewal.clone());
     let locks = if in_turn {
-        locker.acquire_in_turn(keys.clone(), (*request).clone()).await?
+        locker.acquire_sequentially(keys.clone(), (*request).clone()).await?
     } else {
         locker.acquire_all(keys.clone(), (*request).clone()).await?
     };
     let mut locks = keys.clone().into_iter().zip(locks.into_iter().flatten());
     let Some((key, lock)) = locks.next() else { return Ok(Outcome::No) };
     let (others, again) =
-        (Some(locks.collect()), Some(Work::AcquireAll { keys, request, in_turn }));
+        (Some(locks.collect()), Some(NativeOperation::AcquireAll { keys, request, in_turn }));
     let granted =
         Granted { locker, key, ttl, lock, others, renewal: None, again, follows_expired: false };
     Ok(Outcome::Granted(granted.keep_for(renewal)))
@@ -134,9 +136,9 @@ async fn acquire_all(
 pub fn replace_expired(mut expired: Granted) -> Task {
     let retry = expired.take_retry().filter(|_| !expired.follows_expired);
     // Not inside the task, which may be cancelled before it starts.
-    expired.undo(next_order());
+    expired.undo(next_sequence());
     complete(async move {
-        Ok(match acquire_again(retry.ok_or_else(attempt::stale_grant)?).await? {
+        Ok(match acquire_again(retry.ok_or_else(attempt::expired_grant)?).await? {
             Outcome::Granted(grant) => Outcome::Granted(Granted { follows_expired: true, ..grant }),
             other => other,
         })
@@ -155,10 +157,10 @@ async fn acquire_again(Retry { locker, work }: Retry) -> Result<Outcome> {
         request
     };
     match work {
-        Work::Acquire(request) => acquire(locker, with_one_attempt(request)).await,
-        Work::AcquireAll { keys, request, in_turn } => {
+        NativeOperation::Acquire(request) => acquire(locker, with_one_attempt(request)).await,
+        NativeOperation::AcquireAll { keys, request, in_turn } => {
             acquire_all(locker, keys, with_one_attempt(request), in_turn).await
         }
-        _ => Err(attempt::stale_grant()),
+        _ => Err(attempt::expired_grant()),
     }
 }

@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-use crate::backend::{Holder, Listing, Queued, Sharing};
+use crate::backend::{Holder, Listing, LockMode, Queued};
 use crate::id;
 
 /// A text of this many bytes is handed over. JavaScript has a limit for texts, and locks have none.
@@ -32,11 +32,11 @@ pub fn write(listings: &[Listing], mut tell: impl FnMut(String)) {
                 tell(std::mem::take(&mut text));
             }
         };
-        for Holder { id, owner, token, left, sharing } in holders {
+        for Holder { id, owner, token, ttl_left: left, mode: sharing } in holders {
             let owner = owner.as_deref().unwrap_or_default();
             row(["held", id::client_of(id), owner], *sharing, *token, *left);
         }
-        for Queued { id, owner, sharing, waited } in waiters {
+        for Queued { id, owner, mode: sharing, waited } in waiters {
             row(["waits", id::client_of(id), owner], *sharing, None, Some(*waited));
         }
     }
@@ -48,7 +48,7 @@ pub fn write(listings: &[Listing], mut tell: impl FnMut(String)) {
 fn write_row(
     text: &mut String,
     words: [&str; 4],
-    sharing: Sharing,
+    sharing: LockMode,
     token: Option<u64>,
     time: Option<Duration>,
 ) {
@@ -81,13 +81,13 @@ mod tests {
             id: "cprocess00000xy123456".into(),
             owner: Some("3:🔒".into()),
             token: Some(7),
-            left: Some(Duration::from_millis(1500)),
-            sharing: Sharing::Exclusive,
+            ttl_left: Some(Duration::from_millis(1500)),
+            mode: LockMode::Exclusive,
         };
         let waiter = || Queued {
             id: "c".into(),
             owner: "".into(),
-            sharing: Sharing::Shared,
+            mode: LockMode::Shared,
             waited: Duration::from_millis(2),
         };
         let listings = [

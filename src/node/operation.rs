@@ -1,16 +1,16 @@
 //! What a call does, as plain data.
 
-use crate::backend::Text;
+use crate::backend::SharedStr;
 use crate::locker::Acquire;
 
 /// What a call does.
-pub enum Work {
+pub enum NativeOperation {
     /// [`Locker::acquire`].
     Acquire(Box<Acquire>),
     /// [`Locker::acquire_all`] or [`Locker::acquire_in_turn`].
     AcquireAll {
         /// The keys of the locks.
-        keys: Vec<Text>,
+        keys: Vec<SharedStr>,
         /// The rest of what is asked for.
         request: Box<Acquire>,
         /// Whether to take one after the other.
@@ -19,38 +19,38 @@ pub enum Work {
     /// [`Locker::release`].
     Release {
         /// The lock's key.
-        key: Text,
+        key: SharedStr,
         /// The lock's id.
-        id: Text,
+        id: SharedStr,
     },
     /// [`Locker::extend`].
     Extend {
         /// The lock's key.
-        key: Text,
+        key: SharedStr,
         /// The lock's id.
-        id: Text,
+        id: SharedStr,
         /// The new time to live.
         milliseconds: f64,
     },
     /// [`Locker::read`].
     Read {
         /// The lock's key.
-        key: Text,
+        key: SharedStr,
     },
     /// [`Locker::force_release`].
     ForceRelease {
         /// The lock's key.
-        key: Text,
+        key: SharedStr,
     },
     /// [`Locker::list`], for one key.
     List {
         /// The lock's key.
-        key: Text,
+        key: SharedStr,
     },
     /// [`Locker::survey`].
     Query {
         /// What the keys begin with.
-        prefix: Text,
+        prefix: SharedStr,
     },
     /// [`Locker::mode`].
     Mode,
@@ -60,9 +60,9 @@ pub enum Work {
     Undone,
 }
 
-impl Work {
+impl NativeOperation {
     /// Whether the call acquires locks.
     pub fn is_acquire(&self) -> bool {
-        matches!(self, Work::Acquire(_) | Work::AcquireAll { .. })
+        matches!(self, NativeOperation::Acquire(_) | NativeOperation::AcquireAll { .. })
     }
 }

@@ -5,17 +5,17 @@ use std::iter::{once, zip};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::operation::Work;
+use super::operation::NativeOperation;
 use super::runtime;
 use crate::backend::redis::handshake::credentials::Shown;
-use crate::backend::{Holder, Mode, Store, Token};
-use crate::clock::Moment;
-use crate::diagnostics::{Event, Notice};
+use crate::backend::{AnyBackend, Holder, Mode, Token};
+use crate::clock::BootInstant;
+use crate::diagnostics::{Event, Warning};
 use crate::error::Error;
-use crate::lease::table::{End, Past, Renewal};
+use crate::lease::table::{End, LeaseSummary, Renewal};
 use crate::locker::{Lock, Locker};
-use crate::waiters::local_queue::Order;
-use crate::waiters::table::next_order;
+use crate::waiters::local_queue::Sequence;
+use crate::waiters::table::next_sequence;
 
 /// The numbers of one completion: the call's number, the outcome (from 10 on it ends no call), three
 /// values, and the lengths of four texts in UTF-16 units, −1 for a text that is absent.
@@ -23,7 +23,7 @@ use crate::waiters::table::next_order;
 pub const FIELDS: usize = 9;
 
 /// The outcomes, as `lib/engine.js` numbers them.
-mod outcome {
+mod code {
     pub const GRANTED: u8 = 1;
     pub const NO: u8 = 2;
     pub const YES: u8 = 3;
@@ -58,7 +58,7 @@ pub enum Outcome {
     /// Somebody else holds the lock, or `id` does not (any more).
     No,
     /// It was done, to a lock of which this is known.
-    Yes(Past),
+    Yes(LeaseSummary),
     /// Who holds the lock.
     Held(Holder),
     /// Nobody holds it.
@@ -83,7 +83,7 @@ pub enum Outcome {
         shown: Option<Shown>,
     },
     /// Not the end of a call: something people should know.
-    Notice(Notice),
+    Notice(Warning),
     /// Not the end of a call: something programs may want to hear of.
     Event(Event),
 }
@@ -91,7 +91,7 @@ pub enum Outcome {
 /// A lock on its way to JavaScript, which may no longer be there to take it.
 pub struct Granted {
     /// Where the lock was acquired.
-    pub locker: Arc<Locker<Store>>,
+    pub locker: Arc<Locker<AnyBackend>>,
     /// Its key.
     pub key: Arc<str>,
     /// Its time to live.
@@ -103,7 +103,7 @@ pub struct Granted {
     /// How they are renewed once JavaScript has them: what a program that hangs has not even begun to use goes to others.
     pub renewal: Option<Renewal>,
     /// The work that acquires all of them again; `None` once a [`Retry`] has taken it.
-    pub again: Option<Work>,
+    pub again: Option<NativeOperation>,
     /// Whether the previous grant of this call expired before JavaScript received it.
     pub follows_expired: bool,
 }
@@ -111,16 +111,16 @@ pub struct Granted {
 /// An acquire that has to be repeated, because its grant did not reach JavaScript.
 pub struct Retry {
     /// Where the lock was acquired.
-    pub locker: Arc<Locker<Store>>,
+    pub locker: Arc<Locker<AnyBackend>>,
     /// What to acquire.
-    pub work: Work,
+    pub work: NativeOperation,
 }
 
 impl Granted {
     /// The same, but the locks are not renewed yet.
     pub fn keep_for(self, renewal: Option<Renewal>) -> Self {
         if renewal.is_some() {
-            self.locks().for_each(|lock| self.locker.holds().stop_renewal(&lock.id));
+            self.locks().for_each(|lock| self.locker.leases().stop_renewal(&lock.id));
         }
         Granted { renewal, ..self }
     }
@@ -128,8 +128,8 @@ impl Granted {
     /// JavaScript gets the locks now.
     pub fn hand_over(&mut self) {
         if let Some(renewal) = self.renewal.take() {
-            let holds = self.locker.holds();
-            self.locks().for_each(|lock| holds.hand_over(&lock.id, Some(renewal.clone())));
+            let holds = self.locker.leases();
+            self.locks().for_each(|lock| holds.deliver(&lock.id, Some(renewal.clone())));
         }
     }
 
@@ -143,21 +143,21 @@ impl Granted {
     }
 
     /// [`Locker::is_stale`], for any of the locks.
-    pub fn is_stale(&self, now: Moment) -> bool {
-        self.locks().any(|lock| self.locker.is_stale(lock, now))
+    pub fn is_stale(&self, now: BootInstant) -> bool {
+        self.locks().any(|lock| self.locker.has_expired(lock, now))
     }
 
     /// Releases the lock in the background, since nobody is there to take it. Whoever asks for it from now on
     /// is not told that it is taken.
     pub fn give_back(self) {
         let keys = once(&self.key).chain(self.others.iter().flatten().map(|(key, _)| key));
-        let order = next_order();
-        let undo = |key| self.locker.waiting.callers.undo(key, order);
+        let order = next_sequence();
+        let undo = |key| self.locker.waiters.callers.start_rollback(key, order);
         let leaving: Vec<_> = keys.clone().map(undo).collect();
         // Nor is it shown to whoever looks at the locks, or closes its manager.
         zip(keys, self.locks())
-            .for_each(|(key, lock)| self.locker.holds().given_back(key, &lock.id));
-        let untried = self.locker.callers().untried().subscribe();
+            .for_each(|(key, lock)| self.locker.leases().rolled_back(key, &lock.id));
+        let untried = self.locker.callers().unsent_rollbacks().subscribe();
         runtime::spawn(async move {
             self.undo(order);
             drop((leaving, untried));
@@ -165,10 +165,10 @@ impl Granted {
     }
 
     /// The same on the tokio thread, for the call with this number.
-    pub fn undo(self, order: Order) {
-        self.locker.give_back_for(order, self.key, self.lock.id, self.ttl);
+    pub fn undo(self, order: Sequence) {
+        self.locker.roll_back_in_order(order, self.key, self.lock.id, self.ttl);
         for (key, lock) in self.others.into_iter().flatten() {
-            self.locker.give_back_for(order, key, lock.id, self.ttl);
+            self.locker.roll_back_in_order(order, key, lock.id, self.ttl);
         }
     }
 }
@@ -183,7 +183,7 @@ impl Outcome {
 
     /// Whether this grants a lock that the call had to wait for, so that others are likely to want it, too.
     pub fn is_contended_grant(&self) -> bool {
-        matches!(self, Outcome::Granted(grant) if grant.locks().any(|lock| lock.was_taken))
+        matches!(self, Outcome::Granted(grant) if grant.locks().any(|lock| lock.was_contended))
     }
 
     /// Releases the locks of a grant, and leaves the call to be retried.
@@ -212,7 +212,7 @@ impl Completion {
     /// Whether it must not wait until JavaScript has worked off thousands of others: a lock is lost, or may be without
     /// a new connection.
     pub fn is_urgent(&self) -> bool {
-        matches!(self.outcome, Outcome::Ended(End::Gone | End::Over) | Outcome::Ask { .. })
+        matches!(self.outcome, Outcome::Ended(End::Revoked | End::Expired) | Outcome::Ask { .. })
     }
 
     /// Writes the numbers into `record` and appends the texts to `texts`.
@@ -223,28 +223,24 @@ impl Completion {
                 // Whole milliseconds, as version 2 counted them.
                 let waited = lock.waited.as_millis() as f64;
                 let values = [lock.attempts as f64, waited, number(lock.token)];
-                (outcome::GRANTED, values, [Some(&lock.id), None, None, None])
+                (code::GRANTED, values, [Some(&lock.id), None, None, None])
             }
             Outcome::Granted(Granted { lock, others: Some(others), .. }) => {
                 all = others.iter().fold(each(lock), |all, (_, lock)| all + " " + &each(lock));
                 let values = [0.0, lock.waited.as_millis() as f64, 0.0];
-                (outcome::GRANTED, values, [Some(&all), None, None, None])
+                (code::GRANTED, values, [Some(&all), None, None, None])
             }
-            Outcome::No => (outcome::NO, [0.0; 3], [None; 4]),
-            Outcome::Yes(Past { token, held }) => {
+            Outcome::No => (code::NO, [0.0; 3], [None; 4]),
+            Outcome::Yes(LeaseSummary { token, held }) => {
                 let held = held.map_or(-1.0, |held| held.as_millis() as f64);
-                (outcome::YES, [held, number(*token), 0.0], [None; 4])
+                (code::YES, [held, number(*token), 0.0], [None; 4])
             }
-            Outcome::Held(Holder { id, owner, token, left, .. }) => {
+            Outcome::Held(Holder { id, owner, token, ttl_left: left, .. }) => {
                 let left = left.map_or(-1.0, |left| left.as_secs_f64() * 1000.0);
-                (
-                    outcome::HELD,
-                    [left, number(*token), 0.0],
-                    [Some(id), owner.as_deref(), None, None],
-                )
+                (code::HELD, [left, number(*token), 0.0], [Some(id), owner.as_deref(), None, None])
             }
-            Outcome::Free => (outcome::FREE, [0.0; 3], [None; 4]),
-            Outcome::Cancelled | Outcome::Withdrawn(_) => (outcome::CANCELLED, [0.0; 3], [None; 4]),
+            Outcome::Free => (code::FREE, [0.0; 3], [None; 4]),
+            Outcome::Cancelled | Outcome::Withdrawn(_) => (code::CANCELLED, [0.0; 3], [None; 4]),
             Outcome::Failed(error) => {
                 message = error.to_string();
                 let (detail, reason) = detail(error);
@@ -252,35 +248,35 @@ impl Completion {
                     Error::NotReplicated { wanted, got, .. } => [*wanted, *got, 0].map(f64::from),
                     _ => [0.0; 3],
                 };
-                (outcome::FAILED, values, [Some(error.code()), Some(&message), detail, reason])
+                (code::FAILED, values, [Some(error.code()), Some(&message), detail, reason])
             }
-            Outcome::Mode(Mode::Queue) => (outcome::MODE, [0.0; 3], [None; 4]),
+            Outcome::Mode(Mode::Queue) => (code::MODE, [0.0; 3], [None; 4]),
             Outcome::Mode(Mode::Polling(reason) | Mode::Classic(reason)) => {
-                (outcome::MODE, [0.0; 3], [Some(reason), None, None, None])
+                (code::MODE, [0.0; 3], [Some(reason), None, None, None])
             }
-            Outcome::Part(text) => (outcome::PART, [0.0; 3], [Some(text), None, None, None]),
-            Outcome::Text(text) => (outcome::TEXT, [0.0; 3], [text.as_deref(), None, None, None]),
+            Outcome::Part(text) => (code::PART, [0.0; 3], [Some(text), None, None, None]),
+            Outcome::Text(text) => (code::TEXT, [0.0; 3], [text.as_deref(), None, None, None]),
             Outcome::Ask { provider, shown } => {
                 let host = shown.as_ref().map(|shown| &*shown.host);
                 let certificates = shown.iter().flat_map(|shown| &shown.certificates);
                 message = certificates.map(|byte| format!("{byte:02x}")).collect();
                 let certificates = host.map(|_| &*message);
                 let provider = f64::from(*provider);
-                (outcome::ASK, [provider, 0.0, 0.0], [host, certificates, None, None])
+                (code::ASK, [provider, 0.0, 0.0], [host, certificates, None, None])
             }
             Outcome::Ended(end) => {
                 // In the order of `ended` in `lib/engine.js`.
                 let kind = match end {
                     End::Released => 0.0,
-                    End::Gone => 1.0,
-                    End::Over => 2.0,
+                    End::Revoked => 1.0,
+                    End::Expired => 2.0,
                 };
-                (outcome::ENDED, [kind, 0.0, 0.0], [None; 4])
+                (code::ENDED, [kind, 0.0, 0.0], [None; 4])
             }
             Outcome::Notice(notice) => {
                 message = notice.to_string();
                 (
-                    outcome::NOTICE,
+                    code::NOTICE,
                     [0.0; 3],
                     [Some(notice.code()), Some(&message), Some(notice.advice()), None],
                 )
@@ -288,7 +284,7 @@ impl Completion {
             Outcome::Event(Event::Connection { server, is_connected, reason }) => {
                 let is_connected = f64::from(u8::from(*is_connected));
                 (
-                    outcome::EVENT,
+                    code::EVENT,
                     [is_connected, 0.0, 0.0],
                     [Some(server), reason.as_deref(), None, None],
                 )
@@ -333,9 +329,9 @@ fn detail(error: &Error) -> (Option<&str>, Option<&str>) {
         Error::Unreachable(cause)
         | Error::Unknown(cause)
         | Error::Untrusted(cause)
-        | Error::Refused(cause)
-        | Error::Encrypted(cause)
-        | Error::Foreign(cause)
+        | Error::TlsRejected(cause)
+        | Error::TlsRequired(cause)
+        | Error::NotRedis(cause)
         | Error::Unsupported(cause)
         | Error::NotReplicated { cause, .. } => (cause.code, Some(&cause.message)),
         Error::CrossSlot | Error::Permits(_) | Error::Settings(_) | Error::Closed => (None, None),
@@ -345,13 +341,14 @@ fn detail(error: &Error) -> (Option<&str>, Option<&str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::Sharing;
+    use crate::backend::LockMode;
 
     #[test]
     fn a_completion_is_its_numbers_and_its_texts_with_their_lengths_in_utf_16() {
         let (owner, left) = (Some("Zoë 🔒".into()), Some(Duration::from_millis(5)));
-        let sharing = Sharing::Exclusive;
-        let holder = Holder { id: "c1".into(), owner, token: Some(9), left, sharing };
+        let sharing = LockMode::Exclusive;
+        let holder =
+            Holder { id: "c1".into(), owner, token: Some(9), ttl_left: left, mode: sharing };
         let mut record = [0.0; FIELDS];
         let mut texts = String::from("before");
 

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use napi_derive::napi;
 
-use super::completions::Mailbox;
+use super::completions::CompletionQueue;
 use crate::backend::Settings;
 use crate::backend::quorum::Settings as Quorum;
 use crate::backend::redis::cluster::Settings as Cluster;
-use crate::backend::redis::handshake::credentials::{Ask, Credentials, Login, Provider, Shown};
+use crate::backend::redis::handshake::credentials::{
+    Callback, Credentials, Login, Provider, Shown,
+};
 use crate::backend::redis::settings::{
     Endpoint, Family, Replication, Sentinels, Settings as Redis, Target,
 };
@@ -129,7 +131,7 @@ pub struct TlsOptions {
 
 impl ConnectionSettings {
     /// Converts them into the core's settings; `mailbox` passes on what its functions are asked.
-    pub fn read(self, mailbox: &Arc<Mailbox>) -> napi::Result<Settings> {
+    pub fn read(self, mailbox: &Arc<CompletionQueue>) -> napi::Result<Settings> {
         if let Some(members) = self.members {
             let node_timeout = self.node_timeout.unwrap_or(0.0);
             let read = |member: ConnectionSettings| {
@@ -138,7 +140,7 @@ impl ConnectionSettings {
                 ConnectionSettings { replica_timeout, ..member }.read(mailbox)
             };
             return Ok(Settings::Quorum(Quorum {
-                members: members.into_iter().map(read).collect::<napi::Result<_>>()?,
+                nodes: members.into_iter().map(read).collect::<napi::Result<_>>()?,
                 node_timeout: milliseconds(node_timeout),
             }));
         }
@@ -150,7 +152,7 @@ impl ConnectionSettings {
             return Ok(Settings::Memory(name));
         }
         let credentials = match (self.provider, self.password) {
-            (Some(provider), _) => Credentials::Asked(asked(mailbox, provider)),
+            (Some(provider), _) => Credentials::Dynamic(asked(mailbox, provider)),
             (None, Some(password)) => {
                 Credentials::Fixed(Login { username: self.username, password })
             }
@@ -173,7 +175,7 @@ impl ConnectionSettings {
             tls: self.tls.map(|tls| tls.read(mailbox)).transpose()?,
             connect_timeout: milliseconds(self.connect_timeout),
             command_timeout: milliseconds(self.command_timeout),
-            settle_time: milliseconds(self.failover_settle_time),
+            grace_period: milliseconds(self.failover_settle_time),
             replication: (self.min_replicas > 0).then(|| Replication {
                 replicas: self.min_replicas,
                 timeout: milliseconds(self.replica_timeout),
@@ -202,7 +204,7 @@ fn nat_map(map: Option<HashMap<String, Address>>) -> NatMap {
 }
 
 impl SentinelSettings {
-    fn read(self, mailbox: &Arc<Mailbox>) -> napi::Result<Sentinels> {
+    fn read(self, mailbox: &Arc<CompletionQueue>) -> napi::Result<Sentinels> {
         Ok(Sentinels {
             endpoints: self.addresses.into_iter().map(Address::read).collect(),
             name: self.name,
@@ -224,7 +226,7 @@ fn milliseconds(number: f64) -> Duration {
 }
 
 impl TlsOptions {
-    fn read(self, mailbox: &Arc<Mailbox>) -> napi::Result<TlsSettings> {
+    fn read(self, mailbox: &Arc<CompletionQueue>) -> napi::Result<TlsSettings> {
         Ok(TlsSettings {
             ca: self.ca.unwrap_or_default(),
             default_ca: self.default_ca.map(|number| number as usize),
@@ -260,16 +262,16 @@ fn family(number: Option<u8>) -> Option<Family> {
 
 /// A function of an environment, which Rust asks by its number.
 struct Asked {
-    mailbox: Weak<Mailbox>,
+    mailbox: Weak<CompletionQueue>,
     provider: u32,
 }
 
-fn asked(mailbox: &Arc<Mailbox>, provider: u32) -> Provider {
+fn asked(mailbox: &Arc<CompletionQueue>, provider: u32) -> Provider {
     Provider(Arc::new(Asked { mailbox: Arc::downgrade(mailbox), provider }))
 }
 
-impl Ask for Asked {
-    fn ask(
+impl Callback for Asked {
+    fn call(
         &self,
         shown: Option<Shown>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {

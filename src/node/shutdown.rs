@@ -14,9 +14,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::calls::Calls;
-use super::completions::Mailbox;
+use super::completions::CompletionQueue;
 use super::runtime;
-use crate::backend::Store;
+use crate::backend::AnyBackend;
 use crate::locker::Locker;
 use crate::locker::registry;
 
@@ -24,14 +24,14 @@ use crate::locker::registry;
 const MOMENT: Duration = Duration::from_millis(100);
 
 /// What is under way and held in an environment that ends.
-pub struct Ending {
+pub struct Shutdown {
     /// Those of `acquire` end; the others still do their work.
     pub calls: Arc<Calls>,
     /// The holder of the locks that nobody else can release.
     pub holder: Arc<()>,
 }
 
-impl Ending {
+impl Shutdown {
     /// Gives back what nobody is left to take, and waits for a moment until that is done.
     pub fn finish(self) {
         let (done, is_done) = mpsc::channel::<()>();
@@ -51,10 +51,14 @@ impl Ending {
     }
 }
 
-async fn give_back(lockers: &[Arc<Locker<Store>>], mailbox: &Mailbox, holder: Arc<()>) {
-    join_all(lockers.iter().map(|locker| locker.end_for(&holder))).await;
+async fn give_back(
+    lockers: &[Arc<Locker<AnyBackend>>],
+    mailbox: &CompletionQueue,
+    holder: Arc<()>,
+) {
+    join_all(lockers.iter().map(|locker| locker.release_scoped(&holder))).await;
     // Others may always have something to undo, and the locks left are renewed until this is gone.
     drop(holder);
-    join_all(registry::callers().iter().map(|callers| callers.untried().closed())).await;
+    join_all(registry::callers().iter().map(|callers| callers.unsent_rollbacks().closed())).await;
     mailbox.until_quiet().await;
 }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::backend::{Held, OFFER, View};
+use crate::backend::{Held, PROVISIONAL_TTL, View};
 use crate::error::Error;
-use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE, Trouble};
+use crate::retry::{Backoff, Failure};
 
 /// The pause after a step found the lock free but did not take it: things have changed since, so
 /// look again.
@@ -14,7 +14,7 @@ const SOON: Duration = Duration::from_millis(5);
 
 /// How often the waiters of this process need a beat for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rhythm {
+pub struct Interval {
     /// The longest time between two beats. A grant that a waiter does not hear of is lost after
     /// twice that.
     pub interval: Duration,
@@ -23,21 +23,21 @@ pub struct Rhythm {
     pub delay: Duration,
 }
 
-impl Rhythm {
+impl Interval {
     /// The rhythm of one waiter with this `ttl`, which would poll every `delay` if there were no queue.
     pub fn of(ttl: Duration, delay: Duration) -> Self {
-        Rhythm { interval: ttl.min(OFFER) / 2, delay }
+        Interval { interval: ttl.min(PROVISIONAL_TTL) / 2, delay }
     }
 
     /// A rhythm that is fast enough for both.
     pub fn and(self, other: Self) -> Self {
-        Rhythm { interval: self.interval.min(other.interval), delay: self.delay.min(other.delay) }
+        Interval { interval: self.interval.min(other.interval), delay: self.delay.min(other.delay) }
     }
 
     /// How long after a step that saw `view` the next beat is due. `jitter` is a number from 0 to 1:
     /// processes that poll in step would always run into the same others.
-    pub fn next_beat(self, view: &View, jitter: f64) -> Duration {
-        let due = match (&view.held, view.left) {
+    pub fn next_heartbeat(self, view: &View, jitter: f64) -> Duration {
+        let due = match (&view.held, view.ttl_left) {
             (Held::Free, _) => SOON,
             (Held::Foreign, _) => self.delay.mul_f64(0.5 + jitter / 2.0),
             // Redis counts whole milliseconds.
@@ -50,7 +50,7 @@ impl Rhythm {
 
 /// The beats for one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Beats {
+pub struct Heartbeats {
     due: Option<Instant>,
     /// When the beat that is under way was sent.
     asked: Option<Instant>,
@@ -58,10 +58,10 @@ pub struct Beats {
     is_outdated: bool,
     /// What keeps news from the waiters. One key may be in trouble while others are not: in a Cluster,
     /// if its node is down or its slot is being moved.
-    trouble: Option<Box<Trouble>>,
+    trouble: Option<Box<Failure>>,
 }
 
-impl Beats {
+impl Heartbeats {
     /// When the next one is due, if there is none under way.
     pub fn due(&self) -> Option<Instant> {
         self.due.filter(|_| self.asked.is_none())
@@ -93,31 +93,31 @@ impl Beats {
     /// Nobody waits any more. The next one is due when it was: until then, the store knows that this process is
     /// alive, and who joins the queue as another leaves it need not say so.
     pub fn stop(&mut self) {
-        *self = Beats { due: self.due, ..Beats::default() };
+        *self = Heartbeats { due: self.due, ..Heartbeats::default() };
     }
 
     /// The store has answered.
-    pub fn answered(&mut self) {
+    pub fn succeeded(&mut self) {
         self.trouble = None;
     }
 
     /// The one under way has failed. Returns since when they fail.
     pub fn failed(&mut self, error: Error, now: Instant) -> Instant {
         let since = self.trouble.as_ref().map_or(now, |trouble| trouble.since);
-        self.trouble = Some(Box::new(Trouble { since, error }));
+        self.trouble = Some(Box::new(Failure { since, error }));
         // Pause for as long as the trouble has lasted: few tries in a long outage, many in a short
         // one.
-        self.ended(now, (now - since).clamp(FIRST_PAUSE, LONGEST_PAUSE));
+        self.ended(now, (now - since).clamp(Backoff::DEFAULT.initial, Backoff::DEFAULT.max));
         since
     }
 
     /// What keeps news from the waiters, if anything.
-    pub fn trouble(&self) -> Option<&Trouble> {
+    pub fn failure(&self) -> Option<&Failure> {
         self.trouble.as_deref()
     }
 
     /// Since when the one under way has had no answer.
-    pub fn unanswered_since(&self) -> Option<Instant> {
+    pub fn in_flight_since(&self) -> Option<Instant> {
         self.asked
     }
 }

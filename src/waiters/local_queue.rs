@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::retry::Trouble;
+use crate::retry::Failure;
 
 /// A caller's number in the order of the calls of this process.
-pub type Order = u64;
+pub type Sequence = u64;
 
 /// What keeps callers in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -25,41 +25,41 @@ pub enum Rule {
     OneForAll,
     /// After a failure, too, one asks for all, until it is answered: a store in trouble is not asked by
     /// thousands.
-    Trouble,
+    Failure,
     /// Nobody tries for a lock that one who has left may still have: it would be told that the lock is
     /// taken.
-    Leaving,
+    Rollback,
     /// Where messages do not come, nobody asks before those who have a place in the store's queue. The store
     /// would pass them over.
-    Place,
+    QueueEntry,
 }
 
 /// What a caller asks the store for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Question {
+pub enum RequestKind {
     /// The lock or a place in its queue.
-    Place,
+    JoinQueue,
     /// The lock, now or not at all.
-    Lock,
+    TryOnce,
     /// The same for who leaves the queue.
-    Last,
+    LeaveQueue,
 }
 
 /// The callers of one lock that have no place in the store's queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Line {
-    callers: BTreeMap<Order, Caller>,
+pub struct LocalQueue {
+    callers: BTreeMap<Sequence, Caller>,
     /// Those of them who hold up everybody behind. The others ask for the first time, and would share the
     /// lock: they hold up only those who want it alone.
-    standing: BTreeSet<Order>,
+    standing: BTreeSet<Sequence>,
     /// Those who have left, and how often what each may have got is being undone.
-    leaving: BTreeMap<Order, usize>,
+    leaving: BTreeMap<Sequence, usize>,
     /// Those of them for whom that fails, and why.
-    left_in_trouble: BTreeMap<Order, Trouble>,
+    left_in_trouble: BTreeMap<Sequence, Failure>,
     /// Those who have a place in the store's queue, in line or not.
-    queued: BTreeSet<Order>,
+    queued: BTreeSet<Sequence>,
     /// Those whose time is over, and who only wait for an answer to somebody's question.
-    listeners: BTreeSet<Order>,
+    listeners: BTreeSet<Sequence>,
     /// How many questions were asked for all.
     asked: u64,
     /// The highest number of those that found the lock taken.
@@ -74,8 +74,8 @@ pub struct Line {
     /// The times between two tries that those in line ask for, and how many ask for each.
     delays: BTreeMap<Duration, usize>,
     /// What keeps them from being answered.
-    trouble: Option<Box<Trouble>>,
-    woken: Vec<Order>,
+    trouble: Option<Box<Failure>>,
+    woken: Vec<Sequence>,
     /// The rule that is left out, to show what it is there for.
     without: Option<Rule>,
 }
@@ -94,10 +94,10 @@ struct Caller {
     delay: Duration,
 }
 
-impl Line {
+impl LocalQueue {
     /// A line in which one rule does not hold.
     pub fn without(rule: Option<Rule>) -> Self {
-        Line { without: rule, ..Line::default() }
+        LocalQueue { without: rule, ..LocalQueue::default() }
     }
 
     /// Whether this rule holds.
@@ -111,13 +111,13 @@ impl Line {
     }
 
     /// Takes those who have to look again, because something has changed for them.
-    pub fn woken(&mut self) -> Vec<Order> {
+    pub fn woken(&mut self) -> Vec<Sequence> {
         std::mem::take(&mut self.woken)
     }
 
     /// Puts a caller in its place. `shares`: others may hold the lock at the same time. `delay`: the time
     /// between two tries that it asks for.
-    pub fn join(&mut self, order: Order, shares: bool, delay: Duration) {
+    pub fn join(&mut self, order: Sequence, shares: bool, delay: Duration) {
         if self.delays.first_key_value().is_none_or(|(shortest, _)| delay < *shortest) {
             self.wake_first();
         }
@@ -129,14 +129,14 @@ impl Line {
     }
 
     /// Removes a caller.
-    pub fn leave(&mut self, order: Order) {
+    pub fn leave(&mut self, order: Sequence) {
         self.listeners.remove(&order);
         self.standing.remove(&order);
         let Some(left) = self.callers.remove(&order) else { return };
         count_off(&mut self.delays, left.delay);
         // The next one asks instead: the lock may be free.
         if left.is_called {
-            self.call();
+            self.request_attempt();
         } else {
             self.wake_first();
         }
@@ -149,18 +149,18 @@ impl Line {
     }
 
     /// A caller has left, and what it may have got is being undone.
-    pub fn undo(&mut self, order: Order) {
+    pub fn rollback_started(&mut self, order: Sequence) {
         *self.leaving.entry(order).or_default() += 1;
     }
 
     /// That fails, and is tried again: whoever is next need not ask to know.
-    pub fn undoing_failed(&mut self, order: Order, trouble: Trouble) {
+    pub fn rollback_failed(&mut self, order: Sequence, trouble: Failure) {
         self.left_in_trouble.insert(order, trouble);
         self.wake_first();
     }
 
     /// That is done, as far as those behind it care.
-    pub fn undone(&mut self, order: Order) {
+    pub fn rollback_finished(&mut self, order: Sequence) {
         count_off(&mut self.leaving, order);
         if !self.leaving.contains_key(&order) {
             self.left_in_trouble.remove(&order);
@@ -169,35 +169,35 @@ impl Line {
     }
 
     /// A caller has a place in the store's queue from now on.
-    pub fn queued(&mut self, order: Order) {
+    pub fn queued(&mut self, order: Sequence) {
         self.queued.insert(order);
     }
 
     /// A caller has no such place any more, so whoever is next may ask.
-    pub fn unqueued(&mut self, order: Order) {
+    pub fn unqueued(&mut self, order: Sequence) {
         self.queued.remove(&order);
         self.wake_first();
     }
 
     /// Whether an earlier caller has a place in the store's queue.
-    pub fn has_queued_before(&self, order: Order) -> bool {
-        self.queued.first().is_some_and(|first| *first < order) && self.keeps(Rule::Place)
+    pub fn has_queued_before(&self, order: Sequence) -> bool {
+        self.queued.first().is_some_and(|first| *first < order) && self.keeps(Rule::QueueEntry)
     }
 
     /// Whether a caller may put this question now.
-    pub fn may_ask(&self, order: Order, question: Question) -> bool {
+    pub fn may_send(&self, order: Sequence, question: RequestKind) -> bool {
         // Who has a place is handed the lock as soon as that is undone, unless it takes long. But who would share the
         // lock is refused if the other one did so with another number of holders.
-        let is_refused = question == Question::Lock || self.shares(order);
+        let is_refused = question == RequestKind::TryOnce || self.shares(order);
         let may_be_told_wrong = match is_refused {
             true => self.leaving.range(..order).next().is_some(),
             false => self.trouble_before(order).is_some(),
         };
-        self.is_next(order) && !(may_be_told_wrong && self.keeps(Rule::Leaving))
+        self.is_next(order) && !(may_be_told_wrong && self.keeps(Rule::Rollback))
     }
 
     /// Whether no caller in line comes first.
-    fn is_next(&self, order: Order) -> bool {
+    fn is_next(&self, order: Sequence) -> bool {
         let first = match self.shares(order) {
             true => self.standing.first(),
             false => self.callers.keys().next(),
@@ -205,21 +205,21 @@ impl Line {
         first.is_none_or(|first| *first >= order) || !self.keeps(Rule::Order)
     }
 
-    fn shares(&self, order: Order) -> bool {
+    fn shares(&self, order: Sequence) -> bool {
         self.callers.get(&order).is_some_and(|caller| caller.shares)
     }
 
     /// What keeps the next caller waiting, though nobody in line comes first.
-    pub fn trouble_of_next(&self, order: Order) -> Option<&Trouble> {
+    pub fn blocking_failure(&self, order: Sequence) -> Option<&Failure> {
         self.trouble_before(order).filter(|_| self.is_next(order))
     }
 
-    fn trouble_before(&self, order: Order) -> Option<&Trouble> {
+    fn trouble_before(&self, order: Sequence) -> Option<&Failure> {
         self.left_in_trouble.range(..order).next().map(|(_, trouble)| trouble)
     }
 
     /// A caller asks for all.
-    pub fn asks(&mut self, order: Order, now: Instant) {
+    pub fn sent_for_all(&mut self, order: Sequence, now: Instant) {
         self.asked += 1;
         self.unanswered_since.get_or_insert(now);
         let Some(caller) = self.callers.get_mut(&order) else { return };
@@ -232,8 +232,8 @@ impl Line {
     }
 
     /// The caller that asked for all was told that the lock is taken, which `took` so long. `waits`: it does not try only once.
-    pub fn answered(&mut self, order: Order, waits: bool, took: Duration, now: Instant) {
-        self.hears(now);
+    pub fn found_busy(&mut self, order: Sequence, waits: bool, took: Duration, now: Instant) {
+        self.reply_received(now);
         // One that is slow counts less with each that follows.
         self.took = took.max(self.took * 7 / 8);
         self.stands(order);
@@ -244,23 +244,23 @@ impl Line {
         }
         // That is enough for them.
         let (told, others): (BTreeSet<_>, _) =
-            self.listeners.iter().partition(|order| self.answers(**order) > 0);
+            self.listeners.iter().partition(|order| self.busy_replies(**order) > 0);
         self.woken.extend(told);
         self.listeners = others;
     }
 
     /// The store has answered a caller. That it has the lock says nothing else to the others: they may share it.
-    pub fn hears(&mut self, now: Instant) {
+    pub fn reply_received(&mut self, now: Instant) {
         (self.unanswered_since, self.last_answer, self.trouble) = (None, Some(now), None);
     }
 
     /// A caller had no answer. `trouble`: why, if it tries again.
-    pub fn failed(&mut self, order: Order, trouble: Option<Trouble>) {
+    pub fn failed(&mut self, order: Sequence, trouble: Option<Failure>) {
         self.trouble = trouble.map(Box::new);
         self.stands(order);
     }
 
-    fn stands(&mut self, order: Order) {
+    fn stands(&mut self, order: Sequence) {
         if self.callers.contains_key(&order) {
             self.standing.insert(order);
         }
@@ -268,15 +268,15 @@ impl Line {
 
     /// The time of a caller is over: an answer to anybody's question is enough for it, so whoever asks for
     /// all does so now.
-    pub fn listens(&mut self, order: Order) {
+    pub fn await_any_reply(&mut self, order: Sequence) {
         if self.callers.contains_key(&order) {
             self.listeners.insert(order);
         }
-        self.call();
+        self.request_attempt();
     }
 
     /// Calls the caller that asks for all to do so now.
-    pub fn call(&mut self) {
+    pub fn request_attempt(&mut self) {
         if let Some(mut first) = self.callers.first_entry() {
             first.get_mut().is_called = true;
             self.wake_first();
@@ -284,34 +284,34 @@ impl Line {
     }
 
     /// Whether a caller was [called](Self::call) since it last asked.
-    pub fn is_called(&self, order: Order) -> bool {
+    pub fn is_attempt_requested(&self, order: Sequence) -> bool {
         self.callers.get(&order).is_some_and(|caller| caller.is_called)
     }
 
     /// How many questions were answered of those that were asked for all since a caller came. The answer
     /// to an earlier one says nothing about the present.
-    pub fn answers(&self, order: Order) -> u64 {
+    pub fn busy_replies(&self, order: Sequence) -> u64 {
         let answered = if self.shares(order) { self.answered_sharers } else { self.answered };
         self.callers.get(&order).map_or(0, |caller| answered.saturating_sub(caller.came))
     }
 
     /// How many questions were asked for all from when a caller came to its own last one.
-    pub fn questions(&self, order: Order) -> u64 {
+    pub fn attempts(&self, order: Sequence) -> u64 {
         self.callers.get(&order).map_or(0, |caller| caller.question - caller.came)
     }
 
     /// Since when a question that was asked for all has had no answer.
-    pub fn unanswered_since(&self) -> Option<Instant> {
+    pub fn in_flight_since(&self) -> Option<Instant> {
         self.unanswered_since
     }
 
     /// When such a question was last answered.
-    pub fn last_answer(&self) -> Option<Instant> {
+    pub fn last_reply(&self) -> Option<Instant> {
         self.last_answer
     }
 
     /// How long it takes to be told that the lock is taken.
-    pub fn took(&self) -> Duration {
+    pub fn round_trip(&self) -> Duration {
         self.took
     }
 
@@ -324,7 +324,7 @@ impl Line {
     }
 
     /// What keeps the caller that asks for all from being answered.
-    pub fn trouble(&self) -> Option<&Trouble> {
+    pub fn failure(&self) -> Option<&Failure> {
         self.trouble.as_deref()
     }
 

@@ -16,16 +16,16 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use crate::backend::{
-    Acquired, Backend, Handed, Held, Lasts, Released, Text, Ticket, View, Wait, Waiter,
+    Acquired, Backend, Handoff, Held, Released, SharedStr, Ticket, Ttl, View, Wait, Waiter,
 };
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
-use crate::lease::state::Answer;
-use crate::lease::table::Holds;
-use crate::retry::LEAST;
-use entries::Handover;
-use heartbeat::Rhythm;
-use local_queue::Order;
+use crate::lease::state::UpdateOutcome;
+use crate::lease::table::Leases;
+use crate::retry::MIN_REPLY_TIMEOUT;
+use entries::GrantSource;
+use heartbeat::Interval;
+use local_queue::Sequence;
 
 pub mod entries;
 pub mod heartbeat;
@@ -37,16 +37,16 @@ pub mod table;
 mod worker;
 
 use replay::Latest;
-pub use rollback::Undone;
+pub use rollback::RollbackDone;
 use subscription::Subscription;
 use table::Callers;
 
 /// The waiters of this process in one store, and the steps that may hand one of them the lock.
 #[derive(Debug)]
-pub struct Waiting<B: Backend> {
+pub struct Waiters<B: Backend> {
     backend: B,
     patience: Duration,
-    holds: Arc<Holds>,
+    holds: Arc<Leases>,
     /// The callers of this process.
     pub callers: Callers,
     /// Whether the store was found to have no queue.
@@ -57,10 +57,10 @@ pub struct Waiting<B: Backend> {
     latest: Latest,
 }
 
-impl<B: Backend> Waiting<B> {
+impl<B: Backend> Waiters<B> {
     /// Waiters in `backend`; a wait fails when it has had no answer for as long as `patience`.
-    pub fn new(backend: B, holds: Arc<Holds>, callers: Callers, patience: Duration) -> Self {
-        Waiting {
+    pub fn new(backend: B, holds: Arc<Leases>, callers: Callers, patience: Duration) -> Self {
+        Waiters {
             holds,
             backend,
             patience,
@@ -77,66 +77,66 @@ impl<B: Backend> Waiting<B> {
     }
 
     /// [`Backend::acquire`]; tells a waiter of this process if the answer says that it has the lock.
-    pub async fn acquire(&self, key: &Text, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
-        if wait == Wait::Queues {
-            self.callers.with(key, |callers| callers.queue.asks(&waiter.id));
+    pub async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
+        if wait == Wait::JoinQueue {
+            self.callers.with(key, |callers| callers.entries.joining(&waiter.id));
         }
         let answer = self.backend.acquire(key, waiter, wait).await?;
-        if let Acquired::Waits(view, _) = &answer {
+        if let Acquired::Waiting(view, _) = &answer {
             self.seen(key, view);
         }
         Ok(answer)
     }
 
     /// [`Backend::release`]; tells the waiters of this process that got the lock by it.
-    pub async fn release(self: &Arc<Self>, key: &Text, id: &Text) -> Result<bool> {
-        let sent = Moment::now();
+    pub async fn release(self: &Arc<Self>, key: &SharedStr, id: &SharedStr) -> Result<bool> {
+        let sent = BootInstant::now();
         Ok(self.released(key, id, self.backend.release(key, id).await?, sent))
     }
 
     /// [`Backend::extend`], which is `sent` now.
     pub async fn extend(
         self: &Arc<Self>,
-        key: &Text,
-        id: &Text,
-        lasts: Lasts,
-        sent: Moment,
+        key: &SharedStr,
+        id: &SharedStr,
+        lasts: Ttl,
+        sent: BootInstant,
     ) -> Result<bool> {
         Ok(self.handed_on(key, self.backend.extend(key, id, lasts).await?, sent))
     }
 
     /// What the answer to a release or an extension says of the lock.
-    pub fn understood(&self, answer: &Result<bool>) -> Answer {
+    pub fn outcome_of(&self, answer: &Result<bool>) -> UpdateOutcome {
         match answer {
             // Whatever keeps most of several stores from it, one may have done.
-            Err(_) if self.backend.is_majority() => Answer::Unknown,
-            Ok(true) if self.backend.is_majority() => Answer::DoneByMost,
-            answer => Answer::of(answer),
+            Err(_) if self.backend.is_quorum() => UpdateOutcome::Unknown,
+            Ok(true) if self.backend.is_quorum() => UpdateOutcome::ExecutedByQuorum,
+            answer => UpdateOutcome::of(answer),
         }
     }
 
     /// [`Backend::abandon`]; tells the waiters of this process that got the lock by it.
-    pub async fn abandon(self: &Arc<Self>, key: &Text, waiter: &Waiter) -> Result<bool> {
-        let sent = Moment::now();
-        let answer = self.backend.abandon(key, waiter).await?;
+    pub async fn cancel(self: &Arc<Self>, key: &SharedStr, waiter: &Waiter) -> Result<bool> {
+        let sent = BootInstant::now();
+        let answer = self.backend.cancel(key, waiter).await?;
         self.forget(key, &waiter.id);
         if answer == Released::Yes {
             // Who asked meanwhile was told that the lock is taken.
-            self.callers.call(key);
+            self.callers.request_attempt(key);
         }
         Ok(self.released(key, &waiter.id, answer, sent))
     }
 
     /// Forgets a waiter that has what it waited for, or gave up. What is granted under its id from
     /// now on is given back, unless it is held here.
-    pub fn forget(&self, key: &Text, id: &Text) {
-        self.callers.with(key, |callers| callers.queue.forget(id));
+    pub fn forget(&self, key: &SharedStr, id: &SharedStr) {
+        self.callers.with(key, |callers| callers.entries.forget(id));
     }
 
     /// [`Backend::force`]; tells the waiters of this process that got the lock by it.
-    pub async fn force(self: &Arc<Self>, key: &Text) -> Result<bool> {
-        let sent = Moment::now();
-        Ok(self.handed_on(key, self.backend.force(key).await?, sent))
+    pub async fn force_release(self: &Arc<Self>, key: &SharedStr) -> Result<bool> {
+        let sent = BootInstant::now();
+        Ok(self.handed_on(key, self.backend.force_release(key).await?, sent))
     }
 
     /// Whether a waiter may join the queue now.
@@ -150,28 +150,28 @@ impl<B: Backend> Waiting<B> {
     }
 
     /// Notes whether the store has a queue.
-    pub fn found_queue(&self, has_queue: bool) {
+    pub fn set_has_queue(&self, has_queue: bool) {
         self.has_no_queue.store(!has_queue, Ordering::Relaxed);
     }
 
     /// Subscribes to messages in the background, if that has not begun yet.
-    pub fn listen(&self) {
-        if self.subscription.want() {
-            self.callers.look_after();
+    pub fn subscribe(&self) {
+        if self.subscription.request() {
+            self.callers.wake_worker();
         }
     }
 
     /// Waits until it is known whether messages reach this process. Returns `false` if they do not,
     /// for now or for good; if for now, subscribing goes on in the background.
     pub async fn subscribed(&self) -> bool {
-        self.listen();
+        self.subscribe();
         let known = self.subscription.known_now();
-        timeout(self.patience.max(LEAST), known).await.unwrap_or(false)
+        timeout(self.patience.max(MIN_REPLY_TIMEOUT), known).await.unwrap_or(false)
     }
 
     /// The error for a call that has had no answer for as long as it `waited`. `asked`: something
     /// may have been carried out for it.
-    pub fn silence(&self, asked: bool, waited: Duration) -> Error {
+    pub fn timeout_error(&self, asked: bool, waited: Duration) -> Error {
         self.failure(asked, Cause::timeout("no answer", waited))
     }
 
@@ -185,68 +185,78 @@ impl<B: Backend> Waiting<B> {
     }
 
     /// Why no lock may be granted now, if the store [settles](Backend::settles_until).
-    pub fn settling(&self) -> Option<Error> {
-        self.backend.settles_until().map(|until| Error::settling(until.left()))
+    pub fn grace_period_error(&self) -> Option<Error> {
+        self.backend.grace_period_end().map(|until| Error::grace_period(until.remaining()))
     }
 
     /// Why messages do not reach this process, if it is known that they do not.
-    pub fn refusal(&self) -> Option<Error> {
-        self.subscription.refusal()
+    pub fn subscription_error(&self) -> Option<Error> {
+        self.subscription.error()
     }
 
     /// Adds the caller with this number, which has joined the queue for `key`, with what the store said. It would poll every
     /// `delay` if nobody told it when the lock is free.
-    pub fn wait(
+    pub fn add_entry(
         &self,
-        key: &Text,
-        order: Order,
+        key: &SharedStr,
+        order: Sequence,
         waiter: &Waiter,
         (view, ticket): (&View, Ticket),
         delay: Duration,
     ) {
-        let next = Rhythm::of(waiter.ttl, delay).next_beat(view, rand::random());
+        let next = Interval::of(waiter.ttl, delay).next_heartbeat(view, rand::random());
         let now = Instant::now();
         self.callers.with(key, |callers| {
-            callers.queue.queued(order, waiter, ticket, delay, now + next, now);
+            callers.entries.queued(order, waiter, ticket, delay, now + next, now);
         });
     }
 
     /// Tells a waiter that it was granted the lock. If nobody here expects that, gives the lock back: a store
     /// that has forgotten the last steps, as after a failover, may grant it to a waiter that has left, and
     /// nobody would release it.
-    fn handed(self: &Arc<Self>, key: &Text, id: &Text, how: Handover) {
-        let is_expected = self.callers.with(key, |callers| callers.queue.handed(id, how));
+    fn handed(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, how: GrantSource) {
+        let is_expected = self.callers.with(key, |callers| callers.entries.granted(id, how));
         if !is_expected && !self.holds.is_in_use(id) {
-            self.undo(key, Waiter::only(id.clone(), self.patience.max(LEAST)), false);
+            self.roll_back(
+                key,
+                Waiter::with_id(id.clone(), self.patience.max(MIN_REPLY_TIMEOUT)),
+                false,
+            );
         }
     }
 
     /// Notes what the answer to a step says. If the holder is one of our waiters, it is told.
-    fn seen(&self, key: &Text, view: &View) {
+    fn seen(&self, key: &SharedStr, view: &View) {
         self.callers.with(key, |callers| {
-            callers.queue.beats.answered();
-            if let Held::Ours(Handed { id, .. }) = &view.held {
-                callers.queue.holds(id);
+            callers.entries.heartbeats.succeeded();
+            if let Held::Ours(Handoff { id, .. }) = &view.held {
+                callers.entries.seen_as_holder(id);
             }
         });
     }
 
     /// The same as [`handed_on`](Self::handed_on) for a step that releases the lock of this id.
-    fn released(self: &Arc<Self>, key: &Text, id: &Text, released: Released, sent: Moment) -> bool {
+    fn released(
+        self: &Arc<Self>,
+        key: &SharedStr,
+        id: &SharedStr,
+        released: Released,
+        sent: BootInstant,
+    ) -> bool {
         let is_released = self.handed_on(key, released, sent);
         if is_released {
-            self.latest.note(key, id);
+            self.latest.record(key, id);
         }
         is_released
     }
 
-    fn handed_on(self: &Arc<Self>, key: &Text, released: Released, sent: Moment) -> bool {
+    fn handed_on(self: &Arc<Self>, key: &SharedStr, released: Released, sent: BootInstant) -> bool {
         match released {
             Released::No => false,
             Released::Yes => true,
-            Released::HandedOn(handed) => {
-                for Handed { id, token } in handed {
-                    self.handed(key, &id, Handover::Here(token, sent));
+            Released::HandedOff(handed) => {
+                for Handoff { id, token } in handed {
+                    self.handed(key, &id, GrantSource::Local(token, sent));
                 }
                 true
             }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::Waiting;
-use crate::backend::{Backend, Text, Waiter};
-use crate::retry::RELEASE_FOR;
+use super::Waiters;
+use crate::backend::{Backend, SharedStr, Waiter};
+use crate::retry::MAX_ROLLBACK_TIME;
 use crate::task::in_background;
 use crate::task::lock;
 
@@ -31,11 +31,11 @@ const LOOKED_UP: Duration = Duration::from_secs(2);
 
 /// The keys and ids of the locks that were released last, and when.
 #[derive(Debug, Default)]
-pub struct Latest(Mutex<VecDeque<(Text, Text, Instant)>>);
+pub struct Latest(Mutex<VecDeque<(SharedStr, SharedStr, Instant)>>);
 
 impl Latest {
     /// Notes that the server said that it has released a lock.
-    pub fn note(&self, key: &Text, id: &Text) {
+    pub fn record(&self, key: &SharedStr, id: &SharedStr) {
         let (mut latest, now) = (lock(&self.0), Instant::now());
         while latest.len() == REMEMBERED
             || latest.front().is_some_and(|(_, _, released)| now - *released > KNOWN)
@@ -46,15 +46,15 @@ impl Latest {
     }
 }
 
-impl<B: Backend> Waiting<B> {
+impl<B: Backend> Waiters<B> {
     /// Another server took over: releases there what was released last, once all holders have heard of it. The next one
     /// to take over may not know of that, either.
-    pub fn release_again(self: &Arc<Self>) {
+    pub fn replay_releases(self: &Arc<Self>) {
         let (waiting, released) = (self.clone(), lock(&self.latest.0).clone());
         in_background(async move {
             sleep(LOOKED_UP).await;
             for (key, id, _) in released {
-                waiting.undo(&key, Waiter::only(id, RELEASE_FOR), false);
+                waiting.roll_back(&key, Waiter::with_id(id, MAX_ROLLBACK_TIME), false);
             }
         });
     }

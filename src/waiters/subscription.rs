@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::Error;
 use crate::task::lock;
 use crate::task::until;
@@ -35,7 +35,7 @@ pub struct Subscription {
     /// Until when callers wait for the next attempt to subscribe, once the first has begun to.
     expected_until: Mutex<Option<Instant>>,
     missed: Notify,
-    missed_until: Mutex<Option<Moment>>,
+    missed_until: Mutex<Option<BootInstant>>,
 }
 
 /// How far the subscription is.
@@ -45,7 +45,7 @@ pub enum Progress {
     #[default]
     None,
     /// Messages are needed, but do not reach us yet; with what went wrong, if anything did.
-    Wanted(Option<Error>),
+    Requested(Option<Error>),
     /// Messages reach us.
     Ready,
     /// The server does not let messages through: why, and when that was found out.
@@ -59,20 +59,20 @@ impl Subscription {
     }
 
     /// Whether messages are needed, but do not reach us yet.
-    pub fn is_wanted(&self) -> bool {
-        matches!(*self.progress(), Progress::Wanted(_))
+    pub fn is_requested(&self) -> bool {
+        matches!(*self.progress(), Progress::Requested(_))
     }
 
     /// Notes that messages are needed. Returns whether the task that subscribes has to be woken.
-    pub fn want(&self) -> bool {
+    pub fn request(&self) -> bool {
         let mut progress = self.progress();
         let is_new = match &*progress {
             Progress::None => true,
             Progress::Refused(_, at) => at.elapsed() >= ASK_AGAIN,
-            Progress::Wanted(_) | Progress::Ready => false,
+            Progress::Requested(_) | Progress::Ready => false,
         };
         if is_new {
-            *progress = Progress::Wanted(None);
+            *progress = Progress::Requested(None);
         }
         is_new
     }
@@ -89,8 +89,8 @@ impl Subscription {
     pub async fn known(&self) -> bool {
         let known = || match &*self.progress() {
             Progress::Ready => Some(true),
-            Progress::Refused(..) | Progress::Wanted(Some(_)) => Some(false),
-            Progress::None | Progress::Wanted(None) => None,
+            Progress::Refused(..) | Progress::Requested(Some(_)) => Some(false),
+            Progress::None | Progress::Requested(None) => None,
         };
         until(&self.changed, known).await
     }
@@ -98,9 +98,10 @@ impl Subscription {
     /// The same, but a failure to connect counts only if the next attempt fails, too: it may be from an outage that is over.
     /// After a silence, that would take too long.
     pub async fn known_now(&self) -> bool {
-        let is_tried_again =
-            |error: Error| self.is_wanted() && error.is_of_connection() && !error.is_silence();
-        if !self.known().await && self.refusal().is_some_and(is_tried_again) {
+        let is_tried_again = |error: Error| {
+            self.is_requested() && error.is_connection_failure() && !error.is_timeout()
+        };
+        if !self.known().await && self.error().is_some_and(is_tried_again) {
             self.changed.notified().await;
         }
         self.known().await
@@ -108,7 +109,7 @@ impl Subscription {
 
     /// Whether messages do not reach us yet, but may in a moment.
     pub fn is_expected(&self) -> bool {
-        let is_open = matches!(*self.progress(), Progress::None | Progress::Wanted(None));
+        let is_open = matches!(*self.progress(), Progress::None | Progress::Requested(None));
         is_open && lock(&self.expected_until).is_none_or(|until| Instant::now() < until)
     }
 
@@ -125,20 +126,20 @@ impl Subscription {
 
     /// Notes that messages may have been missed up to now.
     pub fn may_have_missed(&self) {
-        *lock(&self.missed_until) = Some(Moment::now());
+        *lock(&self.missed_until) = Some(BootInstant::now());
         self.missed.notify_one();
     }
 
     /// Waits until messages may have been missed, and returns until when.
-    pub async fn missed(&self) -> Moment {
+    pub async fn missed(&self) -> BootInstant {
         self.missed.notified().await;
-        lock(&self.missed_until).unwrap_or_else(Moment::now)
+        lock(&self.missed_until).unwrap_or_else(BootInstant::now)
     }
 
     /// Why messages do not reach us, if it is known that they do not.
-    pub fn refusal(&self) -> Option<Error> {
+    pub fn error(&self) -> Option<Error> {
         match &*self.progress() {
-            Progress::Wanted(error) => error.clone(),
+            Progress::Requested(error) => error.clone(),
             Progress::Refused(error, _) => Some(error.clone()),
             Progress::None | Progress::Ready => None,
         }

@@ -10,20 +10,20 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::entries::Queue;
-use super::local_queue::{Line, Order};
-use crate::backend::{Text, Waiter};
-use crate::retry::Trouble;
+use super::local_queue::{LocalQueue, Sequence};
+use crate::backend::{SharedStr, Waiter};
+use crate::retry::Failure;
 use crate::task::lock;
 
 /// The callers for one lock.
 #[derive(Debug, Default)]
-pub struct OfKey {
+pub struct KeyWaiters {
     /// Those without a place in the store's queue.
-    pub line: Line,
+    pub local: LocalQueue,
     /// Those who have one, or may have one.
-    pub queue: Queue,
+    pub entries: Queue,
     /// What wakes those of them who wait for a change.
-    pub wakers: BTreeMap<Order, Waker>,
+    pub wakers: BTreeMap<Sequence, Waker>,
 }
 
 /// The callers for all locks. Cloning is shallow.
@@ -41,8 +41,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Table {
     /// Boxed, because a hash table has many empty places.
-    by_key: HashMap<Text, Box<OfKey>>,
-    due: BTreeSet<(Instant, Text)>,
+    by_key: HashMap<SharedStr, Box<KeyWaiters>>,
+    due: BTreeSet<(Instant, SharedStr)>,
     /// When whoever looks after them does so without being woken, if ever.
     awake_by: Option<Instant>,
 }
@@ -51,34 +51,34 @@ struct Table {
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 /// The number of a call that is made now.
-pub fn next_order() -> Order {
+pub fn next_sequence() -> Sequence {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-impl OfKey {
+impl KeyWaiters {
     fn is_empty(&self) -> bool {
-        self.line.is_empty() && self.queue.is_empty()
+        self.local.is_empty() && self.entries.is_empty()
     }
 
     fn woken(&mut self) -> Vec<Waker> {
-        let woken = self.line.woken().into_iter().chain(self.queue.woken());
+        let woken = self.local.woken().into_iter().chain(self.entries.woken());
         woken.filter_map(|order| self.wakers.remove(&order)).collect()
     }
 }
 
 impl Callers {
     /// Changes what is known of the callers for `key`, and wakes those for whom something has changed.
-    pub fn with<T>(&self, key: &Text, change: impl FnOnce(&mut OfKey) -> T) -> T {
+    pub fn with<T>(&self, key: &SharedStr, change: impl FnOnce(&mut KeyWaiters) -> T) -> T {
         let mut table = lock(&self.0.table);
         let Table { by_key, due, awake_by } = &mut *table;
         // Most callers are alone, and leave nothing behind.
-        let mut alone = OfKey::default();
+        let mut alone = KeyWaiters::default();
         let known = by_key.get_mut(key);
         let is_known = known.is_some();
         let callers = known.map_or(&mut alone, |known| &mut **known);
-        let before = callers.queue.next_beat();
+        let before = callers.entries.next_heartbeat();
         let changed = change(callers);
-        let planned = plan(due, key, before, callers.queue.next_beat());
+        let planned = plan(due, key, before, callers.entries.next_heartbeat());
         let is_sooner = planned.is_some_and(|due| awake_by.is_none_or(|awake| due < awake));
         let woken = callers.woken();
         match (is_known, callers.is_empty()) {
@@ -88,48 +88,48 @@ impl Callers {
         }
         drop(table);
         if is_sooner {
-            self.look_after();
+            self.wake_worker();
         }
         woken.into_iter().for_each(Waker::wake);
         changed
     }
 
     /// Has a receiver for everything that is to be undone and for which that was not tried yet.
-    pub fn untried(&self) -> &watch::Sender<()> {
+    pub fn unsent_rollbacks(&self) -> &watch::Sender<()> {
         &self.0.untried
     }
 
     /// The copy of `key` that all its callers can share.
-    pub fn shared(&self, key: &Text) -> Text {
+    pub fn shared(&self, key: &SharedStr) -> SharedStr {
         lock(&self.0.table).by_key.get_key_value(key).map_or(key, |(known, _)| known).clone()
     }
 
     /// [`with`](Self::with) for all locks.
-    pub fn with_each(&self, mut change: impl FnMut(&mut OfKey)) {
-        let keys: Vec<Text> = lock(&self.0.table).by_key.keys().cloned().collect();
+    pub fn with_each(&self, mut change: impl FnMut(&mut KeyWaiters)) {
+        let keys: Vec<SharedStr> = lock(&self.0.table).by_key.keys().cloned().collect();
         keys.iter().for_each(|key| self.with(key, &mut change));
     }
 
     /// Lets whoever asks for all callers in line for `key` do so now, because the lock may be free.
-    pub fn call(&self, key: &Text) {
-        self.with(key, |callers| callers.line.call());
+    pub fn request_attempt(&self, key: &SharedStr) {
+        self.with(key, |callers| callers.local.request_attempt());
     }
 
     /// The caller with this number has left, and what it may have got is being undone until this is dropped.
-    pub fn undo(&self, key: &Text, order: Order) -> Leaving {
-        self.with(key, |callers| callers.line.undo(order));
+    pub fn start_rollback(&self, key: &SharedStr, order: Sequence) -> Leaving {
+        self.with(key, |callers| callers.local.rollback_started(order));
         Leaving { callers: self.clone(), key: key.clone(), order }
     }
 
     /// Begins the beats that are due: for each lock, the first waiter, and how often it would poll.
-    pub fn begin_beats(&self) -> Vec<(Text, Waiter, Duration)> {
+    pub fn start_heartbeats(&self) -> Vec<(SharedStr, Waiter, Duration)> {
         let now = Instant::now();
-        let due: Vec<Text> = {
+        let due: Vec<SharedStr> = {
             let table = lock(&self.0.table);
             table.due.iter().take_while(|(at, _)| *at <= now).map(|(_, key)| key.clone()).collect()
         };
-        let begin = |key: Text| {
-            let (first, delay) = self.with(&key, |callers| callers.queue.begin_beat(now))?;
+        let begin = |key: SharedStr| {
+            let (first, delay) = self.with(&key, |callers| callers.entries.start_heartbeat(now))?;
             Some((key, first, delay))
         };
         due.into_iter().filter_map(begin).collect()
@@ -137,7 +137,7 @@ impl Callers {
 
     /// When whoever sends the beats has to look again, unless something has [changed](Self::changed). That time stays though
     /// its waiters have left: to be woken for each of the next costs more than to look once in vain.
-    pub fn next_look(&self) -> Option<Instant> {
+    pub fn next_check(&self) -> Option<Instant> {
         let mut table = lock(&self.0.table);
         let before = table.awake_by.filter(|awake| *awake > Instant::now());
         table.awake_by = table.due.first().map(|(at, _)| *at).into_iter().chain(before).min();
@@ -145,7 +145,7 @@ impl Callers {
     }
 
     /// Wakes whoever looks after them, because something is to be done earlier than before.
-    pub fn look_after(&self) {
+    pub fn wake_worker(&self) {
         self.0.changed.notify_one();
     }
 
@@ -157,8 +157,8 @@ impl Callers {
 
 /// Notes when the next beat for `key` is due. Returns that time, if it is a new one.
 fn plan(
-    all: &mut BTreeSet<(Instant, Text)>,
-    key: &Text,
+    all: &mut BTreeSet<(Instant, SharedStr)>,
+    key: &SharedStr,
     before: Option<Instant>,
     due: Option<Instant>,
 ) -> Option<Instant> {
@@ -173,20 +173,20 @@ fn plan(
 #[derive(Debug)]
 pub struct Leaving {
     callers: Callers,
-    key: Text,
-    order: Order,
+    key: SharedStr,
+    order: Sequence,
 }
 
 impl Leaving {
     /// Undoing it fails, and is tried again.
-    pub fn failed(&self, trouble: Trouble) {
-        self.callers.with(&self.key, |callers| callers.line.undoing_failed(self.order, trouble));
+    pub fn failed(&self, trouble: Failure) {
+        self.callers.with(&self.key, |callers| callers.local.rollback_failed(self.order, trouble));
     }
 }
 
 impl Drop for Leaving {
     fn drop(&mut self) {
-        self.callers.with(&self.key, |callers| callers.line.undone(self.order));
+        self.callers.with(&self.key, |callers| callers.local.rollback_finished(self.order));
     }
 }
 
@@ -198,21 +198,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn whoever_sends_the_beats_is_woken_only_for_one_that_is_due_before_the_next_look() {
-        let (callers, key, now) = (Callers::default(), Text::from("k"), Instant::now());
-        let waiter = Waiter::only("a".into(), Duration::from_secs(30));
+        let (callers, key, now) = (Callers::default(), SharedStr::from("k"), Instant::now());
+        let waiter = Waiter::with_id("a".into(), Duration::from_secs(30));
         let at = |seconds| now + Duration::from_secs(seconds);
         let wakes = |due| {
-            callers.with(&key, |all| all.queue.queued(0, &waiter, 1, Duration::ZERO, at(due), now));
+            callers
+                .with(&key, |all| all.entries.queued(0, &waiter, 1, Duration::ZERO, at(due), now));
             let is_woken = callers.changed().now_or_never().is_some();
-            let look = callers.next_look();
-            callers.with(&key, |all| all.queue.forget(&waiter.id));
-            assert_eq!(callers.next_look(), look, "it stays");
+            let look = callers.next_check();
+            callers.with(&key, |all| all.entries.forget(&waiter.id));
+            assert_eq!(callers.next_check(), look, "it stays");
             is_woken
         };
 
         assert_eq!([2, 3, 1].map(wakes), [true, false, true]);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(callers.next_look(), None);
+        assert_eq!(callers.next_check(), None);
         assert!(wakes(3));
     }
 }

@@ -14,15 +14,15 @@ use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
-use super::Waiting;
-use super::entries::{Handover, News};
+use super::Waiters;
+use super::entries::{GrantSource, WaiterEvent};
 use super::subscription::Progress;
-use crate::backend::{Backend, Beat, Handed, Held, Message, Messages, Text, Waiter};
+use crate::backend::{Backend, Handoff, Heartbeat, Held, Message, Messages, SharedStr, Waiter};
 use crate::error::{Error, Result};
-use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE};
-use crate::task::pause_until;
+use crate::retry::Backoff;
+use crate::task::sleep_until_some;
 
-impl<B: Backend> Waiting<B> {
+impl<B: Backend> Waiters<B> {
     /// Looks after the waiters for as long as it is polled.
     pub async fn run(self: Arc<Self>) {
         let mut beats = FuturesUnordered::new();
@@ -31,31 +31,31 @@ impl<B: Backend> Waiting<B> {
         let mut pause = Duration::ZERO;
         let mut opened_at = Instant::now();
         loop {
-            if self.subscription.is_wanted() && subscribing.is_empty() {
+            if self.subscription.is_requested() && subscribing.is_empty() {
                 subscribing.push(self.subscribe_after(pause));
-                pause = (2 * pause).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+                pause = Backoff::DEFAULT.next(pause);
             }
-            for (key, first, delay) in self.callers.begin_beats() {
+            for (key, first, delay) in self.callers.start_heartbeats() {
                 beats.push(self.beat(key, first, delay));
             }
-            let next = self.callers.next_look();
+            let next = self.callers.next_check();
             select! {
                 message = next_of(&mut messages) => match message {
                     Some(message) => self.hear(message),
                     None => {
                         messages = None;
                         // A server or proxy may accept each subscription, and then close it.
-                        if opened_at.elapsed() >= LONGEST_PAUSE {
+                        if opened_at.elapsed() >= Backoff::DEFAULT.max {
                             pause = Duration::ZERO;
                         }
                         // The server may be gone: find out.
-                        self.beat_now();
-                        self.subscription.set(Progress::Wanted(None));
-                        if pause > FIRST_PAUSE {
+                        self.heartbeat_now();
+                        self.subscription.set(Progress::Requested(None));
+                        if pause > Backoff::DEFAULT.initial {
                             self.subscription.expect_none();
                         }
                         // Until messages come again, those who queue have to ask by themselves.
-                        self.callers.with_each(|callers| callers.queue.wake_all());
+                        self.callers.with_each(|callers| callers.entries.wake_all());
                     }
                 },
                 Some((key, first, answer)) = beats.next() => self.answered(&key, &first, answer),
@@ -64,13 +64,13 @@ impl<B: Backend> Waiting<B> {
                         opened_at = Instant::now();
                         messages = Some(opened);
                         self.subscription.set(Progress::Ready);
-                        self.callers.with_each(|callers| callers.line.wake_all());
+                        self.callers.with_each(|callers| callers.local.wake_all());
                         // Messages from before are lost.
-                        self.beat_now();
+                        self.heartbeat_now();
                         self.subscription.may_have_missed();
                     }
                     Err(error) if self.subscribes_again(&error) => {
-                        self.subscription.set(Progress::Wanted(Some(error)));
+                        self.subscription.set(Progress::Requested(Some(error)));
                     }
                     Err(error) => {
                         self.subscription.set(Progress::Refused(error, Instant::now()));
@@ -78,7 +78,7 @@ impl<B: Backend> Waiting<B> {
                         pause = Duration::ZERO;
                     }
                 },
-                () = pause_until(next) => {}
+                () = sleep_until_some(next) => {}
                 () = self.callers.changed() => {}
             }
         }
@@ -87,7 +87,7 @@ impl<B: Backend> Waiting<B> {
     /// Whether to go on after this failure, or to wait until a call needs messages. A holder was let in before and may
     /// be again, but makes no such call.
     fn subscribes_again(&self, error: &Error) -> bool {
-        error.is_passing() || error.is_of_connection() && self.holds.is_any_held()
+        error.is_retryable() || error.is_connection_failure() && self.holds.is_any_held()
     }
 
     async fn subscribe_after(&self, pause: Duration) -> Result<Messages> {
@@ -97,72 +97,72 @@ impl<B: Backend> Waiting<B> {
 
     async fn beat(
         &self,
-        key: Text,
+        key: SharedStr,
         first: Waiter,
         delay: Duration,
-    ) -> (Text, Waiter, Result<Beat>) {
-        let answer = self.backend.beat(&key, &first, delay).await;
+    ) -> (SharedStr, Waiter, Result<Heartbeat>) {
+        let answer = self.backend.heartbeat(&key, &first, delay).await;
         (key, first, answer)
     }
 
     /// Asks for all waiters as soon as possible.
-    pub(crate) fn beat_now(&self) {
+    pub(crate) fn heartbeat_now(&self) {
         let now = Instant::now();
-        self.callers.with_each(|callers| callers.queue.beat_now(now));
+        self.callers.with_each(|callers| callers.entries.heartbeat_now(now));
     }
 
     fn hear(self: &Arc<Self>, message: Message) {
         match message {
-            Message::Granted(key, Handed { id, token }) => {
-                self.handed(&key, &id, Handover::Told(token));
+            Message::Granted(key, Handoff { id, token }) => {
+                self.handed(&key, &id, GrantSource::Published(token));
             }
-            Message::Look(key) => {
-                self.callers.with(&key, |callers| callers.queue.beat_now(Instant::now()));
+            Message::Check(key) => {
+                self.callers.with(&key, |callers| callers.entries.heartbeat_now(Instant::now()));
             }
             Message::Missed => {
                 // Who polls at a node that was not heard may queue there again.
-                self.found_queue(true);
-                self.callers.with_each(|callers| callers.line.wake_all());
-                self.beat_now();
+                self.set_has_queue(true);
+                self.callers.with_each(|callers| callers.local.wake_all());
+                self.heartbeat_now();
                 self.subscription.may_have_missed();
             }
-            Message::Lost(lock) => self.holds.taken_away(&lock),
+            Message::Revoked(lock) => self.holds.revoke(&lock),
         }
     }
 
     /// Handles the answer to a beat for `key` whose first waiter was `first`.
-    fn answered(&self, key: &Text, first: &Waiter, answer: Result<Beat>) {
+    fn answered(&self, key: &SharedStr, first: &Waiter, answer: Result<Heartbeat>) {
         let (view, is_known) = match answer {
-            Ok(Beat::Known(view)) => (view, true),
-            Ok(Beat::Lost(view)) => (view, false),
-            Ok(Beat::NoQueue) => return self.tell_all(key, &News::Again),
+            Ok(Heartbeat::Known(view)) => (view, true),
+            Ok(Heartbeat::Lost(view)) => (view, false),
+            Ok(Heartbeat::NoQueue) => return self.tell_all(key, &WaiterEvent::Requeue),
             Err(error) => return self.failed(key, error),
         };
         self.seen(key, &view);
         // Several may have been given shares, but a beat tells of one: beat again for the next.
         let is_granted = matches!(&view.held, Held::Ours(handed) if handed.id == first.id);
         self.callers.with(key, |callers| {
-            if !is_known && callers.queue.has(&first.id) {
-                callers.queue.tell_all(&News::Again);
-            } else if let Some(rhythm) = callers.queue.rhythm() {
-                let next = rhythm.next_beat(&view, rand::random());
+            if !is_known && callers.entries.has(&first.id) {
+                callers.entries.notify_all(&WaiterEvent::Requeue);
+            } else if let Some(rhythm) = callers.entries.interval() {
+                let next = rhythm.next_heartbeat(&view, rand::random());
                 let next = if is_granted { Duration::ZERO } else { next };
-                callers.queue.beats.ended(Instant::now(), next);
+                callers.entries.heartbeats.ended(Instant::now(), next);
             }
         });
     }
 
-    fn failed(&self, key: &Text, error: Error) {
+    fn failed(&self, key: &SharedStr, error: Error) {
         // A server that does not write for a while still keeps the queue.
-        if !error.is_passing() {
-            return self.tell_all(key, &News::Failed(error));
+        if !error.is_retryable() {
+            return self.tell_all(key, &WaiterEvent::Failed(error));
         }
         let now = Instant::now();
-        self.callers.with(key, |callers| callers.queue.failed(error, self.patience, now));
+        self.callers.with(key, |callers| callers.entries.failed(error, self.patience, now));
     }
 
-    fn tell_all(&self, key: &Text, news: &News) {
-        self.callers.with(key, |callers| callers.queue.tell_all(news));
+    fn tell_all(&self, key: &SharedStr, news: &WaiterEvent) {
+        self.callers.with(key, |callers| callers.entries.notify_all(news));
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::process::{BEAT, Process, TTL, id_of, milliseconds, processes, wait_of};
 use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
-use dist_lock::backend::OFFER;
+use dist_lock::backend::PROVISIONAL_TTL;
 use dist_lock::lease::table::State;
 use dist_lock::{Cause, Error};
 use tokio::time::{Instant, sleep};
@@ -39,7 +39,7 @@ async fn each_waiter_that_died_unnoticed_costs_at_most_one_offer() {
     first.release(&holder).await;
 
     let waited = wait_of(waiter).await;
-    assert!(waited <= 2 * OFFER + milliseconds(10), "{waited:?}");
+    assert!(waited <= 2 * PROVISIONAL_TTL + milliseconds(10), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -198,5 +198,5 @@ async fn an_offer_that_nobody_takes_goes_to_the_next_after_two_seconds() {
 
     let waited = wait_of(waiter).await;
 
-    assert!(waited <= OFFER + milliseconds(5), "{waited:?}");
+    assert!(waited <= PROVISIONAL_TTL + milliseconds(5), "{waited:?}");
 }

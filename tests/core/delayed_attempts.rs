@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::flaky::Fate;
 use crate::support::holder::seconds;
 use crate::support::process::{KEY, Process, TTL, id_of, milliseconds, processes, request};
-use dist_lock::backend::Text;
+use dist_lock::backend::SharedStr;
 use dist_lock::lease::table::Renewal;
 use dist_lock::{Acquire, Backend};
 use tokio::task::yield_now;
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 const LATE: Duration = Duration::from_millis(200);
 
 impl Process {
-    async fn takes(&self, steal: bool) -> Text {
+    async fn takes(&self, steal: bool) -> SharedStr {
         let request = Acquire { steal, ..request(TTL, None) };
         self.locker.acquire(request).await.unwrap().expect("it waits for ever").id
     }
@@ -57,7 +57,7 @@ async fn an_attempt_that_is_carried_out_after_the_lock_has_ended_keeps_nobody_ou
                 End::Extended => {
                     assert_eq!(process.locker.extend(&KEY.into(), &id, 0.0).await, Ok(true));
                 }
-                End::GivenBack => process.locker.give_back(KEY.into(), id, TTL),
+                End::GivenBack => process.locker.roll_back(KEY.into(), id, TTL),
             }
             yield_now().await;
             assert!(process.is_free().await);

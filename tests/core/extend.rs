@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::support::flaky::Fate;
 use crate::support::holder::*;
 use crate::support::process::*;
-use dist_lock::lease::lease;
 use dist_lock::lease::table::State;
+use dist_lock::lease::validity;
 use tokio::time::{sleep, timeout};
 
 #[tokio::test(start_paused = true)]
@@ -18,8 +18,8 @@ async fn an_extension_sets_the_lease_anew_from_when_it_was_sent() {
 
     assert_eq!(process.extend(&id, seconds(60)).await, Ok(true));
 
-    assert!(about(process.remaining(&id), lease(seconds(60)) - seconds(1)));
-    assert_eq!(process.locker.holds().ttl(&id), Some(seconds(60)));
+    assert!(about(process.remaining(&id), validity(seconds(60)) - seconds(1)));
+    assert_eq!(process.locker.leases().ttl(&id), Some(seconds(60)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,7 +79,7 @@ async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_was_said_to_be_
     let process = Process::new();
     let id = process.take(TTL, None).await;
     let told = process.watch(&id);
-    sleep(lease(TTL) + milliseconds(5)).await;
+    sleep(validity(TTL) + milliseconds(5)).await;
     assert_eq!(told.lock().unwrap().len(), 1);
     assert!(process.has(&id).await, "the store counts a little longer");
 

@@ -71,7 +71,7 @@ async fn a_waiter_that_the_store_forgot_asks_again_though_one_before_it_is_heard
     let _forgotten = second.queues().await;
     let asked = second.store.steps().pop().unwrap();
     let id = asked.split_once(' ').unwrap().1.into();
-    second.store.abandon(&KEY.into(), &Waiter::only(id, TTL)).await.unwrap();
+    second.store.cancel(&KEY.into(), &Waiter::with_id(id, TTL)).await.unwrap();
     second.store.set_for("beat", [Fate::Late(BEAT)]);
 
     sleep(3 * BEAT).await;

@@ -6,7 +6,7 @@ use crate::support::process::{
     DELAY, KEY, PATIENCE, Process, TTL, Waiting, id_of, milliseconds, processes, request,
 };
 use crate::support::survey;
-use dist_lock::backend::{Sharing, Text};
+use dist_lock::backend::{LockMode, SharedStr};
 use dist_lock::lease::table::State;
 use dist_lock::{Acquire, Cause, Error};
 use tokio::task::yield_now;
@@ -18,7 +18,7 @@ const OPENING: Duration = Duration::from_millis(300);
 impl Process {
     /// Asks, for nothing before messages reach the process.
     fn lines_up(&self, limit: Option<Duration>) -> Waiting {
-        self.asks_for(Acquire { lines_up: true, ..request(TTL, limit) })
+        self.asks_for(Acquire { waits_for_subscription: true, ..request(TTL, limit) })
     }
 
     /// For how long one who lines up waits for the lock, which is free.
@@ -66,7 +66,7 @@ async fn nobody_of_the_process_passes_those_who_line_up() {
     yield_now().await;
     let one = process.asks_for(request(TTL, None));
     let at_once = process.asks_for(request(TTL, Some(Duration::ZERO)));
-    let share = Acquire { sharing: Sharing::Shared, ..request(TTL, Some(Duration::ZERO)) };
+    let share = Acquire { mode: LockMode::Shared, ..request(TTL, Some(Duration::ZERO)) };
     let share = process.asks_for(share);
     let another = Acquire { key: "another".into(), ..request(TTL, None) };
     let several = process.locker.acquire_all(vec![KEY.into(), "another".into()], another).await;
@@ -82,12 +82,16 @@ async fn nobody_of_the_process_passes_those_who_line_up() {
 async fn who_is_asked_for_in_the_same_moment_is_granted_first_and_then_robbed() {
     let process = process();
     let first = process.lines_up(None);
-    let thief = process.asks_for(Acquire { steal: true, lines_up: true, ..request(TTL, None) });
+    let thief = process.asks_for(Acquire {
+        steal: true,
+        waits_for_subscription: true,
+        ..request(TTL, None)
+    });
 
     let (first, thief) = (id_of(first).await, id_of(thief).await);
 
     sleep(milliseconds(1)).await;
-    let holds = process.locker.holds();
+    let holds = process.locker.leases();
     assert_eq!((holds.state(&first), holds.state(&thief)), (State::Lost, State::Held));
 }
 
@@ -96,9 +100,9 @@ async fn once_messages_reach_the_process_nobody_waits_for_them() {
     let process = process();
     id_of(process.lines_up(None)).await;
 
-    let key = Text::from("another");
+    let key = SharedStr::from("another");
     let asked = Instant::now();
-    let lock = Acquire { key, lines_up: true, ..request(TTL, None) };
+    let lock = Acquire { key, waits_for_subscription: true, ..request(TTL, None) };
     id_of(process.asks_for(lock)).await;
 
     assert_eq!(asked.elapsed(), Duration::ZERO);
@@ -126,7 +130,7 @@ async fn nor_does_anybody_wait_when_they_are_asked_for_again() {
 
     for _ in 0..8 {
         sleep(Duration::from_secs(31)).await;
-        process.locker.hear_of_thefts();
+        process.locker.subscribe_to_revocations();
 
         assert_eq!(process.waits_in_line().await, Duration::ZERO);
     }

@@ -8,9 +8,9 @@ use crate::support::process::{
     BEAT, KEY, Process, TTL, id_of, left_in, milliseconds, processes, request, wait_of,
 };
 use crate::support::takes;
-use dist_lock::backend::{OFFER, Wait, Waiter};
-use dist_lock::lease::lease;
+use dist_lock::backend::{PROVISIONAL_TTL, Wait, Waiter};
 use dist_lock::lease::table::State;
+use dist_lock::lease::validity;
 use dist_lock::{Acquire, Backend, Error, id};
 use tokio::time::{Instant, sleep};
 
@@ -18,7 +18,7 @@ impl Process {
     /// Leaves a waiter in the queue that is none, as in a store which has forgotten that it left.
     async fn haunts(&self) {
         let id = id::unique(self.store.process(), 0);
-        self.store.acquire(&KEY.into(), &Waiter::only(id, TTL), Wait::Queues).await.unwrap();
+        self.store.acquire(&KEY.into(), &Waiter::with_id(id, TTL), Wait::JoinQueue).await.unwrap();
     }
 }
 
@@ -111,8 +111,8 @@ async fn a_grant_to_one_whose_lock_was_lost_is_given_back_at_once() {
     first.queues().await.abort();
     let stolen = id_of(thief.asks_for(Acquire { steal: true, ..request(TTL, None) })).await;
     sleep(milliseconds(1)).await;
-    let ghost = Waiter::only(lost, TTL);
-    first.store.acquire(&KEY.into(), &ghost, Wait::Queues).await.unwrap();
+    let ghost = Waiter::with_id(lost, TTL);
+    first.store.acquire(&KEY.into(), &ghost, Wait::JoinQueue).await.unwrap();
     let waiter = last.queues().await;
 
     thief.release(&stolen).await;
@@ -143,12 +143,12 @@ async fn a_grant_that_is_heard_of_late_leaves_the_lock_to_whom_it_was_granted() 
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
-    second.store.delay_messages(OFFER);
+    second.store.delay_messages(PROVISIONAL_TTL);
 
     first.release(&holder).await;
     // A beat is earlier.
     let id = id_of(waiter).await;
-    sleep(2 * OFFER).await;
+    sleep(2 * PROVISIONAL_TTL).await;
 
     assert!(second.release(&id).await);
 }
@@ -211,12 +211,12 @@ async fn a_message_that_comes_after_the_offer_gives_no_lock() {
     let holder = first.holds(TTL).await;
     let late = second.queues().await;
     let next = third.queues().await;
-    second.store.delay_messages(2 * OFFER);
+    second.store.delay_messages(2 * PROVISIONAL_TTL);
     second.store.set_for("beat", [Fate::NotSent; 1000]);
 
     first.release(&holder).await;
     id_of(next).await;
-    sleep(2 * OFFER).await;
+    sleep(2 * PROVISIONAL_TTL).await;
 
     assert!(!late.is_finished(), "another has it");
 }
@@ -233,7 +233,7 @@ async fn a_lock_that_was_handed_on_has_its_whole_ttl_when_its_caller_gets_it() {
         first.release(&holder).await;
         let id = id_of(waiter).await;
 
-        assert_eq!(second.locker.holds().remaining(&id), lease(TTL), "after {delay:?}");
+        assert_eq!(second.locker.leases().remaining(&id), validity(TTL), "after {delay:?}");
     }
 }
 
@@ -301,7 +301,7 @@ async fn a_lock_that_was_handed_on_bears_a_server_that_is_busy_soon_after() {
     first.release(&holder).await;
     let id = id_of(waiter).await;
     second.store.set_always(Fate::NeverSent);
-    sleep(3 * OFFER).await;
+    sleep(3 * PROVISIONAL_TTL).await;
 
     assert!(!next.is_finished());
     assert_eq!(second.state(&id), State::Held);

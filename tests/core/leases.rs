@@ -7,10 +7,10 @@ use crate::support::flaky::{Fate, Flaky};
 use crate::support::holder::*;
 use crate::support::process::*;
 use crate::support::takes;
-use dist_lock::clock::Moment;
-use dist_lock::lease::state::Hold;
+use dist_lock::clock::BootInstant;
+use dist_lock::lease::state::Lease;
 use dist_lock::lease::table::{End, State};
-use dist_lock::lease::{Grant, lease};
+use dist_lock::lease::{Grant, validity};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Error};
 use tokio::time::{Instant, sleep};
@@ -22,7 +22,7 @@ async fn a_lease_counts_from_before_the_question_was_sent() {
 
     let id = process.take(TTL, None).await;
 
-    assert!(about(process.remaining(&id), lease(TTL) - seconds(4)));
+    assert!(about(process.remaining(&id), validity(TTL) - seconds(4)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,7 +90,7 @@ async fn a_handle_says_held_only_until_the_lease_is_over_and_that_is_before_the_
     let process = Process::new();
     let id = process.take(TTL, None).await;
 
-    sleep(lease(TTL) - milliseconds(3)).await;
+    sleep(validity(TTL) - milliseconds(3)).await;
     assert_eq!(process.state(&id), State::Held);
     sleep(milliseconds(4)).await;
 
@@ -181,7 +181,7 @@ async fn a_release_of_a_lock_that_another_process_acquired_goes_on_after_an_outa
 async fn a_lock_granted_by_a_message_lives_for_its_ttl_though_its_handle_is_gone() {
     let (_first, second, id) = handed_on().await;
 
-    second.locker.holds().forget(&id);
+    second.locker.leases().forget(&id);
     sleep(seconds(5)).await;
 
     assert!(second.has(&id).await);
@@ -230,7 +230,7 @@ async fn of_two_releases_a_refused_one_brings_back_no_belief_while_the_other_is_
 async fn an_extension_in_the_last_moment_is_believed_though_the_lease_was_over() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
-    sleep(lease(TTL) + milliseconds(5)).await;
+    sleep(validity(TTL) + milliseconds(5)).await;
     process.take_others(200).await;
 
     assert_eq!(process.extend(&id, TTL).await, Ok(true));
@@ -266,7 +266,7 @@ async fn a_lock_that_nobody_got_is_not_remembered() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
-    process.locker.give_back(KEY.into(), id.clone(), TTL);
+    process.locker.roll_back(KEY.into(), id.clone(), TTL);
 
     assert_eq!(process.state(&id), State::Unknown);
 }
@@ -281,7 +281,7 @@ async fn a_lock_that_has_expired_was_not_taken_away_whoever_finds_out_first() {
         let is_held =
             if extends { process.extend(&id, TTL).await } else { process.try_release(&id).await };
 
-        assert_eq!((is_held, process.locker.holds().loss(&id)), (Ok(false), End::Over));
+        assert_eq!((is_held, process.locker.leases().loss(&id)), (Ok(false), End::Expired));
     }
 }
 
@@ -291,21 +291,21 @@ async fn a_lock_whose_lease_was_over_before_its_release_counts_as_lost_whatever_
         let process = Process::new();
         let id = process.take(TTL, None).await;
         // The store still has it.
-        sleep(lease(TTL)).await;
+        sleep(validity(TTL)).await;
         process.store.set_always(fate);
 
         let released = process.locker.release(&KEY.into(), &id).await;
 
         assert_eq!(released == Ok(true), matches!(fate, Fate::Answered));
-        assert_eq!(process.locker.holds().census(0).lost, 1, "{fate:?}");
+        assert_eq!(process.locker.leases().stats(0).lost, 1, "{fate:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_renewal_after_which_the_lease_ends_before_the_next_is_the_last() {
-    let grant = Grant { token: None, since: Moment::now(), ttl: TTL };
+    let grant = Grant { token: None, since: BootInstant::now(), ttl: TTL };
     // Its longest hold counts from when its caller got it.
-    let mut hold = Hold::new(&grant, Some(grant.since + TTL + milliseconds(10)));
+    let mut hold = Lease::new(&grant, Some(grant.since + TTL + milliseconds(10)));
 
     let renewals = [1, 2].map(|third| hold.renewing(grant.since + TTL / 3 * third).unwrap());
 

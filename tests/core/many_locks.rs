@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::support::flaky::{Fate, Flaky};
 use crate::support::process::{processes, request};
-use dist_lock::backend::Text;
-use dist_lock::clock::Moment;
+use dist_lock::backend::SharedStr;
+use dist_lock::clock::BootInstant;
 use dist_lock::lease::table::Entry;
-use dist_lock::lease::table::{End, Holds, Renewal, State};
-use dist_lock::lease::{Grant, lease};
+use dist_lock::lease::table::{End, Leases, Renewal, State};
+use dist_lock::lease::{Grant, validity};
 use dist_lock::locker::acquire::schedule::Schedule;
-use dist_lock::waiters::local_queue::{Line, Order, Question};
+use dist_lock::waiters::local_queue::{LocalQueue, RequestKind, Sequence};
 use dist_lock::{Acquire, Locker};
 use tokio::time::{Instant, advance, sleep};
 
@@ -24,7 +24,7 @@ struct Crowd {
     store: Flaky,
     locker: Locker<Flaky>,
     granted: Instant,
-    ids: Vec<Text>,
+    ids: Vec<SharedStr>,
     holder: Arc<()>,
 }
 
@@ -41,7 +41,7 @@ impl Crowd {
         crowd
     }
 
-    async fn take(&self, number: usize) -> Text {
+    async fn take(&self, number: usize) -> SharedStr {
         let schedule = Schedule::new(Duration::from_millis(50), Some(0), None);
         let renewal = Some(Renewal {
             max_hold: None,
@@ -56,7 +56,7 @@ impl Crowd {
     }
 
     fn count(&self, state: State) -> usize {
-        self.ids.iter().filter(|id| self.locker.holds().state(id) == state).count()
+        self.ids.iter().filter(|id| self.locker.leases().state(id) == state).count()
     }
 }
 
@@ -70,7 +70,7 @@ async fn many_locks_that_were_granted_together_are_kept_and_nobody_waits_long_fo
     sleep(3 * TTL).await;
 
     assert_eq!(crowd.count(State::Held), MANY);
-    let least = crowd.ids.iter().map(|id| crowd.locker.holds().remaining(id)).min();
+    let least = crowd.ids.iter().map(|id| crowd.locker.leases().remaining(id)).min();
     assert!(least > Some(TTL / 2), "only {least:?} was left");
     let waited = crowd.store.longest_wait();
     assert!(waited < 300 * each, "a step waited for {} others", waited.div_duration_f64(each));
@@ -104,19 +104,19 @@ async fn when_many_renewals_have_no_answer_all_holders_are_told_as_their_leases_
     let told = told.lock().unwrap();
     assert_eq!(told.len(), MANY);
     for (end, at) in &*told {
-        assert_eq!(*end, End::Over);
-        let late = (*at - crowd.granted).abs_diff(lease(TTL));
+        assert_eq!(*end, End::Expired);
+        let late = (*at - crowd.granted).abs_diff(validity(TTL));
         assert!(late <= Duration::from_millis(5), "{late:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn of_many_locks_that_are_due_those_whose_leases_end_first_come_first() {
-    let holds = Holds::default();
+    let holds = Leases::default();
     let holder = Arc::new(());
     let add = |name: String, seconds| {
         let ttl = Duration::from_secs(seconds);
-        let grant = Grant { token: None, since: Moment::now(), ttl };
+        let grant = Grant { token: None, since: BootInstant::now(), ttl };
         let renewal =
             Some(Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false });
         let key = name.as_str().into();
@@ -139,7 +139,7 @@ async fn of_many_locks_that_are_due_those_whose_leases_end_first_come_first() {
 #[tokio::test(start_paused = true)]
 async fn thousands_of_locks_that_a_lost_answer_may_have_granted_are_given_back_in_no_time() {
     let [other, process] = processes();
-    let keys: Vec<Text> = (0..MANY).map(|number| format!("k{number}").into()).collect();
+    let keys: Vec<SharedStr> = (0..MANY).map(|number| format!("k{number}").into()).collect();
     let last = Acquire { key: keys[MANY - 1].clone(), ..request(TTL, None) };
     other.asks_for(last).await.unwrap().unwrap().expect("nobody else wants it");
     process.store.set_for("all", [Fate::LostUnsent]);
@@ -154,25 +154,25 @@ async fn thousands_of_locks_that_a_lost_answer_may_have_granted_are_given_back_i
 
 #[test]
 fn a_line_of_thousands_takes_no_time() {
-    const CALLERS: Order = 20_000;
+    const CALLERS: Sequence = 20_000;
     let began = std::time::Instant::now();
     let now = Instant::now();
 
-    let mut line = Line::default();
+    let mut line = LocalQueue::default();
     for order in 0..CALLERS {
         line.join(order, false, Duration::ZERO);
-        line.listens(order);
+        line.await_any_reply(order);
     }
     for order in 0..CALLERS {
-        assert!(line.may_ask(order, Question::Lock));
-        line.asks(order, now);
-        line.answered(order, true, Duration::ZERO, now);
-        line.undo(CALLERS + order);
+        assert!(line.may_send(order, RequestKind::TryOnce));
+        line.sent_for_all(order, now);
+        line.found_busy(order, true, Duration::ZERO, now);
+        line.rollback_started(CALLERS + order);
         line.leave(order);
         line.woken();
     }
     for order in 0..CALLERS {
-        line.undone(CALLERS + order);
+        line.rollback_finished(CALLERS + order);
     }
 
     assert!(line.is_empty());

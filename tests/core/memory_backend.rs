@@ -8,7 +8,8 @@ use crate::support::world::{Hand, InMemory, TTL};
 use dist_lock::Backend;
 use dist_lock::backend::memory::Client;
 use dist_lock::backend::{
-    Acquired, Beat, Handed, Held, Messages, OFFER, Released, Sharing, Text, Wait, Waiter,
+    Acquired, Handoff, Heartbeat, Held, LockMode, Messages, PROVISIONAL_TTL, Released, SharedStr,
+    Wait, Waiter,
 };
 use tokio::time::advance;
 
@@ -24,16 +25,16 @@ async fn specification() -> (Vec<Client>, Vec<Messages>) {
 }
 
 async fn join(client: &Client, id: &str) -> Acquired {
-    client.acquire(&"k".into(), &waiter(id, TTL), Wait::Queues).await.unwrap()
+    client.acquire(&"k".into(), &waiter(id, TTL), Wait::JoinQueue).await.unwrap()
 }
 
 async fn release(client: &Client, id: &str) -> Released {
     client.release(&"k".into(), &id.into()).await.unwrap()
 }
 
-async fn beat(client: &Client, id: &str) -> Beat {
+async fn beat(client: &Client, id: &str) -> Heartbeat {
     let delay = Duration::from_millis(80);
-    client.beat(&"k".into(), &waiter(id, TTL), delay).await.unwrap()
+    client.heartbeat(&"k".into(), &waiter(id, TTL), delay).await.unwrap()
 }
 
 async fn holder(client: &Client) -> Option<String> {
@@ -83,7 +84,7 @@ async fn a_dead_writer_keeps_no_reader_out_for_more_than_three_seconds() {
     drop(messages.remove(1));
     release(&clients[0], "holder").await;
     let reads = async |id| {
-        let reader = Waiter { sharing: Sharing::Shared, ..waiter(id, TTL) };
+        let reader = Waiter { mode: LockMode::Shared, ..waiter(id, TTL) };
         let asked = clients[0].acquire(&"k".into(), &reader, Wait::No).await.unwrap();
         matches!(asked, Acquired::Held(_))
     };
@@ -102,12 +103,12 @@ async fn a_lock_granted_by_a_message_ends_after_the_offer_and_one_that_was_asked
     join(&clients[0], "b").await;
     release(&clients[0], "holder").await;
 
-    advance(OFFER - Duration::from_millis(1)).await;
+    advance(PROVISIONAL_TTL - Duration::from_millis(1)).await;
     assert_eq!(holder(&clients[0]).await, Some("a".into()));
     advance(Duration::from_millis(1)).await;
     assert_eq!(holder(&clients[0]).await, None);
-    assert!(matches!(beat(&clients[0], "b").await, Beat::Known(_)));
-    advance(2 * OFFER).await;
+    assert!(matches!(beat(&clients[0], "b").await, Heartbeat::Known(_)));
+    advance(2 * PROVISIONAL_TTL).await;
 
     assert_eq!(holder(&clients[0]).await, Some("b".into()), "its process beat, so it knows");
 }
@@ -117,31 +118,31 @@ async fn an_offer_is_confirmed_by_asking_again() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     release(&clients[0], "holder").await;
-    advance(OFFER / 2).await;
+    advance(PROVISIONAL_TTL / 2).await;
 
     assert!(matches!(join(&clients[1], "a").await, Acquired::Held(_)));
-    advance(10 * OFFER).await;
+    advance(10 * PROVISIONAL_TTL).await;
 
     assert_eq!(holder(&clients[0]).await, Some("a".into()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_asks_a_last_time_has_what_is_free_before_those_who_came_later() {
-    for sharing in [Sharing::Exclusive, Sharing::of(2)] {
+    for sharing in [LockMode::Exclusive, LockMode::from_capacity(2)] {
         let clients = InMemory::new().processes();
         let _messages = clients[1].subscribe().await.unwrap();
         let asks = async |id, ttl, wait| {
-            let waiter = Waiter { sharing, ..waiter(id, ttl) };
+            let waiter = Waiter { mode: sharing, ..waiter(id, ttl) };
             clients[1].acquire(&"k".into(), &waiter, wait).await.unwrap()
         };
-        asks("short", seconds(1), Wait::Queues).await;
+        asks("short", seconds(1), Wait::JoinQueue).await;
         for id in ["long", "early", "late"] {
-            asks(id, TTL, Wait::Queues).await;
+            asks(id, TTL, Wait::JoinQueue).await;
         }
         advance(seconds(1)).await;
-        let first = if sharing == Sharing::Exclusive { "long" } else { "early" };
+        let first = if sharing == LockMode::Exclusive { "long" } else { "early" };
 
-        let asked = asks(first, TTL, Wait::Leaves).await;
+        let asked = asks(first, TTL, Wait::LeaveQueue).await;
 
         assert!(matches!(asked, Acquired::Held(_)), "{sharing:?}: {asked:?}");
     }
@@ -152,20 +153,20 @@ async fn a_queue_goes_ten_seconds_after_the_last_beat_of_anybody() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     advance(seconds(9)).await;
-    assert!(matches!(beat(&clients[1], "a").await, Beat::Known(_)));
+    assert!(matches!(beat(&clients[1], "a").await, Heartbeat::Known(_)));
     advance(seconds(9)).await;
-    assert!(matches!(beat(&clients[1], "a").await, Beat::Known(_)));
+    assert!(matches!(beat(&clients[1], "a").await, Heartbeat::Known(_)));
 
     advance(seconds(10)).await;
 
-    assert!(matches!(beat(&clients[1], "a").await, Beat::Lost(_)));
+    assert!(matches!(beat(&clients[1], "a").await, Heartbeat::Lost(_)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_barge_window_is_a_quarter_longer_than_the_delay_and_nobody_in_the_queue_has_it() {
     let memory = InMemory::new();
     let clients = memory.processes();
-    let key = Text::from("k");
+    let key = SharedStr::from("k");
     let _messages = clients[0].subscribe().await.unwrap();
     assert!(memory.take_as_version_2(&key, &"old".into()));
     for id in ["a", "b", "c", "d", "e", "f"] {
@@ -178,14 +179,14 @@ async fn a_barge_window_is_a_quarter_longer_than_the_delay_and_nobody_in_the_que
     advance(seconds(2)).await;
 
     for id in ["a", "b", "c"] {
-        assert!(matches!(release(&clients[0], id).await, Released::HandedOn(_)));
+        assert!(matches!(release(&clients[0], id).await, Released::HandedOff(_)));
     }
     assert_eq!(release(&clients[0], "d").await, Released::Yes);
     advance(Duration::from_millis(99)).await;
-    let Beat::Known(during) = beat(&clients[0], "e").await else { panic!("it waits") };
+    let Heartbeat::Known(during) = beat(&clients[0], "e").await else { panic!("it waits") };
     advance(Duration::from_millis(1)).await;
-    let Beat::Known(after) = beat(&clients[0], "e").await else { panic!("it waits") };
+    let Heartbeat::Known(after) = beat(&clients[0], "e").await else { panic!("it waits") };
 
     assert_eq!(during.held, Held::Window);
-    assert!(matches!(after.held, Held::Ours(Handed { id, .. }) if *id == *"e"));
+    assert!(matches!(after.held, Held::Ours(Handoff { id, .. }) if *id == *"e"));
 }

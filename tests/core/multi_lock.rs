@@ -9,7 +9,7 @@ use crate::support::holder::seconds;
 use crate::support::process::{BEAT, DELAY, KEY, PATIENCE, TTL, id_of, processes, request};
 use crate::support::several::*;
 use crate::support::{takes, waiter};
-use dist_lock::backend::{Memory, Sharing, Text, Wait, Waiter};
+use dist_lock::backend::{LockMode, Memory, SharedStr, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Cause, Error, Lock, Locker, Result};
 use tokio::time::{Instant, advance, sleep, timeout};
@@ -24,7 +24,7 @@ async fn all(
 ) -> Result<Option<Vec<Lock>>> {
     let schedule = Schedule::new(Duration::from_millis(50), retries, limit);
     let request = Acquire::new("".into(), "".into(), TTL, schedule);
-    locker.acquire_all(keys.iter().map(|key| Text::from(*key)).collect(), request).await
+    locker.acquire_all(keys.iter().map(|key| SharedStr::from(*key)).collect(), request).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,7 +187,7 @@ async fn who_has_failed_is_not_told_taken_before_an_earlier_release_is_tried_aga
     store.set_for("release", [lost, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
     store.set_for("all", [lost]);
 
-    let (key, releases) = (Text::from("b"), locker.clone());
+    let (key, releases) = (SharedStr::from("b"), locker.clone());
     let releasing = tokio::spawn(async move { releases.release(&key, &held[1].id).await });
     tokio::task::yield_now().await;
     let next = all(&locker, &["a", "b"], Some(0), None).await;
@@ -285,7 +285,7 @@ async fn a_queue_in_which_nobody_lives_keeps_nobody_out() {
     let gone = memory.clone().client();
     let _messages = gone.subscribe().await.unwrap();
     assert!(takes(&memory.clone().client(), "a", "x", seconds(4)).await);
-    gone.acquire(&"a".into(), &waiter("gone", TTL), Wait::Queues).await.unwrap();
+    gone.acquire(&"a".into(), &waiter("gone", TTL), Wait::JoinQueue).await.unwrap();
     advance(seconds(5)).await;
     let (_, locker) = process_on(&memory);
 
@@ -298,7 +298,7 @@ async fn a_live_waiter_before_a_free_lock_is_given_it() {
     let first = memory.clone().client();
     let _messages = first.subscribe().await.unwrap();
     assert!(takes(&memory.clone().client(), "b", "x", seconds(2)).await);
-    first.acquire(&"b".into(), &waiter("first", TTL), Wait::Queues).await.unwrap();
+    first.acquire(&"b".into(), &waiter("first", TTL), Wait::JoinQueue).await.unwrap();
     advance(seconds(2)).await;
     let (_, locker) = process_on(&memory);
 
@@ -312,7 +312,7 @@ async fn a_live_waiter_before_a_free_lock_is_given_it() {
 async fn shares_that_are_over_keep_nobody_out() {
     let memory = Arc::<Memory>::default();
     let others = memory.clone().client();
-    let share = |id: &str, ttl| Waiter { sharing: Sharing::Shared, ..waiter(id, ttl) };
+    let share = |id: &str, ttl| Waiter { mode: LockMode::Shared, ..waiter(id, ttl) };
     others.acquire(&"a".into(), &share("long", TTL), Wait::No).await.unwrap();
     others.acquire(&"a".into(), &share("short", seconds(1)), Wait::No).await.unwrap();
     others.release(&"a".into(), &"long".into()).await.unwrap();

@@ -240,7 +240,7 @@ async fn what_was_released_before_another_server_took_over_is_released_there_onc
 async fn what_nobody_took_is_released_by_a_server_that_takes_over_too() {
     let process = Process::new();
     let id = process.holds(TTL).await;
-    process.locker.give_back("k".into(), id.clone(), TTL);
+    process.locker.roll_back("k".into(), id.clone(), TTL);
     sleep(milliseconds(1)).await;
 
     // The new server has not heard of that.

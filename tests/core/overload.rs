@@ -6,7 +6,7 @@ use crate::support::flaky::{Fate, Flaky};
 use crate::support::process::{KEY, Process, TTL, left_in, milliseconds, processes, request};
 use crate::support::sharing::{EXCLUSIVE, SHARED};
 use dist_lock::Error;
-use dist_lock::backend::Sharing;
+use dist_lock::backend::LockMode;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -118,7 +118,7 @@ async fn who_leaves_the_queue_in_vain_is_taken_out_of_it() {
 }
 
 /// The lock is held, and for four seconds, one of those who wait for it gives up every millisecond.
-async fn with_waiters_that_give_up(sharing: Sharing) -> Process {
+async fn with_waiters_that_give_up(sharing: LockMode) -> Process {
     let [one, other] = processes();
     one.holds(20 * TTL).await;
     other.listens().await;

@@ -1,6 +1,6 @@
 //! Calls that wait in the queue are rows, which share what they can: each is still the call that it was.
 
-use dist_lock::backend::Sharing;
+use dist_lock::backend::LockMode;
 use dist_lock::{Acquire, Backend};
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +15,7 @@ async fn waiters_that_differ_in_one_thing_each_get_what_they_asked_for() {
     let others = [
         Acquire { owner: "another".into(), ..plain.clone() },
         Acquire { ttl: 2 * TTL, ..plain.clone() },
-        Acquire { sharing: Sharing::Shared, ..plain.clone() },
+        Acquire { mode: LockMode::Shared, ..plain.clone() },
     ];
     let mut waiters = Vec::new();
     for request in others.iter().flat_map(|other| [&plain, other]) {
@@ -29,8 +29,8 @@ async fn waiters_that_differ_in_one_thing_each_get_what_they_asked_for() {
     for (request, waiter) in waiters {
         let id = id_of(waiter).await;
         let held = second.store.read(&KEY.into()).await.unwrap().unwrap();
-        assert_eq!(second.locker.holds().ttl(&id), Some(request.ttl));
-        assert_eq!((held.owner.as_deref(), held.sharing), (Some(&*request.owner), request.sharing));
+        assert_eq!(second.locker.leases().ttl(&id), Some(request.ttl));
+        assert_eq!((held.owner.as_deref(), held.mode), (Some(&*request.owner), request.mode));
         second.release(&id).await;
     }
 }
@@ -63,5 +63,5 @@ async fn a_waiter_is_told_all_its_attempts_and_all_its_time() {
     first.release(&holder).await;
 
     let lock = waiter.await.unwrap().unwrap().unwrap();
-    assert_eq!((lock.attempts, lock.was_taken, lock.waited), (2, true, began.elapsed()));
+    assert_eq!((lock.attempts, lock.was_contended, lock.waited), (2, true, began.elapsed()));
 }

@@ -83,7 +83,7 @@ async fn a_release_in_the_same_process_is_not_waited_for_until_the_next_try() {
 
         match way {
             "released" => assert_eq!(locker.release(&key, &id).await, Ok(true)),
-            "given back" => locker.give_back(key, id, TTL),
+            "given back" => locker.roll_back(key, id, TTL),
             _ => assert_eq!(locker.force_release(&key).await, Ok(true)),
         }
 

@@ -320,7 +320,7 @@ async fn a_lock_that_was_released_where_it_was_not_refused_is_not_believed_in() 
     process.release(&key(), &id).await.unwrap_err();
 
     assert!(stores.process().1.acquire(once()).await.unwrap().is_some());
-    assert_eq!(process.holds().state(&id), State::Released);
+    assert_eq!(process.leases().state(&id), State::Released);
 }
 
 #[tokio::test(start_paused = true)]
@@ -333,15 +333,15 @@ async fn a_lock_is_renewed_while_a_majority_answers_and_its_end_is_told_in_time(
     let lock = process.acquire(Acquire { renewal, ..once() }).await.unwrap().unwrap();
     ways[1].set_always(Fate::Silence);
     sleep(TTL * 10).await;
-    assert_eq!(process.holds().state(&lock.id), State::Held);
+    assert_eq!(process.leases().state(&lock.id), State::Held);
 
     // Now they get nothing any more: what they carry out lives on.
     ways[1..].iter().for_each(|way| way.set_always(Fate::NeverSent));
     sleep(TTL / 3 + Duration::from_secs(2)).await;
-    assert_eq!(process.holds().state(&lock.id), State::Suspect);
+    assert_eq!(process.leases().state(&lock.id), State::Suspect);
     sleep(TTL).await;
 
-    assert_eq!(process.holds().state(&lock.id), State::Lost);
+    assert_eq!(process.leases().state(&lock.id), State::Lost);
     assert_eq!(stores.process().1.read(&key()).await, Ok(None), "and not before");
 }
 

@@ -9,7 +9,7 @@ use crate::support::flaky::Fate;
 use crate::support::network::{Network, Unaudited, Weather};
 use crate::support::stores::*;
 use crate::support::takes;
-use dist_lock::backend::{Lasts, Quorum, Text};
+use dist_lock::backend::{Quorum, SharedStr, Ttl};
 use dist_lock::lease::table::State;
 use dist_lock::{Acquire, Backend, Error, Locker};
 use futures_util::future::join_all;
@@ -89,7 +89,7 @@ async fn undoing_an_attempt_never_frees_what_a_later_one_got() {
     let holders: Vec<_> = stores.holders().await.into_iter().flatten().collect();
     assert!(holders.len() >= 2, "{holders:?}");
     assert!(holders.iter().all(|holder| *holder == *lock.id), "{holders:?}");
-    assert_eq!(process.holds().state(&lock.id), State::Held);
+    assert_eq!(process.leases().state(&lock.id), State::Held);
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,7 +143,7 @@ async fn a_release_that_one_store_carried_out_while_others_were_loading_is_not_d
     let released = process.release(&key(), &id).await;
 
     assert!(matches!(released, Err(Error::Unknown(_))), "{released:?}");
-    assert_eq!(process.holds().state(&id), State::Released);
+    assert_eq!(process.leases().state(&id), State::Released);
 }
 
 #[tokio::test(start_paused = true)]
@@ -156,7 +156,7 @@ async fn an_extension_is_refused_only_if_a_majority_does_not_have_the_lock() {
 
     stores.0[1].clear();
     assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(false));
-    assert_eq!(process.holds().state(&id), State::Lost);
+    assert_eq!(process.leases().state(&id), State::Lost);
     assert_eq!(stores.held().await, 1, "and nothing was released");
 }
 
@@ -183,9 +183,9 @@ async fn a_holder_has_the_time_that_a_majority_gives_it() {
     some_time().await;
     let first = stores.0[0].clone().client();
 
-    first.extend(&key(), &id, Lasts::Exactly(300_000.0)).await.unwrap();
+    first.extend(&key(), &id, Ttl::Exactly(300_000.0)).await.unwrap();
 
-    let left = process.read(&key()).await.unwrap().unwrap().left.unwrap();
+    let left = process.read(&key()).await.unwrap().unwrap().ttl_left.unwrap();
     assert!(left <= TTL, "{left:?}");
 }
 
@@ -286,12 +286,12 @@ async fn five_processes_that_contend_are_all_served() {
 async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
-    let keys: Vec<Text> = (0..4200).map(|number| number.to_string().into()).collect();
+    let keys: Vec<SharedStr> = (0..4200).map(|number| number.to_string().into()).collect();
     for way in &ways {
         way.set_for("acquire", vec![Fate::Late(2 * NODE_TIMEOUT); keys.len()]);
         way.set_for("release", vec![Fate::Late(DELAY); keys.len()]);
     }
-    let ask = |key: Text| process.acquire(Acquire { key, ..request(None, Some(PATIENCE)) });
+    let ask = |key: SharedStr| process.acquire(Acquire { key, ..request(None, Some(PATIENCE)) });
 
     let locks = join_all(keys.into_iter().map(ask)).await;
 

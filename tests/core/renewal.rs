@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::support::flaky::Fate;
 use crate::support::holder::*;
 use crate::support::process::*;
-use dist_lock::lease::lease;
 use dist_lock::lease::table::{End, Renewal, State};
+use dist_lock::lease::validity;
 use tokio::time::{Instant, sleep};
 
 #[tokio::test(start_paused = true)]
@@ -68,7 +68,7 @@ async fn a_lock_survives_an_outage_that_ends_just_before_its_lease() {
         let id = process.take(ttl, process.renewal(None)).await;
         process.store.set_always(Fate::NotSent);
 
-        sleep(lease(ttl) - milliseconds(80)).await;
+        sleep(validity(ttl) - milliseconds(80)).await;
         process.store.set_always(Fate::Answered);
         sleep(seconds(1)).await;
 
@@ -87,8 +87,8 @@ async fn renewals_that_fail_until_the_lease_is_over_end_it_then_and_not_later() 
     sleep(TTL).await;
 
     let told = told.lock().unwrap().clone();
-    let [(End::Over, at)] = told[..] else { panic!("{told:?}") };
-    assert!(about(at - taken, lease(TTL)));
+    let [(End::Expired, at)] = told[..] else { panic!("{told:?}") };
+    assert!(about(at - taken, validity(TTL)));
     assert_eq!(process.state(&id), State::Lost);
 }
 
@@ -100,7 +100,7 @@ async fn a_renewal_whose_answer_is_lost_counts_for_nothing_until_the_next_is_ans
 
     sleep(seconds(10) + milliseconds(20)).await;
     assert_eq!(process.state(&id), State::Suspect);
-    assert!(about(process.remaining(&id), lease(TTL) - seconds(10) - milliseconds(20)));
+    assert!(about(process.remaining(&id), validity(TTL) - seconds(10) - milliseconds(20)));
     sleep(milliseconds(100)).await;
 
     assert_eq!(process.state(&id), State::Held);
@@ -128,7 +128,10 @@ async fn a_renewal_that_hears_not_ours_ends_the_lock_at_once() {
 
     sleep(seconds(10) + milliseconds(5)).await;
 
-    assert_eq!(told.lock().unwrap().iter().map(|(end, _)| *end).collect::<Vec<_>>(), [End::Gone]);
+    assert_eq!(
+        told.lock().unwrap().iter().map(|(end, _)| *end).collect::<Vec<_>>(),
+        [End::Revoked]
+    );
     assert_eq!(process.state(&id), State::Lost);
 }
 
@@ -156,7 +159,7 @@ async fn the_longest_hold_ends_renewal_and_with_it_the_lock() {
     sleep(seconds(60)).await;
 
     let told = told.lock().unwrap().clone();
-    let [(End::Over, at)] = told[..] else { panic!("{told:?}") };
+    let [(End::Expired, at)] = told[..] else { panic!("{told:?}") };
     assert!((seconds(19)..=seconds(20)).contains(&(at - taken)), "{:?}", at - taken);
     assert!(!process.has(&id).await);
     assert_eq!(process.store.count("extend"), 6, "one for each third of its ttl");
@@ -201,7 +204,7 @@ async fn a_holder_that_ends_releases_only_what_nobody_else_could() {
         let id = process.take(TTL, renewal).await;
         let other = Arc::default();
 
-        process.locker.end_for(if is_its { &process.holder } else { &other }).await;
+        process.locker.release_scoped(if is_its { &process.holder } else { &other }).await;
 
         assert_eq!(process.has(&id).await, stays);
         process.release(&id).await;
@@ -213,7 +216,7 @@ async fn a_lock_that_was_forgotten_is_renewed_no_more() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
-    process.locker.holds().forget(&id);
+    process.locker.leases().forget(&id);
     sleep(TTL).await;
 
     assert_eq!(process.store.count("extend"), 0);
@@ -227,7 +230,7 @@ async fn a_renewal_under_way_that_fails_is_not_tried_again_for_a_forgotten_lock(
     process.store.set_for("extend", [Fate::LostLate(seconds(1))]);
     sleep(milliseconds(3500)).await;
 
-    process.locker.holds().forget(&id);
+    process.locker.leases().forget(&id);
     sleep(seconds(9)).await;
 
     assert_eq!(process.store.count("extend"), 1);
@@ -345,7 +348,7 @@ async fn a_lost_lock_is_remembered_for_as_long_as_somebody_has_its_handle() {
     process.take_others(200).await;
     assert_eq!(process.state(&id), State::Lost);
 
-    process.locker.holds().forget(&id);
+    process.locker.leases().forget(&id);
     process.take_others(400).await;
     assert_eq!(process.state(&id), State::Unknown);
 }

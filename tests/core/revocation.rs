@@ -13,7 +13,7 @@ async fn a_revocation_is_noticed_within_a_second_whenever_it_happens() {
         let id = holder.holds(TTL).await;
         sleep(milliseconds(held_for)).await;
 
-        operator.store.force(&KEY.into()).await.unwrap();
+        operator.store.force_release(&KEY.into()).await.unwrap();
         sleep(milliseconds(1000)).await;
 
         assert_eq!(holder.state(&id), State::Lost, "after {held_for} ms");
@@ -42,7 +42,7 @@ async fn the_record_is_dropped_once_the_lock_has_ended_and_is_unreferenced_in_ei
     for is_unreferenced_first in [true, false] {
         let [holder, other] = processes();
         let id = holder.holds(TTL).await;
-        let holds = holder.locker.holds();
+        let holds = holder.locker.leases();
         if is_unreferenced_first {
             holds.forget(&id);
             assert_eq!(holder.state(&id), State::Held, "`close` may still release it");
@@ -56,6 +56,6 @@ async fn the_record_is_dropped_once_the_lock_has_ended_and_is_unreferenced_in_ei
         }
 
         assert_eq!(holder.state(&id), State::Unknown);
-        assert_eq!(holds.census(0).lost, 1);
+        assert_eq!(holds.stats(0).lost, 1);
     }
 }

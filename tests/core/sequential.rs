@@ -9,9 +9,9 @@ use crate::support::holder::seconds;
 use crate::support::process::TTL;
 use crate::support::several::*;
 use crate::support::{takes, waiter};
-use dist_lock::backend::{Memory, Text};
-use dist_lock::lease::lease;
+use dist_lock::backend::{Memory, SharedStr};
 use dist_lock::lease::table::Renewal;
+use dist_lock::lease::validity;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Error, Lock, Locker, Result};
 use tokio::time::{Instant, sleep, timeout};
@@ -22,7 +22,9 @@ async fn in_turn(
     limit: Option<Duration>,
 ) -> Result<Option<Vec<Lock>>> {
     let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(MOMENT, None, limit));
-    locker.acquire_in_turn(keys.iter().map(|key| Text::from(*key)).collect(), request).await
+    locker
+        .acquire_sequentially(keys.iter().map(|key| SharedStr::from(*key)).collect(), request)
+        .await
 }
 
 #[tokio::test(start_paused = true)]
@@ -125,7 +127,7 @@ async fn one_after_the_other_locks_that_last_no_longer_than_an_answer_takes_are_
     let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(MOMENT, None, None));
     let request = Acquire { renewal: Some(renewal), ..request };
 
-    let outcome = locker.acquire_in_turn(vec!["a".into(), "b".into()], request);
+    let outcome = locker.acquire_sequentially(vec!["a".into(), "b".into()], request);
 
     let outcome = timeout(seconds(10), outcome).await.expect("it ends");
     assert!(matches!(outcome, Err(Error::Unknown(_))), "{outcome:?}");
@@ -153,7 +155,7 @@ async fn one_after_the_other_they_are_held_though_the_store_falls_silent_after_t
     let both = in_turn(&locker, &["a", "b"], Some(MOMENT)).await.unwrap().unwrap();
 
     assert_eq!(started.elapsed(), MOMENT);
-    assert!(both.iter().all(|lock| !locker.holds().remaining(&lock.id).is_zero()));
+    assert!(both.iter().all(|lock| !locker.leases().remaining(&lock.id).is_zero()));
     sleep(TTL).await;
     assert_eq!((holder(&memory, "a").await, holder(&memory, "b").await), (None, None));
 }
@@ -174,7 +176,7 @@ async fn one_after_the_other_those_it_has_are_renewed_until_all_are_there() {
 
     assert_eq!(first.as_deref(), Some(&*both[1].id));
     for Lock { id, .. } in &both {
-        assert_eq!(locker.holds().remaining(id), lease(TTL));
+        assert_eq!(locker.leases().remaining(id), validity(TTL));
     }
     sleep(TTL).await;
     assert_eq!((holder(&memory, "a").await, holder(&memory, "b").await), (None, None));
@@ -195,7 +197,7 @@ async fn one_after_the_other_the_longest_hold_counts_from_when_all_are_there() {
         let request = Acquire { renewal: Some(renewal), ..request };
         let several = locker.clone();
         let several = async move {
-            several.acquire_in_turn(["a", "b"].map(Text::from).into(), request).await
+            several.acquire_sequentially(["a", "b"].map(SharedStr::from).into(), request).await
         };
         let several = tokio::spawn(several);
         sleep(3 * TTL).await;

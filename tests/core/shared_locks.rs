@@ -73,7 +73,7 @@ async fn a_share_that_does_not_wait_passes_nobody_who_asked_before_messages_reac
     let schedule = Schedule::new(DELAY, Some(0), None);
     let request = Acquire::new(KEY.into(), "".into(), TTL, schedule);
 
-    let share = second.asks_for(Acquire { sharing: SHARED, ..request }).await.unwrap();
+    let share = second.asks_for(Acquire { mode: SHARED, ..request }).await.unwrap();
 
     assert_eq!(share, Ok(None));
     assert!(!writer.is_finished());
@@ -194,7 +194,7 @@ async fn a_share_is_renewed_like_a_lock_and_ends_alone() {
     let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
     let schedule = Schedule::new(DELAY, None, None);
     let request = Acquire::new(KEY.into(), "".into(), 3 * BEAT, schedule);
-    let request = Acquire { sharing: SHARED, renewal: Some(renewal), ..request };
+    let request = Acquire { mode: SHARED, renewal: Some(renewal), ..request };
     let renewed = id_of(first.asks_for(request)).await;
     let other = id_of(second.asks_as(SHARED, 3 * BEAT, None)).await;
 

@@ -7,7 +7,7 @@ use crate::support::process::{
     BEAT, KEY, Process, TTL, Waiting, id_of, milliseconds, processes, request, wait_of, wait_of_all,
 };
 use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
-use dist_lock::backend::{Sharing, Text};
+use dist_lock::backend::{LockMode, SharedStr};
 use dist_lock::lease::table::{End, State};
 use dist_lock::{Acquire, Cause, Error};
 use tokio::sync::oneshot;
@@ -18,9 +18,9 @@ impl Process {
         self.asks_for(Acquire { steal: true, ..request(TTL, None) })
     }
 
-    async fn holds_another(&self, sharing: Sharing) -> Text {
+    async fn holds_another(&self, sharing: LockMode) -> SharedStr {
         let key = "another".into();
-        id_of(self.asks_for(Acquire { key, sharing, ..request(TTL, None) })).await
+        id_of(self.asks_for(Acquire { key, mode: sharing, ..request(TTL, None) })).await
     }
 }
 
@@ -76,7 +76,7 @@ async fn whoever_watches_a_lock_hears_that_it_was_stolen_before_messages_reached
 
         let told = timeout(milliseconds(100), told).await;
 
-        assert_eq!(told, Ok(Ok(End::Gone)));
+        assert_eq!(told, Ok(Ok(End::Revoked)));
         assert_eq!(first.state(&other), State::Held);
     }
 }

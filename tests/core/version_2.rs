@@ -6,7 +6,7 @@ use crate::support::process::{
     BEAT, DELAY, KEY, Process, TTL, beats_in, id_of, milliseconds, processes, request, wait_of,
 };
 use dist_lock::Acquire;
-use dist_lock::backend::Text;
+use dist_lock::backend::SharedStr;
 use dist_lock::locker::acquire::schedule::Schedule;
 use tokio::time::{Instant, sleep};
 
@@ -95,7 +95,7 @@ async fn takes_turns(process: Process, delay: Duration, work: Duration) {
 async fn assert_is_not_starved_by_waiters_with(delay: Duration, held: Duration) {
     let processes: [Process; 3] = processes();
     let memory = processes[0].store.memory().clone();
-    let key = Text::from(KEY);
+    let key = SharedStr::from(KEY);
     assert!(memory.acquire_as_version_2(&key, &"old".into(), 2 * held));
     for process in processes {
         for _ in 0..3 {

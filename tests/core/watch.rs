@@ -3,9 +3,9 @@
 use crate::support::flaky::Fate;
 use crate::support::holder::*;
 use crate::support::process::*;
-use dist_lock::backend::{Backend, Lasts, Text};
-use dist_lock::lease::lease;
-use dist_lock::lease::table::{End, Holds, State};
+use dist_lock::backend::{Backend, SharedStr, Ttl};
+use dist_lock::lease::table::{End, Leases, State};
+use dist_lock::lease::validity;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,8 +20,8 @@ async fn a_watch_is_told_at_the_end_of_the_lease_without_any_network() {
     sleep(TTL).await;
 
     let told = told.lock().unwrap().clone();
-    let [(End::Over, at)] = told[..] else { panic!("{told:?}") };
-    assert!(about(at - taken, lease(TTL)));
+    let [(End::Expired, at)] = told[..] else { panic!("{told:?}") };
+    assert!(about(at - taken, validity(TTL)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -36,7 +36,7 @@ async fn a_watch_is_told_at_the_end_of_the_lease_though_a_release_has_no_answer(
 
     let told = told.lock().unwrap().clone();
     let [(_, at)] = told[..] else { panic!("{told:?}") };
-    assert!(about(at - taken, lease(seconds(3))));
+    assert!(about(at - taken, validity(seconds(3))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -74,7 +74,7 @@ async fn a_lock_that_was_told_to_be_lost_stays_so_when_an_extension_came_too_lat
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.watch(&id);
-    sleep(lease(TTL) + milliseconds(5)).await;
+    sleep(validity(TTL) + milliseconds(5)).await;
 
     assert_eq!(process.extend(&id, TTL).await, Ok(false));
 
@@ -83,8 +83,8 @@ async fn a_lock_that_was_told_to_be_lost_stays_so_when_an_extension_came_too_lat
 
 #[tokio::test(start_paused = true)]
 async fn a_loss_that_somebody_was_told_of_is_final() {
-    let questions: [fn(&Holds, &Text) -> bool; 4] = [
-        |holds, id| holds.loss(id) == End::Over,
+    let questions: [fn(&Leases, &SharedStr) -> bool; 4] = [
+        |holds, id| holds.loss(id) == End::Expired,
         |holds, id| holds.state(id) == State::Lost,
         |holds, id| holds.remaining(id).is_zero(),
         |holds, id| holds.ttl(id).is_none(),
@@ -92,8 +92,8 @@ async fn a_loss_that_somebody_was_told_of_is_final() {
     for is_over in questions {
         let process = Process::new();
         let id = process.take(TTL, None).await;
-        sleep(lease(TTL) + milliseconds(5)).await;
-        assert!(is_over(process.locker.holds(), &id));
+        sleep(validity(TTL) + milliseconds(5)).await;
+        assert!(is_over(process.locker.leases(), &id));
 
         assert_eq!(process.extend(&id, TTL).await, Ok(false));
 
@@ -178,13 +178,13 @@ async fn a_lock_ends_in_time_if_the_server_that_takes_over_has_missed_its_extens
     let told = process.watch(&id);
 
     let other = process.store.memory().clone().client();
-    other.extend(&KEY.into(), &id, Lasts::Exactly(5000.0)).await.unwrap();
+    other.extend(&KEY.into(), &id, Ttl::Exactly(5000.0)).await.unwrap();
     process.store.moves();
 
     sleep(seconds(4)).await;
     assert!(process.believes(&id));
     sleep(seconds(1)).await;
-    assert!(matches!(told.lock().unwrap()[..], [(End::Over, _)]));
+    assert!(matches!(told.lock().unwrap()[..], [(End::Expired, _)]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,12 +200,12 @@ async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_cros
         if extends {
             assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
         }
-        let before = process.locker.holds().remaining(&id);
+        let before = process.locker.leases().remaining(&id);
 
         sleep(seconds(3)).await;
 
         assert_eq!(process.store.count("read"), 1);
-        assert_eq!(process.locker.holds().remaining(&id), before - seconds(3), "{fate:?}");
+        assert_eq!(process.locker.leases().remaining(&id), before - seconds(3), "{fate:?}");
     }
 }
 
@@ -218,7 +218,7 @@ async fn a_lock_whose_extension_beyond_the_longest_hold_was_missed_is_renewed_un
         assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
 
         let other = process.store.memory().clone().client();
-        other.extend(&KEY.into(), &id, Lasts::Exactly(left)).await.unwrap();
+        other.extend(&KEY.into(), &id, Ttl::Exactly(left)).await.unwrap();
         process.store.moves();
 
         sleep(seconds(lasts)).await;

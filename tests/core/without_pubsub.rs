@@ -303,7 +303,7 @@ async fn who_asks_once_is_answered_at_once_though_the_one_who_asked_for_it_leave
     first.holds(TTL).await;
     let readers = [SHARED; 2].map(|sharing| {
         let schedule = Schedule::new(5 * BEAT, None, None);
-        second.asks_for(Acquire { sharing, schedule, ..request(TTL, None) })
+        second.asks_for(Acquire { mode: sharing, schedule, ..request(TTL, None) })
     });
     sleep(DELAY).await;
     second.store.set_for("acquire", [Fate::Silence]);
@@ -324,7 +324,7 @@ async fn a_release_is_not_forgotten_with_the_caller_that_leaves_as_it_hears_of_i
     process.store.set_for("acquire", [Fate::Late(milliseconds(1)); 2]);
     let [first, second] = [SHARED; 2].map(|sharing| {
         let schedule = Schedule::new(5 * BEAT, None, None);
-        process.asks_for(Acquire { sharing, schedule, ..request(TTL, None) })
+        process.asks_for(Acquire { mode: sharing, schedule, ..request(TTL, None) })
     });
     sleep(DELAY).await;
 

@@ -4,7 +4,7 @@
 use std::env;
 use std::time::Duration;
 
-use dist_lock::waiters::local_queue::{Line, Question, Rule};
+use dist_lock::waiters::local_queue::{LocalQueue, RequestKind, Rule};
 
 use crate::support::explore;
 
@@ -130,9 +130,9 @@ fn without_any_of_the_rules_somebody_is_passed_or_told_what_is_not_so() {
     for (without, says) in [
         (Without::Rule(Rule::Order), "passes"),
         (Without::Rule(Rule::OneForAll), "passes"),
-        (Without::Rule(Rule::Trouble), "asks a store in trouble"),
-        (Without::Rule(Rule::Leaving), "is told that a free lock is taken"),
-        (Without::Rule(Rule::Place), "passes"),
+        (Without::Rule(Rule::Failure), "asks a store in trouble"),
+        (Without::Rule(Rule::Rollback), "is told that a free lock is taken"),
+        (Without::Rule(Rule::QueueEntry), "passes"),
     ] {
         let faults = WORLDS
             .iter()
@@ -144,20 +144,20 @@ fn without_any_of_the_rules_somebody_is_passed_or_told_what_is_not_so() {
 
 #[test]
 fn who_gave_back_what_it_had_twice_is_waited_for_twice() {
-    let mut line = Line::default();
-    line.undo(1);
-    line.undo(1);
+    let mut line = LocalQueue::default();
+    line.rollback_started(1);
+    line.rollback_started(1);
 
-    line.undone(1);
-    assert!(!line.may_ask(2, Question::Lock));
+    line.rollback_finished(1);
+    assert!(!line.may_send(2, RequestKind::TryOnce));
 
-    line.undone(1);
-    assert!(line.may_ask(2, Question::Lock));
+    line.rollback_finished(1);
+    assert!(line.may_send(2, RequestKind::TryOnce));
 }
 
 #[test]
 fn who_waits_for_one_that_has_a_place_in_the_queue_is_woken_once_that_one_has_none() {
-    let mut line = Line::default();
+    let mut line = LocalQueue::default();
     line.queued(1);
     line.join(2, false, Duration::ZERO);
     assert!(line.has_queued_before(2) && line.woken().is_empty());

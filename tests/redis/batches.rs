@@ -8,7 +8,7 @@ use crate::support::server::Server;
 use dist_lock::Backend;
 use dist_lock::backend::memory::Memory;
 use dist_lock::backend::{
-    Acquired, Beat, Held, Lasts, Redis, Released, Sharing, Text, Token, View, Wait, Waiter,
+    Acquired, Heartbeat, Held, LockMode, Redis, Released, SharedStr, Token, Ttl, View, Wait, Waiter,
 };
 use futures_util::future::join_all;
 use proptest::prelude::*;
@@ -22,7 +22,7 @@ const OWNERS: [&str; 2] = ["", "ann"];
 enum Step {
     Acquire { wait: Wait },
     Release,
-    Extend(Lasts),
+    Extend(Ttl),
     Abandon,
     Beat,
     Read,
@@ -34,12 +34,12 @@ type Asked = (Step, usize, usize);
 fn asked() -> impl Strategy<Value = Asked> {
     // What a number that is not whole asks for fails.
     let lasts = prop_oneof![
-        Just(Lasts::Exactly(900_000.0)),
-        Just(Lasts::Exactly(1.5)),
-        Just(Lasts::AtLeast(TTLS[0]))
+        Just(Ttl::Exactly(900_000.0)),
+        Just(Ttl::Exactly(1.5)),
+        Just(Ttl::AtLeast(TTLS[0]))
     ];
     let step = prop_oneof![
-        40 => prop_oneof![3 => Just(Wait::Queues), 7 => Just(Wait::No)].prop_map(|wait| Step::Acquire { wait }),
+        40 => prop_oneof![3 => Just(Wait::JoinQueue), 7 => Just(Wait::No)].prop_map(|wait| Step::Acquire { wait }),
         30 => Just(Step::Release),
         10 => lasts.prop_map(Step::Extend),
         5 => Just(Step::Abandon),
@@ -50,31 +50,31 @@ fn asked() -> impl Strategy<Value = Asked> {
 }
 
 /// What came of a step: words, and the token of a lock with its id.
-type Said = (String, Option<(Text, Token)>);
+type Said = (String, Option<(SharedStr, Token)>);
 
 async fn take(store: &impl Backend, (step, key, caller): &Asked) -> Said {
-    let key = Text::from(format!("k{key}"));
+    let key = SharedStr::from(format!("k{key}"));
     // Of one who calls often the owner and the ttl are the same.
     let waiter = Waiter {
         id: format!("{key}-{caller}").into(),
         owner: OWNERS[caller % 2].into(),
         ttl: TTLS[caller / 2],
-        sharing: Sharing::Exclusive,
+        mode: LockMode::Exclusive,
     };
     let id = &waiter.id;
     let said = match step {
         Step::Acquire { wait } => store.acquire(&key, &waiter, *wait).await.map(|it| match it {
             Acquired::Held(token) => ("held".into(), token.map(|token| (id.clone(), token))),
-            Acquired::Waits(seen, _) => view("waits", seen),
+            Acquired::Waiting(seen, _) => view("waits", seen),
             other => (format!("{other:?}"), None),
         }),
         Step::Release => store.release(&key, id).await.map(released),
         Step::Extend(lasts) => store.extend(&key, id, *lasts).await.map(released),
-        Step::Abandon => store.abandon(&key, &waiter).await.map(released),
-        Step::Beat => store.beat(&key, &waiter, TTLS[0]).await.map(|it| match it {
-            Beat::Known(seen) => view("known", seen),
-            Beat::Lost(seen) => view("lost", seen),
-            Beat::NoQueue => ("no queue".into(), None),
+        Step::Abandon => store.cancel(&key, &waiter).await.map(released),
+        Step::Beat => store.heartbeat(&key, &waiter, TTLS[0]).await.map(|it| match it {
+            Heartbeat::Known(seen) => view("known", seen),
+            Heartbeat::Lost(seen) => view("lost", seen),
+            Heartbeat::NoQueue => ("no queue".into(), None),
         }),
         Step::Read => store
             .read(&key)
@@ -86,14 +86,14 @@ async fn take(store: &impl Backend, (step, key, caller): &Asked) -> Said {
 
 fn released(released: Released) -> Said {
     match released {
-        Released::HandedOn(mut to) => {
+        Released::HandedOff(mut to) => {
             ("handed on".into(), to.pop().map(|handed| (handed.id, handed.token)))
         }
         other => (format!("{other:?}"), None),
     }
 }
 
-fn view(place: &str, View { held, left, .. }: View) -> Said {
+fn view(place: &str, View { held, ttl_left: left, .. }: View) -> Said {
     let minutes = left.map(|left| (left.as_secs_f64() / 60.0).round());
     match held {
         Held::Ours(by) => (format!("{place}, held for {minutes:?}"), Some((by.id, by.token))),
@@ -103,10 +103,10 @@ fn view(place: &str, View { held, left, .. }: View) -> Said {
 
 /// The words, and the number of the token among those of its lock; a new one is larger than all
 /// before it.
-fn numbered(said: impl IntoIterator<Item = Said>) -> Vec<(String, Option<(Text, usize)>)> {
-    let mut known: HashMap<Text, Vec<Token>> = HashMap::new();
+fn numbered(said: impl IntoIterator<Item = Said>) -> Vec<(String, Option<(SharedStr, usize)>)> {
+    let mut known: HashMap<SharedStr, Vec<Token>> = HashMap::new();
     let mut largest = 0;
-    let mut number = |(id, token): (Text, Token)| {
+    let mut number = |(id, token): (SharedStr, Token)| {
         let tokens = known.entry(id.clone()).or_default();
         if !tokens.contains(&token) {
             assert!(token > largest, "{token} of {id} after {largest}");

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::support::server::Server;
 use crate::support::waiter;
-use crate::support::world::{IDS, Outcome, Stage, Step, TTL, Twins, any_step};
+use crate::support::world::{IDS, Operation, Outcome, Stage, TTL, Twins, any_step};
 use dist_lock::Backend;
 use dist_lock::backend::memory::Memory;
-use dist_lock::backend::{Lasts, Redis, Sharing, Text, Wait, Waiter};
+use dist_lock::backend::{LockMode, Redis, SharedStr, Ttl, Wait, Waiter};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
@@ -52,15 +52,15 @@ fn redis_answers_and_tells_in_every_sequence_of_steps_what_the_memory_store_does
 
 /// Whether it leaves the same however much time lies between it and others. Where somebody polls, there are
 /// barge windows.
-fn is_timeless(step: &Step) -> bool {
+fn is_timeless(step: &Operation) -> bool {
     !matches!(
         step,
-        Step::Acquire { wait: Wait::Polls(_), .. }
-            | Step::LoseSubscription { .. }
-            | Step::TakeAsVersion2 { .. }
-            | Step::ReleaseAsVersion2 { .. }
-            | Step::Wait { .. }
-            | Step::Travel { .. }
+        Operation::Acquire { wait: Wait::Poll(_), .. }
+            | Operation::LoseSubscription { .. }
+            | Operation::TakeAsVersion2 { .. }
+            | Operation::ReleaseAsVersion2 { .. }
+            | Operation::Wait { .. }
+            | Operation::Travel { .. }
     )
 }
 
@@ -80,7 +80,7 @@ fn a_step_that_has_a_script_to_itself_leaves_the_data_that_it_leaves_beside_anot
 
 /// What came of it. A difference counts if every try has one: what began a little late may be looked at a little
 /// early.
-fn compare(stage: &Stage, steps: &[Step], tries: usize) -> Outcome {
+fn compare(stage: &Stage, steps: &[Operation], tries: usize) -> Outcome {
     let mut clearest = None;
     for number in 0..tries {
         // What is computed from the time between two steps may differ at just this pace.
@@ -98,21 +98,21 @@ fn compare(stage: &Stage, steps: &[Step], tries: usize) -> Outcome {
 }
 
 /// The same with time between the steps, on a Redis of their own.
-fn compare_alone(steps: &[Step]) -> Outcome {
+fn compare_alone(steps: &[Operation]) -> Outcome {
     let server = Server::start();
     compare(&Stage::new(&server), steps, TRIES_ALONE)
 }
 
-fn waits(id: usize) -> Step {
-    Step::Acquire { process: id / IDS, key: 0, id, wait: Wait::Queues }
+fn waits(id: usize) -> Operation {
+    Operation::Acquire { process: id / IDS, key: 0, id, wait: Wait::JoinQueue }
 }
 
-fn releases(id: usize) -> Step {
-    Step::Release { process: id / IDS, key: 0, id }
+fn releases(id: usize) -> Operation {
+    Operation::Release { process: id / IDS, key: 0, id }
 }
 
-fn beats(id: usize) -> Step {
-    Step::Beat { process: id / IDS, key: 0, id, delay: 40 }
+fn beats(id: usize) -> Operation {
+    Operation::Beat { process: id / IDS, key: 0, id, delay: 40 }
 }
 
 #[test]
@@ -121,9 +121,9 @@ fn a_number_that_is_no_time_is_refused_whether_somebody_waits_or_not() {
     for waits_too in [false, true] {
         let mut steps = vec![waits(0)];
         steps.extend(waits_too.then(|| waits(6)));
-        for lasts in numbers.map(Lasts::Exactly) {
-            steps.push(Step::Extend { process: 0, key: 0, id: 0, lasts });
-            steps.push(Step::Read { process: 0, key: 0 });
+        for lasts in numbers.map(Ttl::Exactly) {
+            steps.push(Operation::Extend { process: 0, key: 0, id: 0, lasts });
+            steps.push(Operation::Read { process: 0, key: 0 });
         }
 
         assert_eq!(compare_alone(&steps), Outcome::Same);
@@ -138,22 +138,22 @@ fn in_redis_too_offers_end_and_silent_processes_are_passed_over() {
         waits(6),
         waits(8),
         waits(2),
-        Step::Wait { milliseconds: 1600 },
+        Operation::Wait { milliseconds: 1600 },
         beats(2),
-        Step::Wait { milliseconds: 1600 },
+        Operation::Wait { milliseconds: 1600 },
         // The second has not beaten for more than three seconds.
-        Step::List { process: 0, key: 0 },
+        Operation::List { process: 0, key: 0 },
         releases(0),
-        Step::Read { process: 0, key: 0 },
+        Operation::Read { process: 0, key: 0 },
         // It comes back, is granted the lock by a message and does not ask for it.
         waits(6),
         waits(8),
         releases(2),
         beats(6),
-        Step::Wait { milliseconds: 2100 },
-        Step::Read { process: 0, key: 0 },
+        Operation::Wait { milliseconds: 2100 },
+        Operation::Read { process: 0, key: 0 },
         beats(8),
-        Step::Read { process: 0, key: 0 },
+        Operation::Read { process: 0, key: 0 },
     ];
 
     assert_eq!(compare_alone(&steps), Outcome::Same);
@@ -161,15 +161,16 @@ fn in_redis_too_offers_end_and_silent_processes_are_passed_over() {
 
 #[test]
 fn in_redis_too_a_share_that_is_taken_past_a_silent_process_is_a_reason_to_look_at_the_queue() {
-    let shares = |process| Step::Acquire { process, key: 0, id: process * IDS + 4, wait: Wait::No };
+    let shares =
+        |process| Operation::Acquire { process, key: 0, id: process * IDS + 4, wait: Wait::No };
     let steps = [
         waits(0),
         waits(6),
-        Step::LoseSubscription { process: 1 },
+        Operation::LoseSubscription { process: 1 },
         releases(0),
         shares(0),
         shares(1),
-        Step::Wait { milliseconds: 3100 },
+        Operation::Wait { milliseconds: 3100 },
         shares(1),
     ];
 
@@ -178,16 +179,16 @@ fn in_redis_too_a_share_that_is_taken_past_a_silent_process_is_a_reason_to_look_
 
 #[test]
 fn in_redis_too_version_2_processes_are_left_a_window_every_few_hand_offs() {
-    let take = Step::TakeAsVersion2 { key: 0, id: 0, first: false };
+    let take = Operation::TakeAsVersion2 { key: 0, id: 0, first: false };
     let steps = [
         take.clone(),
         waits(0),
         waits(2),
         waits(3),
         beats(0),
-        Step::ReleaseAsVersion2 { key: 0 },
+        Operation::ReleaseAsVersion2 { key: 0 },
         beats(0),
-        Step::Wait { milliseconds: 150 },
+        Operation::Wait { milliseconds: 150 },
         releases(0),
         waits(0),
         releases(2),
@@ -197,7 +198,7 @@ fn in_redis_too_version_2_processes_are_left_a_window_every_few_hand_offs() {
         releases(0),
         // The fourth hand-off: nobody has it for 50 ms.
         beats(2),
-        Step::Wait { milliseconds: 70 },
+        Operation::Wait { milliseconds: 70 },
         beats(2),
         releases(2),
         releases(3),
@@ -210,21 +211,21 @@ fn in_redis_too_version_2_processes_are_left_a_window_every_few_hand_offs() {
 fn in_redis_too_no_window_follows_before_the_lock_was_ours_for_half_as_long_again_as_theirs() {
     for milliseconds in [250, 400] {
         let steps = [
-            Step::TakeAsVersion2 { key: 0, id: 0, first: false },
+            Operation::TakeAsVersion2 { key: 0, id: 0, first: false },
             waits(0),
             waits(2),
             waits(3),
-            Step::Wait { milliseconds: 200 },
-            Step::ReleaseAsVersion2 { key: 0 },
+            Operation::Wait { milliseconds: 200 },
+            Operation::ReleaseAsVersion2 { key: 0 },
             beats(0),
-            Step::Wait { milliseconds },
+            Operation::Wait { milliseconds },
             releases(0),
             waits(0),
             releases(2),
             waits(2),
             releases(3),
             releases(0),
-            Step::Read { process: 0, key: 0 },
+            Operation::Read { process: 0, key: 0 },
         ];
 
         assert_eq!(compare_alone(&steps), Outcome::Same);
@@ -235,23 +236,23 @@ fn in_redis_too_no_window_follows_before_the_lock_was_ours_for_half_as_long_agai
 async fn left_of_what_was_asked_for_again(store: &impl Backend) -> Vec<u64> {
     let mut left = Vec::new();
     for (way, sharing) in
-        [Sharing::Exclusive, Sharing::Shared, Sharing::Exclusive, Sharing::Exclusive]
+        [LockMode::Exclusive, LockMode::Shared, LockMode::Exclusive, LockMode::Exclusive]
             .into_iter()
             .enumerate()
     {
         let (key, asks) =
-            (Text::from(format!("again-{way}")), Waiter { sharing, ..waiter("a", TTL) });
+            (SharedStr::from(format!("again-{way}")), Waiter { mode: sharing, ..waiter("a", TTL) });
         let wanted = [(key.clone(), asks.clone())];
         store.acquire(&key, &asks, Wait::No).await.unwrap();
         for milliseconds in [3 * TTL, TTL / 3].map(|ttl| ttl.as_millis() as f64) {
-            store.extend(&key, &asks.id, Lasts::Exactly(milliseconds)).await.unwrap();
+            store.extend(&key, &asks.id, Ttl::Exactly(milliseconds)).await.unwrap();
             match way {
                 2 => drop(store.steal(&key, &asks).await.unwrap()),
                 3 => drop(store.acquire_all(&wanted).await.unwrap()),
                 _ => drop(store.acquire(&key, &asks, Wait::No).await.unwrap()),
             }
             let holder = store.read(&key).await.unwrap().unwrap();
-            left.push((holder.left.unwrap().as_secs_f64() / TTL.as_secs_f64()).round() as u64);
+            left.push((holder.ttl_left.unwrap().as_secs_f64() / TTL.as_secs_f64()).round() as u64);
         }
     }
     left
@@ -270,7 +271,7 @@ async fn an_acquire_that_comes_behind_an_extension_makes_no_lock_shorter() {
 
 /// Takes two locks twice by one call, in the middle of other tokens, and both once more with a third.
 async fn takes_all_again(store: &impl Backend) {
-    let wanted = ["all-a", "all-b", "all-c"].map(|key| (Text::from(key), waiter(key, TTL)));
+    let wanted = ["all-a", "all-b", "all-c"].map(|key| (SharedStr::from(key), waiter(key, TTL)));
     let first = store.acquire_all(&wanted[..2]).await.unwrap();
     store.acquire(&"another".into(), &waiter("a", TTL), Wait::No).await.unwrap();
 

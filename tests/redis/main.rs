@@ -16,7 +16,7 @@ use crate::support::server::Server;
 use crate::support::{survey, takes, waiter};
 use dist_lock::backend::redis::settings::{Credentials, Login};
 use dist_lock::backend::{
-    Acquired, Lasts, Memory, Quorum, Redis, Released, Sharing, Text, Ticket, Wait, Waiter,
+    Acquired, LockMode, Memory, Quorum, Redis, Released, SharedStr, Ticket, Ttl, Wait, Waiter,
 };
 use dist_lock::{Backend, Error, Holder, Locker};
 
@@ -41,7 +41,7 @@ async fn a_lock_lies_in_redis_as_version_2_wrote_it() {
 async fn the_last_token_is_kept_for_as_long_again_after_each_lock() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    let (key, fence) = (Text::from("k"), "dist-lock:fence");
+    let (key, fence) = (SharedStr::from("k"), "dist-lock:fence");
     let is_kept = || server.ask::<i64>(&["PTTL", fence]) > 80 * 24 * 60 * 60 * 1000;
     assert!(takes(&redis, "another", "a", TTL).await);
 
@@ -49,10 +49,10 @@ async fn the_last_token_is_kept_for_as_long_again_after_each_lock() {
     assert!(takes(&redis, &key, "a", TTL).await);
     assert!(is_kept(), "by who takes a free lock");
 
-    redis.acquire(&key, &waiter("b", TTL), Wait::Queues).await.unwrap();
+    redis.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await.unwrap();
     server.ask::<()>(&["PEXPIRE", fence, "60000"]);
     let released = redis.release(&key, &"a".into()).await.unwrap();
-    assert!(matches!(released, Released::HandedOn(_)), "{released:?}");
+    assert!(matches!(released, Released::HandedOff(_)), "{released:?}");
     assert!(is_kept(), "by who hands it on");
 }
 
@@ -82,8 +82,8 @@ async fn a_repeated_acquire_writes_even_in_the_millisecond_of_the_first() {
     let redis = Redis::new(server.settings()).unwrap();
     let writes = || writes(&server);
     assert!(takes(&redis, "the first, which loads the script", "c1", TTL).await);
-    for sharing in [Sharing::Exclusive, Sharing::Shared] {
-        let asks = Waiter { sharing, ..waiter("c1", TTL) };
+    for sharing in [LockMode::Exclusive, LockMode::Shared] {
+        let asks = Waiter { mode: sharing, ..waiter("c1", TTL) };
         let [once, twice] = ["once", "twice"].map(|key| format!("{key} {sharing:?}").into());
         let before = writes();
         redis.acquire(&once, &asks, Wait::No).await.unwrap();
@@ -103,9 +103,9 @@ async fn a_repeated_acquire_writes_even_in_the_millisecond_of_the_first() {
 async fn a_repeated_acquire_writes_though_the_lock_lasts_longer_already() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    for sharing in [Sharing::Exclusive, Sharing::Shared] {
+    for sharing in [LockMode::Exclusive, LockMode::Shared] {
         let key = format!("{sharing:?}").into();
-        let asks = |ttl| Waiter { sharing, ..waiter("c1", ttl) };
+        let asks = |ttl| Waiter { mode: sharing, ..waiter("c1", ttl) };
         let granted = redis.acquire(&key, &asks(2 * TTL), Wait::No).await.unwrap();
         let before = writes(&server);
 
@@ -159,7 +159,7 @@ async fn all_callers_share_one_connection_and_a_burst_is_answered_in_full() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
 
-    let keys: Vec<Text> = (0..3000).map(|number| format!("k{number}").into()).collect();
+    let keys: Vec<SharedStr> = (0..3000).map(|number| format!("k{number}").into()).collect();
     let id = waiter("c1", TTL);
     let answers =
         futures_util::future::join_all(keys.iter().map(|key| redis.acquire(key, &id, Wait::No)));
@@ -216,9 +216,9 @@ async fn without_a_queue_an_acquire_behind_an_extension_shortens_nothing_either(
     let server = Server::start();
     let of_version_2 = ["~*", "+eval", "+evalsha", "+exists", "+hmset", "+hget", "+pexpire"];
     let redis = user(&server, &of_version_2);
-    let (key, asks) = (Text::from("k"), waiter("c1", TTL));
+    let (key, asks) = (SharedStr::from("k"), waiter("c1", TTL));
     assert_eq!(redis.acquire(&key, &asks, Wait::No).await, Ok(Acquired::Held(None)));
-    assert_eq!(redis.extend(&key, &asks.id, Lasts::Exactly(90_000.0)).await, Ok(Released::Yes));
+    assert_eq!(redis.extend(&key, &asks.id, Ttl::Exactly(90_000.0)).await, Ok(Released::Yes));
 
     assert_eq!(redis.acquire(&key, &asks, Wait::No).await, Ok(Acquired::Held(None)));
 
@@ -232,11 +232,11 @@ async fn a_user_who_may_only_look_can_look() {
     let redis = user(&server, &["~lock:*", "+hmget"]);
     server.ask::<u64>(&["HSET", "lock:a", "id", "c1", "owner", "ann"]);
 
-    let [alone, other] = ["lock:a", "lock:b"].map(Text::from);
+    let [alone, other] = ["lock:a", "lock:b"].map(SharedStr::from);
     let together = futures_util::future::join(redis.read(&alone), redis.read(&other)).await;
     let owner = Some("ann".into());
-    let (token, left, sharing) = (None, None, Sharing::Exclusive);
-    let holder = Holder { id: "c1".into(), owner, token, left, sharing };
+    let (token, left, sharing) = (None, None, LockMode::Exclusive);
+    let holder = Holder { id: "c1".into(), owner, token, ttl_left: left, mode: sharing };
 
     assert_eq!(together, (Ok(Some(holder.clone())), Ok(None)));
     assert_eq!(redis.read(&alone).await, Ok(Some(holder)));
@@ -268,25 +268,25 @@ async fn who_has_no_queue_gets_a_lock_that_others_queue_for() {
     let server = Server::start();
     let queues = Redis::new(server.settings()).unwrap();
     let polls = user(&server, &["~k", "+@all"]);
-    let key = Text::from("k");
+    let key = SharedStr::from("k");
     // A process in classic mode recognises a lock by the form of its id.
     let ids: Vec<_> = (0..5).map(|number| format!("c{number:024}")).collect();
     for id in &ids {
-        queues.acquire(&key, &waiter(id, TTL), Wait::Queues).await.unwrap();
+        queues.acquire(&key, &waiter(id, TTL), Wait::JoinQueue).await.unwrap();
     }
 
     let asks = waiter("polls", TTL);
-    assert_eq!(polls.acquire(&key, &asks, Wait::Polls(TTL)).await, Ok(Acquired::NoQueue));
+    assert_eq!(polls.acquire(&key, &asks, Wait::Poll(TTL)).await, Ok(Acquired::NoQueue));
     for id in &ids[..4] {
         queues.release(&key, &id.as_str().into()).await.unwrap();
     }
 
-    assert_eq!(polls.acquire(&key, &asks, Wait::Polls(TTL)).await, Ok(Acquired::Held(None)));
+    assert_eq!(polls.acquire(&key, &asks, Wait::Poll(TTL)).await, Ok(Acquired::Held(None)));
 }
 
 async fn ticket(store: &impl Backend, id: &str, wait: Wait) -> Option<Ticket> {
     match store.acquire(&"k".into(), &waiter(id, TTL), wait).await.unwrap() {
-        Acquired::Waits(_, ticket) => ticket,
+        Acquired::Waiting(_, ticket) => ticket,
         _ => None,
     }
 }
@@ -294,9 +294,10 @@ async fn ticket(store: &impl Backend, id: &str, wait: Wait) -> Option<Ticket> {
 async fn serves_by_ticket(store: &impl Backend) -> bool {
     assert!(takes(store, "k", "holder", TTL).await);
     let (first, second) =
-        (ticket(store, "a", Wait::Queues).await, ticket(store, "b", Wait::Queues).await);
-    let again = [ticket(store, "b", Wait::Queues).await, ticket(store, "a", Wait::Queues).await];
-    let third = ticket(store, "c", Wait::Queues).await;
+        (ticket(store, "a", Wait::JoinQueue).await, ticket(store, "b", Wait::JoinQueue).await);
+    let again =
+        [ticket(store, "b", Wait::JoinQueue).await, ticket(store, "a", Wait::JoinQueue).await];
+    let third = ticket(store, "c", Wait::JoinQueue).await;
     assert_eq!(ticket(store, "d", Wait::No).await, None, "it does not wait");
     first.is_some() && first < second && second < third && again == [second, first]
 }

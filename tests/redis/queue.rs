@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::server::Server;
 use crate::support::{takes, waiter};
 use dist_lock::backend::{
-    Acquired, Beat, Handed, Held, Redis, Released, Sharing, Text, View, Wait, Waiter,
+    Acquired, Handoff, Heartbeat, Held, LockMode, Redis, Released, SharedStr, View, Wait, Waiter,
 };
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
@@ -34,11 +34,11 @@ async fn who_listens_to_a_replica_is_not_told_of_a_grant_that_is_gone_back() {
     let mut connection = replica.connection();
     let mut messages = connection.as_pubsub();
     messages.subscribe(&channel).unwrap();
-    let key = Text::from("k");
+    let key = SharedStr::from("k");
 
     assert!(takes(&holder, &key, "a", TTL).await);
-    let waits = waiting.acquire(&key, &waiter("b", TTL), Wait::Queues).await;
-    assert!(matches!(waits, Ok(Acquired::Waits(..))), "{waits:?}");
+    let waits = waiting.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await;
+    assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
     assert_eq!(holder.release(&key, &"a".into()).await, Ok(Released::Yes));
 
     assert_eq!(waiting.read(&key).await, Ok(None), "it was taken back");
@@ -56,25 +56,25 @@ async fn a_full_server_lets_go_of_a_lock_for_which_the_same_process_asks_again()
     for somebody_waits in [false, true] {
         let server = Server::start();
         let [ours, other] = [&server, &server].map(|server| Redis::new(server.settings()).unwrap());
-        let key = Text::from("k");
+        let key = SharedStr::from("k");
         assert!(takes(&ours, &key, "a", TTL).await);
         if somebody_waits {
-            let waits = other.acquire(&key, &waiter("b", TTL), Wait::Queues).await;
-            assert!(matches!(waits, Ok(Acquired::Waits(..))), "{waits:?}");
+            let waits = other.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await;
+            assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
         }
         server.ask::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
 
-        let (id, next) = (Text::from("a"), waiter("c", TTL));
+        let (id, next) = (SharedStr::from("a"), waiter("c", TTL));
         let (released, _) =
-            join(ours.release(&key, &id), ours.acquire(&key, &next, Wait::Queues)).await;
+            join(ours.release(&key, &id), ours.acquire(&key, &next, Wait::JoinQueue)).await;
 
         assert_eq!(released, Ok(Released::Yes));
         for key in server.ask::<Vec<String>>(&["KEYS", "*"]) {
             assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{key} would stay for ever");
         }
         server.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
-        let first = other.beat(&key, &waiter("b", TTL), TTL).await.unwrap();
-        assert_eq!(matches!(first, Beat::Known(_)), somebody_waits, "{first:?}");
+        let first = other.heartbeat(&key, &waiter("b", TTL), TTL).await.unwrap();
+        assert_eq!(matches!(first, Heartbeat::Known(_)), somebody_waits, "{first:?}");
     }
 }
 
@@ -90,18 +90,18 @@ fn is_alive(server: &Server, process: &str) -> Option<bool> {
 async fn a_beat_for_a_waiter_that_has_just_left_says_that_its_process_is_alive() {
     let server = Server::start();
     let [ours, other] = [&server, &server].map(|server| Redis::new(server.settings()).unwrap());
-    let (key, [first, next]) = (Text::from("k"), ["b", "c"].map(|id| waiter(id, TTL)));
+    let (key, [first, next]) = (SharedStr::from("k"), ["b", "c"].map(|id| waiter(id, TTL)));
     assert!(takes(&other, &key, "a", TTL).await);
     for waiter in [&first, &next] {
-        let waits = ours.acquire(&key, waiter, Wait::Queues).await;
-        assert!(matches!(waits, Ok(Acquired::Waits(..))), "{waits:?}");
+        let waits = ours.acquire(&key, waiter, Wait::JoinQueue).await;
+        assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
     }
-    ours.abandon(&key, &first).await.unwrap();
+    ours.cancel(&key, &first).await.unwrap();
     server.ask::<()>(&["ZADD", "dist-lock:queue:{k}", "-1", ours.process()]);
 
-    let beat = ours.beat(&key, &first, TTL).await;
+    let beat = ours.heartbeat(&key, &first, TTL).await;
 
-    assert!(matches!(beat, Ok(Beat::Lost(_))), "{beat:?}");
+    assert!(matches!(beat, Ok(Heartbeat::Lost(_))), "{beat:?}");
     assert_eq!(is_alive(&server, ours.process()), Some(true), "the next would be passed over");
 }
 
@@ -113,7 +113,7 @@ async fn a_process_counts_as_alive_for_as_long_as_two_of_its_callers_take_turns(
     let store = Redis::new(server.settings()).unwrap();
     let process = store.process().to_owned();
     let locker = Locker::new(store, TTL);
-    let key = Text::from("k");
+    let key = SharedStr::from("k");
     let take = || async {
         let schedule = Schedule::new(Duration::from_millis(50), None, None);
         let asked = locker.acquire(Acquire::new(key.clone(), "".into(), TTL, schedule));
@@ -155,14 +155,14 @@ fn set_back(server: &Server, notes: &[&str]) {
 }
 
 async fn joins(process: &Redis, waiter: &Waiter) {
-    let asked = process.acquire(&"k".into(), waiter, Wait::Queues).await;
-    assert!(matches!(asked, Ok(Acquired::Waits(_, Some(_)))), "{asked:?}");
+    let asked = process.acquire(&"k".into(), waiter, Wait::JoinQueue).await;
+    assert!(matches!(asked, Ok(Acquired::Waiting(_, Some(_)))), "{asked:?}");
 }
 
 /// Whether the lock is the waiter's by the next beat of its process.
 async fn has_it_by_the_next_beat(process: &Redis, waiter: &Waiter) -> bool {
-    let beat = process.beat(&"k".into(), waiter, Duration::from_millis(50)).await;
-    matches!(beat, Ok(Beat::Known(View { held: Held::Ours(Handed { id, .. }), .. })) if id == waiter.id)
+    let beat = process.heartbeat(&"k".into(), waiter, Duration::from_millis(50)).await;
+    matches!(beat, Ok(Heartbeat::Known(View { held: Held::Ours(Handoff { id, .. }), .. })) if id == waiter.id)
 }
 
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn who_came_first_stays_first_though_the_clock_was_set_back() {
     joins(&process, &second).await;
 
     let released = process.release(&"k".into(), &"holder".into()).await.unwrap();
-    assert!(matches!(&released, Released::HandedOn(to) if to[0].id == first.id), "{released:?}");
+    assert!(matches!(&released, Released::HandedOff(to) if to[0].id == first.id), "{released:?}");
 }
 
 #[tokio::test]
@@ -203,7 +203,7 @@ async fn a_barge_window_does_not_last_longer_because_the_clock_was_set_back() {
 async fn the_dead_do_not_stay_in_the_way_because_the_clock_was_set_back() {
     let server = Server::start();
     let [dead, living] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
-    let shares = |id| Waiter { sharing: Sharing::Shared, ..waiter(id, TTL) };
+    let shares = |id| Waiter { mode: LockMode::Shared, ..waiter(id, TTL) };
     let (reader, waits) = (shares("reader"), shares("waits"));
     living.acquire(&"k".into(), &reader, Wait::No).await.unwrap();
     joins(&dead, &waiter("writer", TTL)).await;
@@ -228,7 +228,7 @@ async fn a_release_hands_the_lock_on_past_hundreds_of_a_process_that_is_dead() {
 
     let released = living.release(&"k".into(), &"holder".into()).await.unwrap();
 
-    assert!(matches!(&released, Released::HandedOn(to) if &*to[0].id == "waits"), "{released:?}");
+    assert!(matches!(&released, Released::HandedOff(to) if &*to[0].id == "waits"), "{released:?}");
     assert_eq!(server.ask::<u64>(&["ZCOUNT", queue, "0", "+inf"]), 0);
 }
 
@@ -241,7 +241,7 @@ async fn who_leaves_the_queue_for_a_key_of_another_type_has_left() {
     joins(&process, &waits).await;
 
     for _ in 0..2 {
-        assert_eq!(process.abandon(&"k".into(), &waits).await, Ok(Released::No));
+        assert_eq!(process.cancel(&"k".into(), &waits).await, Ok(Released::No));
     }
     assert!(!server.ask::<bool>(&["EXISTS", "dist-lock:queue:{k}"]));
 }
@@ -251,17 +251,17 @@ async fn who_leaves_the_queue_for_a_key_of_another_type_has_left() {
 async fn who_polls_with_a_place_in_the_queue_is_not_handed_the_lock_that_it_releases() {
     let server = Server::start();
     let [holder, polls] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
-    let (key, asks) = (Text::from("k"), waiter("b", TTL));
+    let (key, asks) = (SharedStr::from("k"), waiter("b", TTL));
     assert!(takes(&holder, &key, "a", TTL).await);
-    let waits = polls.acquire(&key, &asks, Wait::Queues).await;
-    assert!(matches!(waits, Ok(Acquired::Waits(_, Some(_)))), "{waits:?}");
+    let waits = polls.acquire(&key, &asks, Wait::JoinQueue).await;
+    assert!(matches!(waits, Ok(Acquired::Waiting(_, Some(_)))), "{waits:?}");
     // As in a barge window, which is for those who poll.
     let (seconds, microseconds): (f64, f64) = server.ask(&["TIME"]);
     let until = (-1000.0 * (seconds + 1.0) - microseconds / 1000.0).to_string();
     server.ask::<u64>(&["ZADD", "dist-lock:queue:{k}", &until, "window"]);
     server.ask::<u64>(&["DEL", "k"]);
 
-    let taken = polls.acquire(&key, &asks, Wait::Polls(TTL)).await;
+    let taken = polls.acquire(&key, &asks, Wait::Poll(TTL)).await;
 
     assert!(matches!(taken, Ok(Acquired::Held(Some(_)))), "{taken:?}");
     assert_eq!(polls.release(&key, &asks.id).await, Ok(Released::Yes));

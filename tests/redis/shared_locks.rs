@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::server::Server;
 use crate::support::{survey, waiter};
-use dist_lock::backend::{AcquiredAll, Lasts, Redis, Sharing, Text, Wait, Waiter};
+use dist_lock::backend::{AcquiredAll, LockMode, Redis, SharedStr, Ttl, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
 use futures_util::future::join_all;
@@ -21,9 +21,9 @@ fn locker(server: &Server) -> Arc<Locker<Redis>> {
     Arc::new(Locker::new(Redis::new(server.settings()).unwrap(), PATIENCE))
 }
 
-fn asks(sharing: Sharing) -> Acquire {
+fn asks(sharing: LockMode) -> Acquire {
     let schedule = Schedule::new(DELAY, None, None);
-    Acquire { sharing, ..Acquire::new(KEY.into(), "".into(), TTL, schedule) }
+    Acquire { mode: sharing, ..Acquire::new(KEY.into(), "".into(), TTL, schedule) }
 }
 
 /// Returns when so many are in the queue.
@@ -37,11 +37,11 @@ async fn queued(server: &Server, count: usize) {
 async fn hundreds_of_readers_in_two_processes_read_once_a_writer_is_done() {
     let server = Server::start();
     let processes = [locker(&server), locker(&server)];
-    let writer = processes[0].acquire(asks(Sharing::Exclusive)).await.unwrap().unwrap();
+    let writer = processes[0].acquire(asks(LockMode::Exclusive)).await.unwrap().unwrap();
     let readers: Vec<_> = (0..READERS)
         .map(|number| {
             let locker = processes[number % 2].clone();
-            tokio::spawn(async move { locker.acquire(asks(Sharing::Shared)).await })
+            tokio::spawn(async move { locker.acquire(asks(LockMode::Shared)).await })
         })
         .collect();
     queued(&server, READERS).await;
@@ -62,15 +62,15 @@ async fn hundreds_of_readers_in_two_processes_read_once_a_writer_is_done() {
 async fn a_lock_whose_last_share_is_over_is_free_for_those_who_take_several() {
     let server = Server::start();
     let store = Redis::new(server.settings()).unwrap();
-    let (key, reader): (Text, Text) = (KEY.into(), "reader".into());
-    let sharing = Sharing::Shared;
-    let asked = Waiter { sharing, ..waiter(&reader, TTL) };
+    let (key, reader): (SharedStr, SharedStr) = (KEY.into(), "reader".into());
+    let sharing = LockMode::Shared;
+    let asked = Waiter { mode: sharing, ..waiter(&reader, TTL) };
     store.acquire(&key, &asked, Wait::No).await.unwrap();
     let wanted = [(key.clone(), waiter("all", TTL)), ("lock:other".into(), waiter("all", TTL))];
-    assert_eq!(store.acquire_all(&wanted).await.unwrap(), AcquiredAll::Taken(0));
+    assert_eq!(store.acquire_all(&wanted).await.unwrap(), AcquiredAll::Busy(0));
 
     // The key would live on for its first ttl.
-    store.extend(&key, &reader, Lasts::Exactly(20.0)).await.unwrap();
+    store.extend(&key, &reader, Ttl::Exactly(20.0)).await.unwrap();
     sleep(Duration::from_millis(30)).await;
 
     assert!(matches!(store.acquire_all(&wanted).await.unwrap(), AcquiredAll::Held(_)));

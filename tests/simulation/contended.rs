@@ -18,7 +18,7 @@ use crate::support::chance::Chance;
 use crate::support::network::{Network, Process, Thread, Weather};
 use crate::support::witness::{Report, Witness};
 use dist_lock::Locker;
-use dist_lock::backend::{Sharing, Text};
+use dist_lock::backend::{LockMode, SharedStr};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -30,8 +30,8 @@ const LONGEST_TTL: Duration = Duration::from_secs(10);
 const KEYS: [&str; 3] = ["lock:a", "lock:b", "lock:c"];
 
 /// How each key is shared, if it is.
-const SHARING: [Sharing; 3] =
-    [Sharing::Shared, Sharing::Permits(NonZeroU32::new(2).unwrap()), Sharing::Exclusive];
+const SHARING: [LockMode; 3] =
+    [LockMode::Shared, LockMode::Permits(NonZeroU32::new(2).unwrap()), LockMode::Exclusive];
 
 /// What `npm run test:checker` tries, and what that must come to at the least.
 const FIXED_SEEDS: u64 = 24;
@@ -203,8 +203,8 @@ impl Run {
             if Instant::now() >= self.until {
                 return;
             }
-            let key = Text::from(chance.one_of(&KEYS));
-            let id = Text::from(format!("old{number}.{round}"));
+            let key = SharedStr::from(chance.one_of(&KEYS));
+            let id = SharedStr::from(format!("old{number}.{round}"));
             self.witness.meets_version_2(&key);
             let gives_up = Instant::now() + Duration::from_secs(10);
             while Instant::now() < gives_up {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::support::chance::Chance;
 use crate::support::network::{Network, Process, Unaudited, Weather};
 use dist_lock::backend::memory::Memory;
-use dist_lock::backend::{Quorum, Text};
+use dist_lock::backend::{Quorum, SharedStr};
 use dist_lock::lease::table::Renewal;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
@@ -29,7 +29,7 @@ type Locks = Arc<Locker<Quorum<Process>>>;
 /// What each process believes to hold.
 #[derive(Default)]
 struct Beliefs {
-    held: Mutex<Vec<(Locks, Text)>>,
+    held: Mutex<Vec<(Locks, SharedStr)>>,
     grants: AtomicUsize,
     failures: AtomicUsize,
 }
@@ -38,7 +38,7 @@ impl Beliefs {
     /// How many believe that they hold the lock now.
     fn count(&self) -> usize {
         let held = self.held.lock().unwrap();
-        held.iter().filter(|(locks, id)| !locks.holds().remaining(id).is_zero()).count()
+        held.iter().filter(|(locks, id)| !locks.leases().remaining(id).is_zero()).count()
     }
 
     fn check(&self, when: &str) {
@@ -46,12 +46,12 @@ impl Beliefs {
         assert!(count <= 1, "{count} processes believe that they hold the lock, {when}");
     }
 
-    fn begin(&self, locks: &Locks, id: &Text) {
+    fn begin(&self, locks: &Locks, id: &SharedStr) {
         self.held.lock().unwrap().push((locks.clone(), id.clone()));
         self.grants.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn end(&self, id: &Text) {
+    fn end(&self, id: &SharedStr) {
         self.held.lock().unwrap().retain(|(_, held)| held != id);
     }
 }
@@ -75,7 +75,7 @@ async fn work(locks: Locks, beliefs: Arc<Beliefs>, mut chance: Chance, until: In
         let holder = Arc::new(());
         let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
         let renewal = chance.per_mille(300).then_some(renewal);
-        let (key, owner): (Text, Text) = ("k".into(), "".into());
+        let (key, owner): (SharedStr, SharedStr) = ("k".into(), "".into());
         let request = Acquire { renewal, ..Acquire::new(key.clone(), owner, ttl, schedule) };
 
         // One that asks once is bounded by patience.

@@ -7,7 +7,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dist_lock::backend::Text;
+use dist_lock::backend::SharedStr;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Lock, Locker};
 use futures_util::FutureExt;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::contended::seeds;
 use crate::support::chance::Chance;
-use crate::support::network::{Audit, Fact, Network, Step, TICK, Thread, Weather};
+use crate::support::network::{Audit, Fact, Network, Operation, TICK, Thread, Weather};
 
 const TTL: Duration = Duration::from_secs(5);
 /// It may be too short for an answer.
@@ -28,12 +28,12 @@ const FIXED_SEEDS: u64 = 3;
 
 /// What the store has done, for whoever looks for a fault.
 #[derive(Default)]
-struct Log(Mutex<Vec<(Text, String)>>);
+struct Log(Mutex<Vec<(SharedStr, String)>>);
 
 impl Audit for Log {
-    fn before(&self, _: &Text) {}
+    fn before(&self, _: &SharedStr) {}
 
-    fn step(&self, step: &Step, fact: &Fact) {
+    fn step(&self, step: &Operation, fact: &Fact) {
         let words = format!("{:?} {} {}: {fact:?}", Instant::now(), step.name, step.id);
         self.0.lock().unwrap().push((step.key.clone(), words));
     }
@@ -48,9 +48,9 @@ impl Audit for Log {
 
 impl Log {
     /// The last that was done to these locks.
-    fn last(&self, keys: &[Text]) -> String {
+    fn last(&self, keys: &[SharedStr]) -> String {
         let log = self.0.lock().unwrap();
-        let about = |(key, _): &&(Text, String)| key.is_empty() || keys.contains(key);
+        let about = |(key, _): &&(SharedStr, String)| key.is_empty() || keys.contains(key);
         let last: Vec<&str> =
             log.iter().rev().filter(about).take(20).map(|(_, words)| &**words).collect();
         last.into_iter().rev().collect::<Vec<_>>().join("\n")
@@ -60,7 +60,7 @@ impl Log {
 /// What one program does with its locks, which nobody else wants.
 struct Program {
     thread: Arc<Thread>,
-    keys: [Text; 2],
+    keys: [SharedStr; 2],
     chance: Chance,
     is_fair: bool,
     /// Nothing of it is under way.
@@ -70,12 +70,15 @@ struct Program {
 }
 
 impl Program {
-    fn request(&mut self, key: &Text) -> Acquire {
+    fn request(&mut self, key: &SharedStr) -> Acquire {
         let short = self.chance.up_to(SHORT);
         let limit = self.chance.one_of(&[Some(Duration::ZERO), Some(short), Some(4 * TTL), None]);
         let schedule = Schedule::new(Duration::from_millis(50), None, limit);
         let lines_up = self.chance.per_mille(100);
-        Acquire { lines_up, ..Acquire::new(key.clone(), "".into(), TTL, schedule) }
+        Acquire {
+            waits_for_subscription: lines_up,
+            ..Acquire::new(key.clone(), "".into(), TTL, schedule)
+        }
     }
 
     fn soon(&mut self) -> Duration {
@@ -100,7 +103,7 @@ impl Program {
         let locker = &thread.locker;
         let call = thread.call_for(after, async {
             let answer = match kind {
-                0 => locker.acquire_in_turn(vec![one, other], request).await,
+                0 => locker.acquire_sequentially(vec![one, other], request).await,
                 1 => locker.acquire_all(vec![one, other], request).await,
                 _ => locker.acquire(request).await.map(|lock| lock.map(|lock| vec![lock])),
             };
@@ -177,7 +180,7 @@ async fn contends(thread: Arc<Thread>, mut chance: Chance, until: Instant) {
     thread.has_time().await;
     while Instant::now() < until {
         let schedule = Schedule::new(Duration::from_millis(50), None, Some(Duration::from_secs(1)));
-        let key = Text::from("lock:contended");
+        let key = SharedStr::from("lock:contended");
         let request = Acquire::new(key.clone(), "".into(), TTL, schedule);
         let call = thread.call(thread.locker.acquire(request));
         if let Ok(Some(lock)) = call.await {
@@ -224,9 +227,9 @@ async fn simulate(mut chance: Chance) -> Result<usize, String> {
     let threads = vec![first.clone(), first.another(Instant::now() + chance.up_to(LASTS))];
     let until = Instant::now() + LASTS;
     let (mut programs, mut others) = (JoinSet::new(), JoinSet::new());
-    let mut all = vec![Text::from("lock:contended")];
+    let mut all = vec![SharedStr::from("lock:contended")];
     for number in 0..PROGRAMS * THREADS {
-        let keys = ["a", "b"].map(|name| Text::from(format!("lock:{number}{name}")));
+        let keys = ["a", "b"].map(|name| SharedStr::from(format!("lock:{number}{name}")));
         let thread = threads[number % THREADS].clone();
         all.extend(keys.clone());
         let chance = chance.fork();

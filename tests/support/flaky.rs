@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
 use dist_lock::backend::{
-    Acquired, AcquiredAll, Beat, Lasts, Listing, Messages, Mode, Released, Text, Wait, Waiter,
+    Acquired, AcquiredAll, Heartbeat, Listing, Messages, Mode, Released, SharedStr, Ttl, Wait,
+    Waiter,
 };
-use dist_lock::clock::Moment;
+use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Holder, Result};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -65,10 +66,10 @@ pub struct Flaky {
     steps: Arc<Mutex<Vec<String>>>,
     messages: Arc<Mutex<Mail>>,
     work: Arc<Mutex<Work>>,
-    settles_until: Arc<Mutex<Option<Moment>>>,
+    settles_until: Arc<Mutex<Option<BootInstant>>>,
     moved: Arc<Notify>,
     memory: Arc<Memory>,
-    cut_off: Arc<Mutex<Option<Text>>>,
+    cut_off: Arc<Mutex<Option<SharedStr>>>,
 }
 
 /// How busy the server is.
@@ -126,11 +127,11 @@ impl Flaky {
     }
 
     /// No beat or read gets through any more for keys that end like this, as in a Cluster in which their node is down.
-    pub fn cut_off(&self, key: Text) {
+    pub fn cut_off(&self, key: SharedStr) {
         *self.cut_off.lock().unwrap() = Some(key);
     }
 
-    fn reaches(&self, key: &Text, name: &str, id: &str) -> Result<()> {
+    fn reaches(&self, key: &SharedStr, name: &str, id: &str) -> Result<()> {
         if self.cut_off.lock().unwrap().as_ref().is_some_and(|end| key.ends_with(&**end)) {
             self.steps.lock().unwrap().push(format!("{name} {id}"));
             return Err(Error::Unreachable(Cause::new("refused")));
@@ -140,7 +141,7 @@ impl Flaky {
 
     /// Another server has taken over, and settles for so long.
     pub fn settle(&self, time: Duration) {
-        *self.settles_until.lock().unwrap() = Some(Moment::now() + time);
+        *self.settles_until.lock().unwrap() = Some(BootInstant::now() + time);
     }
 
     /// Nothing comes or goes any more, as if the process or its machine were gone.
@@ -278,7 +279,7 @@ fn refusal(code: &str) -> Error {
 }
 
 impl Backend for Flaky {
-    async fn acquire(&self, key: &Text, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
+    async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
         let wait = if self.has_queue() { wait } else { Wait::No };
         if let Some(delay) = self.is_late("acquire") {
             let (client, key, waiter) = (self.client.clone(), key.clone(), waiter.clone());
@@ -286,16 +287,16 @@ impl Backend for Flaky {
             return Err(later(delay, step));
         }
         match self.meet("acquire", &waiter.id, self.client.acquire(key, waiter, wait)).await? {
-            Acquired::Taken if !self.has_queue() => Ok(Acquired::NoQueue),
+            Acquired::Busy if !self.has_queue() => Ok(Acquired::NoQueue),
             acquired => Ok(acquired),
         }
     }
 
-    async fn release(&self, key: &Text, id: &Text) -> Result<Released> {
+    async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
         self.meet("release", id, self.client.release(key, id)).await
     }
 
-    async fn extend(&self, key: &Text, id: &Text, lasts: Lasts) -> Result<Released> {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
         if let Some(delay) = self.is_late("extend") {
             let (client, key, id) = (self.client.clone(), key.clone(), id.clone());
             let step = async move { client.extend(&key, &id, lasts).await };
@@ -304,22 +305,27 @@ impl Backend for Flaky {
         self.meet("extend", id, self.client.extend(key, id, lasts)).await
     }
 
-    async fn abandon(&self, key: &Text, waiter: &Waiter) -> Result<Released> {
+    async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
         let name = if self.has_queue() { "abandon" } else { "release" };
-        self.meet(name, &waiter.id, self.client.abandon(key, waiter)).await
+        self.meet(name, &waiter.id, self.client.cancel(key, waiter)).await
     }
 
-    async fn beat(&self, key: &Text, first: &Waiter, delay: Duration) -> Result<Beat> {
+    async fn heartbeat(
+        &self,
+        key: &SharedStr,
+        first: &Waiter,
+        delay: Duration,
+    ) -> Result<Heartbeat> {
         self.reaches(key, "beat", &first.id)?;
-        self.meet("beat", &first.id, self.client.beat(key, first, delay)).await
+        self.meet("beat", &first.id, self.client.heartbeat(key, first, delay)).await
     }
 
-    async fn read(&self, key: &Text) -> Result<Option<Holder>> {
+    async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
         self.reaches(key, "read", "")?;
         self.meet("read", "", self.client.read(key)).await
     }
 
-    async fn steal(&self, key: &Text, waiter: &Waiter) -> Result<Acquired> {
+    async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
         if let Some(delay) = self.is_late("steal") {
             let (client, key, waiter) = (self.client.clone(), key.clone(), waiter.clone());
             return Err(later(delay, async move { client.steal(&key, &waiter).await }));
@@ -327,24 +333,24 @@ impl Backend for Flaky {
         self.meet("steal", &waiter.id, self.client.steal(key, waiter)).await
     }
 
-    async fn acquire_all(&self, wanted: &[(Text, Waiter)]) -> Result<AcquiredAll> {
+    async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
         let ids: Vec<&str> = wanted.iter().map(|(_, waiter)| &*waiter.id).collect();
         self.meet("all", &ids.join(" "), self.client.acquire_all(wanted)).await
     }
 
-    async fn force(&self, key: &Text) -> Result<Released> {
-        self.meet("force", "", self.client.force(key)).await
+    async fn force_release(&self, key: &SharedStr) -> Result<Released> {
+        self.meet("force", "", self.client.force_release(key)).await
     }
 
-    async fn names(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         self.meet("names", "", self.client.names(prefix)).await
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Listing>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         self.client.list(keys).await
     }
 
-    fn process(&self) -> &Text {
+    fn process(&self) -> &SharedStr {
         self.client.process()
     }
 
@@ -352,16 +358,16 @@ impl Backend for Flaky {
         self.open_mail().await
     }
 
-    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
         Ok(Mode::Queue)
     }
 
-    async fn moved(&self) {
+    async fn failed_over(&self) {
         self.moved.notified().await;
     }
 
-    fn settles_until(&self) -> Option<Moment> {
-        self.settles_until.lock().unwrap().filter(|until| !until.is_over())
+    fn grace_period_end(&self) -> Option<BootInstant> {
+        self.settles_until.lock().unwrap().filter(|until| !until.has_passed())
     }
 
     fn is_connected(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dist_lock::backend::Text;
+use dist_lock::backend::SharedStr;
 use dist_lock::lease::table::{End, Renewal, State};
 use dist_lock::{Acquire, Backend, Result};
 use tokio::time::{Instant, sleep};
@@ -19,7 +19,7 @@ impl Process {
         Some(Renewal { max_hold, holder: Arc::downgrade(&self.holder), is_scoped: false })
     }
 
-    pub async fn take(&self, ttl: Duration, renewal: Option<Renewal>) -> Text {
+    pub async fn take(&self, ttl: Duration, renewal: Option<Renewal>) -> SharedStr {
         let request = Acquire { renewal, ..request(ttl, None) };
         self.locker.acquire(request).await.unwrap().expect("it waits for ever").id
     }
@@ -32,20 +32,20 @@ impl Process {
         }
     }
 
-    pub async fn extend(&self, id: &Text, ttl: Duration) -> Result<bool> {
+    pub async fn extend(&self, id: &SharedStr, ttl: Duration) -> Result<bool> {
         self.locker.extend(&KEY.into(), id, ttl.as_millis() as f64).await
     }
 
-    pub fn believes(&self, id: &Text) -> bool {
+    pub fn believes(&self, id: &SharedStr) -> bool {
         matches!(self.state(id), State::Held | State::Suspect)
     }
 
-    pub fn remaining(&self, id: &Text) -> Duration {
-        self.locker.holds().remaining(id)
+    pub fn remaining(&self, id: &SharedStr) -> Duration {
+        self.locker.leases().remaining(id)
     }
 
     /// What is told of the end of a lock, and when.
-    pub fn watch(&self, id: &Text) -> Arc<Mutex<Vec<(End, Instant)>>> {
+    pub fn watch(&self, id: &SharedStr) -> Arc<Mutex<Vec<(End, Instant)>>> {
         let told = Arc::<Mutex<Vec<_>>>::default();
         let tell = told.clone();
         let on_end = move |end| tell.lock().unwrap().push((end, Instant::now()));
@@ -54,7 +54,7 @@ impl Process {
     }
 
     /// Whether the store says that it holds the lock.
-    pub async fn has(&self, id: &Text) -> bool {
+    pub async fn has(&self, id: &SharedStr) -> bool {
         let observer = self.store.memory().clone().client();
         let holder = observer.read(&KEY.into()).await.unwrap();
         holder.is_some_and(|holder| *holder.id == **id)
@@ -62,7 +62,7 @@ impl Process {
 }
 
 /// Two processes, the first of which has handed its lock on to the second: a message told that one so.
-pub async fn handed_on() -> (Process, Process, Text) {
+pub async fn handed_on() -> (Process, Process, SharedStr) {
     let [first, second] = processes();
     let held = first.take(TTL, None).await;
     let waiter = second.waits();

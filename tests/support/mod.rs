@@ -22,7 +22,7 @@ use dist_lock::{Backend, Locker};
 
 /// Somebody who asks for a lock.
 pub fn waiter(id: &str, ttl: Duration) -> Waiter {
-    Waiter::only(id.into(), ttl)
+    Waiter::with_id(id.into(), ttl)
 }
 
 /// Asks for a lock without waiting. Says whether it was granted.
@@ -34,6 +34,6 @@ pub async fn takes(store: &impl Backend, key: &str, id: &str, ttl: Duration) -> 
 /// Who holds and who waits for all keys that begin with `prefix`.
 pub async fn survey<B: Backend>(locker: &Locker<B>, prefix: &str) -> Vec<Listing> {
     let mut all = Vec::new();
-    locker.survey(prefix, |some| all.extend(some)).await.unwrap();
+    locker.query(prefix, |some| all.extend(some)).await.unwrap();
     all
 }

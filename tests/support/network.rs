@@ -16,12 +16,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use dist_lock::backend::memory::Memory;
-use dist_lock::backend::{Handed, Message};
+use dist_lock::backend::{Handoff, Message};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use super::chance::Chance;
-pub use audit::{Audit, Fact, Step, Unaudited};
+pub use audit::{Audit, Fact, Operation, Unaudited};
 use commands::Scripts;
 pub use process::Process;
 pub use thread::Thread;
@@ -149,11 +149,11 @@ impl Network {
         let processes = lock(&self.processes).clone();
         for process in processes {
             while let Some(message) = process.told() {
-                if let Message::Granted(_, Handed { id, token }) = &message {
+                if let Message::Granted(_, Handoff { id, token }) = &message {
                     fact.tokens.push((id.clone(), *token));
                 }
-                let is_hidden =
-                    self.lie == Some(Lie::ThievesAreSilent) && matches!(message, Message::Lost(_));
+                let is_hidden = self.lie == Some(Lie::ThievesAreSilent)
+                    && matches!(message, Message::Revoked(_));
                 if !is_hidden {
                     process.carry(message);
                 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dist_lock::backend::{Memory, Mode, Text};
+use dist_lock::backend::{Memory, Mode, SharedStr};
 use dist_lock::lease::table::State;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Lock, Locker, Result};
@@ -52,7 +52,7 @@ impl Process {
     /// Closes its connection, and opens it again.
     pub fn reopened(self) -> Self {
         let Process { store, locker, holder } = self;
-        let holds = locker.holds().clone();
+        let holds = locker.leases().clone();
         let callers = locker.callers().clone();
         drop(locker);
         let locker = Arc::new(Locker::with(store.clone(), PATIENCE, holds, callers));
@@ -80,15 +80,15 @@ impl Process {
         waiting
     }
 
-    pub async fn holds(&self, ttl: Duration) -> Text {
+    pub async fn holds(&self, ttl: Duration) -> SharedStr {
         id_of(self.asks(ttl, None)).await
     }
 
-    pub async fn release(&self, id: &Text) -> bool {
+    pub async fn release(&self, id: &SharedStr) -> bool {
         self.try_release(id).await.unwrap()
     }
 
-    pub async fn try_release(&self, id: &Text) -> Result<bool> {
+    pub async fn try_release(&self, id: &SharedStr) -> Result<bool> {
         self.locker.release(&KEY.into(), id).await
     }
 
@@ -97,8 +97,8 @@ impl Process {
         assert!(matches!(self.locker.mode().await, Ok(Mode::Queue)));
     }
 
-    pub fn state(&self, id: &Text) -> State {
-        self.locker.holds().state(id)
+    pub fn state(&self, id: &SharedStr) -> State {
+        self.locker.leases().state(id)
     }
 }
 
@@ -113,7 +113,7 @@ pub fn processes<const COUNT: usize>() -> [Process; COUNT] {
     std::array::from_fn(|_| Process::on(&memory))
 }
 
-pub async fn id_of(waiting: Waiting) -> Text {
+pub async fn id_of(waiting: Waiting) -> SharedStr {
     waiting.await.unwrap().unwrap().expect("the lock").id
 }
 

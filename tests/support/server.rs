@@ -72,7 +72,7 @@ impl Server {
             tls: None,
             connect_timeout: Duration::from_secs(10),
             command_timeout: Duration::from_secs(5),
-            settle_time: Duration::ZERO,
+            grace_period: Duration::ZERO,
             replication: None,
         }
     }

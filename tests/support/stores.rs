@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dist_lock::backend::memory::Memory;
-use dist_lock::backend::{Quorum, Text};
+use dist_lock::backend::{Quorum, SharedStr};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
 use tokio::time::sleep;
@@ -51,7 +51,7 @@ impl Stores {
     }
 }
 
-pub fn key() -> Text {
+pub fn key() -> SharedStr {
     "k".into()
 }
 
@@ -64,7 +64,7 @@ pub fn once() -> Acquire {
     request(Some(0), None)
 }
 
-pub async fn hold(process: &Process) -> Text {
+pub async fn hold(process: &Process) -> SharedStr {
     process.acquire(once()).await.unwrap().expect("it is free").id
 }
 

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
-use dist_lock::backend::{Holder, Sharing, Text, Token};
+use dist_lock::backend::{Holder, LockMode, SharedStr, Token};
 use dist_lock::lease::table::End;
 use dist_lock::{Backend, Lock, Locker};
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use super::network::{Audit, Fact, Process, Step, Weather};
+use super::network::{Audit, Fact, Operation, Process, Weather};
 
 /// The longest time between two beats.
 const BEAT: Duration = Duration::from_secs(1);
@@ -64,24 +64,24 @@ struct Seen {
     /// Until when each process was disturbed last.
     disturbed: HashMap<usize, Instant>,
     calls: Vec<Call>,
-    by_owner: HashMap<Text, usize>,
-    handles: HashMap<Text, Handle>,
-    keys: HashMap<Text, Key>,
+    by_owner: HashMap<SharedStr, usize>,
+    handles: HashMap<SharedStr, Handle>,
+    keys: HashMap<SharedStr, Key>,
     /// Tokens by id, in each of which a lock was granted once.
-    tokens: HashMap<Text, Token>,
+    tokens: HashMap<SharedStr, Token>,
     /// When locks were taken away from their holders.
-    stolen: HashMap<Text, Instant>,
+    stolen: HashMap<SharedStr, Instant>,
     /// The calls of those that waited for their lock.
-    granted: HashMap<Text, usize>,
+    granted: HashMap<SharedStr, usize>,
 }
 
 /// What is known of one key.
 #[derive(Default)]
 struct Key {
-    holders: Vec<Text>,
+    holders: Vec<SharedStr>,
     last_token: Token,
     /// Who is in the queue, in order, with the call it belongs to.
-    queue: Vec<(Text, usize, Instant)>,
+    queue: Vec<(SharedStr, usize, Instant)>,
     /// Since when nobody holds it though somebody waits, or not as many as could.
     idle: Option<Instant>,
     /// Version-2 processes were here.
@@ -92,9 +92,9 @@ struct Key {
 #[derive(Debug, Clone)]
 struct Call {
     process: usize,
-    owner: Text,
+    owner: SharedStr,
     ttl: Duration,
-    sharing: Sharing,
+    sharing: LockMode,
     began: Instant,
     ended: Option<Instant>,
     got: bool,
@@ -106,7 +106,7 @@ struct Call {
 /// A lock somebody was given.
 struct Handle {
     process: usize,
-    key: Text,
+    key: SharedStr,
     /// It may be gone at the store, and whoever made it so knows.
     let_go: bool,
     /// Its holder extended it, which may bring it back.
@@ -150,7 +150,13 @@ impl Witness {
     }
 
     /// A call began. Its number.
-    pub fn calls(&self, process: usize, owner: &Text, ttl: Duration, sharing: Sharing) -> usize {
+    pub fn calls(
+        &self,
+        process: usize,
+        owner: &SharedStr,
+        ttl: Duration,
+        sharing: LockMode,
+    ) -> usize {
         let mut seen = lock(&self.seen);
         let call = Call {
             process,
@@ -171,7 +177,7 @@ impl Witness {
     }
 
     /// A call came back with a lock.
-    pub fn got(self: &Arc<Self>, call: usize, key: &Text, locked: &Lock) {
+    pub fn got(self: &Arc<Self>, call: usize, key: &SharedStr, locked: &Lock) {
         let mut seen = lock(&self.seen);
         let now = Instant::now();
         seen.calls[call].ended = Some(now);
@@ -211,27 +217,27 @@ impl Witness {
     }
 
     /// From now on a lock may be gone and its holder knows.
-    pub fn lets_go(&self, id: &Text) {
+    pub fn lets_go(&self, id: &SharedStr) {
         if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
             handle.let_go = true;
         }
     }
 
     /// The holder of a lock extends it.
-    pub fn extends(&self, id: &Text) {
+    pub fn extends(&self, id: &SharedStr) {
         if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
             handle.extended = true;
         }
     }
 
     /// Nobody is left who could release a lock.
-    pub fn drops(&self, id: &Text) {
+    pub fn drops(&self, id: &SharedStr) {
         if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
             handle.dropped = Some(Instant::now());
         }
     }
 
-    fn told(&self, id: &Text, end: End) {
+    fn told(&self, id: &SharedStr, end: End) {
         let mut seen = lock(&self.seen);
         let Some(handle) = seen.handles.get_mut(id) else { return };
         let before = handle.told.replace(end);
@@ -247,7 +253,7 @@ impl Witness {
         lock(&self.seen).breaks(promise, words);
     }
 
-    pub fn meets_version_2(&self, key: &Text) {
+    pub fn meets_version_2(&self, key: &SharedStr) {
         lock(&self.seen).keys.entry(key.clone()).or_default().met_version_2 = true;
     }
 
@@ -266,11 +272,11 @@ impl Witness {
     }
 
     /// Who holds the key, in the order of their tokens, each with its owner.
-    fn holders(&self, key: &Text) -> Vec<(Text, Text)> {
+    fn holders(&self, key: &SharedStr) -> Vec<(SharedStr, SharedStr)> {
         owners(&self.listed(key))
     }
 
-    fn listed(&self, key: &Text) -> Vec<Holder> {
+    fn listed(&self, key: &SharedStr) -> Vec<Holder> {
         let memory = lock(&self.memory);
         let Some((_, observer)) = memory.as_ref() else { return Vec::new() };
         let keys = std::slice::from_ref(key);
@@ -280,30 +286,30 @@ impl Witness {
 }
 
 /// Who holds a lock, and with which owner's text.
-fn owners(listed: &[Holder]) -> Vec<(Text, Text)> {
+fn owners(listed: &[Holder]) -> Vec<(SharedStr, SharedStr)> {
     let owner = |one: &Holder| one.owner.as_deref().unwrap_or_default().into();
     listed.iter().map(|one| (one.id.as_str().into(), owner(one))).collect()
 }
 
 impl Audit for Witness {
-    fn before(&self, key: &Text) {
+    fn before(&self, key: &SharedStr) {
         // Its lock may just have ended.
         let holders = self.holders(key);
         lock(&self.seen).note_holders(key, holders, false);
     }
 
-    fn step(&self, step: &Step, fact: &Fact) {
+    fn step(&self, step: &Operation, fact: &Fact) {
         let listed = self.listed(&step.key);
         let holders = owners(&listed);
         // Whom nobody tells of its token has one, too.
-        let of_holder = |one: &Holder| Some((Text::from(one.id.as_str()), one.token?));
+        let of_holder = |one: &Holder| Some((SharedStr::from(one.id.as_str()), one.token?));
         let mut tokens = fact.tokens.clone();
         tokens.extend(listed.iter().filter_map(of_holder));
         let mut seen = lock(&self.seen);
         seen.report.steps += 1;
         seen.trace(|| format!("{step:?}: {fact:?}, then {holders:?} have it"));
         let last = seen.tokens.get(&step.id).copied();
-        let is_newer = |(id, token): &(Text, Token)| *id == step.id && Some(*token) > last;
+        let is_newer = |(id, token): &(SharedStr, Token)| *id == step.id && Some(*token) > last;
         if step.name == "all" && tokens.iter().any(is_newer) {
             // Several locks have one token, also the one that the queue gave before.
             seen.tokens.remove(&step.id);

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dist_lock::Backend;
 use dist_lock::backend::{
-    Acquired, AcquiredAll, Beat, Handed, Held, Holder, Listing, Message, Messages, OFFER, Queued,
-    Released, Sharing, Text, View, Wait, Waiter,
+    Acquired, AcquiredAll, Handoff, Heartbeat, Held, Holder, Listing, LockMode, Message, Messages,
+    PROVISIONAL_TTL, Queued, Released, SharedStr, View, Wait, Waiter,
 };
 use dist_lock::error::{Error, Result};
 use futures_util::future::join;
@@ -20,7 +20,7 @@ pub use data::Twins;
 pub use hand::{Hand, InMemory, InRedis};
 use said::{Said, Tokens};
 pub use stage::{Outcome, Stage};
-pub use step::{Step, any_step};
+pub use step::{Operation, any_step};
 
 /// Long enough that no lock ends by itself while a sequence runs; ends are made by its steps.
 pub const TTL: Duration = Duration::from_secs(600);
@@ -37,24 +37,24 @@ struct World<'a, B, H> {
     processes: &'a [B],
     listening: Vec<Option<Messages>>,
     tokens: Tokens,
-    last: Option<Step>,
+    last: Option<Operation>,
     travels_together: bool,
 }
 
-fn id(number: usize) -> Text {
+fn id(number: usize) -> SharedStr {
     format!("id{number}").into()
 }
 
 fn caller(number: usize) -> Waiter {
     // One is shorter than the offer, and one is even and long.
-    let ttl = if number % IDS == 1 { OFFER - Duration::from_millis(500) } else { TTL };
+    let ttl = if number % IDS == 1 { PROVISIONAL_TTL - Duration::from_millis(500) } else { TTL };
     let sharing = match number % IDS {
-        4 => Sharing::Shared,
+        4 => LockMode::Shared,
         // They do not all agree.
-        5 => Sharing::of(if number < 2 * IDS { 2 } else { 3 }),
-        _ => Sharing::Exclusive,
+        5 => LockMode::from_capacity(if number < 2 * IDS { 2 } else { 3 }),
+        _ => LockMode::Exclusive,
     };
-    Waiter { id: id(number), owner: OWNERS[number % OWNERS.len()].into(), ttl, sharing }
+    Waiter { id: id(number), owner: OWNERS[number % OWNERS.len()].into(), ttl, mode: sharing }
 }
 
 impl<'a, B: Backend, H: Hand> World<'a, B, H> {
@@ -85,10 +85,10 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
         self.hand.until_quiet(self.listening.iter().flatten().count()).await;
     }
 
-    async fn take(&mut self, step: &Step) -> Said {
+    async fn take(&mut self, step: &Operation) -> Said {
         let step = match (step, self.last.take()) {
-            (Step::Again, None) => return Said::default(),
-            (Step::Again, Some(last)) => last,
+            (Operation::Again, None) => return Said::default(),
+            (Operation::Again, Some(last)) => last,
             (step, _) => step.clone(),
         };
         self.last = Some(step.clone());
@@ -96,12 +96,12 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
         self.carry_out(step).await
     }
 
-    async fn carry_out(&mut self, step: Step) -> Said {
-        let name = |key: usize| Text::from(KEYS[key]);
-        let version_2 = |id: usize| Text::from(format!("old{id}"));
+    async fn carry_out(&mut self, step: Operation) -> Said {
+        let name = |key: usize| SharedStr::from(KEYS[key]);
+        let version_2 = |id: usize| SharedStr::from(format!("old{id}"));
         let words = |words: String| Said { words, ..Said::default() };
         match step {
-            Step::Acquire { process, key, id, wait } => {
+            Operation::Acquire { process, key, id, wait } => {
                 let wait = self.wait(process, wait);
                 let asked = caller(id);
                 let key = name(key);
@@ -109,10 +109,10 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                 let answer = self.ask(process, step).await;
                 self.acquired(&asked, answer)
             }
-            Step::Turn { process, key, id } => {
+            Operation::Turn { process, key, id } => {
                 let (key, asked) = (name(key), caller(id));
                 let (holder, wait) =
-                    (self.holder(process, &key).await, self.wait(process, Wait::Queues));
+                    (self.holder(process, &key).await, self.wait(process, Wait::JoinQueue));
                 let store = &self.processes[process];
                 // What is asked for at once leaves together, and in this order.
                 let steps = join(store.release(&key, &holder), store.acquire(&key, &asked, wait));
@@ -121,7 +121,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                 let acquired = self.acquired(&asked, acquired);
                 Said { words: format!("{released}, {}", acquired.words), ..acquired }
             }
-            Step::All { process, id: number } => {
+            Operation::All { process, id: number } => {
                 let asked = caller(number);
                 let ids = (0..KEYS.len()).map(|at| Waiter { id: id(number + at), ..asked.clone() });
                 let wanted: Vec<_> = (0..KEYS.len()).map(name).zip(ids).collect();
@@ -135,111 +135,112 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                     taken => words(format!("{taken:?}")),
                 })
             }
-            Step::Release { process, key, id: number } => {
+            Operation::Release { process, key, id: number } => {
                 let answer = self
                     .ask(process, self.processes[process].release(&name(key), &id(number)))
                     .await;
                 self.say(answer, Self::released)
             }
-            Step::HolderReleases { process, key } => {
+            Operation::HolderReleases { process, key } => {
                 let holder = self.holder(process, &name(key)).await;
                 let answer =
                     self.ask(process, self.processes[process].release(&name(key), &holder)).await;
                 self.say(answer, Self::released)
             }
-            Step::Extend { process, key, id: number, lasts } => {
+            Operation::Extend { process, key, id: number, lasts } => {
                 let (key, id) = (name(key), id(number));
                 let step = self.processes[process].extend(&key, &id, lasts);
                 let answer = self.ask(process, step).await;
                 self.say(answer, Self::released)
             }
-            Step::HolderExtends { process, key, lasts } => {
+            Operation::HolderExtends { process, key, lasts } => {
                 let holder = self.holder(process, &name(key)).await;
                 let key = name(key);
                 let step = self.processes[process].extend(&key, &holder, lasts);
                 let answer = self.ask(process, step).await;
                 self.say(answer, Self::released)
             }
-            Step::Abandon { process, key, id } => {
+            Operation::Abandon { process, key, id } => {
                 let answer = self
-                    .ask(process, self.processes[process].abandon(&name(key), &caller(id)))
+                    .ask(process, self.processes[process].cancel(&name(key), &caller(id)))
                     .await;
                 self.say(answer, Self::released)
             }
-            Step::Beat { process, key, id, delay } => {
+            Operation::Beat { process, key, id, delay } => {
                 let delay = Duration::from_millis(delay);
                 let answer = self
-                    .ask(process, self.processes[process].beat(&name(key), &caller(id), delay))
+                    .ask(process, self.processes[process].heartbeat(&name(key), &caller(id), delay))
                     .await;
                 self.say(answer, |world, answer| match answer {
-                    Beat::Known(view) => world.view("known", view),
-                    Beat::Lost(view) => world.view("lost", view),
-                    Beat::NoQueue => words("no queue".into()),
+                    Heartbeat::Known(view) => world.view("known", view),
+                    Heartbeat::Lost(view) => world.view("lost", view),
+                    Heartbeat::NoQueue => words("no queue".into()),
                 })
             }
-            Step::Read { process, key } => {
+            Operation::Read { process, key } => {
                 let answer = self.ask(process, self.processes[process].read(&name(key))).await;
                 self.say(answer, Self::holder_read)
             }
-            Step::Steal { process, key, id } => {
+            Operation::Steal { process, key, id } => {
                 let asked = caller(id);
                 let answer =
                     self.ask(process, self.processes[process].steal(&name(key), &asked)).await;
                 self.acquired(&asked, answer)
             }
-            Step::Force { process, key } => {
-                let answer = self.ask(process, self.processes[process].force(&name(key))).await;
+            Operation::Force { process, key } => {
+                let answer =
+                    self.ask(process, self.processes[process].force_release(&name(key))).await;
                 self.say(answer, Self::released)
             }
-            Step::List { process, key } => {
+            Operation::List { process, key } => {
                 let answer = self.ask(process, self.processes[process].list(&[name(key)])).await;
                 self.say(answer, |world, listings| world.listed(listings))
             }
-            Step::Expire { key } => {
+            Operation::Expire { key } => {
                 self.hand.expire(&name(key));
                 Said::default()
             }
-            Step::TakeAsVersion2 { key, id, first } => {
+            Operation::TakeAsVersion2 { key, id, first } => {
                 if first {
                     self.hand.expire(&name(key));
                 }
                 words(self.hand.take_as_version_2(&name(key), &version_2(id)).to_string())
             }
-            Step::ReleaseAsVersion2 { key } => {
+            Operation::ReleaseAsVersion2 { key } => {
                 let mut ids = [version_2(0), version_2(1)].into_iter();
                 words(ids.any(|id| self.hand.release_as_version_2(&name(key), &id)).to_string())
             }
-            Step::Flush => {
+            Operation::Flush => {
                 self.hand.flush();
                 // Those before it are larger than the time where the clock only moves between steps.
                 self.tokens = Tokens::default();
                 Said::default()
             }
-            Step::Subscribe { process } => {
+            Operation::Subscribe { process } => {
                 self.subscribe(process).await;
                 Said::default()
             }
-            Step::LoseSubscription { process } => {
+            Operation::LoseSubscription { process } => {
                 self.lose_subscription(process).await;
                 Said::default()
             }
-            Step::Wait { milliseconds } => {
+            Operation::Wait { milliseconds } => {
                 self.hand.wait(Duration::from_millis(milliseconds)).await;
                 Said::default()
             }
-            Step::Travel { together } => {
+            Operation::Travel { together } => {
                 self.travels_together = together;
                 Said::default()
             }
-            Step::Again => unreachable!("it stands for the step before"),
+            Operation::Again => unreachable!("it stands for the step before"),
         }
     }
 
     /// Only a process that hears messages can be in a queue.
     fn wait(&self, process: usize, wait: Wait) -> Wait {
         match wait {
-            Wait::Queues if self.listening[process].is_none() => {
-                Wait::Polls(Duration::from_millis(100))
+            Wait::JoinQueue if self.listening[process].is_none() => {
+                Wait::Poll(Duration::from_millis(100))
             }
             wait => wait,
         }
@@ -251,8 +252,8 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                 let words = format!("held {}", world.tokens.name(&asked.id, token));
                 Said { words, ..Said::default() }
             }
-            Acquired::Waits(view, Some(_)) => world.view("waits", view),
-            Acquired::Waits(view, None) => world.view("taken", view),
+            Acquired::Waiting(view, Some(_)) => world.view("waits", view),
+            Acquired::Waiting(view, None) => world.view("taken", view),
             other => Said { words: format!("{other:?}"), ..Said::default() },
         })
     }
@@ -264,7 +265,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
         join(step, self.processes[process].read(&"another".into())).await.0
     }
 
-    async fn holder(&self, process: usize, key: &Text) -> Text {
+    async fn holder(&self, process: usize, key: &SharedStr) -> SharedStr {
         let holder = self.processes[process].read(key).await.unwrap();
         holder.map_or_else(|| "nobody".into(), |holder| holder.id.into())
     }
@@ -281,9 +282,9 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
 
     fn released(&mut self, released: Released) -> Said {
         let words = match released {
-            Released::HandedOn(handed) => {
+            Released::HandedOff(handed) => {
                 let mut words = String::from("handed on");
-                for Handed { id, token } in handed {
+                for Handoff { id, token } in handed {
                     words = format!("{words} {}", self.tokens.name(&id, token));
                 }
                 words
@@ -295,13 +296,13 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
 
     fn holder_read(&mut self, holder: Option<Holder>) -> Said {
         let Some(holder) = holder else { return Said::default() };
-        let left = holder.left;
+        let left = holder.ttl_left;
         Said { words: self.holder_in_words(holder), left, told: Vec::new() }
     }
 
     fn holder_in_words(&mut self, holder: Holder) -> String {
-        let Holder { id, owner, token, sharing, .. } = holder;
-        let name = token.map(|token| self.tokens.name(&Text::from(id.as_str()), token));
+        let Holder { id, owner, token, mode: sharing, .. } = holder;
+        let name = token.map(|token| self.tokens.name(&SharedStr::from(id.as_str()), token));
         format!("{id} {owner:?} {name:?} {sharing:?}")
     }
 
@@ -312,16 +313,16 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
             for holder in holders {
                 words = format!("{words} {}", self.holder_in_words(holder));
             }
-            for Queued { id, owner, sharing, .. } in waiters {
+            for Queued { id, owner, mode: sharing, .. } in waiters {
                 words = format!("{words}, {id} {owner:?} {sharing:?}");
             }
         }
         Said { words, ..Said::default() }
     }
 
-    fn view(&mut self, place: &str, View { held, left }: View) -> Said {
+    fn view(&mut self, place: &str, View { held, ttl_left: left }: View) -> Said {
         let held = match held {
-            Held::Ours(Handed { id, token }) => self.tokens.name(&id, token),
+            Held::Ours(Handoff { id, token }) => self.tokens.name(&id, token),
             other => format!("{other:?}"),
         };
         Said { words: format!("{place}: {held}"), left, told: Vec::new() }
@@ -331,12 +332,14 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
     async fn told(&mut self) -> Vec<Vec<String>> {
         let told = self.hand.told(&mut self.listening).await;
         let mut words = |message| match message {
-            Message::Granted(key, Handed { id, token }) => {
+            Message::Granted(key, Handoff { id, token }) => {
                 format!("granted {key} {}", self.tokens.name(&id, token))
             }
-            Message::Look(key) => format!("look {key}"),
+            Message::Check(key) => format!("look {key}"),
             Message::Missed => "something only a Cluster tells".into(),
-            Message::Lost(Handed { id, token }) => format!("lost {}", self.tokens.name(&id, token)),
+            Message::Revoked(Handoff { id, token }) => {
+                format!("lost {}", self.tokens.name(&id, token))
+            }
         };
         told.into_iter().map(|heard| heard.into_iter().map(&mut words).collect()).collect()
     }

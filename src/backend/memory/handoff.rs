@@ -18,19 +18,19 @@ use tokio::time::Instant;
 
 use super::expiry::after;
 use super::locks::{Entry, Lock};
-use super::operation::Step;
+use super::operation::Operation;
 use super::queue::{LONGEST_TURN, tidy, window};
-use crate::backend::{Handed, Held, Message, OFFER, Released, Text};
+use crate::backend::{Handoff, Held, Message, PROVISIONAL_TTL, Released, SharedStr};
 
 const TURNS: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 const MOST: usize = 64;
 
-impl Step<'_> {
+impl Operation<'_> {
     /// Gives a lock that was released to the first waiters, unless it is the turn of version-2
     /// processes.
-    pub fn hand_on(&mut self, key: &Text, mut queued: u64) -> Released {
+    pub fn hand_off(&mut self, key: &SharedStr, mut queued: u64) -> Released {
         if queued >= TURNS {
             queued = 0;
             if let Some(queue) = &mut self.locks.entry(key).queue
@@ -39,7 +39,7 @@ impl Step<'_> {
             {
                 queue.window = after(length);
                 queue.theirs = after(Duration::ZERO);
-                self.tell_first(key, 0);
+                self.notify_first(key, 0);
                 return Released::Yes;
             }
         }
@@ -53,12 +53,12 @@ impl Step<'_> {
     /// Hands the lock on if it is free although somebody waits, except in a barge window, or if it
     /// has room for another share. Returns who holds it then. The caller, `id`, learns from the
     /// answer what it was granted.
-    pub fn mend(&mut self, key: &Text, id: Option<&Text>) -> Held {
+    pub fn grant_if_available(&mut self, key: &SharedStr, id: Option<&SharedStr>) -> Held {
         let now = Instant::now();
         let Entry { lock, queue } = self.locks.entry(key);
         if let Some(lock) = lock {
             let Some(token) = lock.token else { return Held::Foreign };
-            let held = Held::Ours(Handed { id: lock.id.clone(), token });
+            let held = Held::Ours(Handoff { id: lock.id.clone(), token });
             if let (Some(shares), Some(queued)) = (&lock.shares, lock.queued)
                 && shares.has_room()
             {
@@ -82,7 +82,7 @@ impl Step<'_> {
         let (granted, _) = self.promote(key, 1, None, |other| Some(other) == id);
         match &self.locks.entry(key).lock {
             Some(Lock { id, token: Some(token), .. }) if granted => {
-                Held::Ours(Handed { id: id.clone(), token: *token })
+                Held::Ours(Handoff { id: id.clone(), token: *token })
             }
             _ => Held::Free,
         }
@@ -95,18 +95,18 @@ impl Step<'_> {
     /// the lock, and the grants that need no message.
     pub fn promote(
         &mut self,
-        key: &Text,
+        key: &SharedStr,
         queued: u64,
         mut capacity: Option<u32>,
-        knows: impl Fn(&Text) -> bool,
-    ) -> (bool, Vec<Handed>) {
+        knows: impl Fn(&SharedStr) -> bool,
+    ) -> (bool, Vec<Handoff>) {
         let (mut passed, mut silent, mut unheard) = (0, HashSet::new(), 0);
         let (mut granted, mut handed) = (false, Vec::new());
         let mut dead = HashSet::new();
         for turn in 0.. {
             // The next beat goes on, unless all were silent: then it would find the same.
             if turn == MOST && unheard < MOST {
-                self.tell_first(key, passed);
+                self.notify_first(key, passed);
             }
             if turn == MOST {
                 break;
@@ -114,24 +114,25 @@ impl Step<'_> {
             let token = self.locks.next_number();
             let Entry { lock, queue } = self.locks.entry(key);
             let Some(queue) = queue else { break };
-            let Some((waiter, process)) = queue.first_heard(&mut passed, &silent, &dead) else {
+            let Some((waiter, process)) = queue.first_subscribed(&mut passed, &silent, &dead)
+            else {
                 break;
             };
             let here = process == *self.process;
-            if !here && !queue.lives(&process) {
+            if !here && !queue.is_alive(&process) {
                 queue.remove(&waiter);
                 queue.alive.remove(&process);
                 dead.insert(process);
                 continue;
             }
             let has_room = lock.as_ref().is_some_and(Lock::has_room);
-            if capacity.is_some() && !(waiter.sharing.capacity() == capacity && has_room) {
+            if capacity.is_some() && !(waiter.mode.capacity() == capacity && has_room) {
                 break;
             }
             let here = here && knows(&waiter.id);
-            let given = Handed { id: waiter.id.clone(), token };
+            let given = Handoff { id: waiter.id.clone(), token };
             let message = || Message::Granted(key.clone(), given.clone());
-            if !here && !(self.tell)(&process, message()) {
+            if !here && !(self.publish)(&process, message()) {
                 unheard += 1;
                 // Another waiter of our own process may learn of its grant without a message.
                 if process == *self.process {
@@ -141,20 +142,20 @@ impl Step<'_> {
                 }
                 // As in Lua, the share is written down before its holder is told, and taken back.
                 if let (Some(lock), Some(_)) = (lock, capacity) {
-                    lock.write_share(&waiter, token, waiter.ttl.min(OFFER));
-                    lock.take_back(&waiter.id);
+                    lock.write_share(&waiter, token, waiter.ttl.min(PROVISIONAL_TTL));
+                    lock.revoke_grant(&waiter.id);
                 }
                 continue;
             }
             queue.remove(&waiter);
-            let ttl = if here { waiter.ttl } else { waiter.ttl.min(OFFER) };
+            let ttl = if here { waiter.ttl } else { waiter.ttl.min(PROVISIONAL_TTL) };
             match lock {
                 Some(lock) if capacity.is_some() => lock.write_share(&waiter, token, ttl),
                 _ => *lock = Some(Lock::held_by(&waiter, token, Some(queued), ttl)),
             }
             handed.extend(here.then_some(given));
             granted = true;
-            capacity = waiter.sharing.capacity();
+            capacity = waiter.mode.capacity();
             if capacity.is_none() {
                 break;
             }
@@ -164,13 +165,13 @@ impl Step<'_> {
 
     /// Tells the process of the first waiter after `passed` others to beat now, or this process if
     /// that one is dead or silent.
-    pub fn tell_first(&mut self, key: &Text, passed: usize) {
-        let look = Message::Look(key.clone());
+    pub fn notify_first(&mut self, key: &SharedStr, passed: usize) {
+        let look = Message::Check(key.clone());
         if let Some(queue) = &self.locks.entry(key).queue
             && let Some((_, process)) = queue.first(passed)
-            && !(queue.lives(&process) && (self.tell)(&process, look.clone()))
+            && !(queue.is_alive(&process) && (self.publish)(&process, look.clone()))
         {
-            (self.tell)(self.process, look);
+            (self.publish)(self.process, look);
         }
     }
 }

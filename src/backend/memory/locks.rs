@@ -8,12 +8,12 @@ use tokio::time::Instant;
 use super::expiry::{after, is_earlier};
 use super::queue::Queue;
 use super::shares::{PACE, Share, Shares};
-use crate::backend::{Holder, Sharing, Text, Token, Waiter};
+use crate::backend::{Holder, LockMode, SharedStr, Token, Waiter};
 
 /// Everything in the store.
 #[derive(Debug)]
 pub struct Locks {
-    by_key: HashMap<Text, Entry>,
+    by_key: HashMap<SharedStr, Entry>,
     /// Once there are this many entries, those that have ended are removed.
     sweep_above: usize,
     last_number: u64,
@@ -40,14 +40,14 @@ pub struct Entry {
 #[derive(Debug)]
 pub struct Lock {
     /// Empty if it is shared.
-    pub id: Text,
-    pub owner: Text,
+    pub id: SharedStr,
+    pub owner: SharedStr,
     /// `None`: held by a version-2 process.
     pub token: Option<Token>,
     /// The number of hand-offs since the last barge window; `None` until somebody queues.
     pub queued: Option<u64>,
     /// `None`: later than the clock can count.
-    pub ends: Option<Instant>,
+    pub expires: Option<Instant>,
     /// The holders, if it is shared.
     pub shares: Option<Shares>,
 }
@@ -66,14 +66,14 @@ impl Locks {
     }
 
     /// The keys that begin with `prefix`.
-    pub fn names(&mut self, prefix: &str) -> Vec<Text> {
-        let lives = |(key, entry): (&Text, &mut Entry)| entry.lives().then(|| key.clone());
+    pub fn names(&mut self, prefix: &str) -> Vec<SharedStr> {
+        let lives = |(key, entry): (&SharedStr, &mut Entry)| entry.lives().then(|| key.clone());
         let names = self.by_key.iter_mut().filter(|(key, _)| key.starts_with(prefix));
         names.filter_map(lives).collect()
     }
 
     /// Whether anybody holds a lock.
-    pub fn any_lives(&self) -> bool {
+    pub fn has_live_entry(&self) -> bool {
         self.by_key.values().any(|entry| entry.lock.as_ref().is_some_and(|lock| !lock.is_over()))
     }
 
@@ -90,7 +90,7 @@ impl Locks {
     }
 
     /// The lock and the queue of a key, without what has ended.
-    pub fn entry(&mut self, key: &Text) -> &mut Entry {
+    pub fn entry(&mut self, key: &SharedStr) -> &mut Entry {
         if !self.by_key.contains_key(key) && self.by_key.len() >= self.sweep_above {
             self.by_key.retain(|_, entry| entry.lives());
             self.sweep_above = 2 * self.by_key.len() + 64;
@@ -101,21 +101,21 @@ impl Locks {
     }
 
     /// Forgets a key that has neither a lock nor a queue.
-    pub fn tidy(&mut self, key: &Text) {
+    pub fn tidy(&mut self, key: &SharedStr) {
         if self.by_key.get(key).is_some_and(|entry| entry.lock.is_none() && entry.queue.is_none()) {
             self.by_key.remove(key);
         }
     }
 
     /// Who holds `key`; if several share it, the one that has held it for the longest time.
-    pub fn holder(&mut self, key: &Text) -> Option<Holder> {
+    pub fn holder(&mut self, key: &SharedStr) -> Option<Holder> {
         let entry = self.by_key.get_mut(key)?;
         entry.lives();
         entry.lock.as_ref().and_then(|lock| lock.holders().into_iter().next())
     }
 
     /// Takes `key` if it is free, without regard to the queue.
-    pub fn take_as_version_2(&mut self, key: &Text, id: &Text, ttl: Duration) -> bool {
+    pub fn take_as_version_2(&mut self, key: &SharedStr, id: &SharedStr, ttl: Duration) -> bool {
         let entry = self.entry(key);
         if entry.lock.is_some() {
             return false;
@@ -123,18 +123,19 @@ impl Locks {
         let owner = "".into();
         let ends = after(ttl);
         let id = id.clone();
-        entry.lock = Some(Lock { id, owner, token: None, queued: None, ends, shares: None });
+        entry.lock =
+            Some(Lock { id, owner, token: None, queued: None, expires: ends, shares: None });
         true
     }
 
     /// Ends the lock of `key`.
-    pub fn expire(&mut self, key: &Text) {
+    pub fn expire(&mut self, key: &SharedStr) {
         self.entry(key).lock = None;
         self.tidy(key);
     }
 
     /// Frees `key` if `id` holds it, and tells nobody.
-    pub fn free(&mut self, key: &Text, id: &Text) -> bool {
+    pub fn free(&mut self, key: &SharedStr, id: &SharedStr) -> bool {
         let lock = &mut self.entry(key).lock;
         let held = lock.take_if(|lock| lock.id == *id).is_some();
         self.tidy(key);
@@ -154,9 +155,9 @@ impl Entry {
 impl Lock {
     /// A lock that `waiter` holds from now on.
     pub fn held_by(waiter: &Waiter, token: Token, queued: Option<u64>, ttl: Duration) -> Self {
-        let Waiter { id, owner, sharing, .. } = waiter.clone();
+        let Waiter { id, owner, mode: sharing, .. } = waiter.clone();
         let ends = after(ttl);
-        let mut lock = Lock { id, owner, token: Some(token), queued, ends, shares: None };
+        let mut lock = Lock { id, owner, token: Some(token), queued, expires: ends, shares: None };
         if let Some(capacity) = sharing.capacity() {
             (lock.id, lock.owner) = ("".into(), "".into());
             lock.shares = Some(Shares { capacity, by_id: BTreeMap::new(), earliest: None });
@@ -174,19 +175,19 @@ impl Lock {
         if shares.by_id.is_empty() || is_earlier(ends, shares.earliest) {
             shares.earliest = ends;
         }
-        let share = Share { ends, token, owner: waiter.owner.clone() };
+        let share = Share { expires: ends, token, owner: waiter.owner.clone() };
         shares.by_id.insert(waiter.id.clone(), share);
     }
 
     /// Makes the lock last at least until `ends`.
     pub fn last(&mut self, ends: Option<Instant>) {
-        if is_earlier(self.ends, ends) {
-            self.ends = ends;
+        if is_earlier(self.expires, ends) {
+            self.expires = ends;
         }
     }
 
     /// Ends a share.
-    pub fn take_back(&mut self, id: &Text) {
+    pub fn revoke_grant(&mut self, id: &SharedStr) {
         if let Some(shares) = &mut self.shares {
             shares.by_id.remove(id);
         }
@@ -200,19 +201,19 @@ impl Lock {
                 id: self.id.to_string(),
                 owner: Some(self.owner.to_string()),
                 token: self.token,
-                left: left(self.ends),
-                sharing: Sharing::Exclusive,
+                ttl_left: left(self.expires),
+                mode: LockMode::Exclusive,
             }];
         };
         let mut holders: Vec<Holder> = by_id
             .iter()
-            .filter(|(_, share)| !share.is_over())
+            .filter(|(_, share)| !share.is_expired())
             .map(|(id, share)| Holder {
                 id: id.to_string(),
                 owner: Some(share.owner.to_string()),
                 token: Some(share.token),
-                left: left(share.ends),
-                sharing: Sharing::of(*capacity),
+                ttl_left: left(share.expires),
+                mode: LockMode::from_capacity(*capacity),
             })
             .collect();
         holders.sort_by_key(|holder| holder.token);
@@ -225,7 +226,7 @@ impl Lock {
     }
 
     fn is_over(&self) -> bool {
-        self.ends.is_some_and(|ends| ends <= Instant::now())
+        self.expires.is_some_and(|ends| ends <= Instant::now())
     }
 
     /// Forgets the shares that have ended, and returns whether nobody holds the lock any more.
@@ -234,8 +235,8 @@ impl Lock {
         if let Some(shares) = &mut self.shares
             && shares.earliest.is_some_and(|earliest| earliest <= now)
         {
-            shares.by_id.retain(|_, share| !share.is_over());
-            let ends = shares.by_id.values().map(|share| share.ends);
+            shares.by_id.retain(|_, share| !share.is_expired());
+            let ends = shares.by_id.values().map(|share| share.expires);
             let pause = Duration::from_millis((shares.by_id.len() / PACE) as u64);
             shares.earliest = ends.flatten().min().map(|earliest| earliest.max(now + pause));
             return shares.by_id.is_empty();

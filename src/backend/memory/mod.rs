@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::{
-    Acquired, AcquiredAll, Backend, Beat, Holder, Lasts, Listing, Message, Messages, Mode,
-    Released, Text, Wait, Waiter,
+    Acquired, AcquiredAll, Backend, Heartbeat, Holder, Listing, Message, Messages, Mode, Released,
+    SharedStr, Ttl, Wait, Waiter,
 };
 use crate::error::Result;
 use crate::id;
@@ -29,7 +29,7 @@ use locks::Locks;
 #[derive(Debug, Default)]
 pub struct Memory {
     locks: Mutex<Locks>,
-    subscribers: Mutex<HashMap<Text, UnboundedSender<Message>>>,
+    subscribers: Mutex<HashMap<SharedStr, UnboundedSender<Message>>>,
 }
 
 /// The stores that have names. A store lives as long as it is in use or one of its locks is held:
@@ -49,7 +49,7 @@ impl Memory {
         let mut named = lock(&NAMED);
         if named.by_name.len() >= named.sweep_above {
             let is_needed = |store: &Arc<Memory>| {
-                Arc::strong_count(store) > 1 || lock(&store.locks).any_lives()
+                Arc::strong_count(store) > 1 || lock(&store.locks).has_live_entry()
             };
             named.by_name.retain(|_, store| is_needed(store));
             named.sweep_above = 2 * named.by_name.len() + 64;
@@ -63,23 +63,23 @@ impl Memory {
     }
 
     /// The same for a process that has this name.
-    pub fn client_of(self: Arc<Self>, process: Text) -> Client {
+    pub fn client_of(self: Arc<Self>, process: SharedStr) -> Client {
         Client { memory: self, process }
     }
 
     /// Takes `key` as a version-2 process would: without regard to the queue, and without telling
     /// anybody when the lock is free.
-    pub fn acquire_as_version_2(&self, key: &Text, id: &Text, ttl: Duration) -> bool {
+    pub fn acquire_as_version_2(&self, key: &SharedStr, id: &SharedStr, ttl: Duration) -> bool {
         lock(&self.locks).take_as_version_2(key, id, ttl)
     }
 
     /// Releases `key` as a version-2 process would.
-    pub fn release_as_version_2(&self, key: &Text, id: &Text) -> bool {
+    pub fn release_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
         lock(&self.locks).free(key, id)
     }
 
     /// Ends the lock of `key`, as its time to live does.
-    pub fn expire(&self, key: &Text) {
+    pub fn expire(&self, key: &SharedStr) {
         lock(&self.locks).expire(key);
     }
 
@@ -89,7 +89,7 @@ impl Memory {
     }
 
     /// Sends `message` to a process, and returns whether it is heard.
-    fn tell(&self, process: &Text, message: Message) -> bool {
+    fn tell(&self, process: &SharedStr, message: Message) -> bool {
         let subscribers = lock(&self.subscribers);
         subscribers.get(process).is_some_and(|subscriber| subscriber.send(message).is_ok())
     }
@@ -99,14 +99,14 @@ impl Memory {
 #[derive(Debug)]
 pub struct Client {
     memory: Arc<Memory>,
-    process: Text,
+    process: SharedStr,
 }
 
 impl Client {
-    fn step<T>(&self, act: impl FnOnce(&mut operation::Step<'_>) -> T) -> T {
-        let tell = |process: &Text, message| self.memory.tell(process, message);
+    fn step<T>(&self, act: impl FnOnce(&mut operation::Operation<'_>) -> T) -> T {
+        let tell = |process: &SharedStr, message| self.memory.tell(process, message);
         let mut locks = lock(&self.memory.locks);
-        act(&mut operation::Step { locks: &mut locks, process: &self.process, tell: &tell })
+        act(&mut operation::Operation { locks: &mut locks, process: &self.process, publish: &tell })
     }
 }
 
@@ -118,51 +118,56 @@ impl Drop for Client {
 }
 
 impl Backend for Client {
-    async fn acquire(&self, key: &Text, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
+    async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
         self.step(|step| step.acquire(key, waiter, wait))
     }
 
-    async fn acquire_all(&self, wanted: &[(Text, Waiter)]) -> Result<AcquiredAll> {
+    async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
         Ok(self.step(|step| step.acquire_all(wanted)))
     }
 
-    async fn steal(&self, key: &Text, waiter: &Waiter) -> Result<Acquired> {
+    async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
         Ok(self.step(|step| step.steal(key, waiter)))
     }
 
-    async fn force(&self, key: &Text) -> Result<Released> {
+    async fn force_release(&self, key: &SharedStr) -> Result<Released> {
         Ok(self.step(|step| step.force(key)))
     }
 
-    async fn names(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         Ok(self.step(|step| step.locks.names(prefix)))
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Listing>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         Ok(self.step(|step| keys.iter().map(|key| step.list(key)).collect()))
     }
 
-    fn process(&self) -> &Text {
+    fn process(&self) -> &SharedStr {
         &self.process
     }
 
-    async fn release(&self, key: &Text, id: &Text) -> Result<Released> {
+    async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
         Ok(self.step(|step| step.release(key, id)))
     }
 
-    async fn extend(&self, key: &Text, id: &Text, lasts: Lasts) -> Result<Released> {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
         self.step(|step| step.extend(key, id, lasts))
     }
 
-    async fn abandon(&self, key: &Text, waiter: &Waiter) -> Result<Released> {
-        Ok(self.step(|step| step.abandon(key, waiter)))
+    async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
+        Ok(self.step(|step| step.cancel(key, waiter)))
     }
 
-    async fn beat(&self, key: &Text, first: &Waiter, delay: Duration) -> Result<Beat> {
-        Ok(self.step(|step| step.beat(key, first, delay)))
+    async fn heartbeat(
+        &self,
+        key: &SharedStr,
+        first: &Waiter,
+        delay: Duration,
+    ) -> Result<Heartbeat> {
+        Ok(self.step(|step| step.heartbeat(key, first, delay)))
     }
 
-    async fn read(&self, key: &Text) -> Result<Option<Holder>> {
+    async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
         Ok(self.step(|step| step.locks.holder(key)))
     }
 
@@ -172,7 +177,7 @@ impl Backend for Client {
         Ok(messages)
     }
 
-    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
         Ok(Mode::Queue)
     }
 
@@ -184,13 +189,13 @@ impl Backend for Client {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::Sharing;
+    use crate::backend::LockMode;
     use tokio::time::advance;
 
     const TTL: Duration = Duration::from_secs(30);
 
     fn waiter(id: &str, ttl: Duration) -> Waiter {
-        Waiter { id: id.into(), owner: "".into(), ttl, sharing: Sharing::Exclusive }
+        Waiter { id: id.into(), owner: "".into(), ttl, mode: LockMode::Exclusive }
     }
 
     async fn takes(client: &Client, key: &str, id: &str, ttl: Duration) -> bool {

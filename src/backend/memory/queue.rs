@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::expiry::after;
-use crate::backend::{Text, Ticket, Waiter};
+use crate::backend::{SharedStr, Ticket, Waiter};
 
 /// The longest time that those who queue have the lock before version 2 has another window.
 pub const LONGEST_TURN: Duration = Duration::from_secs(3);
@@ -18,11 +18,11 @@ const LONGEST_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Queue {
     /// The waiters and their processes by ticket.
-    waiters: BTreeMap<Ticket, (Waiter, Text)>,
+    waiters: BTreeMap<Ticket, (Waiter, SharedStr)>,
     /// The tickets by the waiters' ids.
-    tickets: HashMap<Text, Ticket>,
+    tickets: HashMap<SharedStr, Ticket>,
     /// Until when each process is known to be alive.
-    pub alive: HashMap<Text, Instant>,
+    pub alive: HashMap<SharedStr, Instant>,
     /// Until when version-2 processes are assumed to compete for the lock.
     pub version_2: Option<Instant>,
     /// The end of the barge window.
@@ -64,23 +64,23 @@ impl Queue {
     }
 
     /// Whether a process is known to be alive.
-    pub fn lives(&self, process: &Text) -> bool {
+    pub fn is_alive(&self, process: &SharedStr) -> bool {
         self.alive.get(process).is_some_and(|until| *until > Instant::now())
     }
 
     /// The first waiter after `passed` others, and its process.
-    pub fn first(&self, passed: usize) -> Option<(Waiter, Text)> {
+    pub fn first(&self, passed: usize) -> Option<(Waiter, SharedStr)> {
         self.waiters.values().nth(passed).cloned()
     }
 
     /// The first waiter after `passed` others whose process is neither `silent` nor `dead`, and its process. On the way
     /// there, the silent are passed, and the dead leave.
-    pub fn first_heard(
+    pub fn first_subscribed(
         &mut self,
         passed: &mut usize,
-        silent: &HashSet<Text>,
-        dead: &HashSet<Text>,
-    ) -> Option<(Waiter, Text)> {
+        silent: &HashSet<SharedStr>,
+        dead: &HashSet<SharedStr>,
+    ) -> Option<(Waiter, SharedStr)> {
         let (mut heard, mut gone) = (None, Vec::new());
         for (waiter, process) in self.waiters.values().skip(*passed) {
             if dead.contains(process) {
@@ -100,31 +100,32 @@ impl Queue {
 
     /// The capacity that the first living waiter asked for who would share the lock, as `process`
     /// sees it.
-    pub fn capacity_asked(&self, process: &Text) -> Option<u32> {
-        let mut living = self.waiters.values().filter(|(_, its)| its == process || self.lives(its));
-        living.find_map(|(waiter, _)| waiter.sharing.capacity())
+    pub fn requested_capacity(&self, process: &SharedStr) -> Option<u32> {
+        let mut living =
+            self.waiters.values().filter(|(_, its)| its == process || self.is_alive(its));
+        living.find_map(|(waiter, _)| waiter.mode.capacity())
     }
 
     /// The living waiters, in order, with their tickets.
     pub fn waiters(&self) -> impl Iterator<Item = (Ticket, &Waiter)> {
-        let living = self.waiters.iter().filter(|(_, (_, process))| self.lives(process));
+        let living = self.waiters.iter().filter(|(_, (_, process))| self.is_alive(process));
         living.map(|(ticket, (waiter, _))| (*ticket, waiter))
     }
 
     /// The ticket of a waiter of `process`, if it is in the queue.
-    pub fn ticket_of(&self, waiter: &Waiter, process: &Text) -> Option<Ticket> {
+    pub fn ticket_of(&self, waiter: &Waiter, process: &SharedStr) -> Option<Ticket> {
         let ticket = self.tickets.get(&waiter.id)?;
         let (other, its) = self.waiters.get(ticket)?;
         (other == waiter && its == process).then_some(*ticket)
     }
 
     /// Whether a waiter of `process` is in the queue.
-    pub fn has(&self, waiter: &Waiter, process: &Text) -> bool {
+    pub fn has(&self, waiter: &Waiter, process: &SharedStr) -> bool {
         self.ticket_of(waiter, process).is_some()
     }
 
     /// Adds a waiter that is not there yet.
-    pub fn add(&mut self, ticket: Ticket, waiter: Waiter, process: Text) {
+    pub fn add(&mut self, ticket: Ticket, waiter: Waiter, process: SharedStr) {
         self.tickets.insert(waiter.id.clone(), ticket);
         self.waiters.insert(ticket, (waiter, process));
     }
@@ -152,7 +153,7 @@ pub fn window(queue: &Queue) -> Option<Duration> {
 }
 
 /// Notes that a version-2 process holds the lock.
-pub fn met_version_2(queue: &mut Queue) {
+pub fn note_version_2(queue: &mut Queue) {
     queue.version_2 = after(SEEN);
     queue.theirs.get_or_insert_with(Instant::now);
     queue.window = None;

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
-use crate::backend::{Sharing, Text, Token};
+use crate::backend::{LockMode, SharedStr, Token};
 use crate::error::{Error, Result};
 
 /// On average, no more than this many shares are checked per millisecond.
@@ -25,7 +25,7 @@ pub const PACE: usize = 20;
 pub struct Shares {
     /// How many may hold it; 0 for any number.
     pub capacity: u32,
-    pub by_id: BTreeMap<Text, Share>,
+    pub by_id: BTreeMap<SharedStr, Share>,
     /// Nobody looks for ended shares before this.
     pub earliest: Option<Instant>,
 }
@@ -33,21 +33,21 @@ pub struct Shares {
 /// One holder's share.
 #[derive(Debug)]
 pub struct Share {
-    pub ends: Option<Instant>,
+    pub expires: Option<Instant>,
     pub token: Token,
-    pub owner: Text,
+    pub owner: SharedStr,
 }
 
 impl Share {
-    pub fn is_over(&self) -> bool {
-        self.ends.is_some_and(|ends| ends <= Instant::now())
+    pub fn is_expired(&self) -> bool {
+        self.expires.is_some_and(|ends| ends <= Instant::now())
     }
 }
 
 impl Shares {
     /// The share of `id`, if it has one that is not over.
-    pub fn of(&self, id: &Text) -> Option<&Share> {
-        self.by_id.get(id).filter(|share| !share.is_over())
+    pub fn of(&self, id: &SharedStr) -> Option<&Share> {
+        self.by_id.get(id).filter(|share| !share.is_expired())
     }
 
     /// Whether there is room for another share.
@@ -58,5 +58,5 @@ impl Shares {
 
 /// Fails unless the two are equal: all who share a lock must agree on how many may.
 pub fn must_agree(capacity: u32, other: u32) -> Result<()> {
-    if capacity == other { Ok(()) } else { Err(Error::Permits(Sharing::of(other))) }
+    if capacity == other { Ok(()) } else { Err(Error::Permits(LockMode::from_capacity(other))) }
 }

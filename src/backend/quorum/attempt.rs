@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::node::Member;
+use super::node::QuorumNode;
 use super::round::Round;
-use super::tally::{Ballot, Verdict};
-use crate::backend::{Acquired, Backend, Text, Waiter};
+use super::tally::{Tally, Verdict};
+use crate::backend::{Acquired, Backend, SharedStr, Waiter};
 use crate::error::{Error, Result};
 
 /// An attempt that is under way. Dropping it frees every vote that it was or will be granted,
 /// unless it won a majority.
 pub struct Attempt<B: Backend> {
-    members: Arc<[Arc<Member<B>>]>,
+    members: Arc<[Arc<QuorumNode<B>>]>,
     round: Option<Round<B, Acquired>>,
-    key: Text,
+    key: SharedStr,
     waiter: Waiter,
     /// The members that have answered, and what there is to free.
     to_free: Vec<(usize, Vote)>,
@@ -45,17 +45,17 @@ pub enum Outcome {
     /// A majority granted it.
     Won,
     /// No member granted it.
-    Taken,
+    Busy,
     /// Some members granted it, but no majority.
-    Part,
+    Partial,
 }
 
 impl<B: Backend> Attempt<B> {
     /// An attempt by `waiter` to take `key`, about which the members were asked in `round`.
     pub fn new(
-        members: Arc<[Arc<Member<B>>]>,
+        members: Arc<[Arc<QuorumNode<B>>]>,
         round: Round<B, Acquired>,
-        key: Text,
+        key: SharedStr,
         waiter: Waiter,
     ) -> Self {
         Attempt { members, round: Some(round), key, waiter, to_free: Vec::new(), is_won: false }
@@ -63,7 +63,7 @@ impl<B: Backend> Attempt<B> {
 
     /// Waits until enough members have answered.
     pub async fn outcome(mut self) -> Result<Outcome> {
-        let mut ballot = Ballot::new(self.members.len());
+        let mut ballot = Tally::new(self.members.len());
         while let Some(round) = &mut self.round
             && let Some((number, answer)) = round.next().await
         {
@@ -86,7 +86,7 @@ impl<B: Backend> Attempt<B> {
                 }
                 Some(Verdict::No) => {
                     let is_granted = self.to_free.iter().any(|(_, vote)| *vote == Vote::Granted);
-                    return Ok(if is_granted { Outcome::Part } else { Outcome::Taken });
+                    return Ok(if is_granted { Outcome::Partial } else { Outcome::Busy });
                 }
                 // The error names all that failed.
                 None => {}
@@ -104,7 +104,7 @@ impl<B: Backend> Drop for Attempt<B> {
             return round.leave(|_, _| {});
         }
         let (key, waiter) = (self.key.clone(), self.waiter.clone());
-        let free = move |member: &Arc<Member<B>>, vote| {
+        let free = move |member: &Arc<QuorumNode<B>>, vote| {
             member.free(&key, &waiter.id, waiter.ttl, vote == Vote::Lost);
         };
         self.to_free.iter().for_each(|(number, vote)| free(&self.members[*number], *vote));

@@ -18,13 +18,13 @@ use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::Duration;
 
 use super::{
-    Acquired, AcquiredAll, Backend, Beat, Holder, Lasts, Listing, Messages, Mode, Released,
-    Settings as OfOne, Sharing, Store, Text, Wait, Waiter, read_each,
+    Acquired, AcquiredAll, AnyBackend, Backend, Heartbeat, Holder, Listing, LockMode, Messages,
+    Mode, Released, Settings as OfOne, SharedStr, Ttl, Wait, Waiter, read_each,
 };
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::id;
-use crate::retry::RELEASE_FOR;
+use crate::retry::MAX_ROLLBACK_TIME;
 use crate::task::lock;
 
 mod attempt;
@@ -33,9 +33,9 @@ mod round;
 mod tally;
 
 use attempt::{Attempt, Outcome};
-use node::Member;
+use node::QuorumNode;
 use round::Round;
-use tally::{Ballot, Verdict};
+use tally::{Tally, Verdict};
 
 /// An acquire waits no longer than its ttl divided by this, so that most of the lease is left.
 const SHARE_OF_TTL: u32 = 5;
@@ -48,7 +48,8 @@ const NO_QUEUE: &str = "several independent servers have no queue together";
 
 /// The members of all quorums. One that is away outlives its quorum, to be told of releases when it is back, and the next
 /// quorum takes it over: a program may make a manager for each job, and each would go on trying to connect.
-static MEMBERS: LazyLock<Mutex<HashMap<Seat, Weak<Member<Store>>>>> = LazyLock::new(Mutex::default);
+static MEMBERS: LazyLock<Mutex<HashMap<Seat, Weak<QuorumNode<AnyBackend>>>>> =
+    LazyLock::new(Mutex::default);
 
 /// A quorum, and the number of one of its members.
 type Seat = (Settings, usize);
@@ -57,7 +58,7 @@ type Seat = (Settings, usize);
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Settings {
     /// The stores, each independent of the others.
-    pub members: Vec<OfOne>,
+    pub nodes: Vec<OfOne>,
     /// How long to wait for one of them while the others cannot decide.
     pub node_timeout: Duration,
 }
@@ -65,16 +66,16 @@ pub struct Settings {
 /// Locks held with a majority of several stores.
 #[derive(Debug)]
 pub struct Quorum<B: Backend> {
-    members: Arc<[Arc<Member<B>>]>,
+    members: Arc<[Arc<QuorumNode<B>>]>,
     node_timeout: Duration,
-    process: Text,
+    process: SharedStr,
     /// The longest ttl that a lock was given here, in milliseconds.
     longest: AtomicU64,
 }
 
-impl Quorum<Store> {
+impl Quorum<AnyBackend> {
     /// The stores that `settings` name, for the process with this name; nothing is connected before the first step.
-    pub fn open(process: Text, settings: &Settings) -> Result<Self> {
+    pub fn open(process: SharedStr, settings: &Settings) -> Result<Self> {
         let mut known = lock(&MEMBERS);
         known.retain(|_, member| member.strong_count() > 0);
         let open = |(number, of_one): (usize, &OfOne)| {
@@ -82,12 +83,12 @@ impl Quorum<Store> {
             if let Some(member) = known.upgrade() {
                 return Ok(member);
             }
-            let store = Store::open(process.clone(), of_one)?;
-            let member = Arc::new(Member::new(of_one.to_string().into(), store));
+            let store = AnyBackend::open(process.clone(), of_one)?;
+            let member = Arc::new(QuorumNode::new(of_one.to_string().into(), store));
             *known = Arc::downgrade(&member);
             Ok(member)
         };
-        let members = settings.members.iter().enumerate().map(open).collect::<Result<_>>()?;
+        let members = settings.nodes.iter().enumerate().map(open).collect::<Result<_>>()?;
         let node_timeout = settings.node_timeout;
         Ok(Quorum { members, node_timeout, process, longest: AtomicU64::new(0) })
     }
@@ -95,8 +96,9 @@ impl Quorum<Store> {
 
 impl<B: Backend> Quorum<B> {
     /// Locks held with a majority of `members`, which have names for people to read.
-    pub fn new(members: Vec<(Text, B)>, node_timeout: Duration) -> Self {
-        let members = members.into_iter().map(|(name, store)| Arc::new(Member::new(name, store)));
+    pub fn new(members: Vec<(SharedStr, B)>, node_timeout: Duration) -> Self {
+        let members =
+            members.into_iter().map(|(name, store)| Arc::new(QuorumNode::new(name, store)));
         let (members, process) = (members.collect(), id::process());
         Quorum { members, node_timeout, process, longest: AtomicU64::new(0) }
     }
@@ -108,10 +110,10 @@ impl<B: Backend> Quorum<B> {
 
     /// For how long to go on freeing a lock.
     fn longest(&self) -> Duration {
-        Duration::from_millis(self.longest.load(Ordering::Relaxed)).max(RELEASE_FOR)
+        Duration::from_millis(self.longest.load(Ordering::Relaxed)).max(MAX_ROLLBACK_TIME)
     }
 
-    fn ask<T, F>(&self, limit: Duration, step: impl Fn(Arc<Member<B>>) -> F) -> Round<B, T>
+    fn ask<T, F>(&self, limit: Duration, step: impl Fn(Arc<QuorumNode<B>>) -> F) -> Round<B, T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
@@ -121,18 +123,18 @@ impl<B: Backend> Quorum<B> {
 
     /// Carries out `step` on all members, and returns what a majority of them answers. If that is
     /// known although some members failed, calls `fails` for each of these. Without a majority, the
-    /// outcome is unknown if at least `enough` members [may have done it](Ballot::error).
+    /// outcome is unknown if at least `enough` members [may have done it](Tally::error).
     async fn agree<F>(
         &self,
         enough: usize,
-        step: impl Fn(Arc<Member<B>>) -> F,
-        fails: impl Fn(&Arc<Member<B>>) + Send + 'static,
+        step: impl Fn(Arc<QuorumNode<B>>) -> F,
+        fails: impl Fn(&Arc<QuorumNode<B>>) + Send + 'static,
     ) -> Result<Released>
     where
         F: Future<Output = Result<Released>> + Send + 'static,
     {
         let mut round = self.ask(self.node_timeout, step);
-        let mut ballot = Ballot::new(self.members.len());
+        let mut ballot = Tally::new(self.members.len());
         let mut failed = Vec::new();
         while let Some((number, answer)) = round.next().await {
             let member = &self.members[number];
@@ -141,7 +143,7 @@ impl<B: Backend> Quorum<B> {
                 Err(Error::Unreachable(cause)) if round.is_open(number) => {
                     Err(Error::Unknown(cause))
                 }
-                Err(error) if error.is_of_foreign_key() => Ok(Released::No),
+                Err(error) if error.is_wrong_type() => Ok(Released::No),
                 answer => answer,
             };
             if answer.is_err() && !round.is_open(number) {
@@ -168,8 +170,8 @@ impl<B: Backend> Quorum<B> {
 }
 
 impl<B: Backend> Backend for Quorum<B> {
-    async fn acquire(&self, key: &Text, waiter: &Waiter, _wait: Wait) -> Result<Acquired> {
-        if waiter.sharing != Sharing::Exclusive {
+    async fn acquire(&self, key: &SharedStr, waiter: &Waiter, _wait: Wait) -> Result<Acquired> {
+        if waiter.mode != LockMode::Exclusive {
             return Err(unsupported());
         }
         self.lasts(waiter.ttl.as_millis() as u64);
@@ -182,34 +184,34 @@ impl<B: Backend> Backend for Quorum<B> {
         match attempt.outcome().await? {
             Outcome::Won => Ok(Acquired::Held(None)),
             // They may each have voted for another one, but to find out would cost every refusal a second round trip.
-            Outcome::Taken => Ok(Acquired::NoQueue),
-            Outcome::Part => match self.read(key).await {
+            Outcome::Busy => Ok(Acquired::NoQueue),
+            Outcome::Partial => match self.read(key).await {
                 Ok(Some(_)) => Ok(Acquired::NoQueue),
                 // Nobody has a majority, unless with a member that does not say.
-                Ok(None) | Err(_) => Ok(Acquired::Tie),
+                Ok(None) | Err(_) => Ok(Acquired::SplitVote),
             },
         }
     }
 
-    async fn acquire_all(&self, _wanted: &[(Text, Waiter)]) -> Result<AcquiredAll> {
+    async fn acquire_all(&self, _wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
         Err(unsupported())
     }
 
-    async fn steal(&self, _key: &Text, _waiter: &Waiter) -> Result<Acquired> {
+    async fn steal(&self, _key: &SharedStr, _waiter: &Waiter) -> Result<Acquired> {
         Err(unsupported())
     }
 
-    async fn force(&self, _key: &Text) -> Result<Released> {
+    async fn force_release(&self, _key: &SharedStr) -> Result<Released> {
         Err(unsupported())
     }
 
-    async fn names(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         // A member that has many keys takes long to go through them, and is in no trouble.
         let mut round = Round::new(self.members.clone(), LONGEST_SCAN, LONGEST_SCAN, |member| {
-            let prefix = Text::from(prefix);
-            async move { member.ask(member.store().names(&prefix)).await }
+            let prefix = SharedStr::from(prefix);
+            async move { member.send(member.backend().names(&prefix)).await }
         });
-        let mut ballot = Ballot::new(self.members.len());
+        let mut ballot = Tally::new(self.members.len());
         let mut all = Vec::new();
         while let Some((number, answer)) = round.next().await {
             let answered = answer.as_ref().map(|_| true).map_err(Clone::clone);
@@ -223,28 +225,28 @@ impl<B: Backend> Backend for Quorum<B> {
         Err(ballot.error(usize::MAX))
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Listing>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         read_each(self, keys).await
     }
 
-    fn process(&self) -> &Text {
+    fn process(&self) -> &SharedStr {
         &self.process
     }
 
-    async fn release(&self, key: &Text, id: &Text) -> Result<Released> {
-        let step = |member: Arc<Member<B>>| {
+    async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
+        let step = |member: Arc<QuorumNode<B>>| {
             let (key, id) = (key.clone(), id.clone());
-            async move { member.ask(member.store().release(&key, &id)).await }
+            async move { member.send(member.backend().release(&key, &id)).await }
         };
         let (key, id) = (key.clone(), id.clone());
         let longest = self.longest();
-        let fails = move |member: &Arc<Member<B>>| member.free_later(&key, &id, longest);
+        let fails = move |member: &Arc<QuorumNode<B>>| member.free_later(&key, &id, longest);
         self.agree(1, step, fails).await
     }
 
-    async fn extend(&self, key: &Text, id: &Text, lasts: Lasts) -> Result<Released> {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
         self.lasts(lasts.milliseconds() as u64);
-        let step = |member: Arc<Member<B>>| {
+        let step = |member: Arc<QuorumNode<B>>| {
             let (key, id) = (key.clone(), id.clone());
             async move { member.extend(&key, &id, lasts).await }
         };
@@ -256,27 +258,32 @@ impl<B: Backend> Backend for Quorum<B> {
         Ok(extended)
     }
 
-    async fn abandon(&self, key: &Text, waiter: &Waiter) -> Result<Released> {
+    async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
         self.release(key, &waiter.id).await
     }
 
-    async fn beat(&self, _key: &Text, _first: &Waiter, _delay: Duration) -> Result<Beat> {
-        Ok(Beat::NoQueue)
+    async fn heartbeat(
+        &self,
+        _key: &SharedStr,
+        _first: &Waiter,
+        _delay: Duration,
+    ) -> Result<Heartbeat> {
+        Ok(Heartbeat::NoQueue)
     }
 
-    async fn read(&self, key: &Text) -> Result<Option<Holder>> {
+    async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
         let mut round = self.ask(self.node_timeout, |member| {
             let key = key.clone();
-            async move { member.ask(member.store().read(&key)).await }
+            async move { member.send(member.backend().read(&key)).await }
         });
-        let mut ballot = Ballot::new(self.members.len());
+        let mut ballot = Tally::new(self.members.len());
         // The holders that members have named, each with how many did.
         let mut holders: Vec<(Holder, usize)> = Vec::new();
         let mut foreign = 0;
         while let Some((number, answer)) = round.next().await {
             let answer = match answer {
                 // That member has no such lock. If most say so, it is an error, as with one server.
-                Err(error) if error.is_of_foreign_key() => {
+                Err(error) if error.is_wrong_type() => {
                     foreign += 1;
                     if foreign == ballot.majority() {
                         return Err(error);
@@ -292,7 +299,7 @@ impl<B: Backend> Backend for Quorum<B> {
                 match known {
                     Some((known, count)) => {
                         // That long, all who have named it so far have it; unknown, if one does not say.
-                        known.left = known.left.min(holder.left);
+                        known.ttl_left = known.ttl_left.min(holder.ttl_left);
                         *count += 1;
                     }
                     None => holders.push((holder, 1)),
@@ -319,27 +326,27 @@ impl<B: Backend> Backend for Quorum<B> {
         Err(Error::Settings(NO_QUEUE.into()))
     }
 
-    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
-        let step = |member: Arc<Member<B>>| async move {
-            member.ask(member.store().mode(None)).await.map(|_| Released::Yes)
+    async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
+        let step = |member: Arc<QuorumNode<B>>| async move {
+            member.send(member.backend().mode(None)).await.map(|_| Released::Yes)
         };
         self.agree(usize::MAX, step, |_| {}).await.map(|_| Mode::Classic(NO_QUEUE.into()))
     }
 
     fn is_connected(&self) -> bool {
-        let connected = self.members.iter().filter(|member| member.store().is_connected());
+        let connected = self.members.iter().filter(|member| member.backend().is_connected());
         connected.count() >= tally::majority(self.members.len())
     }
 
     /// Until a majority has settled: the votes of the others do not count.
-    fn settles_until(&self) -> Option<Moment> {
-        let settles = |member: &Arc<Member<B>>| member.store().settles_until();
+    fn grace_period_end(&self) -> Option<BootInstant> {
+        let settles = |member: &Arc<QuorumNode<B>>| member.backend().grace_period_end();
         let mut ends: Vec<_> = self.members.iter().map(settles).collect();
         ends.sort();
         ends.into_iter().nth(tally::majority(self.members.len()) - 1)?
     }
 
-    fn is_majority(&self) -> bool {
+    fn is_quorum(&self) -> bool {
         true
     }
 }

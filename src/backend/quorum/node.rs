@@ -14,10 +14,10 @@ use futures_util::FutureExt;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
-use crate::backend::{Acquired, Backend, Lasts, Released, Text, Wait, Waiter};
+use crate::backend::{Acquired, Backend, Released, SharedStr, Ttl, Wait, Waiter};
 use crate::error::{Cause, Error, Result};
-use crate::retry::Patience;
-use crate::retry::Undo;
+use crate::retry::RetryBudget;
+use crate::retry::Rollback;
 use crate::task::lock;
 use crate::task::{in_background, until};
 
@@ -31,8 +31,8 @@ const LOOKED_AT: &str = "dist-lock:quorum";
 /// One store of a quorum. While it is in trouble, it is only asked to extend locks, so that it costs
 /// no time and is not hammered; it is checked in the background until it answers.
 #[derive(Debug)]
-pub struct Member<B: Backend> {
-    name: Text,
+pub struct QuorumNode<B: Backend> {
+    name: SharedStr,
     store: B,
     trouble: Mutex<Option<Error>>,
     /// Notified when the trouble is over.
@@ -40,26 +40,26 @@ pub struct Member<B: Backend> {
     freed: Arc<Semaphore>,
 }
 
-impl<B: Backend> Member<B> {
+impl<B: Backend> QuorumNode<B> {
     /// A store with a name for people to read.
-    pub fn new(name: Text, store: B) -> Self {
+    pub fn new(name: SharedStr, store: B) -> Self {
         let freed = Arc::new(Semaphore::new(MOST_FREED));
         let (trouble, recovered) = Default::default();
-        Member { name, store, trouble, recovered, freed }
+        QuorumNode { name, store, trouble, recovered, freed }
     }
 
     /// Its name.
-    pub fn name(&self) -> &Text {
+    pub fn name(&self) -> &SharedStr {
         &self.name
     }
 
     /// The store itself.
-    pub fn store(&self) -> &B {
+    pub fn backend(&self) -> &B {
         &self.store
     }
 
     /// Carries out a step, unless the store is in trouble.
-    pub async fn ask<T>(self: &Arc<Self>, step: impl Future<Output = Result<T>>) -> Result<T> {
+    pub async fn send<T>(self: &Arc<Self>, step: impl Future<Output = Result<T>>) -> Result<T> {
         if let Some(error) = self.trouble().clone() {
             // This step was not sent, so its outcome is known.
             return Err(match error {
@@ -80,21 +80,26 @@ impl<B: Backend> Member<B> {
     }
 
     /// Takes `key`, unless the store is known to settle.
-    pub async fn take(self: &Arc<Self>, key: &Text, waiter: &Waiter) -> Result<Acquired> {
+    pub async fn take(self: &Arc<Self>, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
         self.settled()?;
-        self.ask(self.store.acquire(key, waiter, Wait::No)).await
+        self.send(self.store.acquire(key, waiter, Wait::No)).await
     }
 
     /// Sets the remaining time of `key`. Also sent to a store in trouble: only an extension without an answer
     /// replaces a connection that is stuck in time to save the lock.
-    pub async fn extend(self: &Arc<Self>, key: &Text, id: &Text, lasts: Lasts) -> Result<Released> {
+    pub async fn extend(
+        self: &Arc<Self>,
+        key: &SharedStr,
+        id: &SharedStr,
+        lasts: Ttl,
+    ) -> Result<Released> {
         self.heard(self.store.extend(key, id, lasts).await)
     }
 
     /// Fails while the store may have forgotten who holds a lock: then its vote does not count.
     pub fn settled(&self) -> Result<()> {
-        match self.store.settles_until() {
-            Some(until) => Err(Error::settling(until.left())),
+        match self.store.grace_period_end() {
+            Some(until) => Err(Error::grace_period(until.remaining())),
             None => Ok(()),
         }
     }
@@ -103,25 +108,25 @@ impl<B: Backend> Member<B> {
     /// is not asked for any.
     ///
     /// `lost`: the attempt to take it was never answered, and may still be carried out.
-    pub fn free(self: &Arc<Self>, key: &Text, id: &Text, ttl: Duration, lost: bool) {
+    pub fn free(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, ttl: Duration, lost: bool) {
         in_background(self.clone().freeing(key.clone(), id.clone(), ttl, lost));
     }
 
     /// The same for a lock that has ended at the other stores, unless too many wait for this one.
-    pub fn free_later(self: &Arc<Self>, key: &Text, id: &Text, ttl: Duration) {
+    pub fn free_later(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, ttl: Duration) {
         let Ok(permit) = self.freed.clone().try_acquire_owned() else { return };
         let freeing = self.clone().freeing(key.clone(), id.clone(), ttl, false);
         in_background(freeing.map(|()| drop(permit)));
     }
 
-    async fn freeing(self: Arc<Self>, key: Text, id: Text, ttl: Duration, lost: bool) {
-        let mut undo = Undo::of_vote(ttl, lost);
+    async fn freeing(self: Arc<Self>, key: SharedStr, id: SharedStr, ttl: Duration, lost: bool) {
+        let mut undo = Rollback::for_quorum_node(ttl, lost);
         // After the ttl the lock has ended, whether or not the store is back.
         let _ = timeout(ttl, async {
             loop {
                 self.is_well().await;
-                let released = self.ask(self.store.release(&key, &id)).await;
-                if !undo.goes_on(released.map(|released| released != Released::No)).await {
+                let released = self.send(self.store.release(&key, &id)).await;
+                if !undo.should_retry(released.map(|released| released != Released::No)).await {
                     return;
                 }
             }
@@ -130,14 +135,14 @@ impl<B: Backend> Member<B> {
     }
 
     /// The error for a caller that has waited for `limit` without an answer.
-    pub fn silence(&self, limit: Duration) -> Error {
+    pub fn timeout_error(&self, limit: Duration) -> Error {
         let cause = Cause::timeout("no answer", limit);
         if self.store.is_connected() { Error::Unknown(cause) } else { Error::Unreachable(cause) }
     }
 
     /// Notes that the store has not answered within `limit`. It is left alone until it does.
-    pub fn is_silent(self: &Arc<Self>, limit: Duration) {
-        self.fails(self.silence(limit));
+    pub fn mark_unresponsive(self: &Arc<Self>, limit: Duration) {
+        self.fails(self.timeout_error(limit));
     }
 
     fn fails(self: &Arc<Self>, error: Error) {
@@ -162,8 +167,8 @@ impl<B: Backend> Member<B> {
 }
 
 /// Checks a store in trouble until it answers or is no longer in use.
-async fn look_after<B: Backend>(member: Weak<Member<B>>) {
-    let mut patience = Patience::new(Duration::MAX);
+async fn look_after<B: Backend>(member: Weak<QuorumNode<B>>) {
+    let mut patience = RetryBudget::new(Duration::MAX);
     loop {
         patience.wait().await;
         let Some(member) = member.upgrade() else { return };

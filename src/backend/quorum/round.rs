@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::select;
 use tokio::time::Instant;
 
-use super::node::Member;
+use super::node::QuorumNode;
 use crate::backend::Backend;
 use crate::error::Result;
-use crate::task::{in_background, passed};
+use crate::task::{deadline_passed, in_background};
 
 /// One question to all members. Dropping it forgets those that have not answered.
 pub struct Round<B: Backend, T> {
-    members: Arc<[Arc<Member<B>>]>,
+    members: Arc<[Arc<QuorumNode<B>>]>,
     /// Those that have not answered, each with its step.
     asked: Vec<(usize, Answering<T>)>,
     /// Answers that have not been returned yet.
@@ -35,15 +35,15 @@ impl<B: Backend, T: Send + 'static> Round<B, T> {
     /// Carries out `step` on each of `members`. Waits for answers for as long as `limit`; a member
     /// that takes longer than `node_timeout` is left alone for a while.
     pub fn new<F>(
-        members: Arc<[Arc<Member<B>>]>,
+        members: Arc<[Arc<QuorumNode<B>>]>,
         node_timeout: Duration,
         limit: Duration,
-        step: impl Fn(Arc<Member<B>>) -> F,
+        step: impl Fn(Arc<QuorumNode<B>>) -> F,
     ) -> Self
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let ask = |(number, member): (usize, &Arc<Member<B>>)| -> (usize, Answering<T>) {
+        let ask = |(number, member): (usize, &Arc<QuorumNode<B>>)| -> (usize, Answering<T>) {
             (number, Box::pin(step(member.clone())))
         };
         let asked = members.iter().enumerate().map(ask).collect();
@@ -64,9 +64,9 @@ impl<B: Backend, T: Send + 'static> Round<B, T> {
         self.given_up += 1;
         let member = &self.members[*number];
         if self.limit >= self.node_timeout {
-            member.is_silent(self.node_timeout);
+            member.mark_unresponsive(self.node_timeout);
         }
-        Some((*number, Err(member.silence(self.limit))))
+        Some((*number, Err(member.timeout_error(self.limit))))
     }
 
     /// The [next](Self::next) answer, if it is known until then.
@@ -74,7 +74,7 @@ impl<B: Backend, T: Send + 'static> Round<B, T> {
         select! {
             biased;
             answer = poll_fn(|context| self.poll(context)) => Some(answer),
-            () = passed(end) => None,
+            () = deadline_passed(end) => None,
         }
     }
 
@@ -84,7 +84,7 @@ impl<B: Backend, T: Send + 'static> Round<B, T> {
     }
 
     /// Stops waiting for the other answers; they are passed to `then` in the background.
-    pub fn leave(mut self, then: impl Fn(&Arc<Member<B>>, Result<T>) + Send + 'static) {
+    pub fn leave(mut self, then: impl Fn(&Arc<QuorumNode<B>>, Result<T>) + Send + 'static) {
         let members = self.members.clone();
         let tell = move |(number, answer): (usize, _)| then(&members[number], answer);
         if self.asked.is_empty() {
@@ -100,7 +100,7 @@ impl<B: Backend, T: Send + 'static> Round<B, T> {
                 }
             }
             for (number, _) in &self.asked {
-                self.members[*number].is_silent(self.node_timeout);
+                self.members[*number].mark_unresponsive(self.node_timeout);
             }
             while let Some(answer) = poll_fn(|context| self.poll(context)).await {
                 tell(answer);

@@ -1,15 +1,15 @@
 //! Counting what the members said.
 
-use crate::backend::Text;
+use crate::backend::SharedStr;
 use crate::error::{Cause, Error, Result};
 
 /// The answers to one question so far.
 #[derive(Debug)]
-pub struct Ballot {
+pub struct Tally {
     size: usize,
     yes: usize,
     no: usize,
-    failures: Vec<(Text, Error)>,
+    failures: Vec<(SharedStr, Error)>,
 }
 
 /// What the answers amount to.
@@ -21,14 +21,14 @@ pub enum Verdict {
     No,
 }
 
-impl Ballot {
+impl Tally {
     /// A ballot of `size` members, none of which has answered.
     pub fn new(size: usize) -> Self {
-        Ballot { size, yes: 0, no: 0, failures: Vec::new() }
+        Tally { size, yes: 0, no: 0, failures: Vec::new() }
     }
 
     /// Counts the answer of one member.
-    pub fn count(&mut self, name: &Text, answer: Result<bool>) {
+    pub fn count(&mut self, name: &SharedStr, answer: Result<bool>) {
         match answer {
             Ok(true) => self.yes += 1,
             Ok(false) => self.no += 1,
@@ -82,7 +82,7 @@ impl Ballot {
         // some of them refused, others carried the step out, and the caller has to know that.
         if errors().filter(is_refusal).count() > too_few
             // Once one that may pass has passed, there may be a majority again.
-            && let Some(error) = errors().filter(is_refusal).min_by_key(|error| !error.is_passing())
+            && let Some(error) = errors().filter(is_refusal).min_by_key(|error| !error.is_retryable())
         {
             return self.explained(error);
         }
@@ -155,9 +155,9 @@ fn cause(error: &mut Error) -> Option<&mut Cause> {
         Error::Unreachable(cause)
         | Error::Unknown(cause)
         | Error::Untrusted(cause)
-        | Error::Refused(cause)
-        | Error::Encrypted(cause)
-        | Error::Foreign(cause)
+        | Error::TlsRejected(cause)
+        | Error::TlsRequired(cause)
+        | Error::NotRedis(cause)
         | Error::Unsupported(cause)
         | Error::NotReplicated { cause, .. } => Some(cause),
         Error::Redis { .. }
@@ -189,7 +189,7 @@ mod tests {
     /// The code of the error after these answers to an extension.
     fn code(answers: impl IntoIterator<Item = Result<bool>>) -> &'static str {
         let answers: Vec<_> = answers.into_iter().collect();
-        let mut ballot = Ballot::new(answers.len());
+        let mut ballot = Tally::new(answers.len());
         for answer in answers {
             ballot.count(&"store".into(), answer);
         }
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn each_server_that_failed_is_named_once() {
-        let mut ballot = Ballot::new(2);
+        let mut ballot = Tally::new(2);
         for cause in ["host:1: refused", "silent"] {
             ballot.count(&"host:1".into(), Err(Error::Unreachable(Cause::new(cause))));
         }

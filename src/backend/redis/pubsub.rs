@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::client::{Client, without_handshake};
 use super::command::reply;
-use super::connector::Opener;
+use super::connector::Connector;
 use super::connector::stream::SharedStream;
 use crate::backend::Messages;
 use crate::error::Result;
@@ -71,9 +71,9 @@ impl Subscriber {
 
 /// Subscribes to the channel of this process. The messages end when the connection does, or when the server
 /// is no longer the primary. Dropping the receiver closes the connection.
-pub async fn subscribe(opener: Arc<Opener>) -> Result<Messages> {
+pub async fn subscribe(opener: Arc<Connector>) -> Result<Messages> {
     opener.server().check_publish()?;
-    let (mut subscriber, mut failover) = opener.subscribed().await?;
+    let (mut subscriber, mut failover) = opener.open_subscriber().await?;
     let is_useless = opener.server().subscribed()?;
     let (sender, messages) = unbounded_channel();
     tokio::spawn(async move {
@@ -86,8 +86,8 @@ pub async fn subscribe(opener: Arc<Opener>) -> Result<Messages> {
         };
         // Only the first branch is an outage. In the others, we end the subscription ourselves.
         select! {
-            () = forward => opener.reach.lost("the Pub/Sub connection was lost"),
-            () = failover.until() => {}
+            () = forward => opener.reachability.set_unreachable("the Pub/Sub connection was lost"),
+            () = failover.wait() => {}
             () = is_useless.notified() => {}
             () = sender.closed() => {}
         }

@@ -4,16 +4,16 @@ use futures_util::TryFutureExt;
 use futures_util::future::try_join_all;
 use redis::Value;
 
-use super::command::operation::{Action, Step};
+use super::command::operation::{Action, Operation};
 use super::command::reply;
 use super::command::reply::explain;
 use super::command::script;
-use super::command::script::Dialect;
+use super::command::script::ScriptOptions;
 use super::connection::Connection;
-use super::connector::Opener;
+use super::connector::Connector;
 use super::pubsub;
-use crate::backend::{Messages, Mode, Text};
-use crate::clock::Moment;
+use crate::backend::{Messages, Mode, SharedStr};
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::key;
 use crate::key::Slot;
@@ -25,29 +25,29 @@ const MOST_SCANNED: usize = 1000;
 const LONG_REPLY: usize = 1 << 20;
 
 /// What carries the steps of a store.
-pub trait Servers: Send + Sync + 'static {
+pub trait Router: Send + Sync + 'static {
     /// Sends `step` to the server that has its key, and returns the reply.
-    fn ask(&self, step: Step) -> impl Future<Output = Result<Value>> + Send;
+    fn send(&self, step: Operation) -> impl Future<Output = Result<Value>> + Send;
 
     /// The keys that begin with `prefix`.
-    fn scan(&self, prefix: &str) -> impl Future<Output = Result<Vec<Text>>> + Send;
+    fn scan(&self, prefix: &str) -> impl Future<Output = Result<Vec<SharedStr>>> + Send;
 
     /// [`crate::Backend::part`].
-    fn part(&self, _key: &Text) -> Slot {
+    fn slot_of(&self, _key: &SharedStr) -> Slot {
         0
     }
 
     /// The answers to [`Action::list`] for `keys`; at one moment, where one script reaches them all.
-    fn list(&self, keys: &[Text]) -> impl Future<Output = Result<Vec<Value>>> + Send;
+    fn list(&self, keys: &[SharedStr]) -> impl Future<Output = Result<Vec<Value>>> + Send;
 
     /// What connections are made from.
-    fn opener(&self) -> &Opener;
+    fn connector(&self) -> &Connector;
 
     /// [`crate::Backend::subscribe`].
     fn subscribe(&self) -> impl Future<Output = Result<Messages>> + Send;
 
     /// [`crate::Backend::mode`].
-    fn mode(&self, key: Option<&Text>) -> impl Future<Output = Result<Mode>> + Send;
+    fn mode(&self, key: Option<&SharedStr>) -> impl Future<Output = Result<Mode>> + Send;
 
     /// What a server says of itself, for people: the text of `INFO`.
     fn describe(&self) -> impl Future<Output = Result<String>> + Send;
@@ -56,20 +56,20 @@ pub trait Servers: Send + Sync + 'static {
     fn is_connected(&self) -> bool;
 
     /// [`crate::Backend::settles_until`].
-    fn settles_until(&self) -> Option<Moment>;
+    fn grace_period_end(&self) -> Option<BootInstant>;
 }
 
-impl Servers for Connection {
-    fn ask(&self, step: Step) -> impl Future<Output = Result<Value>> + Send {
-        self.ask(step).map_err(explain)
+impl Router for Connection {
+    fn send(&self, step: Operation) -> impl Future<Output = Result<Value>> + Send {
+        self.send(step).map_err(explain)
     }
 
-    async fn scan(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn scan(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
         let mut count = 10;
         loop {
             let action = Action::Command(script::scan(&cursor, prefix, count));
-            let reply = self.ask(Step::new(self.opener().process.clone(), action)).await;
+            let reply = self.send(Operation::new(self.connector().process.clone(), action)).await;
             let (next, keys) = reply::scanned(reply.map_err(explain)?)?;
             // Keys may have millions of letters, and then few of them are a long reply.
             let length: usize = keys.iter().map(|key| key.len()).sum();
@@ -83,11 +83,11 @@ impl Servers for Connection {
         }
     }
 
-    fn part(&self, key: &Text) -> Slot {
-        if self.opener().server().is_divided { key::slot(key) } else { 0 }
+    fn slot_of(&self, key: &SharedStr) -> Slot {
+        if self.connector().server().is_sharded { key::slot(key) } else { 0 }
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Value>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Value>> {
         if !self.is_open() {
             // Only then is it known what the server can do.
             match self.mode(None).await {
@@ -96,53 +96,55 @@ impl Servers for Connection {
                 known => drop(known?),
             }
         }
-        if self.opener().server().is_divided {
+        if self.connector().server().is_sharded {
             return list_by_slot(self, keys).await;
         }
-        let steps: Vec<Step> =
-            keys.iter().map(|key| Step::new(key.clone(), Action::list())).collect();
+        let steps: Vec<Operation> =
+            keys.iter().map(|key| Operation::new(key.clone(), Action::list())).collect();
         // With its text: this is rare, and a script sent by name might have to be sent again.
-        let command =
-            script::command(steps.iter(), Dialect { in_full: true, ..self.opener().dialect() });
-        let step = Step::new(self.opener().process.clone(), Action::Command(command));
-        let reply = self.ask(step).await.map_err(explain)?;
-        reply::answers(reply, keys.len())?.into_iter().collect()
+        let command = script::command(
+            steps.iter(),
+            ScriptOptions { uses_eval: true, ..self.connector().dialect() },
+        );
+        let step = Operation::new(self.connector().process.clone(), Action::Command(command));
+        let reply = self.send(step).await.map_err(explain)?;
+        reply::batch_results(reply, keys.len())?.into_iter().collect()
     }
 
-    fn opener(&self) -> &Opener {
-        Connection::opener(self)
+    fn connector(&self) -> &Connector {
+        Connection::connector(self)
     }
 
     async fn subscribe(&self) -> Result<Messages> {
-        if self.opener().server().is_unheard {
+        if self.connector().server().loses_messages {
             let some = "messages of some nodes behind its address do not reach those who subscribe";
             return Err(Error::Unsupported(Cause::new(some)));
         }
-        pubsub::subscribe(self.opener().clone()).await
+        pubsub::subscribe(self.connector().clone()).await
     }
 
-    async fn mode(&self, _key: Option<&Text>) -> Result<Mode> {
+    async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
         // Any step connects. A replica refuses even to release what nobody holds.
-        let nobody = &self.opener().process;
-        let step = Step::new(nobody.clone(), Action::Release { id: nobody.clone() });
-        mode_after(self.opener(), self.ask(step).await.map(drop))
+        let nobody = &self.connector().process;
+        let step = Operation::new(nobody.clone(), Action::Release { id: nobody.clone() });
+        mode_after(self.connector(), self.send(step).await.map(drop))
     }
 
     async fn describe(&self) -> Result<String> {
-        self.opener().describe().await
+        self.connector().describe().await
     }
 
     fn is_connected(&self) -> bool {
         self.is_open()
     }
 
-    fn settles_until(&self) -> Option<Moment> {
-        self.opener().server().succession.settles_until()
+    fn grace_period_end(&self) -> Option<BootInstant> {
+        self.connector().server().identity.grace_period_end()
     }
 }
 
-/// [`Servers::mode`] of a server, once some `step` was sent to it. Whether that one is allowed does not matter.
-pub fn mode_after(opener: &Opener, step: Result<()>) -> Result<Mode> {
+/// [`Router::mode`] of a server, once some `step` was sent to it. Whether that one is allowed does not matter.
+pub fn mode_after(opener: &Connector, step: Result<()>) -> Result<Mode> {
     match step {
         // It was the connection that was refused, so no step would get there.
         Err(error) if opener.has_failed_with(&error) => Err(error),
@@ -154,8 +156,8 @@ pub fn mode_after(opener: &Opener, step: Result<()>) -> Result<Mode> {
     }
 }
 
-/// [`Servers::list`] where a script reaches one slot only.
-pub async fn list_by_slot(servers: &impl Servers, keys: &[Text]) -> Result<Vec<Value>> {
-    let ask = |key: &Text| Servers::ask(servers, Step::new(key.clone(), Action::list()));
+/// [`Router::list`] where a script reaches one slot only.
+pub async fn list_by_slot(servers: &impl Router, keys: &[SharedStr]) -> Result<Vec<Value>> {
+    let ask = |key: &SharedStr| Router::send(servers, Operation::new(key.clone(), Action::list()));
     try_join_all(keys.iter().map(ask)).await
 }

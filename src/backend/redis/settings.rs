@@ -25,7 +25,7 @@ pub struct Settings {
     pub command_timeout: Duration,
     /// For how long nothing is granted after another server took over, since that one may not know
     /// all locks that are held.
-    pub settle_time: Duration,
+    pub grace_period: Duration,
     /// How many replicas must have what is granted, if any.
     pub replication: Option<Replication>,
 }
@@ -48,13 +48,13 @@ impl Settings {
 
     /// Whether the program is asked something about each new connection. It cannot answer while its event loop
     /// is blocked.
-    pub(super) fn asks_program(&self) -> bool {
+    pub(super) fn calls_javascript(&self) -> bool {
         let has_judge = |tls: &TlsSettings| tls.judge.is_some();
         let sentinels = match &self.target {
             Target::Primary(sentinels) => sentinels.tls.as_ref(),
             Target::Server(_) => None,
         };
-        matches!(self.credentials, Credentials::Asked(_))
+        matches!(self.credentials, Credentials::Dynamic(_))
             || self.tls.as_ref().is_some_and(has_judge)
             || sentinels.is_some_and(has_judge)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::io::DuplexStream;
 
-use super::command::operation::{Action, Step};
+use super::command::operation::{Action, Operation};
 use super::connector::stream::Stream;
 use super::settings::{Credentials, Endpoint, Settings, Target};
 use crate::backend::{Wait, Waiter};
@@ -23,20 +23,20 @@ pub fn settings(endpoint: Endpoint) -> Settings {
         tls: None,
         connect_timeout: LIMIT,
         command_timeout: Duration::from_secs(1),
-        settle_time: Duration::ZERO,
+        grace_period: Duration::ZERO,
         replication: None,
     }
 }
 
 /// An operation that releases `key`.
-pub fn release(key: &str) -> Step {
-    Step::new(key.into(), Action::Release { id: "a".into() })
+pub fn release(key: &str) -> Operation {
+    Operation::new(key.into(), Action::Release { id: "a".into() })
 }
 
 /// An operation that tries once to acquire `key`.
-pub fn acquire(key: &str) -> Step {
-    let waiter = Waiter::only("b".into(), LIMIT);
-    Step::new(key.into(), Action::Acquire { waiter, wait: Wait::No })
+pub fn acquire(key: &str) -> Operation {
+    let waiter = Waiter::with_id("b".into(), LIMIT);
+    Operation::new(key.into(), Action::Acquire { waiter, wait: Wait::No })
 }
 
 /// The bytes that a fake server has received.

@@ -9,14 +9,15 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use rustc_hash::FxBuildHasher;
+
 use rand::RngExt;
 use tokio::sync::Notify;
 
-use super::state::{Answer, Hold};
 pub use super::state::{End, State};
-use crate::backend::{Text, Token};
-use crate::clock::Moment;
-use crate::id_hash::BuildIdHasher;
+use super::state::{Lease, UpdateOutcome};
+use crate::backend::{SharedStr, Token};
+use crate::clock::BootInstant;
 use crate::task::lock;
 
 mod handles;
@@ -26,11 +27,11 @@ mod schedule;
 mod stats;
 mod watch;
 
-use record::tell;
-pub use record::{Due, Entry, OnEnd, Past, Renewal};
-use revocation::Thefts;
-use schedule::Agenda;
-pub use stats::Census;
+use record::notify_watchers;
+pub use record::{Due, Entry, LeaseSummary, OnEnd, Renewal};
+use revocation::Revocations;
+use schedule::RenewalSchedule;
+pub use stats::LeaseStats;
 use stats::Losses;
 
 /// From this many held locks on, the first renewals of new ones are spread over time.
@@ -38,7 +39,7 @@ const CROWD: usize = 100;
 
 /// How many locks are renewed together: as many as one script takes. Those that are due within the
 /// next `MOMENT` fill it up, because many small scripts cost a server more.
-pub const TOGETHER: usize = 64;
+pub const RENEWAL_BATCH: usize = 64;
 const MOMENT: Duration = Duration::from_millis(20);
 
 /// The most locks to look at before the table is unlocked.
@@ -46,7 +47,7 @@ const MOST_LOOKS: usize = 1024;
 
 /// The locks this process holds, by id.
 #[derive(Debug, Default)]
-pub struct Holds {
+pub struct Leases {
     table: Mutex<Table>,
     /// Wakes the renewal task when something is due earlier than before.
     changed: Notify,
@@ -57,33 +58,33 @@ pub struct Holds {
 #[derive(Debug, Default)]
 struct Table {
     /// Boxed, because a hash table has many empty places.
-    by_id: HashMap<Text, Box<Entry>, BuildIdHasher>,
-    agenda: Agenda,
+    by_id: HashMap<SharedStr, Box<Entry>, FxBuildHasher>,
+    agenda: RenewalSchedule,
     /// When the renewal task looks again without being woken, if ever.
-    awake_by: Option<Moment>,
+    awake_by: Option<BootInstant>,
     /// From this many holds on, those that are over are removed.
     sweep_above: usize,
     lost: Losses,
     /// Locks that were taken away and are not in the table, or not yet.
-    thefts: Thefts,
+    thefts: Revocations,
     /// The ids of locks that may have been taken away unnoticed, by key.
-    to_look_up: BTreeMap<Text, Vec<Text>>,
+    to_look_up: BTreeMap<SharedStr, Vec<SharedStr>>,
     /// Until when a loss may have gone unnoticed, if ever.
-    unsure_until: Option<Moment>,
+    unsure_until: Option<BootInstant>,
 }
 
-impl Holds {
+impl Leases {
     /// Adds a lock that was granted.
-    pub fn add(&self, id: &Text, mut entry: Entry) {
+    pub fn add(&self, id: &SharedStr, mut entry: Entry) {
         let mut table = self.table();
         if table.by_id.len() >= table.sweep_above {
-            table.sweep(Moment::now());
+            table.sweep(BootInstant::now());
         }
         // Otherwise many locks that were granted together would be due together ever after.
         if table.by_id.len() >= CROWD {
             entry.hold.stagger(rand::rng().random_range(0.0..0.5));
         }
-        let is_stolen = table.thefts.meant(id, entry.token, entry.hold.known_since());
+        let is_stolen = table.thefts.take_match(id, entry.token, entry.hold.known_since());
         let Table { agenda, awake_by, .. } = &mut *table;
         self.plan(agenda, *awake_by, id, &mut entry);
         let needs_look = Some(entry.hold.known_since()) <= table.unsure_until;
@@ -91,18 +92,18 @@ impl Holds {
         table.by_id.insert(id.clone(), Box::new(entry));
         drop(table);
         if is_stolen {
-            self.end(id, End::Gone);
+            self.end(id, End::Revoked);
         }
-        self.look_up(to_look_up);
+        self.schedule_checks(to_look_up);
     }
 
     /// Changes what the holder of a lock may believe, if it is held here under this id and `key`. Otherwise
     /// nothing is known.
-    pub fn of<T>(
+    pub fn with_lease<T>(
         &self,
-        key: &Text,
-        id: &Text,
-        change: impl FnOnce(&mut Hold, Moment) -> T,
+        key: &SharedStr,
+        id: &SharedStr,
+        change: impl FnOnce(&mut Lease, BootInstant) -> T,
     ) -> Option<T> {
         let change =
             |entry: &mut Entry, now| (entry.key == *key).then(|| change(&mut entry.hold, now));
@@ -111,40 +112,40 @@ impl Holds {
 
     /// Whether somebody may rely on the lock with this id: it is held here, or being released; or only its lease is over,
     /// and another process may have extended it.
-    pub fn is_in_use(&self, id: &Text) -> bool {
-        let is_in_use = |entry: &Entry| matches!(entry.hold.ended(), None | Some(End::Over));
+    pub fn is_in_use(&self, id: &SharedStr) -> bool {
+        let is_in_use = |entry: &Entry| matches!(entry.hold.ended(), None | Some(End::Expired));
         self.table().by_id.get(id).is_some_and(|entry| is_in_use(entry))
     }
 
     /// Ends a hold and tells those who watch it. The lock is remembered for as long as the store may
     /// have it, because its holder may still ask about it.
-    pub fn end(&self, id: &Text, end: End) {
+    pub fn end(&self, id: &SharedStr, end: End) {
         self.change(id, |entry, _| entry.hold.end(end));
     }
 
     /// For how long a holder may still believe in its lock; zero if there is no such lock.
-    pub fn remaining(&self, id: &Text) -> Duration {
-        self.ask(id, Hold::remaining).unwrap_or_default()
+    pub fn remaining(&self, id: &SharedStr) -> Duration {
+        self.ask(id, Lease::remaining).unwrap_or_default()
     }
 
     /// What a holder may know about its lock.
-    pub fn state(&self, id: &Text) -> State {
-        self.ask(id, Hold::state).unwrap_or(State::Unknown)
+    pub fn state(&self, id: &SharedStr) -> State {
+        self.ask(id, Lease::state).unwrap_or(State::Unknown)
     }
 
     /// How a lock ended.
-    pub fn loss(&self, id: &Text) -> End {
-        self.ask(id, |hold, _| hold.ended()).flatten().unwrap_or(End::Over)
+    pub fn loss(&self, id: &SharedStr) -> End {
+        self.ask(id, |hold, _| hold.ended()).flatten().unwrap_or(End::Expired)
     }
 
     /// The ttl that the holder of a lock has last set, unless the lock has ended.
-    pub fn ttl(&self, id: &Text) -> Option<Duration> {
+    pub fn ttl(&self, id: &SharedStr) -> Option<Duration> {
         self.ask(id, |hold, _| hold.ended().is_none().then(|| hold.ttl())).flatten()
     }
 
     /// Answers a holder's question about its lock. If the lease is over, that is final from now on:
     /// a holder that was told so does not get the lock back by an extension that is late.
-    fn ask<T>(&self, id: &Text, question: impl FnOnce(&Hold, Moment) -> T) -> Option<T> {
+    fn ask<T>(&self, id: &SharedStr, question: impl FnOnce(&Lease, BootInstant) -> T) -> Option<T> {
         self.change(id, |entry, now| {
             entry.hold.is_held(now);
             question(&entry.hold, now)
@@ -153,23 +154,23 @@ impl Holds {
 
     /// For how long a lock may still be believed in, also while its release is under way; `None` if it
     /// has ended.
-    pub fn lease(&self, id: &str) -> Option<Duration> {
+    pub fn validity(&self, id: &str) -> Option<Duration> {
         let table = self.table();
         let entry = table.by_id.get(id).filter(|entry| entry.hold.ended().is_none())?;
-        Some(entry.hold.valid_until().left())
+        Some(entry.hold.valid_until().remaining())
     }
 
     /// The keys and ids of the locks of a group.
-    pub fn of_group(&self, group: u64) -> Vec<(Text, Text)> {
+    pub fn of_group(&self, group: u64) -> Vec<(SharedStr, SharedStr)> {
         self.open(|entry| entry.group == group)
     }
 
     /// The keys and ids of the locks that are held for `holder` and nobody else.
-    pub fn only_for(&self, holder: &Arc<()>) -> Vec<(Text, Text)> {
+    pub fn scoped_to(&self, holder: &Arc<()>) -> Vec<(SharedStr, SharedStr)> {
         self.open(|entry| entry.is_only_for(holder))
     }
 
-    fn open(&self, is_meant: impl Fn(&Entry) -> bool) -> Vec<(Text, Text)> {
+    fn open(&self, is_meant: impl Fn(&Entry) -> bool) -> Vec<(SharedStr, SharedStr)> {
         let table = self.table();
         let meant = table.by_id.iter().filter(|(_, entry)| is_meant(entry) && entry.hold.is_open());
         meant.map(|(id, entry)| (entry.key.clone(), id.clone())).collect()
@@ -188,7 +189,7 @@ impl Holds {
     /// Takes up to `most` locks whose ttl is to be set now, in the order in which their leases end.
     /// Ends those whose lease is over.
     pub fn take_due(&self, most: usize) -> Vec<Due> {
-        let now = Moment::now();
+        let now = BootInstant::now();
         let (mut taken, mut told) = (Vec::new(), Vec::new());
         let mut table = self.table();
         let Table { by_id, agenda, .. } = &mut *table;
@@ -196,37 +197,37 @@ impl Holds {
             let until = if fills_up(agenda.count_ready()) { now + MOMENT } else { now };
             let Some((at, id)) = agenda.take_until(until) else { break };
             let Some(entry) = by_id.get_mut(&id) else { continue };
-            entry.turn = None;
+            entry.position = None;
             entry.hold.is_held(now);
             if entry.hold.is_due(now, MOMENT) {
-                entry.turn = Some(agenda.get_ready(id, entry.hold.valid_until()));
+                entry.position = Some(agenda.get_ready(id, entry.hold.valid_until()));
                 continue;
             }
-            told.extend(entry.take_told());
-            let look = entry.next_look();
-            agenda.plan(&id, &mut entry.turn, look);
+            told.extend(entry.take_watchers());
+            let look = entry.next_check();
+            agenda.plan(&id, &mut entry.position, look);
             if at > now {
                 break;
             }
         }
         while let Some(id) = agenda.take_ready(|end| end <= now || taken.len() < most) {
             let Some(entry) = by_id.get_mut(&id) else { continue };
-            entry.turn = None;
+            entry.position = None;
             entry.hold.is_held(now);
             taken.extend(entry.take_due(&id, now));
-            told.extend(entry.take_told());
-            let look = entry.next_look();
-            agenda.plan(&id, &mut entry.turn, look);
+            told.extend(entry.take_watchers());
+            let look = entry.next_check();
+            agenda.plan(&id, &mut entry.position, look);
         }
         drop(table);
-        tell(told);
+        notify_watchers(told);
         taken
     }
 
     /// When there is something to [take](Self::take_due), or the lease of a lock that is due but
     /// was not taken ends. The caller has to look again by then, or earlier if something
     /// [changed](Self::changed).
-    pub fn next_due(&self) -> Option<Moment> {
+    pub fn next_due(&self) -> Option<BootInstant> {
         let mut table = self.table();
         table.awake_by = table.agenda.next();
         table.awake_by
@@ -237,47 +238,56 @@ impl Holds {
         self.changed.notified().await;
     }
 
-    /// [`Hold::released`]. Returns what is known about the lock, or `None` if it is not held here.
-    pub fn released(&self, key: &Text, id: &Text, answer: Answer) -> Option<Past> {
+    /// [`Lease::released`]. Returns what is known about the lock, or `None` if it is not held here.
+    pub fn released(
+        &self,
+        key: &SharedStr,
+        id: &SharedStr,
+        answer: UpdateOutcome,
+    ) -> Option<LeaseSummary> {
         let past = self.change(id, |entry, now| {
             (entry.key == *key).then(|| {
                 entry.hold.released(answer, now);
                 // Or else it would be taken for lost.
-                let is_remembered = !answer.is_done() || entry.seems_over(now);
-                (entry.past(), is_remembered)
+                let is_remembered = !answer.is_executed() || entry.seems_expired(now);
+                (entry.summary(), is_remembered)
             })
         });
         let (past, is_remembered) = past.flatten()?;
         if !is_remembered {
             let mut table = self.table();
             if let Some(entry) = table.by_id.remove(id) {
-                table.lost.count(&entry, Moment::now());
+                table.lost.count(&entry, BootInstant::now());
             }
         }
         Some(past)
     }
 
     /// The same for a lock that no caller got: nobody will ask about it, and it was not lost to anybody.
-    pub fn given_back(&self, key: &Text, id: &Text) {
-        self.of(key, id, |hold, now| hold.released(Answer::Done, now));
+    pub fn rolled_back(&self, key: &SharedStr, id: &SharedStr) {
+        self.with_lease(key, id, |hold, now| hold.released(UpdateOutcome::Executed, now));
         self.table().by_id.remove(id);
     }
 
     /// Changes an entry, if there is one, plans the next look at it, and tells of its end.
-    fn change<T>(&self, id: &Text, change: impl FnOnce(&mut Entry, Moment) -> T) -> Option<T> {
-        let now = Moment::now();
+    fn change<T>(
+        &self,
+        id: &SharedStr,
+        change: impl FnOnce(&mut Entry, BootInstant) -> T,
+    ) -> Option<T> {
+        let now = BootInstant::now();
         let mut table = self.table();
         let Table { by_id, agenda, awake_by, lost, .. } = &mut *table;
         let entry = by_id.get_mut(id)?;
         let changed = change(entry, now);
-        let told = entry.take_told();
+        let told = entry.take_watchers();
         self.plan(agenda, *awake_by, id, entry);
         if entry.is_obsolete() {
             lost.count(entry, now);
             by_id.remove(id);
         }
         drop(table);
-        tell(told);
+        notify_watchers(told);
         Some(changed)
     }
 
@@ -285,9 +295,15 @@ impl Holds {
     ///
     /// Waking another thread costs more than a lock does, so the renewal task is woken only if it
     /// would look too late otherwise.
-    fn plan(&self, agenda: &mut Agenda, awake_by: Option<Moment>, id: &Text, entry: &mut Entry) {
-        let look = entry.next_look();
-        let is_first = agenda.plan(id, &mut entry.turn, look);
+    fn plan(
+        &self,
+        agenda: &mut RenewalSchedule,
+        awake_by: Option<BootInstant>,
+        id: &SharedStr,
+        entry: &mut Entry,
+    ) {
+        let look = entry.next_check();
+        let is_first = agenda.plan(id, &mut entry.position, look);
         if is_first && awake_by.is_none_or(|awake| look.is_some_and(|look| look < awake)) {
             self.changed.notify_one();
         }
@@ -300,10 +316,10 @@ impl Holds {
 
 impl Table {
     /// Removes locks that are over, unless somebody still has to be told or may ask.
-    fn sweep(&mut self, now: Moment) {
+    fn sweep(&mut self, now: BootInstant) {
         let lost = &mut self.lost;
         self.by_id.retain(|_, entry| {
-            let stays = entry.turn.is_some() || !entry.is_forgotten(now);
+            let stays = entry.position.is_some() || !entry.is_past_retention(now);
             if !stays {
                 lost.count(entry, now);
             }
@@ -315,7 +331,7 @@ impl Table {
 
 /// Whether the last script for `count` locks has room for more.
 fn fills_up(count: usize) -> bool {
-    !count.is_multiple_of(TOGETHER)
+    !count.is_multiple_of(RENEWAL_BATCH)
 }
 
 #[cfg(test)]

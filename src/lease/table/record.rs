@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::schedule::Turn;
-use crate::backend::{Text, Token};
-use crate::clock::Moment;
+use crate::backend::{SharedStr, Token};
+use crate::clock::BootInstant;
 use crate::lease::Grant;
-use crate::lease::expiry::TtlStep;
-use crate::lease::state::{End, Hold};
+use crate::lease::expiry::TtlUpdate;
+use crate::lease::state::{End, Lease};
 
 /// How long the record of an unreferenced lock outlives its lease. Another process may have extended the lock,
 /// and a delayed grant message must not roll it back.
@@ -37,7 +37,7 @@ impl PartialEq for Renewal {
 
 impl Renewal {
     /// When it ends for a lock that is held `since` then.
-    fn until(&self, since: Moment) -> Moment {
+    fn until(&self, since: BootInstant) -> BootInstant {
         since + self.max_hold.unwrap_or(Duration::MAX)
     }
 }
@@ -46,11 +46,11 @@ impl Renewal {
 #[derive(Debug)]
 pub struct Due {
     /// Its id.
-    pub id: Text,
+    pub id: SharedStr,
     /// Its key.
-    pub key: Text,
+    pub key: SharedStr,
     /// The step that sets the ttl.
-    pub step: TtlStep,
+    pub update: TtlUpdate,
     /// The longest time the lock may be held, if this is the last renewal before that ends.
     pub ends_with: Option<Duration>,
 }
@@ -60,7 +60,7 @@ pub type OnEnd = Box<dyn FnOnce(End) + Send>;
 
 /// What is known about a lock after its release: nothing, if it was not acquired here.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Past {
+pub struct LeaseSummary {
     /// Its fencing token.
     pub token: Option<Token>,
     /// For how long it was held.
@@ -70,25 +70,25 @@ pub struct Past {
 /// A lock that is held here, or was.
 pub struct Entry {
     /// What its holder may believe.
-    pub hold: Hold,
+    pub hold: Lease,
     /// Its key.
-    pub key: Text,
-    /// The group it belongs to, see [`crate::lease::table::Holds::of_group`].
+    pub key: SharedStr,
+    /// The group it belongs to, see [`crate::lease::table::Leases::of_group`].
     pub group: u64,
     /// Its fencing token.
     pub token: Option<Token>,
     /// Where it stands in the agenda.
-    pub turn: Option<Turn>,
+    pub position: Option<Turn>,
     /// The callbacks that are told how it ends.
     pub on_end: Vec<OnEnd>,
     /// Whether the connection is closed over which it was acquired.
-    pub is_left: bool,
+    pub is_detached: bool,
     /// Whether the program no longer has its lock object, so that nobody can read its state.
     pub is_unreferenced: bool,
     /// When its caller got it.
     granted: Instant,
     /// When the ttl that its caller asked for is over.
-    first_end: Moment,
+    first_end: BootInstant,
     /// How it is renewed, or was.
     renewal: Option<Renewal>,
 }
@@ -96,7 +96,7 @@ pub struct Entry {
 impl Entry {
     /// A lock that its caller gets at `granted`.
     pub fn new(
-        key: Text,
+        key: SharedStr,
         grant: &Grant,
         granted: Instant,
         group: u64,
@@ -104,13 +104,13 @@ impl Entry {
     ) -> Self {
         let renewed_until = renewal.as_ref().map(|renewal| renewal.until(grant.since));
         Entry {
-            hold: Hold::new(grant, renewed_until),
+            hold: Lease::new(grant, renewed_until),
             key,
             group,
             token: grant.token,
-            turn: None,
+            position: None,
             on_end: Vec::new(),
-            is_left: false,
+            is_detached: false,
             is_unreferenced: false,
             granted,
             first_end: grant.since + grant.ttl,
@@ -135,7 +135,7 @@ impl Entry {
     }
 
     /// Its caller gets it only now: from now on, it is renewed like this, if at all.
-    pub fn hand_over(&mut self, renewal: Option<Renewal>, now: Moment) {
+    pub fn deliver(&mut self, renewal: Option<Renewal>, now: BootInstant) {
         self.hold.renew_until(renewal.as_ref().map(|renewal| renewal.until(now)));
         self.renewal = renewal;
     }
@@ -146,7 +146,7 @@ impl Entry {
     }
 
     /// When the renewal task has to look at it next, if at all.
-    pub fn next_look(&self) -> Option<Moment> {
+    pub fn next_check(&self) -> Option<BootInstant> {
         let is_told = self.is_watched() || self.hold.is_renewed();
         let end = (is_told && self.hold.ended().is_none()).then(|| self.hold.valid_until());
         let next = self.hold.next().filter(|_| !self.is_alone());
@@ -154,18 +154,18 @@ impl Entry {
     }
 
     /// The ttl to set in the store now, if any.
-    pub fn take_due(&mut self, id: &Text, now: Moment) -> Option<Due> {
+    pub fn take_due(&mut self, id: &SharedStr, now: BootInstant) -> Option<Due> {
         if self.is_alone() {
             return None;
         }
         let step = self.hold.renewing(now)?;
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
         let ends_with = max_hold.filter(|_| self.hold.is_last(step));
-        Some(Due { id: id.clone(), key: self.key.clone(), step, ends_with })
+        Some(Due { id: id.clone(), key: self.key.clone(), update: step, ends_with })
     }
 
     /// Who is to be told now how it ended.
-    pub fn take_told(&mut self) -> Option<(End, Vec<OnEnd>)> {
+    pub fn take_watchers(&mut self) -> Option<(End, Vec<OnEnd>)> {
         let end = self.hold.ended()?;
         self.is_watched().then(|| (end, std::mem::take(&mut self.on_end)))
     }
@@ -176,18 +176,18 @@ impl Entry {
     }
 
     /// What is known about it after its release.
-    pub fn past(&self) -> Past {
-        Past { token: self.token, held: Some(self.age()) }
+    pub fn summary(&self) -> LeaseSummary {
+        LeaseSummary { token: self.token, held: Some(self.age()) }
     }
 
     /// Whether its time is over for whoever has its handle and does not know that it was extended.
-    pub fn seems_over(&self, now: Moment) -> bool {
+    pub fn seems_expired(&self, now: BootInstant) -> bool {
         self.renewal.is_none() && self.first_end <= now
     }
 
     /// Whether its record can be dropped at once: Redis no longer has it, and nobody can read its state.
     pub fn is_obsolete(&self) -> bool {
-        self.is_unreferenced && self.hold.ended() == Some(End::Gone)
+        self.is_unreferenced && self.hold.ended() == Some(End::Revoked)
     }
 
     /// Whether nobody may ask about it any more. An extension may come in time though the lease is over,
@@ -195,7 +195,7 @@ impl Entry {
     /// for released until twice its ttl after they got it, and the event loop may have been busy then. But
     /// nobody can know in advance how a lock ends that is renewed, so that is remembered while somebody has
     /// its handle.
-    pub fn is_forgotten(&self, now: Moment) -> bool {
+    pub fn is_past_retention(&self, now: BootInstant) -> bool {
         let mut retention = 2 * self.hold.longest_ttl();
         if self.is_unreferenced {
             retention = retention.min(UNREFERENCED_RETENTION);
@@ -206,7 +206,7 @@ impl Entry {
 }
 
 /// Tells everybody how a hold ended.
-pub fn tell(told: impl IntoIterator<Item = (End, Vec<OnEnd>)>) {
+pub fn notify_watchers(told: impl IntoIterator<Item = (End, Vec<OnEnd>)>) {
     for (end, all) in told {
         all.into_iter().for_each(|on_end| on_end(end));
     }

@@ -10,34 +10,39 @@
 
 use std::collections::BTreeSet;
 
-use crate::backend::Text;
-use crate::clock::Moment;
+use crate::backend::SharedStr;
+use crate::clock::BootInstant;
 
 /// The held locks, by when the renewal task looks at them.
 #[derive(Debug, Default)]
-pub struct Agenda {
+pub struct RenewalSchedule {
     /// Locks that are not due yet, by the time of the next look.
-    later: BTreeSet<(Moment, Text)>,
+    later: BTreeSet<(BootInstant, SharedStr)>,
     /// Locks whose ttl is to be set in the store now, by the end of their lease.
-    ready: BTreeSet<(Moment, Text)>,
+    ready: BTreeSet<(BootInstant, SharedStr)>,
 }
 
 /// Where a lock stands in the agenda.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
     /// The next look at it is at this time.
-    Later(Moment),
+    Later(BootInstant),
     /// Its ttl is to be set in the store now; its lease ends at this time.
-    Ready(Moment),
+    Ready(BootInstant),
 }
 
-impl Agenda {
+impl RenewalSchedule {
     /// Plans the next look at a lock for `at`, or none at all. Returns whether that is earlier than
     /// anything else in the agenda.
     ///
     /// If an earlier look is planned already, it stays: a look too many costs less than moving it,
     /// and plans the next one anyway.
-    pub fn plan(&mut self, id: &Text, turn: &mut Option<Turn>, at: Option<Moment>) -> bool {
+    pub fn plan(
+        &mut self,
+        id: &SharedStr,
+        turn: &mut Option<Turn>,
+        at: Option<BootInstant>,
+    ) -> bool {
         if let (Some(Turn::Later(planned)), Some(at)) = (*turn, at)
             && planned <= at
         {
@@ -52,7 +57,7 @@ impl Agenda {
     }
 
     /// Removes a lock from the agenda.
-    fn strike(&mut self, id: &Text, turn: Option<Turn>) {
+    fn strike(&mut self, id: &SharedStr, turn: Option<Turn>) {
         match turn {
             Some(Turn::Later(at)) => self.later.remove(&(at, id.clone())),
             Some(Turn::Ready(end)) => self.ready.remove(&(end, id.clone())),
@@ -61,13 +66,13 @@ impl Agenda {
     }
 
     /// Takes out the next lock to look at, if that is due by `until`.
-    pub fn take_until(&mut self, until: Moment) -> Option<(Moment, Text)> {
+    pub fn take_until(&mut self, until: BootInstant) -> Option<(BootInstant, SharedStr)> {
         self.later.first().filter(|(at, _)| *at <= until)?;
         self.later.pop_first()
     }
 
     /// Marks a lock that was taken out as ready for renewal; its lease ends at `end`.
-    pub fn get_ready(&mut self, id: Text, end: Moment) -> Turn {
+    pub fn get_ready(&mut self, id: SharedStr, end: BootInstant) -> Turn {
         self.ready.insert((end, id));
         Turn::Ready(end)
     }
@@ -78,13 +83,13 @@ impl Agenda {
     }
 
     /// Takes out the ready lock whose lease ends first, if `taken` accepts the end of that lease.
-    pub fn take_ready(&mut self, taken: impl FnOnce(Moment) -> bool) -> Option<Text> {
+    pub fn take_ready(&mut self, taken: impl FnOnce(BootInstant) -> bool) -> Option<SharedStr> {
         self.ready.first().filter(|(end, _)| taken(*end))?;
         self.ready.pop_first().map(|(_, id)| id)
     }
 
     /// When the next look is due or the first lease of a ready lock ends, whichever is earlier.
-    pub fn next(&self) -> Option<Moment> {
+    pub fn next(&self) -> Option<BootInstant> {
         let firsts = [self.later.first(), self.ready.first()];
         firsts.into_iter().flatten().map(|(at, _)| *at).min()
     }
@@ -96,14 +101,14 @@ mod tests {
 
     use super::*;
 
-    fn id(number: u64) -> Text {
+    fn id(number: u64) -> SharedStr {
         number.to_string().into()
     }
 
     #[test]
     fn a_look_moves_when_it_is_wanted_earlier_and_stays_when_it_is_wanted_later() {
-        let (mut agenda, mut turn) = (Agenda::default(), None);
-        let [soon, later] = [1, 2].map(|seconds| Moment::now() + Duration::from_secs(seconds));
+        let (mut agenda, mut turn) = (RenewalSchedule::default(), None);
+        let [soon, later] = [1, 2].map(|seconds| BootInstant::now() + Duration::from_secs(seconds));
 
         assert!(agenda.plan(&id(1), &mut turn, Some(later)));
         assert!(agenda.plan(&id(1), &mut turn, Some(soon)));
@@ -115,8 +120,8 @@ mod tests {
 
     #[test]
     fn those_that_are_ready_come_in_the_order_their_leases_end() {
-        let mut agenda = Agenda::default();
-        let now = Moment::now();
+        let mut agenda = RenewalSchedule::default();
+        let now = BootInstant::now();
         for number in [3, 1, 2] {
             agenda.get_ready(id(number), now + Duration::from_secs(number));
         }
@@ -128,7 +133,7 @@ mod tests {
 
     #[test]
     fn what_is_struck_out_leaves_nothing_behind() {
-        let (mut agenda, now) = (Agenda::default(), Moment::now());
+        let (mut agenda, now) = (RenewalSchedule::default(), BootInstant::now());
         let mut turn = None;
         agenda.plan(&id(1), &mut turn, Some(now));
         let ready = agenda.get_ready(id(2), now);

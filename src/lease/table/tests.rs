@@ -1,12 +1,12 @@
 use futures_util::FutureExt;
 
 use super::*;
-use crate::backend::Handed;
+use crate::backend::Handoff;
 use crate::lease::Grant;
 
-fn add(holds: &Holds, id: &str, ttl: Duration) -> Text {
-    let id: Text = id.into();
-    let grant = Grant { token: Some(2), since: Moment::now(), ttl };
+fn add(holds: &Leases, id: &str, ttl: Duration) -> SharedStr {
+    let id: SharedStr = id.into();
+    let grant = Grant { token: Some(2), since: BootInstant::now(), ttl };
     let renewal = Renewal { max_hold: None, holder: std::sync::Weak::new(), is_scoped: false };
     let now = tokio::time::Instant::now();
     holds.add(&id, Entry::new("key".into(), &grant, now, 0, Some(renewal)));
@@ -15,10 +15,10 @@ fn add(holds: &Holds, id: &str, ttl: Duration) -> Text {
 
 #[tokio::test(start_paused = true)]
 async fn the_end_of_a_lease_is_told_on_time_though_its_renewal_has_to_wait_for_others() {
-    let (holds, holder, ttl) = (Holds::default(), Arc::new(()), Duration::from_secs(30));
+    let (holds, holder, ttl) = (Leases::default(), Arc::new(()), Duration::from_secs(30));
     let id = add(&holds, "id", ttl);
     let holder = Arc::downgrade(&holder);
-    holds.hand_over(&id, Some(Renewal { max_hold: None, holder, is_scoped: false }));
+    holds.deliver(&id, Some(Renewal { max_hold: None, holder, is_scoped: false }));
     let (tell, mut told) = tokio::sync::oneshot::channel();
     holds.watch(&id, Box::new(|end| tell.send(end).unwrap()));
     tokio::time::advance(ttl / 2).await;
@@ -28,15 +28,15 @@ async fn the_end_of_a_lease_is_told_on_time_though_its_renewal_has_to_wait_for_o
     tokio::time::advance(ttl / 2).await;
     holds.take_due(0);
 
-    assert_eq!(told.try_recv(), Ok(End::Over));
+    assert_eq!(told.try_recv(), Ok(End::Expired));
 }
 
 #[tokio::test]
 async fn that_an_earlier_lock_with_the_same_id_was_taken_away_says_nothing_of_this_one() {
-    let holds = Holds::default();
+    let holds = Leases::default();
     let id = add(&holds, "id", Duration::from_secs(30));
 
-    holds.taken_away(&Handed { id: id.clone(), token: 1 });
+    holds.revoke(&Handoff { id: id.clone(), token: 1 });
 
     assert_eq!(holds.state(&id), State::Held);
 }
@@ -44,8 +44,8 @@ async fn that_an_earlier_lock_with_the_same_id_was_taken_away_says_nothing_of_th
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_was_released_by_its_id_before_its_caller_got_it_is_lost_and_no_later_one() {
     for (after, state) in [(0, State::Lost), (1, State::Held)] {
-        let holds = Holds::default();
-        holds.is_gone(&"id".into(), None);
+        let holds = Leases::default();
+        holds.mark_revoked(&"id".into(), None);
         tokio::time::advance(Duration::from_millis(after)).await;
 
         assert_eq!(holds.state(&add(&holds, "id", Duration::from_secs(30))), state);
@@ -54,18 +54,18 @@ async fn a_lock_that_was_released_by_its_id_before_its_caller_got_it_is_lost_and
 
 #[tokio::test]
 async fn that_a_lock_was_taken_away_is_not_remembered_beside_it() {
-    let holds = Holds::default();
+    let holds = Leases::default();
     let id = add(&holds, "id", Duration::from_secs(30));
 
-    holds.taken_away(&Handed { id: id.clone(), token: 2 });
+    holds.revoke(&Handoff { id: id.clone(), token: 2 });
 
     assert_eq!(holds.state(&id), State::Lost);
-    assert!(!holds.table().thefts.meant(&id, Some(2), Moment::now()));
+    assert!(!holds.table().thefts.take_match(&id, Some(2), BootInstant::now()));
 }
 
 #[tokio::test]
 async fn whoever_looks_after_the_locks_is_woken_only_by_one_that_is_due_before_the_next_look() {
-    let holds = Holds::default();
+    let holds = Leases::default();
     let [short, long] = [10, 30].map(Duration::from_secs);
     assert_eq!(holds.next_due(), None);
     let first = add(&holds, "first", long);

@@ -17,10 +17,10 @@ use crate::error::{Error, Result};
 use crate::lease::Grant;
 use crate::locker::Locker;
 use crate::task::{Timer, then};
-use crate::waiters::Waiting;
-use crate::waiters::entries::{News, Queue};
-use crate::waiters::local_queue::Question;
-use crate::waiters::table::OfKey;
+use crate::waiters::Waiters;
+use crate::waiters::entries::{Queue, WaiterEvent};
+use crate::waiters::local_queue::RequestKind;
+use crate::waiters::table::KeyWaiters;
 
 /// The grant, if there is one, and how often the store was asked for it.
 type Outcome = Result<Option<(Grant, u64)>>;
@@ -41,7 +41,7 @@ pub struct Caller<'a, B: Backend> {
 
 /// What a caller knows of the store.
 struct Known<'a, B: Backend> {
-    waiting: &'a Waiting<B>,
+    waiting: &'a Waiters<B>,
     claim: &'a Claim<B>,
     queue: &'a Queue,
 }
@@ -75,7 +75,8 @@ impl<'a, B: Backend> Caller<'a, B> {
                     }
                     Stop::Ends(Next::End(end)) => return Stop::Ends(self.told(end)),
                     Stop::Ends(Next::Listen) => Box::pin(async {
-                        within(self.call.schedule().deadline(), self.locker.messages_come()).await;
+                        within(self.call.schedule().deadline(), self.locker.subscription_ready())
+                            .await;
                         None
                     }),
                     Stop::Ends(Next::Wait(_)) => continue,
@@ -107,17 +108,17 @@ impl<'a, B: Backend> Caller<'a, B> {
     }
 
     /// Changes what is known of it beside the other callers for its lock.
-    fn with<T>(&mut self, change: impl FnOnce(&mut Call, &mut OfKey) -> T) -> T {
-        self.locker.waiting.callers.with(self.claim.key(), |all| change(self.call, all))
+    fn with<T>(&mut self, change: impl FnOnce(&mut Call, &mut KeyWaiters) -> T) -> T {
+        self.locker.waiters.callers.with(self.claim.key(), |all| change(self.call, all))
     }
 
     /// What it does now. If that is to wait, `waker` is woken by the next change for it.
     fn next(&mut self, waker: &Waker) -> Next {
-        let (waiting, key) = (&self.locker.waiting, self.claim.key().clone());
+        let (waiting, key) = (&self.locker.waiters, self.claim.key().clone());
         waiting.callers.with(&key, |all| {
             let next = self.hears_news(all).unwrap_or_else(|| {
-                let known = Known { waiting, claim: self.claim, queue: &all.queue };
-                self.call.next(&mut all.line, &known, Instant::now())
+                let known = Known { waiting, claim: self.claim, queue: &all.entries };
+                self.call.next(&mut all.local, &known, Instant::now())
             });
             let standing = &self.call.standing;
             if matches!(next, Next::Wait(_)) && standing.is_anywhere() {
@@ -130,48 +131,50 @@ impl<'a, B: Backend> Caller<'a, B> {
     }
 
     /// What it does if there is news from the queue that decides that.
-    fn hears_news(&mut self, all: &mut OfKey) -> Option<Next> {
+    fn hears_news(&mut self, all: &mut KeyWaiters) -> Option<Next> {
         if !self.call.standing.has_place {
             return None;
         }
-        let news = all.queue.news(&self.claim.waiter().id)?;
-        let must_ask = matches!(&news, News::Granted(grant) if self.must_ask(grant));
+        let news = all.entries.take_event(&self.claim.waiter().id)?;
+        let must_ask = matches!(&news, WaiterEvent::Granted(grant) if self.must_ask(grant));
         // Who is handed the lock in the last moment was told that it was taken, and that is still true.
-        if news != News::Handed {
+        if news != WaiterEvent::Provisional {
             self.claim.may_be_ours();
         }
-        self.call.hears(news, must_ask, &mut all.line)
+        self.call.hears(news, must_ask, &mut all.local)
     }
 
     /// Whether too little is left of a lock that was handed on, or it counts only once we have asked for it.
     fn must_ask(&self, grant: &Grant) -> bool {
-        let waiting = &self.locker.waiting;
-        grant.is_stale() || waiting.backend().proves_grants() || waiting.settling().is_some()
+        let waiting = &self.locker.waiters;
+        grant.is_nearly_expired()
+            || waiting.backend().waits_for_replicas()
+            || waiting.grace_period_error().is_some()
     }
 
     /// Puts a question, and returns the outcome, if that is one.
-    async fn ask(&mut self, question: Question) -> Option<Outcome> {
-        let waiting = &self.locker.waiting;
+    async fn ask(&mut self, question: RequestKind) -> Option<Outcome> {
+        let waiting = &self.locker.waiters;
         let wait = match question {
-            Question::Place => Wait::Queues,
-            Question::Last => Wait::Leaves,
+            RequestKind::JoinQueue => Wait::JoinQueue,
+            RequestKind::LeaveQueue => Wait::LeaveQueue,
             // Whom messages will reach in a moment takes no turns from those who queue.
-            Question::Lock if waiting.refusal().is_some() => {
-                Wait::Polls(self.call.schedule().retry_delay())
+            RequestKind::TryOnce if waiting.subscription_error().is_some() => {
+                Wait::Poll(self.call.schedule().retry_delay())
             }
-            Question::Lock => Wait::No,
+            RequestKind::TryOnce => Wait::No,
         };
         let (key, call) = (self.claim.key().clone(), &mut *self.call);
-        if wait == Wait::Leaves {
+        if wait == Wait::LeaveQueue {
             // A beat must not ask for one that the queue has just lost.
             let id = &self.claim.waiter().id;
-            waiting.callers.with(&key, |callers| callers.queue.leave(id));
+            waiting.callers.with(&key, |callers| callers.entries.leave(id));
         }
         let deadline = call.schedule().deadline();
         // The next caller may ask as soon as this question is on its way.
         let sent = || {
             if call.standing.is_in_line {
-                waiting.callers.with(&key, |callers| call.sent(&mut callers.line));
+                waiting.callers.with(&key, |callers| call.sent(&mut callers.local));
             }
         };
         let answer = {
@@ -184,37 +187,37 @@ impl<'a, B: Backend> Caller<'a, B> {
             Ok(attempt) => attempt,
             Err(error) => {
                 let failed = self.with(|call, callers| {
-                    call.failed(error, &mut callers.line, now, rand::random())
+                    call.failed(error, &mut callers.local, now, rand::random())
                 });
                 return Some(self.told(failed?));
             }
         };
         if let Some(has_queue) = attempt.has_queue() {
-            waiting.found_queue(has_queue);
+            waiting.set_has_queue(has_queue);
         }
         match attempt {
             Attempt::Held(grant) => {
                 let order = self.claim.order();
                 let (questions, refusals) = self.with(|_, callers| {
-                    callers.line.hears(now);
-                    (callers.line.questions(order), callers.line.answers(order))
+                    callers.local.reply_received(now);
+                    (callers.local.attempts(order), callers.local.busy_replies(order))
                 });
                 if refusals > 0 {
                     self.claim.was_refused_with_others();
                 }
                 Some(Ok(Some((grant, questions.max(self.claim.attempts())))))
             }
-            Attempt::Waits(view, ticket) => {
+            Attempt::Queued(view, ticket) => {
                 let delay = self.call.schedule().retry_delay();
                 let (key, waiter) = (self.claim.key(), self.claim.waiter());
-                waiting.wait(key, self.claim.order(), waiter, (&view, ticket), delay);
-                self.with(|call, callers| call.queued(&mut callers.line, now));
+                waiting.add_entry(key, self.claim.order(), waiter, (&view, ticket), delay);
+                self.with(|call, callers| call.queued(&mut callers.local, now));
                 None
             }
-            Attempt::Taken | Attempt::NoQueue => {
-                let refused = self.with(|call, callers| call.refused(&mut callers.line, now));
+            Attempt::Busy | Attempt::NoQueue => {
+                let refused = self.with(|call, callers| call.refused(&mut callers.local, now));
                 if refused.is_none() && !waiting.has_no_queue() {
-                    self.locker.listen();
+                    self.locker.subscribe();
                 }
                 Some(self.told(refused?))
             }
@@ -224,10 +227,10 @@ impl<'a, B: Backend> Caller<'a, B> {
     /// Its time is over while it asks. It takes no lock that it was handed meanwhile: its question may still be
     /// carried out, even after a release, and only a claim that is dropped undoes that.
     fn gives_up(&self) -> Outcome {
-        let waiting = &self.locker.waiting;
+        let waiting = &self.locker.waiters;
         self.told(waiting.callers.with(self.claim.key(), |all| {
-            let known = Known { waiting, claim: self.claim, queue: &all.queue };
-            self.call.told(&all.line, &known, Instant::now())
+            let known = Known { waiting, claim: self.claim, queue: &all.entries };
+            self.call.told(&all.local, &known, Instant::now())
         }))
     }
 
@@ -250,14 +253,14 @@ impl<B: Backend> Sight for Known<'_, B> {
     }
 
     fn is_taken(&self) -> bool {
-        self.claim.is_taken()
+        self.claim.is_busy()
     }
 
     fn trouble(&self) -> Option<Error> {
         // Who has no place in the queue has to ask, and hears of trouble by itself.
         let waits = self.queue.has(&self.claim.waiter().id);
-        let in_queue = || self.queue.trouble(Instant::now()).filter(|_| waits);
-        self.waiting.settling().or_else(in_queue)
+        let in_queue = || self.queue.failure(Instant::now()).filter(|_| waits);
+        self.waiting.grace_period_error().or_else(in_queue)
     }
 }
 
@@ -266,8 +269,8 @@ impl<B: Backend> Drop for Caller<'_, B> {
         if self.call.standing.is_anywhere() {
             let id = self.claim.waiter().id.clone();
             self.with(|call, callers| {
-                call.standing.leave(&mut callers.line);
-                callers.queue.leave(&id);
+                call.standing.leave(&mut callers.local);
+                callers.entries.leave(&id);
                 callers.wakers.remove(&call.standing.order);
             });
         }

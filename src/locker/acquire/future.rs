@@ -47,9 +47,9 @@ impl<'a, L: AtLocker + 'a> Acquiring<'a, L> {
     /// A call that is made now, and so comes before all that are made later.
     pub fn new(locker: L, request: Box<Acquire>) -> Self {
         let waiter = request.waiter(id::unique(locker.backend().process(), request.group));
-        let (waiting, key) = (locker.waiting.clone(), request.key.clone());
+        let (waiting, key) = (locker.waiters.clone(), request.key.clone());
         let claim = Claim::new(waiting, key, waiter, request.schedule.waits());
-        let call = request.call(claim.order(), locker.patience);
+        let call = request.call(claim.order(), locker.retry_limit);
         Acquiring { phase: Phase::go(locker.clone(), request, call, claim), locker }
     }
 
@@ -106,7 +106,8 @@ impl<'a> Phase<'a> {
     ) -> Self {
         Phase::Goes(Box::pin(async move {
             let granted = if request.steal {
-                let stolen = locker.steal(&mut claim, call.schedule(), request.lines_up);
+                let stolen =
+                    locker.steal(&mut claim, call.schedule(), request.waits_for_subscription);
                 Box::pin(stolen).await.map(|grant| Some((grant, 1)))
             } else {
                 let row = |call: &_, claim: &_| Row::of(&locker, &request, call, claim);

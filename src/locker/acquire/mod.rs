@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::backend::{Sharing, Text, Token, Waiter};
-use crate::clock::Moment;
+use crate::backend::{LockMode, SharedStr, Token, Waiter};
+use crate::clock::BootInstant;
 use crate::lease::SHORTEST_TTL;
 use crate::lease::table::Renewal;
-use crate::waiters::local_queue::Order;
+use crate::waiters::local_queue::Sequence;
 use schedule::Schedule;
 use state::Call;
 
@@ -28,43 +28,53 @@ mod steal;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Acquire {
     /// The key in the store, prefixes included.
-    pub key: Text,
+    pub key: SharedStr,
     /// Free text that says who holds the lock.
-    pub owner: Text,
+    pub owner: SharedStr,
     /// How long the lock lives unless it is released or extended.
     pub ttl: Duration,
     /// When to try again and when to stop.
     pub schedule: Schedule,
     /// How to keep the lock alive, if at all.
     pub renewal: Option<Renewal>,
-    /// The group the lock belongs to, see [`Holds::of_group`](crate::lease::table::Holds::of_group).
+    /// The group the lock belongs to, see [`Leases::of_group`](crate::lease::table::Leases::of_group).
     pub group: u64,
     /// Who else may hold the lock at the same time.
-    pub sharing: Sharing,
+    pub mode: LockMode,
     /// Take the lock from whoever holds it, instead of waiting.
     pub steal: bool,
     /// Ask for nothing before messages reach this process. The caller is then in the queue from its
     /// first step on, so that every later release can hand it the lock.
-    pub lines_up: bool,
+    pub waits_for_subscription: bool,
 }
 
 impl Acquire {
     /// An exclusive lock without renewal.
-    pub fn new(key: Text, owner: Text, ttl: Duration, schedule: Schedule) -> Self {
-        let (renewal, sharing) = (None, Sharing::Exclusive);
+    pub fn new(key: SharedStr, owner: SharedStr, ttl: Duration, schedule: Schedule) -> Self {
+        let (renewal, sharing) = (None, LockMode::Exclusive);
         let (steal, lines_up) = (false, false);
-        Acquire { key, owner, ttl, schedule, renewal, group: 0, sharing, steal, lines_up }
+        Acquire {
+            key,
+            owner,
+            ttl,
+            schedule,
+            renewal,
+            group: 0,
+            mode: sharing,
+            steal,
+            waits_for_subscription: lines_up,
+        }
     }
 
     /// Who asks for it under this id.
-    pub(crate) fn waiter(&self, id: Text) -> Waiter {
-        Waiter { id, owner: self.owner.clone(), ttl: self.first_ttl(), sharing: self.sharing }
+    pub(crate) fn waiter(&self, id: SharedStr) -> Waiter {
+        Waiter { id, owner: self.owner.clone(), ttl: self.first_ttl(), mode: self.mode }
     }
 
     /// The call with this number, which bears trouble for as long as `patience`.
-    pub(crate) fn call(&self, order: Order, patience: Duration) -> Call {
-        let shares = self.sharing != Sharing::Exclusive;
-        Call::new(order, shares, self.schedule.clone(), patience, self.lines_up)
+    pub(crate) fn call(&self, order: Sequence, patience: Duration) -> Call {
+        let shares = self.mode != LockMode::Exclusive;
+        Call::new(order, shares, self.schedule.clone(), patience, self.waits_for_subscription)
     }
 
     /// The ttl to ask for: the longest time the lock may be held, if that is less than the caller's.
@@ -78,15 +88,15 @@ impl Acquire {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
     /// The proof of who holds it.
-    pub id: Text,
+    pub id: SharedStr,
     /// Larger than the tokens of all earlier holders; without a queue there are none.
     pub token: Option<Token>,
     /// How often the server was asked on this caller's behalf.
     pub attempts: u64,
     /// Whether others had it at some time since the call began.
-    pub was_taken: bool,
+    pub was_contended: bool,
     /// Time from the call to the grant.
     pub waited: Duration,
     /// The end of its lease, unless that is renewed.
-    pub valid_until: Moment,
+    pub valid_until: BootInstant,
 }

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use super::attempt::Claim;
 use super::state::Call;
-use crate::backend::{Backend, Text};
+use crate::backend::{Backend, SharedStr};
 use crate::locker::{Acquire, Locker};
 use crate::task::lock;
-use crate::waiters::local_queue::Order;
+use crate::waiters::local_queue::Sequence;
 
 /// A call that waits in the store's queue. Only its [`call`](Self::call) and its [`claim`](Self::claim) can give up
 /// that place.
@@ -20,9 +20,9 @@ use crate::waiters::local_queue::Order;
 pub struct Row {
     /// A request that differs from its own only in the key and in how far its schedule is.
     like: Arc<Acquire>,
-    key: Text,
-    id: Text,
-    order: Order,
+    key: SharedStr,
+    id: SharedStr,
+    order: Sequence,
     started: Instant,
     tried: u32,
     attempts: u32,
@@ -63,12 +63,12 @@ impl Row {
 
     /// What the rules know of it.
     pub fn call<B: Backend>(&self, locker: &Locker<B>) -> Call {
-        self.request().call(self.order, locker.patience).with_place()
+        self.request().call(self.order, locker.retry_limit).with_place()
     }
 
     /// What it may have in the store.
     pub fn claim<B: Backend>(self, locker: &Locker<B>) -> Claim<B> {
-        let (waiting, waiter) = (locker.waiting.clone(), self.like.waiter(self.id));
+        let (waiting, waiter) = (locker.waiters.clone(), self.like.waiter(self.id));
         Claim::with_place(waiting, self.key, waiter, self.order, self.attempts.into())
     }
 }

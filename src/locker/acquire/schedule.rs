@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::Either;
 use tokio::time::{Instant, timeout_at};
 
-use crate::clock::A_LIFETIME;
+use crate::clock::FAR_FUTURE;
 
 /// How long to wait, after the last try was due, for an answer that is already on its way.
 ///
@@ -79,7 +79,7 @@ impl Schedule {
     /// The same for a call that asks once more: if its time is nearly over, it has one try, and a moment at
     /// least for the answer.
     pub fn or_once(self) -> Self {
-        let left = self.gives_up_at().map(|end| end.saturating_duration_since(Instant::now()));
+        let left = self.wait_end().map(|end| end.saturating_duration_since(Instant::now()));
         if left.is_none_or(|left| left >= NEARLY) {
             return self;
         }
@@ -99,7 +99,7 @@ impl Schedule {
     }
 
     /// The instant at which a waiter leaves the queue, if it ever gives up.
-    pub fn gives_up_at(&self) -> Option<Instant> {
+    pub fn wait_end(&self) -> Option<Instant> {
         let timeout = self.timeout.and_then(|timeout| self.started.checked_add(timeout));
         [timeout, self.last_try()].into_iter().flatten().min()
     }
@@ -142,7 +142,7 @@ impl Schedule {
             Some(_) => (self.started, self.retry_delay.saturating_mul(self.tried)),
             None => (answered, self.retry_delay),
         };
-        from.checked_add(wait).unwrap_or(from + A_LIFETIME)
+        from.checked_add(wait).unwrap_or(from + FAR_FUTURE)
     }
 
     /// Counts as made the tries that were due while the caller waited for its turn in line.
@@ -226,7 +226,7 @@ mod tests {
 
             let next = schedule.again();
 
-            assert_eq!(next.gives_up_at(), schedule.gives_up_at());
+            assert_eq!(next.wait_end(), schedule.wait_end());
             assert_eq!(next.deadline(), schedule.deadline());
         }
     }

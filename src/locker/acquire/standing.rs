@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::waiters::local_queue::{Line, Order};
+use crate::waiters::local_queue::{LocalQueue, Sequence};
 
 /// Where a caller stands.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Standing {
     /// Its number.
-    pub order: Order,
+    pub order: Sequence,
     /// Whether others may hold the lock at the same time.
     shares: bool,
     /// Whether it is in line.
@@ -19,7 +19,7 @@ pub struct Standing {
 
 impl Standing {
     /// The caller with this number stands nowhere yet. `shares`: others may hold the lock at the same time.
-    pub fn new(order: Order, shares: bool) -> Self {
+    pub fn new(order: Sequence, shares: bool) -> Self {
         Standing { order, shares, is_in_line: false, has_place: false }
     }
 
@@ -29,34 +29,34 @@ impl Standing {
     }
 
     /// It is in line from now on. `delay`: the time between two tries that it asks for.
-    pub fn join(&mut self, line: &mut Line, delay: Duration) {
+    pub fn join(&mut self, line: &mut LocalQueue, delay: Duration) {
         if !std::mem::replace(&mut self.is_in_line, true) {
             line.join(self.order, self.shares, delay);
         }
     }
 
     /// It is in line no more.
-    pub fn step_out(&mut self, line: &mut Line) {
+    pub fn step_out(&mut self, line: &mut LocalQueue) {
         if std::mem::take(&mut self.is_in_line) {
             line.leave(self.order);
         }
     }
 
     /// It has a place in the store's queue.
-    pub fn take_place(&mut self, line: &mut Line) {
+    pub fn take_place(&mut self, line: &mut LocalQueue) {
         line.queued(self.order);
         self.has_place = true;
     }
 
     /// It has that no more.
-    pub fn give_up_place(&mut self, line: &mut Line) {
+    pub fn give_up_place(&mut self, line: &mut LocalQueue) {
         if std::mem::take(&mut self.has_place) {
             line.unqueued(self.order);
         }
     }
 
     /// It has the lock, or waits no more.
-    pub fn leave(&mut self, line: &mut Line) {
+    pub fn leave(&mut self, line: &mut LocalQueue) {
         self.step_out(line);
         self.give_up_place(line);
     }

@@ -30,9 +30,9 @@ use super::sight::Sight;
 use super::standing::Standing;
 use crate::error::Error;
 use crate::lease::Grant;
-use crate::retry::{LEAST, Patience, Trouble};
-use crate::waiters::entries::News;
-use crate::waiters::local_queue::{Line, Order, Question, Rule};
+use crate::retry::{Failure, MIN_REPLY_TIMEOUT, RetryBudget};
+use crate::waiters::entries::WaiterEvent;
+use crate::waiters::local_queue::{LocalQueue, RequestKind, Rule, Sequence};
 
 /// How often a caller whose time is over looks whether the store settles.
 const LOOK: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ const LOOK: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
     /// It puts this question.
-    Ask(Question),
+    Ask(RequestKind),
     /// It waits until somebody wakes it, or until then.
     Wait(Option<Instant>),
     /// It waits until messages reach this process, or that takes longer than expected.
@@ -58,7 +58,7 @@ pub struct Call {
     /// Where its caller stands.
     pub standing: Standing,
     schedule: Schedule,
-    patience: Patience,
+    patience: RetryBudget,
     /// Whether it asks for nothing before messages reach this process.
     lines_up: bool,
     doing: Doing,
@@ -93,7 +93,7 @@ impl Call {
     /// The call with this number. `shares`: others may hold the lock at the same time. `lines_up`: it asks
     /// for nothing before messages reach this process.
     pub fn new(
-        order: Order,
+        order: Sequence,
         shares: bool,
         schedule: Schedule,
         patience: Duration,
@@ -102,7 +102,7 @@ impl Call {
         Call {
             standing: Standing::new(order, shares),
             schedule,
-            patience: Patience::new(patience),
+            patience: RetryBudget::new(patience),
             lines_up,
             doing: Doing::Stands,
             has_stood: false,
@@ -113,13 +113,13 @@ impl Call {
 
     /// The same call once it was given a place in the store's queue, and has stepped out of line.
     pub fn with_place(mut self) -> Self {
-        self.patience.rest();
+        self.patience.reset();
         (self.standing.has_place, self.has_stood) = (true, true);
         self
     }
 
     /// What it does now.
-    pub fn next(&mut self, line: &mut Line, sight: &impl Sight, now: Instant) -> Next {
+    pub fn next(&mut self, line: &mut LocalQueue, sight: &impl Sight, now: Instant) -> Next {
         let next = self.look(line, sight, now);
         let deadline = self.schedule.deadline();
         match next {
@@ -131,27 +131,27 @@ impl Call {
         }
     }
 
-    fn look(&mut self, line: &mut Line, sight: &impl Sight, now: Instant) -> Next {
+    fn look(&mut self, line: &mut LocalQueue, sight: &impl Sight, now: Instant) -> Next {
         if self.leaving.is_done {
-            return self.waits_until(self.schedule.gives_up_at(), line, sight, now);
+            return self.waits_until(self.schedule.wait_end(), line, sight, now);
         }
         // After trouble, it asks whether it still has its place.
-        if self.standing.has_place && sight.hears() && self.patience.trouble().is_none() {
+        if self.standing.has_place && sight.hears() && self.patience.failure().is_none() {
             self.standing.step_out(line);
             // Whoever has left hears no more of the store's silence.
             let is_silent = sight.trouble().is_some();
-            let end = self.schedule.gives_up_at();
+            let end = self.schedule.wait_end();
             let leaves = if is_silent { end } else { self.makes_way_at(end, line) };
             if leaves.is_some_and(|at| at <= now) && end > Some(now) {
                 self.standing.give_up_place(line);
                 self.leaving.has_begun = true;
-                return self.ask(Question::Last, false, line, now);
+                return self.ask(RequestKind::LeaveQueue, false, line, now);
             }
             return self.waits_until(leaves, line, sight, now);
         }
         // It passes nobody, and the lock is not kept for it until its next try.
         if std::mem::take(&mut self.is_handed) && !sight.hears() {
-            return self.ask(Question::Lock, true, line, now);
+            return self.ask(RequestKind::TryOnce, true, line, now);
         }
         // Whether it tries for others, outside its schedule.
         let mut is_called = false;
@@ -160,7 +160,10 @@ impl Call {
             Doing::Pauses(until) if now < until => return Next::Wait(Some(until)),
             Doing::Rests(own) => {
                 let due = line.next_try(own);
-                if now < due && !line.is_called(self.standing.order) && !sight.has_queue() {
+                if now < due
+                    && !line.is_attempt_requested(self.standing.order)
+                    && !sight.has_queue()
+                {
                     return Next::Wait(Some(due));
                 }
                 is_called = now < own;
@@ -178,10 +181,10 @@ impl Call {
         if waits_for_messages {
             return Next::Listen;
         }
-        if line.may_ask(self.standing.order, question) && !would_pass {
+        if line.may_send(self.standing.order, question) && !would_pass {
             let end = self.makes_way_at(self.schedule.deadline(), line);
             // Who has a place keeps it, so others would pass it there.
-            let polls = question == Question::Lock && !self.standing.has_place;
+            let polls = question == RequestKind::TryOnce && !self.standing.has_place;
             if polls && end.is_some_and(|end| end <= now) {
                 // It would be gone before the answer, and what that brings would have to be undone first.
                 let told = self.told(line, sight, now);
@@ -196,26 +199,26 @@ impl Call {
         }
         if !std::mem::replace(&mut self.has_stood, true) && self.schedule.deadline().is_some() {
             // Its first try, which another makes for it.
-            line.call();
+            line.request_attempt();
         }
-        if let Some(trouble) = line.trouble_of_next(self.standing.order).cloned() {
-            return match self.patience.share(trouble, self.schedule.started(), now) {
-                Ok(()) => Next::Wait(Some(now + self.patience.left(now))),
+        if let Some(trouble) = line.blocking_failure(self.standing.order).cloned() {
+            return match self.patience.inherit(trouble, self.schedule.started(), now) {
+                Ok(()) => Next::Wait(Some(now + self.patience.remaining(now))),
                 Err(error) => Next::End(End::Failed(error)),
             };
         }
-        match (self.doing, self.schedule.gives_up_at()) {
+        match (self.doing, self.schedule.wait_end()) {
             (Doing::Listens(end), _) => {
                 // What others are told does not say what became of its own question, if that was lost. Its turn
                 // to ask again comes soon, unless those before it poll for good.
-                let is_lost = self.patience.trouble().is_some();
+                let is_lost = self.patience.failure().is_some();
                 let asks_again = is_lost && (sight.has_queue() || !sight.hears());
-                let is_answered = line.answers(self.standing.order) > 0;
+                let is_answered = line.busy_replies(self.standing.order) > 0;
                 // Whoever asks for all has no answer while the store settles.
                 let end = if is_answered && !asks_again || sight.trouble().is_some() {
                     now
                 } else if is_answered {
-                    end.min(now + LEAST)
+                    end.min(now + MIN_REPLY_TIMEOUT)
                 } else {
                     end
                 };
@@ -226,7 +229,7 @@ impl Call {
                 }
             }
             (_, Some(end)) if end <= now => {
-                line.listens(self.standing.order);
+                line.await_any_reply(self.standing.order);
                 self.doing = Doing::Listens(now + self.patience.limit());
                 Next::Wait(Some(now + LOOK))
             }
@@ -235,31 +238,37 @@ impl Call {
     }
 
     /// When it [makes way](super::leaving) if its time is over at `end`.
-    fn makes_way_at(&self, end: Option<Instant>, line: &Line) -> Option<Instant> {
-        Some(begins_at(self.schedule.started(), end?, line.took()))
+    fn makes_way_at(&self, end: Option<Instant>, line: &LocalQueue) -> Option<Instant> {
+        Some(begins_at(self.schedule.started(), end?, line.round_trip()))
     }
 
-    fn question(&self, sight: &impl Sight) -> Question {
+    fn question(&self, sight: &impl Sight) -> RequestKind {
         match self.schedule.waits() && sight.has_queue() {
-            true if self.leaving.has_begun => Question::Last,
-            true => Question::Place,
-            false => Question::Lock,
+            true if self.leaving.has_begun => RequestKind::LeaveQueue,
+            true => RequestKind::JoinQueue,
+            false => RequestKind::TryOnce,
         }
     }
 
     /// Whether it stays in line while it asks, and holds up all behind it.
-    fn asks_for_all(&self, question: Question, line: &Line) -> bool {
-        let polls = self.schedule.waits() && question == Question::Lock;
+    fn asks_for_all(&self, question: RequestKind, line: &LocalQueue) -> bool {
+        let polls = self.schedule.waits() && question == RequestKind::TryOnce;
         (polls && line.keeps(Rule::OneForAll))
-            || (line.trouble().is_some() && line.keeps(Rule::Trouble))
+            || (line.failure().is_some() && line.keeps(Rule::Failure))
     }
 
-    fn ask(&mut self, question: Question, is_called: bool, line: &mut Line, now: Instant) -> Next {
+    fn ask(
+        &mut self,
+        question: RequestKind,
+        is_called: bool,
+        line: &mut LocalQueue,
+        now: Instant,
+    ) -> Next {
         if std::mem::take(&mut self.has_stood) {
             self.schedule.skip_missed(now);
             let began = self.schedule.started();
-            if let Some(trouble) = line.trouble().cloned()
-                && let Err(error) = self.patience.share(trouble, began, now)
+            if let Some(trouble) = line.failure().cloned()
+                && let Err(error) = self.patience.inherit(trouble, began, now)
             {
                 return Next::End(End::Failed(error));
             }
@@ -273,7 +282,7 @@ impl Call {
     fn waits_until(
         &self,
         end: Option<Instant>,
-        line: &Line,
+        line: &LocalQueue,
         sight: &impl Sight,
         now: Instant,
     ) -> Next {
@@ -284,22 +293,24 @@ impl Call {
     }
 
     /// Its question is on its way: the next caller may ask, unless this one asks for all.
-    pub fn sent(&mut self, line: &mut Line) {
+    pub fn sent(&mut self, line: &mut LocalQueue) {
         match self.doing {
-            Doing::Asks { since, for_all: true, .. } => line.asks(self.standing.order, since),
+            Doing::Asks { since, for_all: true, .. } => {
+                line.sent_for_all(self.standing.order, since)
+            }
             _ => self.standing.step_out(line),
         }
     }
 
     /// It has a place in the store's queue.
-    pub fn queued(&mut self, line: &mut Line, now: Instant) {
+    pub fn queued(&mut self, line: &mut LocalQueue, now: Instant) {
         self.is_answered(line, now);
         self.standing.take_place(line);
         (self.has_stood, self.doing) = (true, Doing::Stands);
     }
 
     /// It was told that the lock is taken. Returns what its caller is told, if that was its last try.
-    pub fn refused(&mut self, line: &mut Line, now: Instant) -> Option<End> {
+    pub fn refused(&mut self, line: &mut LocalQueue, now: Instant) -> Option<End> {
         self.is_answered(line, now);
         let is_called = matches!(self.doing, Doing::Asks { is_called: true, .. });
         if self.leaving.has_begun {
@@ -312,13 +323,13 @@ impl Call {
             return Some(End::Taken);
         }
         self.stand(line);
-        self.doing = Doing::Rests(self.schedule.next_try(line.last_answer().unwrap_or(now)));
+        self.doing = Doing::Rests(self.schedule.next_try(line.last_reply().unwrap_or(now)));
         None
     }
 
-    fn is_answered(&mut self, line: &mut Line, now: Instant) {
-        self.patience.rest();
-        line.answered(self.standing.order, self.schedule.waits(), now - self.asked(now), now);
+    fn is_answered(&mut self, line: &mut LocalQueue, now: Instant) {
+        self.patience.reset();
+        line.found_busy(self.standing.order, self.schedule.waits(), now - self.asked(now), now);
     }
 
     /// When it asked, if it did.
@@ -331,47 +342,52 @@ impl Call {
     pub fn failed(
         &mut self,
         error: Error,
-        line: &mut Line,
+        line: &mut LocalQueue,
         now: Instant,
         jitter: f64,
     ) -> Option<End> {
-        let borne = self.patience.note(error, self.asked(now), now);
+        let borne = self.patience.record(error, self.asked(now), now);
         self.stand(line);
-        line.failed(self.standing.order, self.patience.trouble().cloned());
+        line.failed(self.standing.order, self.patience.failure().cloned());
         self.doing =
-            Doing::Pauses(now + self.patience.pause(now, self.schedule.deadline(), jitter));
+            Doing::Pauses(now + self.patience.next_delay(now, self.schedule.deadline(), jitter));
         borne.err().map(End::Failed)
     }
 
     /// There is news from the queue, where it has no place any more. `must_ask`: too little is left of the
     /// grant, or it is not proven. Then the caller asks again, which renews the lock if it is still its own.
-    pub fn hears(&mut self, news: News, must_ask: bool, line: &mut Line) -> Option<Next> {
+    pub fn hears(
+        &mut self,
+        news: WaiterEvent,
+        must_ask: bool,
+        line: &mut LocalQueue,
+    ) -> Option<Next> {
         self.standing.give_up_place(line);
         match news {
-            News::Granted(grant) if !must_ask => Some(Next::Hold(grant)),
-            News::Granted(_) | News::Handed => {
+            WaiterEvent::Granted(grant) if !must_ask => Some(Next::Hold(grant)),
+            WaiterEvent::Granted(_) | WaiterEvent::Provisional => {
                 self.is_handed = true;
                 None
             }
-            News::Again => None,
-            News::Failed(error) => Some(Next::End(End::Failed(error))),
+            WaiterEvent::Requeue => None,
+            WaiterEvent::Failed(error) => Some(Next::End(End::Failed(error))),
         }
     }
 
     /// What its caller is told now that its time is over.
-    pub fn told(&self, line: &Line, sight: &impl Sight, now: Instant) -> End {
-        let of_another = line.trouble().cloned().map(Trouble::into_error_of_another);
+    pub fn told(&self, line: &LocalQueue, sight: &impl Sight, now: Instant) -> End {
+        let of_another = line.failure().cloned().map(Failure::into_shared_error);
         // Nobody asks while the store settles, so what went wrong with the last question may be long past.
         let trouble = sight.trouble().or_else(|| self.patience.error()).or(of_another);
-        let silence = line.unanswered_since().map(|since| now - since);
-        let silence = silence.filter(|silence| *silence >= LEAST);
+        let silence = line.in_flight_since().map(|since| now - since);
+        let silence = silence.filter(|silence| *silence >= MIN_REPLY_TIMEOUT);
         let is_told =
-            self.leaving.is_done || sight.is_taken() || line.answers(self.standing.order) > 0;
+            self.leaving.is_done || sight.is_taken() || line.busy_replies(self.standing.order) > 0;
         let is_taken = is_told && silence.is_none();
         told(trouble, is_taken, silence.unwrap_or(now - self.schedule.started()))
     }
 
-    fn stand(&mut self, line: &mut Line) {
+    fn stand(&mut self, line: &mut LocalQueue) {
         self.standing.join(line, self.schedule.retry_delay());
     }
 

@@ -9,7 +9,6 @@ use crate::backend::Backend;
 use crate::error::Result;
 use crate::lease::Grant;
 use crate::locker::Locker;
-use crate::retry::Patience;
 
 impl<B: Backend> Locker<B> {
     /// Takes the lock of `claim` from whoever holds it. If that does not succeed by the deadline of
@@ -20,29 +19,29 @@ impl<B: Backend> Locker<B> {
         schedule: &Schedule,
         lines_up: bool,
     ) -> Result<Grant> {
-        let mut patience = Patience::new(self.patience);
+        let mut budget = self.retry_budget();
         let stolen = async {
-            if self.waits_for_messages(lines_up) {
-                self.messages_come().await;
+            if self.awaits_subscription(lines_up) {
+                self.subscription_ready().await;
             }
-            loop {
-                let asked = Instant::now();
+            // Not `RetryBudget::retry`, whose attempts cannot borrow mutably.
+            let grant = loop {
+                let sent_at = Instant::now();
                 match claim.steal().await {
-                    Ok(grant) => {
-                        self.holds().robbed(claim.key(), grant.token);
-                        return Ok(grant);
-                    }
-                    Err(error) => patience.bear(error, asked).await?,
+                    Ok(grant) => break grant,
+                    Err(error) => budget.back_off(error, sent_at).await?,
                 }
-            }
+            };
+            self.leases().revoke_key(claim.key(), grant.token);
+            Ok(grant)
         };
         match within(schedule.deadline(), stolen).await {
             Some(stolen) => stolen,
             None => {
-                let trouble = patience.error().or_else(|| self.waiting.settling());
+                let trouble = budget.error().or_else(|| self.waiters.grace_period_error());
                 let waited = schedule.elapsed();
                 self.tell(claim, told(trouble, false, waited))?;
-                Err(self.waiting.silence(claim.is_open(), waited))
+                Err(self.waiters.timeout_error(claim.is_open(), waited))
             }
         }
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Completion, Mailbox, Outcome};
-use crate::diagnostics::{Event, Listen, Notice};
+use super::{Completion, CompletionQueue, Outcome};
+use crate::diagnostics::{DiagnosticsSink, Event, Warning};
 use crate::task::lock;
 
-impl Listen for Mailbox {
-    fn notice(self: Arc<Self>, notice: &Notice) -> bool {
+impl DiagnosticsSink for CompletionQueue {
+    fn warning(self: Arc<Self>, notice: &Warning) -> bool {
         let mailbox = lock(&self.contents);
         let is_open = !mailbox.closed;
         let outcome = Outcome::Notice(notice.clone());

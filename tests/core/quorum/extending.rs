@@ -12,13 +12,13 @@ async fn an_extension_that_fails_releases_nothing_and_lengthens_no_belief() {
 
     process.extend(&key(), &id, 300_000.0).await.unwrap_err();
 
-    assert!(process.holds().remaining(&id) < TTL);
-    assert_eq!(process.holds().state(&id), State::Held);
+    assert!(process.leases().remaining(&id) < TTL);
+    assert_eq!(process.leases().state(&id), State::Held);
     ways[0].set_always(Fate::Answered);
     sleep(Duration::from_secs(2)).await;
     assert_eq!(stores.held().await, 3);
     assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(true));
-    assert!(process.holds().remaining(&id) > TTL);
+    assert!(process.leases().remaining(&id) > TTL);
 }
 
 #[tokio::test(start_paused = true)]
@@ -34,7 +34,7 @@ async fn a_lock_that_was_shortened_where_it_was_not_refused_is_not_believed_in_f
         sleep(Duration::from_secs(2)).await;
 
         let other = stores.process().1.acquire(once()).await.unwrap();
-        assert!(other.is_none() || process.holds().state(&id) == State::Lost, "{refusal:?}");
+        assert!(other.is_none() || process.leases().state(&id) == State::Lost, "{refusal:?}");
     }
 }
 
@@ -71,11 +71,11 @@ async fn an_extension_whose_answer_was_lost_casts_doubt_on_a_longer_one_only_for
     ways.iter().for_each(|way| way.set_for("extend", [Fate::ReplyLost]));
     assert_eq!(process.extend(&key(), &id, 5_000.0).await, Ok(true));
     assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(true));
-    assert!(process.holds().remaining(&id) < Duration::from_secs(5));
+    assert!(process.leases().remaining(&id) < Duration::from_secs(5));
 
     sleep(Duration::from_secs(2)).await;
 
-    assert!(process.holds().remaining(&id) > TTL);
+    assert!(process.leases().remaining(&id) > TTL);
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +91,7 @@ async fn an_extension_counts_only_once_no_shorter_one_can_be_carried_out_after_i
     assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(true));
     sleep(Duration::from_secs(10)).await;
 
-    assert_eq!(process.holds().state(&id), State::Held);
+    assert_eq!(process.leases().state(&id), State::Held);
     assert_eq!(stores.held().await, 3);
 }
 
@@ -108,7 +108,7 @@ async fn a_lock_is_kept_where_one_store_is_told_a_shorter_time_late_and_another_
     assert_eq!(process.extend(&key(), &id, 60_000.0).await, Ok(true));
     sleep(Duration::from_secs(10)).await;
 
-    assert_eq!(process.holds().state(&id), State::Held);
+    assert_eq!(process.leases().state(&id), State::Held);
     assert_eq!(stores.held().await, 3);
 }
 
@@ -123,7 +123,7 @@ async fn a_lock_whose_renewal_is_stopped_does_not_outlast_its_longest_hold() {
     let lock = process.acquire(Acquire { ttl, renewal: Some(renewal), ..once() }).await;
     sleep(Duration::from_millis(1200)).await;
 
-    process.holds().stop_renewal(&lock.unwrap().unwrap().id);
+    process.leases().stop_renewal(&lock.unwrap().unwrap().id);
     sleep(Duration::from_millis(850)).await;
 
     assert_eq!(stores.held().await, 0);
@@ -144,7 +144,7 @@ async fn a_short_lock_is_kept_whenever_it_is_extended_between_its_renewals() {
         assert_eq!(process.extend(&key(), &id, 300_000.0).await, Ok(true));
 
         sleep(5 * ttl).await;
-        assert!(process.holds().remaining(&id) > Duration::from_secs(290), "after {after:?}");
+        assert!(process.leases().remaining(&id) > Duration::from_secs(290), "after {after:?}");
     }
 }
 

@@ -141,7 +141,7 @@ async fn a_process_that_has_polled_once_costs_those_who_queue_no_turns_for_long(
     keep_busy(&[first, second]);
     sleep(BEAT).await;
 
-    polls.store.acquire(&KEY.into(), &waiter("polls", TTL), Wait::Polls(BEAT)).await.unwrap();
+    polls.store.acquire(&KEY.into(), &waiter("polls", TTL), Wait::Poll(BEAT)).await.unwrap();
 
     sleep(10 * BEAT).await;
     for _ in 0..200 {

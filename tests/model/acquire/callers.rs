@@ -4,9 +4,9 @@
 use super::messages::{Answer, Connection, Step};
 use super::{Caller, Doing, Id, Process, Wish, World, now, waiter};
 use dist_lock::locker::acquire::state::{Call, End, Next};
-use dist_lock::retry::Trouble;
-use dist_lock::waiters::entries::{Handover, News};
-use dist_lock::waiters::local_queue::{Order, Question};
+use dist_lock::retry::Failure;
+use dist_lock::waiters::entries::{GrantSource, WaiterEvent};
+use dist_lock::waiters::local_queue::{RequestKind, Sequence};
 use dist_lock::{Cause, Error};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ impl World {
         let caller = &mut callers[who];
         let Doing::Calls(call) = &mut caller.doing else { return Ok(()) };
         caller.due = None;
-        let news = if call.standing.has_place { queue.news(&waiter(who).id) } else { None };
+        let news = if call.standing.has_place { queue.take_event(&waiter(who).id) } else { None };
         let next = news.and_then(|news| {
             caller.is_taken = false;
             call.hears(news, false, line)
@@ -29,8 +29,8 @@ impl World {
             Next::Ask(question) => {
                 caller.may_have_it = true;
                 call.sent(line);
-                if question == Question::Place {
-                    queue.asks(&waiter(who).id);
+                if question == RequestKind::JoinQueue {
+                    queue.joining(&waiter(who).id);
                 }
                 let in_trouble = (0..who).find(|other| {
                     let caller = &self.processes[p].callers[*other];
@@ -125,11 +125,11 @@ impl World {
     }
 
     /// `Waiting::undo_for`.
-    fn undo_for(&mut self, order: Order, p: usize, who: Id) {
+    fn undo_for(&mut self, order: Sequence, p: usize, who: Id) {
         let process = &mut self.processes[p];
         process.left.insert(who);
         process.leaving.entry(who).or_insert_with(|| {
-            process.line.undo(order);
+            process.line.rollback_started(order);
             order
         });
     }
@@ -143,19 +143,19 @@ impl World {
             Step::Beat(first) => {
                 let Answer::Sees(holder, is_known) = answer else { return Ok(()) };
                 if let Some(holder) = holder {
-                    queue.holds(&waiter(holder).id);
+                    queue.seen_as_holder(&waiter(holder).id);
                 }
                 if !is_known && queue.has(&waiter(*first).id) {
-                    queue.tell_all(&News::Again);
+                    queue.notify_all(&WaiterEvent::Requeue);
                 }
-                queue.beats.ended(now(), super::DELAY);
+                queue.heartbeats.ended(now(), super::DELAY);
                 self.wake(p);
                 return Ok(());
             }
             Step::Abandon(who) => {
                 queue.forget(&waiter(*who).id);
                 if let Some(place) = leaving.remove(who) {
-                    line.undone(place);
+                    line.rollback_finished(place);
                 }
                 self.wake(p);
                 return Ok(());
@@ -180,7 +180,7 @@ impl World {
         (*is_taken, *has_failed) = (answer != Answer::Held, false);
         match answer {
             Answer::Held => {
-                line.hears(now());
+                line.reply_received(now());
                 self.holds(p, who)?;
             }
             Answer::Queued => {
@@ -192,7 +192,7 @@ impl World {
                 self.go_on(p, who, now())?;
             }
             Answer::Taken | Answer::Done | Answer::Sees(..) => {
-                *has_queued &= !matches!(step, Step::Acquire(_, Question::Last));
+                *has_queued &= !matches!(step, Step::Acquire(_, RequestKind::LeaveQueue));
                 *may_have_it = *is_lost || *has_queued;
                 if let Some(end) = call.refused(line, now()) {
                     self.ends(p, who, &end)?;
@@ -209,8 +209,8 @@ impl World {
     pub(super) fn is_told(&mut self, p: usize, who: Id) {
         let Process { queue, callers, .. } = &mut self.processes[p];
         // Later than any place in the queue.
-        let how = Handover::Told(u64::MAX);
-        let is_expected = queue.handed(&waiter(who).id, how);
+        let how = GrantSource::Published(u64::MAX);
+        let is_expected = queue.granted(&waiter(who).id, how);
         if !is_expected && callers[who].doing != Doing::Holds {
             self.undo(p, who);
         }
@@ -274,14 +274,14 @@ impl World {
             Step::Abandon(who) => {
                 let error = Error::Unknown(Cause::new("it broke"));
                 if let Some(order) = leaving.get(who) {
-                    line.undoing_failed(*order, Trouble { since: now(), error });
+                    line.rollback_failed(*order, Failure { since: now(), error });
                 }
                 self.send(p, step.clone());
             }
             Step::Beat(_) => {
                 let process = &mut self.processes[p];
                 process.has_missed = true;
-                process.queue.beats.ended(now(), super::DELAY);
+                process.queue.heartbeats.ended(now(), super::DELAY);
             }
         }
         self.wake(p);

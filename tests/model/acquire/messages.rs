@@ -1,11 +1,11 @@
 //! What goes between the processes and the store of the small world, and what gets lost on the way.
 
 use super::{Doing, Id, Scope, World};
-use dist_lock::waiters::local_queue::Question;
+use dist_lock::waiters::local_queue::RequestKind;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Step {
-    Acquire(Id, Question),
+    Acquire(Id, RequestKind),
     Release(Id),
     Abandon(Id),
     Beat(Id),

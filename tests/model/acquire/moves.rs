@@ -39,7 +39,7 @@ impl World {
                 }
             }
             // Any other would say the same as the last one.
-            if process.has_missed && process.queue.next_beat().is_some() {
+            if process.has_missed && process.queue.next_heartbeat().is_some() {
                 moves.push(Move::Beat(p));
             }
             for (who, caller) in process.callers.iter().enumerate() {

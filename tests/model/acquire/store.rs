@@ -2,7 +2,7 @@
 
 use super::messages::{Answer, Step};
 use super::{Doing, Who, Wish, World};
-use dist_lock::waiters::local_queue::Question;
+use dist_lock::waiters::local_queue::RequestKind;
 
 impl World {
     /// The store.
@@ -12,13 +12,13 @@ impl World {
                 let me = (p, *who);
                 let wish = self.caller(p, *who).wish;
                 if !self.holders.contains(&me) {
-                    if !self.queue.contains(&me) && *question == Question::Place {
+                    if !self.queue.contains(&me) && *question == RequestKind::JoinQueue {
                         self.queue.push(me);
                     }
                     let first = self.queue.iter().find(|one| **one == me || self.hears(one));
                     let is_next = first.is_none_or(|first| *first == me);
                     if !is_next || !self.has_room(wish) {
-                        let queued = *question == Question::Place;
+                        let queued = *question == RequestKind::JoinQueue;
                         return if queued { Answer::Queued } else { Answer::Taken };
                     }
                     self.queue.retain(|other| *other != me);

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use dist_lock::backend::{Sharing, Waiter};
+use dist_lock::backend::{LockMode, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::locker::acquire::state::Call;
 use dist_lock::waiters::entries::Queue;
-use dist_lock::waiters::local_queue::{Line, Order, Rule};
+use dist_lock::waiters::local_queue::{LocalQueue, Rule, Sequence};
 use tokio::time::Instant;
 
 mod callers;
@@ -106,7 +106,7 @@ enum Doing {
 struct Caller {
     wish: Wish,
     /// Its place in the order of the calls.
-    order: Order,
+    order: Sequence,
     doing: Doing,
     /// When it looks again though nobody wakes it.
     due: Option<Instant>,
@@ -129,7 +129,7 @@ struct Caller {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Process {
-    line: Line,
+    line: LocalQueue,
     queue: Queue,
     callers: Vec<Caller>,
     connection: Connection,
@@ -144,9 +144,9 @@ struct Process {
     /// Who has left, and what they may have got has to be undone.
     left: BTreeSet<Id>,
     /// The places in line of those who left, until that is done.
-    leaving: BTreeMap<Id, Order>,
+    leaving: BTreeMap<Id, Sequence>,
     /// The place of the next who calls or leaves.
-    next: Order,
+    next: Sequence,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -211,7 +211,7 @@ impl World {
                 was_contended: false,
             };
             Process {
-                line: Line::without(rule),
+                line: LocalQueue::without(rule),
                 callers: plan.callers.iter().map(caller).collect(),
                 connection: Default::default(),
                 messages: Vec::new(),
@@ -294,7 +294,9 @@ impl World {
             Move::Lose(p) => self.loses_message(p),
             Move::Beat(p) => {
                 let queue = &mut self.processes[p].queue;
-                if let Some((first, _)) = queue.next_beat().and_then(|due| queue.begin_beat(due)) {
+                if let Some((first, _)) =
+                    queue.next_heartbeat().and_then(|due| queue.start_heartbeat(due))
+                {
                     self.processes[p].has_missed = false;
                     self.send(p, Step::Beat(number_of(&first.id)));
                 }
@@ -331,8 +333,8 @@ impl World {
 
 /// Who a caller is in the store's queue.
 fn waiter(who: Id) -> Waiter {
-    let sharing = Sharing::Exclusive;
-    Waiter { id: who.to_string().into(), owner: "".into(), ttl: PATIENCE, sharing }
+    let sharing = LockMode::Exclusive;
+    Waiter { id: who.to_string().into(), owner: "".into(), ttl: PATIENCE, mode: sharing }
 }
 
 fn number_of(id: &str) -> Id {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dist_lock::clock::Moment;
-use dist_lock::lease::expiry::TtlStep;
-use dist_lock::lease::state::{Answer, End, Hold, State};
-use dist_lock::lease::{Grant, lease};
+use dist_lock::clock::BootInstant;
+use dist_lock::lease::expiry::TtlUpdate;
+use dist_lock::lease::state::{End, Lease, State, UpdateOutcome};
+use dist_lock::lease::{Grant, validity};
 
 use super::{Held, Move, Plan, TTL, Without};
 
@@ -14,8 +14,8 @@ use super::{Held, Move, Plan, TTL, Without};
 pub enum Asks {
     Acquire,
     /// `None`: the step was not noted before it was sent, because that rule is missing.
-    Extend(Option<TtlStep>, Duration),
-    Renew(TtlStep),
+    Extend(Option<TtlUpdate>, Duration),
+    Renew(TtlUpdate),
     Release,
 }
 
@@ -23,7 +23,7 @@ pub enum Asks {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Sent {
     pub asks: Asks,
-    pub at: Moment,
+    pub at: BootInstant,
     /// How many steps its process has sent up to this one.
     pub number: u8,
     pub answer: Option<bool>,
@@ -34,12 +34,12 @@ pub struct Sent {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Process {
     pub plan: Plan,
-    renewed_until: Option<Moment>,
-    pub hold: Option<Hold>,
+    renewed_until: Option<BootInstant>,
+    pub hold: Option<Lease>,
     /// They take any connection, so they may overtake one another.
     pub steps: Vec<Sent>,
     /// Steps whose connection broke before they were carried out, when, and how many had been sent by then.
-    pub ghosts: Vec<(Sent, Moment, u8)>,
+    pub ghosts: Vec<(Sent, BootInstant, u8)>,
     pub is_paused: bool,
     /// The token of its lock that was taken away; the message is on its way.
     pub robbed: Option<u8>,
@@ -60,7 +60,7 @@ pub struct Process {
     /// Its lock has ended.
     has_ended: bool,
     /// The end of the lease that the store had given it by then.
-    left: Option<Moment>,
+    left: Option<BootInstant>,
     /// Something has to be given back.
     pub undoes: bool,
     /// A step was not answered in time that could have kept the lock.
@@ -70,11 +70,11 @@ pub struct Process {
     extensions: Vec<Duration>,
     releases: u8,
     /// The end of the lease that it last asked for and got, and the number of that step.
-    asked: (u8, Option<Moment>),
+    asked: (u8, Option<BootInstant>),
 }
 
 impl Process {
-    pub fn new(plan: &Plan, now: Moment) -> Self {
+    pub fn new(plan: &Plan, now: BootInstant) -> Self {
         Process {
             plan: *plan,
             renewed_until: plan.renews.then_some(now + 100 * TTL),
@@ -108,15 +108,15 @@ impl Process {
     }
 
     fn is_open(&self) -> bool {
-        self.hold.as_ref().is_some_and(Hold::is_open)
+        self.hold.as_ref().is_some_and(Lease::is_open)
     }
 
     fn is_asking(&self, asks: Asks) -> bool {
         self.steps.iter().any(|step| step.asks == asks)
     }
 
-    fn is_due(&self, without: Without, now: Moment) -> bool {
-        let is_due = |hold: &Hold| {
+    fn is_due(&self, without: Without, now: BootInstant) -> bool {
+        let is_due = |hold: &Lease| {
             let is_left_out = without == Without::OnceMore && !hold.is_renewed();
             !is_left_out && hold.is_due(now, Duration::ZERO)
         };
@@ -124,22 +124,22 @@ impl Process {
     }
 
     /// Whether its lease is over, and nobody was told.
-    fn is_over(&self, now: Moment) -> bool {
+    fn is_over(&self, now: BootInstant) -> bool {
         // Nor does it matter while a release is under way, except where there are several.
-        let matters = |hold: &Hold| hold.is_open() || self.plan.releases > 0;
-        let is_over = |hold: &Hold| hold.ended().is_none() && hold.valid_until() <= now;
+        let matters = |hold: &Lease| hold.is_open() || self.plan.releases > 0;
+        let is_over = |hold: &Lease| hold.ended().is_none() && hold.valid_until() <= now;
         !self.has_heard && self.hold.as_ref().is_some_and(|hold| is_over(hold) && matters(hold))
     }
 
     /// Whether it does something before any time passes.
-    pub fn is_busy(&self, without: Without, now: Moment) -> bool {
-        let is_renewed = self.hold.as_ref().is_some_and(Hold::is_renewed);
+    pub fn is_busy(&self, without: Without, now: BootInstant) -> bool {
+        let is_renewed = self.hold.as_ref().is_some_and(Lease::is_renewed);
         let is_busy = self.undoes || self.is_due(without, now) || (is_renewed && self.is_over(now));
         is_busy && !self.is_paused
     }
 
     /// When it has something to do next.
-    pub fn next(&self, now: Moment) -> Option<Moment> {
+    pub fn next(&self, now: BootInstant) -> Option<BootInstant> {
         let hold = self.hold.as_ref().filter(|hold| hold.is_open() && !self.is_paused)?;
         let dues = [hold.next(), Some(hold.valid_until())].into_iter().flatten();
         dues.filter(|due| *due > now).min()
@@ -157,7 +157,7 @@ impl Process {
     }
 
     /// What it can do now. Once the world `ends`, it only releases.
-    pub fn moves(&self, p: usize, without: Without, now: Moment, ends: bool) -> Vec<Move> {
+    pub fn moves(&self, p: usize, without: Without, now: BootInstant, ends: bool) -> Vec<Move> {
         let mut moves = Vec::new();
         let mut may = |may: bool, next: Move| moves.extend(may.then_some(next));
         let acquires = self.wants && !self.is_asking(Asks::Acquire);
@@ -174,19 +174,19 @@ impl Process {
         moves
     }
 
-    fn send(&mut self, asks: Asks, at: Moment) {
+    fn send(&mut self, asks: Asks, at: BootInstant) {
         self.sent += 1;
         self.steps.push(Sent { asks, at, number: self.sent, answer: None, token: 0 });
     }
 
-    pub fn go(&mut self, next: Move, without: Without, now: Moment) {
+    pub fn go(&mut self, next: Move, without: Without, now: BootInstant) {
         match (next, &mut self.hold) {
             (Move::Acquire(_), _) => self.send(Asks::Acquire, now),
             (Move::Wake(_), _) => self.is_paused = false,
             (Move::Message(_), hold) => {
                 let robbed = self.robbed.take();
                 match hold {
-                    Some(hold) if robbed == Some(self.token) => hold.end(End::Gone),
+                    Some(hold) if robbed == Some(self.token) => hold.end(End::Revoked),
                     Some(_) => {}
                     None => self.missed = robbed.filter(|_| without != Without::Thefts),
                 }
@@ -219,30 +219,36 @@ impl Process {
     }
 
     /// What became of a step.
-    pub fn hears(&mut self, step: &Sent, answer: Answer, without: Without, now: Moment) {
-        let is_done = answer == Answer::Done;
+    pub fn hears(
+        &mut self,
+        step: &Sent,
+        answer: UpdateOutcome,
+        without: Without,
+        now: BootInstant,
+    ) {
+        let is_done = answer == UpdateOutcome::Executed;
         let mut is_held = true;
         self.is_late |= !is_done && self.counts(step);
-        self.is_left |= answer == Answer::Unknown && step.asks != Asks::Acquire;
+        self.is_left |= answer == UpdateOutcome::Unknown && step.asks != Asks::Acquire;
         match (step.asks, &mut self.hold) {
             (Asks::Acquire, _) => self.is_answered(step, answer, now),
             (Asks::Extend(noted, ttl), Some(hold)) => {
                 let noted = noted.unwrap_or_else(|| hold.extending(ttl, step.at));
-                is_held = hold.answered(noted, answer, now);
+                is_held = hold.update_finished(noted, answer, now);
                 if is_done && self.asked.0 < step.number {
-                    self.asked = (step.number, Some(step.at + lease(ttl)));
+                    self.asked = (step.number, Some(step.at + validity(ttl)));
                 }
             }
-            (Asks::Renew(noted), Some(hold)) => is_held = hold.answered(noted, answer, now),
+            (Asks::Renew(noted), Some(hold)) => is_held = hold.update_finished(noted, answer, now),
             (Asks::Release, Some(hold)) => {
                 if without == Without::LettingGo {
                     hold.releasing(now);
                 }
-                if without == Without::NotOurs && answer == Answer::NotOurs {
-                    hold.end(End::Gone);
+                if without == Without::NotOurs && answer == UpdateOutcome::NotHeld {
+                    hold.end(End::Revoked);
                 }
                 hold.released(answer, now);
-                self.undoes |= answer == Answer::Unknown;
+                self.undoes |= answer == UpdateOutcome::Unknown;
             }
             _ => {}
         }
@@ -255,27 +261,28 @@ impl Process {
     }
 
     /// What became of an attempt for the lock.
-    fn is_answered(&mut self, step: &Sent, answer: Answer, now: Moment) {
+    fn is_answered(&mut self, step: &Sent, answer: UpdateOutcome, now: BootInstant) {
         match answer {
             // Too late: it asks once more.
-            Answer::Done | Answer::DoneByMost if step.at + lease(TTL) <= now => {}
-            Answer::Done | Answer::DoneByMost => {
+            UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum
+                if step.at + validity(TTL) <= now => {}
+            UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum => {
                 let grant = Grant { token: None, since: step.at, ttl: TTL };
-                let mut hold = Hold::new(&grant, self.renewed_until);
+                let mut hold = Lease::new(&grant, self.renewed_until);
                 self.token = step.token;
                 if self.missed == Some(step.token) {
-                    hold.end(End::Gone);
+                    hold.end(End::Revoked);
                 }
                 self.hold = Some(hold);
-                self.asked = (step.number, Some(step.at + lease(TTL)));
+                self.asked = (step.number, Some(step.at + validity(TTL)));
                 self.wants = false;
             }
-            Answer::NotOurs => {
+            UpdateOutcome::NotHeld => {
                 self.wants = false;
                 self.undoes |= self.has_lost;
             }
-            Answer::NotDone => {}
-            Answer::Unknown => self.has_lost = true,
+            UpdateOutcome::NotExecuted => {}
+            UpdateOutcome::Unknown => self.has_lost = true,
         }
     }
 
@@ -295,7 +302,7 @@ impl Process {
         &mut self,
         held: Option<Held>,
         without: Without,
-        now: Moment,
+        now: BootInstant,
     ) -> Result<(), &'static str> {
         let is_quiet = self.steps.is_empty() && self.ghosts.is_empty() && !self.undoes;
         // What the store will have for it for longer than a moment.
@@ -321,11 +328,11 @@ impl Process {
         if let Some(end) = hold.ended().filter(|_| !self.has_ended) {
             (self.has_ended, self.left) = (true, lease);
             self.undoes |= self.has_lost && without != Without::Late;
-            if self.has_freed && end == End::Gone {
+            if self.has_freed && end == End::Revoked {
                 return Err("is told that it lost the lock that it released");
             }
             let is_kept = self.plan.renews || (is_quiet && self.asked.1 > Some(now));
-            if end == End::Over && is_kept && !self.is_late {
+            if end == End::Expired && is_kept && !self.is_late {
                 return Err("loses a lock though it was answered in time");
             }
             return Ok(());

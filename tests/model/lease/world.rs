@@ -3,10 +3,10 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use dist_lock::clock::Moment;
-use dist_lock::lease::expiry::{Purpose, TtlStep};
-use dist_lock::lease::lease;
-use dist_lock::lease::state::Answer;
+use dist_lock::clock::BootInstant;
+use dist_lock::lease::expiry::{Purpose, TtlUpdate};
+use dist_lock::lease::state::UpdateOutcome;
+use dist_lock::lease::validity;
 
 #[path = "process.rs"]
 mod process;
@@ -79,14 +79,14 @@ pub struct Held {
     pub by: usize,
     /// Larger than those of all earlier holders.
     pub token: u8,
-    pub ends: Moment,
+    pub ends: BootInstant,
     /// The end of the lease that the last step gave.
-    pub lease: Moment,
+    pub lease: BootInstant,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
-    now: Moment,
+    now: BootInstant,
     store: Option<Held>,
     /// The last token.
     token: u8,
@@ -120,13 +120,13 @@ pub enum Move {
 }
 
 fn renews(step: &Sent) -> bool {
-    matches!(step.asks, Asks::Renew(TtlStep { purpose: Purpose::Renews, .. }))
+    matches!(step.asks, Asks::Renew(TtlUpdate { purpose: Purpose::Renews, .. }))
 }
 
 /// When the world began.
-fn start() -> Moment {
-    static START: OnceLock<Moment> = OnceLock::new();
-    *START.get_or_init(Moment::now)
+fn start() -> BootInstant {
+    static START: OnceLock<BootInstant> = OnceLock::new();
+    *START.get_or_init(BootInstant::now)
 }
 
 impl World {
@@ -189,7 +189,7 @@ impl World {
                 let is_renewal = |ghost: &Sent| {
                     matches!(ghost.asks, Asks::Renew(_)) && (renews(ghost) || !shortens)
                 };
-                let may_come = |(ghost, broke, sent): &(Sent, Moment, u8)| {
+                let may_come = |(ghost, broke, sent): &(Sent, BootInstant, u8)| {
                     let is_soon = step.at < *broke + LATE;
                     ghost.asks == Asks::Acquire
                         || is_renewal(ghost)
@@ -207,17 +207,21 @@ impl World {
                 self.faults -= 1;
                 let process = &mut self.processes[p];
                 let step = process.steps.remove(number);
-                process.hears(&step, Answer::Unknown, without, now);
+                process.hears(&step, UpdateOutcome::Unknown, without, now);
                 process.ghosts.extend(step.answer.is_none().then_some((step, now, process.sent)));
             }
             Move::Refuse(p, number) => {
                 self.faults -= 1;
                 let step = self.processes[p].steps.remove(number);
-                self.processes[p].hears(&step, Answer::NotDone, without, now);
+                self.processes[p].hears(&step, UpdateOutcome::NotExecuted, without, now);
             }
             Move::Read(p, number) => {
                 let step = self.processes[p].steps.remove(number);
-                let answer = if step.answer == Some(true) { Answer::Done } else { Answer::NotOurs };
+                let answer = if step.answer == Some(true) {
+                    UpdateOutcome::Executed
+                } else {
+                    UpdateOutcome::NotHeld
+                };
                 self.processes[p].hears(&step, answer, without, now);
             }
             Move::Pause(p) => {
@@ -252,7 +256,7 @@ impl World {
             Asks::Acquire => {
                 let token = self.token + 1;
                 let mut held =
-                    Held { by: p, token, ends: self.now + TTL, lease: step.at + lease(TTL) };
+                    Held { by: p, token, ends: self.now + TTL, lease: step.at + validity(TTL) };
                 match self.store {
                     // It never gets shorter.
                     Some(before) if is_its => {
@@ -268,12 +272,12 @@ impl World {
                 self.store = Some(held);
                 true
             }
-            Asks::Extend(_, ttl) | Asks::Renew(TtlStep { ttl, .. }) => {
+            Asks::Extend(_, ttl) | Asks::Renew(TtlUpdate { ttl, .. }) => {
                 let (ends, shortens) =
                     (self.now + ttl, !renews(step) || without == Without::NeverShorter);
                 let changes = |held: &&mut Held| is_its && (shortens || held.ends <= ends);
                 if let Some(held) = self.store.as_mut().filter(changes) {
-                    (held.ends, held.lease) = (ends, step.at + lease(ttl));
+                    (held.ends, held.lease) = (ends, step.at + validity(ttl));
                 }
                 is_its
             }
@@ -290,7 +294,7 @@ impl World {
         let now = self.now;
         self.processes.iter_mut().for_each(Process::waits);
         let dues = self.processes.iter().filter_map(|process| process.next(now));
-        self.now = dues.fold(now + tick, Moment::min);
+        self.now = dues.fold(now + tick, BootInstant::min);
         let now = self.now;
         self.store.take_if(|held| held.ends <= now);
     }

@@ -5,13 +5,13 @@ use std::mem::take;
 
 use super::undo::{order_of, who_has};
 use super::{
-    Answer, Caller, Claim, DELAY, Doing, Id, Key, MOST, OfKey, PATIENCE, Process, Step, Wants,
+    Answer, Caller, Claim, DELAY, Doing, Id, Key, KeyWaiters, MOST, PATIENCE, Process, Step, Wants,
     World, now, waiter,
 };
 use dist_lock::locker::acquire::multi::state;
 use dist_lock::locker::acquire::state::{Call, End, Next};
-use dist_lock::waiters::entries::{Handover, News};
-use dist_lock::waiters::local_queue::Question;
+use dist_lock::waiters::entries::{GrantSource, WaiterEvent};
+use dist_lock::waiters::local_queue::RequestKind;
 use dist_lock::{Cause, Error};
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ impl Claim {
     }
 }
 
-impl OfKey {
+impl KeyWaiters {
     pub(super) fn is_empty(&self) -> bool {
         self.line.is_empty() && self.queue.is_empty()
     }
@@ -47,8 +47,9 @@ impl World {
         }
         let Some((key, call)) = &mut caller.call else { return self.asks_for_all(p, who, now) };
         let key = *key;
-        let (OfKey { line, queue, .. }, claim) = (&mut of_key[key], &mut caller.claims[key]);
-        let news = if call.standing.has_place { queue.news(&waiter(claim.id).id) } else { None };
+        let (KeyWaiters { line, queue, .. }, claim) = (&mut of_key[key], &mut caller.claims[key]);
+        let news =
+            if call.standing.has_place { queue.take_event(&waiter(claim.id).id) } else { None };
         let next = news.and_then(|news| {
             claim.is_taken = false;
             call.hears(news, false, line)
@@ -58,8 +59,8 @@ impl World {
             Next::Ask(question) => {
                 claim.asks = true;
                 call.sent(line);
-                if question == Question::Place {
-                    queue.asks(&waiter(claim.id).id);
+                if question == RequestKind::JoinQueue {
+                    queue.joining(&waiter(claim.id).id);
                 }
                 let step = Step::Acquire(key, claim.id, question);
                 self.send(p, step);
@@ -83,7 +84,7 @@ impl World {
             }
             let sight = |key: Key| state::Sight {
                 may_be_ours: claims[key].may_be_ours(),
-                may_ask: of_key[key].line.may_ask(order_of(who), Question::Lock),
+                may_ask: of_key[key].line.may_send(order_of(who), RequestKind::TryOnce),
             };
             match several.next(&[sight(0), sight(1)], now) {
                 // It is woken when that is done.
@@ -216,7 +217,7 @@ impl World {
             (Step::Abandon(key, id), _) => {
                 of_key[key].queue.forget(&waiter(id).id);
                 if let Some(place) = of_key[key].leaving.remove(&id) {
-                    of_key[key].line.undone(place);
+                    of_key[key].line.rollback_finished(place);
                 }
                 let caller = &callers[id % MOST];
                 if caller.call.is_none() && caller.claims.iter().all(|claim| !claim.asks) {
@@ -226,12 +227,12 @@ impl World {
             (Step::Beat(key, first), Answer::Sees(ours, is_known)) => {
                 let queue = &mut of_key[key].queue;
                 if let Some(holder) = ours {
-                    queue.holds(&waiter(holder).id);
+                    queue.seen_as_holder(&waiter(holder).id);
                 }
                 if !is_known && queue.has(&waiter(first).id) {
-                    queue.tell_all(&News::Again);
+                    queue.notify_all(&WaiterEvent::Requeue);
                 }
-                queue.beats.ended(now(), DELAY);
+                queue.heartbeats.ended(now(), DELAY);
             }
             (Step::All(_), _) => {
                 let Some(who) = asks else { return Ok(()) };
@@ -249,12 +250,12 @@ impl World {
                 let Some(who) = asks else { return Ok(()) };
                 let Caller { claims, call, .. } = &mut callers[who];
                 let Some((_, call)) = call else { return Ok(()) };
-                let OfKey { line, queue, .. } = &mut of_key[key];
+                let KeyWaiters { line, queue, .. } = &mut of_key[key];
                 let claim = &mut claims[key];
                 (claim.asks, claim.is_taken) = (false, answer != Answer::Held);
                 match answer {
                     Answer::Held => {
-                        line.hears(now());
+                        line.reply_received(now());
                         return self.is_handed(p, who, key);
                     }
                     Answer::Queued(ticket) => {
@@ -279,8 +280,8 @@ impl World {
     pub(super) fn is_told(&mut self, p: usize, key: Key, id: Id) {
         let Process { of_key, callers, .. } = &mut self.processes[p];
         // Later than any place in the queue.
-        let how = Handover::Told(u64::MAX);
-        let is_expected = of_key[key].queue.handed(&waiter(id).id, how);
+        let how = GrantSource::Published(u64::MAX);
+        let is_expected = of_key[key].queue.granted(&waiter(id).id, how);
         let Caller { doing, claims, .. } = &callers[id % MOST];
         if !is_expected && (*doing != Doing::Holds || claims[key].id != id) {
             self.undo(p, key, id);
@@ -296,7 +297,7 @@ impl World {
             Step::Release(..) | Step::Abandon(..) => self.send(p, step),
             Step::Beat(key, _) => {
                 of_key[key].has_missed = true;
-                of_key[key].queue.beats.ended(now(), DELAY);
+                of_key[key].queue.heartbeats.ended(now(), DELAY);
             }
             Step::Acquire(..) | Step::All(_) => {
                 let Some(who) = asks else { return Ok(()) };
@@ -327,7 +328,7 @@ impl World {
             for one in of_key {
                 woken.extend(one.line.woken().into_iter().chain(one.queue.woken()).map(who_has));
                 if one.is_empty() {
-                    *one = OfKey { leaving: take(&mut one.leaving), ..OfKey::default() };
+                    *one = KeyWaiters { leaving: take(&mut one.leaving), ..KeyWaiters::default() };
                 }
             }
         }

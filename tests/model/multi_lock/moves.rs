@@ -1,14 +1,14 @@
 //! What can happen next in the small world, and when it is over.
 
 use super::store::Lock;
-use super::{Doing, Key, Move, OfKey, Process, Step, Without, World};
+use super::{Doing, Key, KeyWaiters, Move, Process, Step, Without, World};
 
 impl World {
     /// Whether all callers have ended, and nothing is left of them.
     pub fn is_over(&self) -> bool {
         let is_idle = |process: &Process| {
             process.callers.iter().all(|caller| caller.doing == Doing::Ended)
-                && process.of_key.iter().all(OfKey::is_empty)
+                && process.of_key.iter().all(KeyWaiters::is_empty)
                 && process.steps.is_empty()
                 && process.messages.is_empty()
                 && process.left.is_empty()
@@ -42,9 +42,9 @@ impl World {
                 moves.push(Move::Message(p));
                 moves.extend((self.losses > 0).then_some(Move::Lose(p)));
             }
-            for (key, OfKey { queue, has_missed, .. }) in of_key.iter().enumerate() {
+            for (key, KeyWaiters { queue, has_missed, .. }) in of_key.iter().enumerate() {
                 // Any other would say the same as the last one.
-                let is_due = *has_missed && queue.next_beat().is_some();
+                let is_due = *has_missed && queue.next_heartbeat().is_some();
                 moves.extend(is_due.then_some(Move::Beat(p, key)));
             }
             for (who, caller) in callers.iter().enumerate() {

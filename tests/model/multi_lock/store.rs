@@ -1,7 +1,7 @@
 //! The store of the small world: two locks, each with its queue.
 
 use super::{Answer, Key, Step, Who, World};
-use dist_lock::waiters::local_queue::Question;
+use dist_lock::waiters::local_queue::RequestKind;
 
 /// One lock in the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -15,7 +15,7 @@ impl World {
     pub(super) fn carry_out(&mut self, p: usize, step: &Step) -> Answer {
         match *step {
             Step::Acquire(key, id, question) => {
-                let (me, queues) = ((p, id), question == Question::Place);
+                let (me, queues) = ((p, id), question == RequestKind::JoinQueue);
                 let Lock { holder, queue } = &mut self.locks[key];
                 if *holder == Some(me) {
                     return Answer::Held;

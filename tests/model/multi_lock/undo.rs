@@ -1,15 +1,15 @@
 //! What callers of the small world give back: under which ids they asked, and who is held up meanwhile.
 
-use super::{Caller, Claim, Doing, Id, Key, MOST, OfKey, Process, Step, Without, World};
-use dist_lock::waiters::local_queue::Order;
+use super::{Caller, Claim, Doing, Id, Key, KeyWaiters, MOST, Process, Step, Without, World};
+use dist_lock::waiters::local_queue::Sequence;
 
 /// The place of a caller in the order of calls.
-pub(super) fn order_of(who: usize) -> Order {
-    (who * 100) as Order
+pub(super) fn order_of(who: usize) -> Sequence {
+    (who * 100) as Sequence
 }
 
 /// The caller with this place.
-pub(super) fn who_has(order: Order) -> usize {
+pub(super) fn who_has(order: Sequence) -> usize {
     order as usize / 100
 }
 
@@ -45,7 +45,7 @@ impl World {
     /// `Waiting::undo`.
     pub(super) fn undo(&mut self, p: usize, key: Key, id: Id) {
         let Process { callers, of_key, left, .. } = &mut self.processes[p];
-        let OfKey { line, leaving, .. } = &mut of_key[key];
+        let KeyWaiters { line, leaving, .. } = &mut of_key[key];
         left.insert((key, id));
         if !leaving.contains_key(&id) {
             // Behind all who have called, and before all who will.
@@ -53,7 +53,7 @@ impl World {
             let mut places = order_of(called - 1) + 1..order_of(called);
             let place = places.find(|place| !leaving.values().any(|other| other == place));
             leaving.insert(id, place.unwrap_or_default());
-            line.undo(place.unwrap_or_default());
+            line.rollback_started(place.unwrap_or_default());
         }
     }
 

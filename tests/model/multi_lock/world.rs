@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use dist_lock::backend::{Sharing, Waiter};
+use dist_lock::backend::{LockMode, Waiter};
 use dist_lock::locker::acquire::multi::state::{Rule, Several};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::locker::acquire::state::Call;
 use dist_lock::waiters::entries::Queue;
-use dist_lock::waiters::local_queue::{Line, Order, Question};
+use dist_lock::waiters::local_queue::{LocalQueue, RequestKind, Sequence};
 use tokio::time::Instant;
 
 mod callers;
@@ -143,7 +143,7 @@ struct Caller {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Step {
-    Acquire(Key, Id, Question),
+    Acquire(Key, Id, RequestKind),
     All([Id; 2]),
     Release(Key, Id),
     Abandon(Key, Id),
@@ -188,20 +188,20 @@ enum Answer {
 
 /// The callers of a process for one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-struct OfKey {
-    line: Line,
+struct KeyWaiters {
+    line: LocalQueue,
     queue: Queue,
     /// Whether a message was lost, and only a beat tells of it.
     has_missed: bool,
     /// The places in line of ids that were given up, until that is undone.
-    leaving: BTreeMap<Id, Order>,
+    leaving: BTreeMap<Id, Sequence>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Process {
     hears: bool,
     callers: Vec<Caller>,
-    of_key: [OfKey; 2],
+    of_key: [KeyWaiters; 2],
     /// Steps, with their answers once they were carried out.
     steps: Vec<(Step, Option<Answer>)>,
     /// Grants that the store tells of.
@@ -337,8 +337,10 @@ impl World {
                 self.processes[p].of_key[key].has_missed = true;
             }
             Move::Beat(p, key) => {
-                let OfKey { queue, has_missed, .. } = &mut self.processes[p].of_key[key];
-                if let Some((first, _)) = queue.next_beat().and_then(|due| queue.begin_beat(due)) {
+                let KeyWaiters { queue, has_missed, .. } = &mut self.processes[p].of_key[key];
+                if let Some((first, _)) =
+                    queue.next_heartbeat().and_then(|due| queue.start_heartbeat(due))
+                {
                     *has_missed = false;
                     self.send(p, Step::Beat(key, first.id.parse().unwrap_or_default()));
                 }
@@ -380,8 +382,8 @@ impl World {
 
 /// Who a caller is in the store's queue.
 fn waiter(id: Id) -> Waiter {
-    let sharing = Sharing::Exclusive;
-    Waiter { id: id.to_string().into(), owner: "".into(), ttl: PATIENCE, sharing }
+    let sharing = LockMode::Exclusive;
+    Waiter { id: id.to_string().into(), owner: "".into(), ttl: PATIENCE, mode: sharing }
 }
 
 /// There is no time in this world.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dist_lock::backend::{Sharing, Text};
-use dist_lock::clock::Moment;
+use dist_lock::backend::{LockMode, SharedStr};
+use dist_lock::clock::BootInstant;
 use dist_lock::lease::table::Renewal;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Error, Lock};
@@ -20,8 +20,8 @@ impl Run {
     pub(super) async fn call(&self, process: usize, thread: &Thread, chance: &mut Chance) {
         let locker = &thread.locker;
         let name = self.names.fetch_add(1, Ordering::Relaxed);
-        let owner = Text::from(format!("call {name};"));
-        let key = Text::from(chance.one_of(&KEYS));
+        let owner = SharedStr::from(format!("call {name};"));
+        let key = SharedStr::from(chance.one_of(&KEYS));
         let ttl = Duration::from_millis(chance.one_of(&TTLS));
         let holder = Arc::new(());
         let most = chance.per_mille(300).then(|| chance.up_to(2 * LONGEST_TTL));
@@ -47,13 +47,13 @@ impl Run {
         let sharing = if self.plan.shares && !steal && chance.per_mille(700) {
             SHARING[KEYS.iter().position(|name| *name == &*key).unwrap()]
         } else {
-            Sharing::Exclusive
+            LockMode::Exclusive
         };
         if self.plan.steals && chance.per_mille(10) {
             let _ = thread.call(locker.force_release(&key)).await;
         }
 
-        let is_alone = !steal && sharing == Sharing::Exclusive;
+        let is_alone = !steal && sharing == LockMode::Exclusive;
         let in_turn =
             (self.plan.several && is_alone && chance.per_mille(300)).then(|| chance.per_mille(500));
         // Who is granted one of several goes on.
@@ -64,7 +64,8 @@ impl Run {
         let (started, deadline) = (Instant::now(), schedule.deadline());
         let request = Acquire::new(key.clone(), owner, ttl, schedule);
         let lines_up = chance.per_mille(300);
-        let request = Acquire { renewal, sharing, steal, lines_up, ..request };
+        let request =
+            Acquire { renewal, mode: sharing, steal, waits_for_subscription: lines_up, ..request };
         let keys = match in_turn {
             None => vec![key.clone()],
             Some(_) => {
@@ -75,7 +76,7 @@ impl Run {
         let acquire = thread.call_for(most, async {
             let answer = match in_turn {
                 None => locker.acquire(request).await.map(|lock| lock.map(|lock| vec![lock])),
-                Some(true) => locker.acquire_in_turn(keys.clone(), request).await,
+                Some(true) => locker.acquire_sequentially(keys.clone(), request).await,
                 Some(false) => locker.acquire_all(keys.clone(), request).await,
             };
             (answer, Instant::now())
@@ -91,10 +92,10 @@ impl Run {
             self.witness.breaks("who agrees is not refused", format!("call {name}: {error}"));
         }
         let Ok(Some(locks)) = answer else { return self.witness.ended(call) };
-        if locks.iter().any(|lock| locker.is_stale(lock, Moment::now())) {
+        if locks.iter().any(|lock| locker.has_expired(lock, BootInstant::now())) {
             // Its thread had no time for the answer.
             let give_back =
-                |(key, lock): (&Text, Lock)| locker.give_back(key.clone(), lock.id, ttl);
+                |(key, lock): (&SharedStr, Lock)| locker.roll_back(key.clone(), lock.id, ttl);
             keys.iter().zip(locks).for_each(give_back);
             return self.witness.ended(call);
         }
@@ -113,7 +114,7 @@ impl Run {
     async fn hold(
         &self,
         thread: &Thread,
-        key: &Text,
+        key: &SharedStr,
         lock: &Lock,
         ttl: Duration,
         chance: &mut Chance,
@@ -150,7 +151,7 @@ impl Run {
         }
     }
 
-    async fn release(&self, thread: &Thread, key: &Text, lock: &Lock) {
+    async fn release(&self, thread: &Thread, key: &SharedStr, lock: &Lock) {
         self.witness.lets_go(&lock.id);
         let _ = thread.call(thread.locker.release(key, &lock.id)).await;
     }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use dist_lock::backend::{
-    Acquired, AcquiredAll, Beat, Lasts, Listing, Messages, Mode, Released, Sharing, Text, Wait,
-    Waiter,
+    Acquired, AcquiredAll, Heartbeat, Listing, LockMode, Messages, Mode, Released, SharedStr, Ttl,
+    Wait, Waiter,
 };
-use dist_lock::clock::Moment;
+use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Holder, Result};
 use tokio::time::{Instant, sleep};
 
 use super::acts::{self, now};
-use super::{Fact, Lie, Process, Step};
+use super::{Fact, Lie, Operation, Process};
 
 /// A process that was refused a subscription has one by then, if it can: it tries again within a second.
 pub const UNTIL_NEXT_TRY: Duration = Duration::from_millis(1500);
@@ -26,16 +26,16 @@ macro_rules! or_over_a_connection {
 }
 
 impl Backend for Process {
-    async fn acquire(&self, key: &Text, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
+    async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
         or_over_a_connection!(self.acquire(key, waiter, wait));
         let has_queue = self.network.has_queue;
         let wait = if has_queue { wait } else { Wait::No };
-        let polls = matches!(wait, Wait::Polls(_));
+        let polls = matches!(wait, Wait::Poll(_));
         let (k, mut w) = (key.clone(), waiter.clone());
         if self.lies(Lie::OnePermitMore)
-            && let Sharing::Permits(permits) = waiter.sharing
+            && let LockMode::Permits(permits) = waiter.mode
         {
-            w.sharing = Sharing::of(permits.get() + 1);
+            w.mode = LockMode::from_capacity(permits.get() + 1);
         }
         let holds = self.lies(Lie::EverybodyHolds);
         let still = self.lies(Lie::TokensStandStill);
@@ -43,7 +43,7 @@ impl Backend for Process {
             let (mut answer, mut fact) = acts::acquire(client, &k, &w, wait);
             let is_lie = match &mut answer {
                 Ok(Acquired::Held(Some(token))) if still => std::mem::replace(token, 1) != 1,
-                Ok(other @ (Acquired::Taken | Acquired::Waits(..))) if holds => {
+                Ok(other @ (Acquired::Busy | Acquired::Waiting(..))) if holds => {
                     *other = Acquired::Held(Some(u64::MAX));
                     true
                 }
@@ -63,7 +63,7 @@ impl Backend for Process {
         .await
     }
 
-    async fn release(&self, key: &Text, id: &Text) -> Result<Released> {
+    async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
         or_over_a_connection!(self.release(key, id));
         let (k, mut i) = (key.clone(), id.clone());
         let anybody = self.lies(Lie::AnybodyReleases);
@@ -76,7 +76,7 @@ impl Backend for Process {
         .await
     }
 
-    async fn extend(&self, key: &Text, id: &Text, lasts: Lasts) -> Result<Released> {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
         or_over_a_connection!(self.extend(key, id, lasts));
         let (k, i) = (key.clone(), id.clone());
         let nothing = self.lies(Lie::ExtendsDoNothing);
@@ -87,8 +87,8 @@ impl Backend for Process {
         .await
     }
 
-    async fn abandon(&self, key: &Text, waiter: &Waiter) -> Result<Released> {
-        or_over_a_connection!(self.abandon(key, waiter));
+    async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
+        or_over_a_connection!(self.cancel(key, waiter));
         let (k, w) = (key.clone(), waiter.clone());
         let nothing = self.lies(Lie::AbandonsDoNothing);
         let of = Some((&waiter.id, &waiter.owner));
@@ -99,8 +99,13 @@ impl Backend for Process {
         .await
     }
 
-    async fn beat(&self, key: &Text, first: &Waiter, delay: Duration) -> Result<Beat> {
-        or_over_a_connection!(self.beat(key, first, delay));
+    async fn heartbeat(
+        &self,
+        key: &SharedStr,
+        first: &Waiter,
+        delay: Duration,
+    ) -> Result<Heartbeat> {
+        or_over_a_connection!(self.heartbeat(key, first, delay));
         if self.lies(Lie::BeatsAreSwallowed) {
             return std::future::pending().await;
         }
@@ -108,54 +113,55 @@ impl Backend for Process {
         let loses = self.lies(Lie::BeatsLoseThePlace);
         self.ask("beat", key, Some((&first.id, &first.owner)), false, move |client, _| {
             if loses {
-                let _ = now(client.abandon(&k, &w));
+                let _ = now(client.cancel(&k, &w));
             }
             acts::beat(client, &k, &w, delay)
         })
         .await
     }
 
-    async fn read(&self, key: &Text) -> Result<Option<Holder>> {
+    async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
         or_over_a_connection!(self.read(key));
         let k = key.clone();
         let read = move |client: &_, _: &_| (now(Backend::read(client, &k)), Fact::default());
         self.ask("read", key, None, false, read).await
     }
 
-    async fn steal(&self, key: &Text, waiter: &Waiter) -> Result<Acquired> {
+    async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
         or_over_a_connection!(self.steal(key, waiter));
         let (k, w) = (key.clone(), waiter.clone());
         let steal = move |client: &_, _: &_| acts::steal(client, &k, &w);
         self.ask("steal", key, Some((&waiter.id, &waiter.owner)), false, steal).await
     }
 
-    async fn acquire_all(&self, wanted: &[(Text, Waiter)]) -> Result<AcquiredAll> {
+    async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
         or_over_a_connection!(self.acquire_all(wanted));
         let wanted = wanted.to_vec();
         let Some((key, waiter)) = wanted.first().cloned() else {
-            return Ok(AcquiredAll::Taken(0));
+            return Ok(AcquiredAll::Busy(0));
         };
         let audit = self.network.audit.clone();
-        let all = move |client: &_, step: &Step| acts::acquire_all(client, &wanted, step, &audit);
+        let all =
+            move |client: &_, step: &Operation| acts::acquire_all(client, &wanted, step, &audit);
         self.ask("all", &key, Some((&waiter.id, &waiter.owner)), false, all).await
     }
 
-    async fn force(&self, key: &Text) -> Result<Released> {
-        or_over_a_connection!(self.force(key));
+    async fn force_release(&self, key: &SharedStr) -> Result<Released> {
+        or_over_a_connection!(self.force_release(key));
         let k = key.clone();
         self.ask("force", key, None, false, move |client, _| acts::force(client, &k)).await
     }
 
-    async fn names(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         self.client.names(prefix).await
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Listing>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         or_over_a_connection!(self.list(keys));
         self.client.list(keys).await
     }
 
-    fn process(&self) -> &Text {
+    fn process(&self) -> &SharedStr {
         self.client.process()
     }
 
@@ -175,19 +181,19 @@ impl Backend for Process {
         Ok(self.listen(now(self.client.subscribe())?))
     }
 
-    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+    async fn mode(&self, key: Option<&SharedStr>) -> Result<Mode> {
         or_over_a_connection!(self.mode(key));
         Ok(Mode::Queue)
     }
 
-    async fn moved(&self) {
+    async fn failed_over(&self) {
         match &self.redis {
-            Some(redis) => redis.moved().await,
+            Some(redis) => redis.failed_over().await,
             None => std::future::pending().await,
         }
     }
 
-    fn settles_until(&self) -> Option<Moment> {
+    fn grace_period_end(&self) -> Option<BootInstant> {
         Process::settles_until(self)
     }
 

@@ -6,10 +6,10 @@ use std::slice::Iter;
 use std::time::Duration;
 
 use dist_lock::Backend;
-use dist_lock::backend::{Lasts, Sharing, Text, Wait, Waiter};
+use dist_lock::backend::{LockMode, SharedStr, Ttl, Wait, Waiter};
 
 use super::acts::{self, now};
-use super::audit::Step;
+use super::audit::Operation;
 use super::{Process, lock, replies};
 
 /// The scripts that the store was told, by name, and those that it still knows.
@@ -120,11 +120,11 @@ impl Batch<'_> {
                 let (owner, (ttl, sharing)) = (self.text(), self.terms());
                 let wait = match &*self.text() {
                     "0" => Wait::No,
-                    "-1" => Wait::Leaves,
-                    "1" => Wait::Queues,
-                    delay => Wait::Polls(Duration::from_millis(delay.parse().unwrap())),
+                    "-1" => Wait::LeaveQueue,
+                    "1" => Wait::JoinQueue,
+                    delay => Wait::Poll(Duration::from_millis(delay.parse().unwrap())),
                 };
-                (Waiter { id: "".into(), owner, ttl, sharing }, wait)
+                (Waiter { id: "".into(), owner, ttl, mode: sharing }, wait)
             });
             answers.extend((0..count).map(|_| self.answer(name, asks.clone())));
         }
@@ -133,11 +133,11 @@ impl Batch<'_> {
 
     fn answer(&mut self, name: &str, asks: Option<(Waiter, Wait)>) -> String {
         let (process, key) = (self.process, self.keys.next().expect("there is a key"));
-        let key = &Text::from(key.as_str());
+        let key = &SharedStr::from(key.as_str());
         if let Some((waiter, wait)) = asks {
             let waiter = &Waiter { id: self.text(), ..waiter };
-            let step = Step {
-                polls: matches!(wait, Wait::Polls(_)),
+            let step = Operation {
+                polls: matches!(wait, Wait::Poll(_)),
                 ..self.step("acquire", key, &waiter.id, &waiter.owner)
             };
             let answer =
@@ -145,7 +145,7 @@ impl Batch<'_> {
             return replies::answer(answer, replies::acquired);
         }
         let id = &if matches!(name, "list" | "read") { "".into() } else { self.text() };
-        let step = |name, owner: &Text| self.step(name, key, id, owner);
+        let step = |name, owner: &SharedStr| self.step(name, key, id, owner);
         match name {
             "release" => {
                 let step = step("release", &"".into());
@@ -156,8 +156,8 @@ impl Batch<'_> {
                 let step = step("extend", &"".into());
                 let milliseconds: f64 = self.text().parse().expect("it is a number");
                 let to = match name {
-                    "renew" => Lasts::AtLeast(Duration::from_millis(milliseconds as u64)),
-                    _ => Lasts::Exactly(milliseconds),
+                    "renew" => Ttl::AtLeast(Duration::from_millis(milliseconds as u64)),
+                    _ => Ttl::Exactly(milliseconds),
                 };
                 let answer = process.carry_out(&step, |store, _| acts::extend(store, key, id, to));
                 replies::answer(answer, replies::released)
@@ -172,10 +172,10 @@ impl Batch<'_> {
         }
     }
 
-    fn answer_to_waiter(&mut self, name: &str, key: &Text, id: &Text) -> String {
+    fn answer_to_waiter(&mut self, name: &str, key: &SharedStr, id: &SharedStr) -> String {
         let (process, owner) = (self.process, self.text());
         let (ttl, sharing) = self.terms();
-        let waiter = &Waiter { id: id.clone(), owner, ttl, sharing };
+        let waiter = &Waiter { id: id.clone(), owner, ttl, mode: sharing };
         let step = |name| self.step(name, key, id, &waiter.owner);
         match name {
             "abandon" => {
@@ -202,9 +202,9 @@ impl Batch<'_> {
 
     fn all(&mut self) -> String {
         let (process, owner, (ttl, sharing)) = (self.process, self.text(), self.terms());
-        let keys: Vec<Text> = self.keys.by_ref().map(|key| key.as_str().into()).collect();
-        let waiter = |id| Waiter { id, owner: owner.clone(), ttl, sharing };
-        let wanted: Vec<(Text, Waiter)> =
+        let keys: Vec<SharedStr> = self.keys.by_ref().map(|key| key.as_str().into()).collect();
+        let waiter = |id| Waiter { id, owner: owner.clone(), ttl, mode: sharing };
+        let wanted: Vec<(SharedStr, Waiter)> =
             keys.into_iter().map(|key| (key, waiter(self.text()))).collect();
         let step = self.step("all", &wanted[0].0, &wanted[0].1.id, &owner);
         let audit = &process.network.audit;
@@ -212,13 +212,19 @@ impl Batch<'_> {
         replies::answer(process.carry_out(&step, all), replies::acquired_all)
     }
 
-    fn step(&self, name: &'static str, key: &Text, id: &Text, owner: &Text) -> Step {
+    fn step(
+        &self,
+        name: &'static str,
+        key: &SharedStr,
+        id: &SharedStr,
+        owner: &SharedStr,
+    ) -> Operation {
         let (key, id, owner) = (key.clone(), id.clone(), owner.clone());
         let (process, asked) = (self.process.number(), self.process.network.began);
-        Step { process, name, key, id, owner, asked, polls: false }
+        Operation { process, name, key, id, owner, asked, polls: false }
     }
 
-    fn text(&mut self) -> Text {
+    fn text(&mut self) -> SharedStr {
         self.words.next().expect("there is an argument").as_str().into()
     }
 
@@ -227,10 +233,10 @@ impl Batch<'_> {
     }
 
     /// A ttl, and who shares the lock.
-    fn terms(&mut self) -> (Duration, Sharing) {
+    fn terms(&mut self) -> (Duration, LockMode) {
         let terms = self.text();
         let (ttl, capacity) = terms.split_once(':').unwrap_or((&terms, ""));
-        let sharing = capacity.parse().map_or(Sharing::Exclusive, Sharing::of);
+        let sharing = capacity.parse().map_or(LockMode::Exclusive, LockMode::from_capacity);
         (Duration::from_millis(ttl.parse().expect("it is a ttl")), sharing)
     }
 }

@@ -27,7 +27,7 @@ pub fn settings(path: PathBuf) -> Settings {
         tls: None,
         connect_timeout: Duration::from_secs(3),
         command_timeout: COMMAND_TIMEOUT,
-        settle_time: Duration::ZERO,
+        grace_period: Duration::ZERO,
         replication: None,
     }
 }

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dist_lock::backend::memory::Client;
-use dist_lock::backend::{Message, Messages, Redis, Text};
-use dist_lock::clock::Moment;
+use dist_lock::backend::{Message, Messages, Redis, SharedStr};
+use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Result};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Fact, Lie, Network, Step, connection, lock, no_earlier};
+use super::{Fact, Lie, Network, Operation, connection, lock, no_earlier};
 
 /// A step that was not answered for this long failed.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ struct Settling {
     time: Duration,
     /// The restarts that the process has noticed.
     restarts: u64,
-    until: Option<Moment>,
+    until: Option<BootInstant>,
 }
 
 #[derive(Default)]
@@ -103,12 +103,12 @@ impl Process {
         let restarts = self.network.restarts.load(Ordering::Relaxed);
         let mut settling = lock(&self.settling);
         if std::mem::replace(&mut settling.restarts, restarts) != restarts {
-            settling.until = Some(Moment::now() + settling.time);
+            settling.until = Some(BootInstant::now() + settling.time);
         }
     }
 
-    pub(super) fn settles_until(&self) -> Option<Moment> {
-        lock(&self.settling).until.filter(|until| !until.is_over())
+    pub(super) fn settles_until(&self) -> Option<BootInstant> {
+        lock(&self.settling).until.filter(|until| !until.has_passed())
     }
 
     pub fn number(&self) -> usize {
@@ -255,10 +255,10 @@ impl Process {
     pub(super) async fn ask<T: Send + 'static>(
         &self,
         name: &'static str,
-        key: &Text,
-        waiter: Option<(&Text, &Text)>,
+        key: &SharedStr,
+        waiter: Option<(&SharedStr, &SharedStr)>,
         polls: bool,
-        act: impl FnOnce(&Client, &Step) -> (Result<T>, Fact) + Send + 'static,
+        act: impl FnOnce(&Client, &Operation) -> (Result<T>, Fact) + Send + 'static,
     ) -> Result<T> {
         let asked = Instant::now();
         self.stalled().await;
@@ -300,7 +300,7 @@ impl Process {
         }
         let (id, owner) = waiter.map_or(("".into(), "".into()), |(id, o)| (id.clone(), o.clone()));
         let key = key.clone();
-        let step = Step { process: self.number, name, key, id, owner, asked, polls };
+        let step = Operation { process: self.number, name, key, id, owner, asked, polls };
         let (tell, reply) = oneshot::channel();
         let process = self.clone();
         // What was sent is carried out even if nobody waits for the answer any more.
@@ -358,8 +358,8 @@ impl Process {
     /// The store does what it is asked.
     pub(super) fn carry_out<T>(
         &self,
-        step: &Step,
-        act: impl FnOnce(&Client, &Step) -> (Result<T>, Fact),
+        step: &Operation,
+        act: impl FnOnce(&Client, &Operation) -> (Result<T>, Fact),
     ) -> Result<T> {
         self.network.audit.before(&step.key);
         let (answer, mut fact) = act(&self.client, step);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dist_lock::backend::{
-    Acquired, AcquiredAll, Beat, Handed, Held, Holder, Listing, Message, Released, View,
+    Acquired, AcquiredAll, Handoff, Heartbeat, Held, Holder, Listing, Message, Released, View,
 };
 use dist_lock::{Error, Result};
 
@@ -25,9 +25,9 @@ pub fn list(parts: impl IntoIterator<Item = String>) -> String {
 /// A message for who has subscribed.
 pub fn message(message: &Message) -> String {
     let text = match message {
-        Message::Granted(key, Handed { id, token }) => format!("granted {id} {token} 0 {key}"),
-        Message::Look(key) => format!("look {key}"),
-        Message::Lost(Handed { id, token }) => format!("lost {id} {token}"),
+        Message::Granted(key, Handoff { id, token }) => format!("granted {id} {token} 0 {key}"),
+        Message::Check(key) => format!("look {key}"),
+        Message::Revoked(Handoff { id, token }) => format!("lost {id} {token}"),
         Message::Missed => unreachable!("no store says this"),
     };
     list([bulk("message"), bulk("channel"), bulk(&text)])
@@ -54,17 +54,20 @@ pub fn acquired(answer: Acquired) -> String {
     match answer {
         Acquired::Held(Some(token)) => bulk(&token.to_string()),
         Acquired::Held(None) => number(1),
-        Acquired::Taken => number(0),
+        Acquired::Busy => number(0),
         // As `src/backend/redis/lua/fast_path.lua` says it.
-        Acquired::Waits(View { held: Held::Ours(Handed { id, token }), left }, Some(ticket)) => {
+        Acquired::Waiting(
+            View { held: Held::Ours(Handoff { id, token }), ttl_left: left },
+            Some(ticket),
+        ) => {
             let left = left.map_or(-1, |left| left.as_millis() as i64);
             bulk(&format!("{left} {id} {token} {ticket}"))
         }
-        Acquired::Waits(view, ticket) => {
+        Acquired::Waiting(view, ticket) => {
             let ticket = ticket.map(|ticket| bulk(&ticket.to_string()));
             list(seen(&view).into_iter().chain(ticket))
         }
-        Acquired::NoQueue | Acquired::Tie => {
+        Acquired::NoQueue | Acquired::SplitVote => {
             unreachable!("no store with a queue says this")
         }
     }
@@ -73,7 +76,7 @@ pub fn acquired(answer: Acquired) -> String {
 pub fn acquired_all(answer: AcquiredAll) -> String {
     match answer {
         AcquiredAll::Held(token) => bulk(&token.to_string()),
-        AcquiredAll::Taken(taken) => number(-1 - taken as i64),
+        AcquiredAll::Busy(taken) => number(-1 - taken as i64),
     }
 }
 
@@ -81,27 +84,27 @@ pub fn released(answer: Released) -> String {
     match answer {
         Released::No => number(0),
         Released::Yes => number(1),
-        Released::HandedOn(handed) => match &*handed {
-            [Handed { id, token }] => bulk(&format!("{id} {token}")),
+        Released::HandedOff(handed) => match &*handed {
+            [Handoff { id, token }] => bulk(&format!("{id} {token}")),
             all => list(all.iter().flat_map(|it| [bulk(&it.id), bulk(&it.token.to_string())])),
         },
     }
 }
 
-pub fn beaten(answer: Beat) -> String {
+pub fn beaten(answer: Heartbeat) -> String {
     let (view, is_known) = match answer {
-        Beat::Known(view) => (view, 1),
-        Beat::Lost(view) => (view, 0),
-        Beat::NoQueue => return number(-1),
+        Heartbeat::Known(view) => (view, 1),
+        Heartbeat::Lost(view) => (view, 0),
+        Heartbeat::NoQueue => return number(-1),
     };
     list(seen(&view).into_iter().chain([number(is_known)]))
 }
 
-fn seen(View { held, left }: &View) -> Vec<String> {
+fn seen(View { held, ttl_left: left }: &View) -> Vec<String> {
     let nobody = || (bulk(""), NOTHING.into());
     let (kind, (id, token)) = match held {
         Held::Free => (0, nobody()),
-        Held::Ours(Handed { id, token }) => (1, (bulk(id), bulk(&token.to_string()))),
+        Held::Ours(Handoff { id, token }) => (1, (bulk(id), bulk(&token.to_string()))),
         Held::Foreign => (2, nobody()),
         Held::Window => (3, nobody()),
         Held::Shared => (4, nobody()),
@@ -115,7 +118,7 @@ fn milliseconds(left: Option<Duration>) -> String {
 
 pub fn holder(holder: Option<Holder>) -> String {
     let or_nothing = |text: Option<String>| text.map_or(NOTHING.into(), |text| bulk(&text));
-    let Some(Holder { id, owner, token, left, sharing }) = holder else {
+    let Some(Holder { id, owner, token, ttl_left: left, mode: sharing }) = holder else {
         return list([NOTHING.into(), NOTHING.into(), NOTHING.into(), number(-2), NOTHING.into()]);
     };
     list([

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use dist_lock::Backend;
-use dist_lock::backend::Text;
+use dist_lock::backend::SharedStr;
 use dist_lock::lease::table::End;
 use futures_util::FutureExt;
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ impl Witness {
     /// Looks at everything that may become wrong with time.
     pub fn look(&self, thoroughly: bool) {
         self.check_beliefs(None);
-        let keys: Vec<Text> = lock(&self.seen).keys.keys().cloned().collect();
+        let keys: Vec<SharedStr> = lock(&self.seen).keys.keys().cloned().collect();
         for key in keys {
             let holders = self.holders(&key);
             lock(&self.seen).note_holders(&key, holders, false);
@@ -27,23 +27,23 @@ impl Witness {
 
     /// 1, 2: who says that it holds does; so no two do. 6: who does not any more was told. Of one key, or of
     /// all.
-    pub(super) fn check_beliefs(&self, key: Option<&Text>) {
+    pub(super) fn check_beliefs(&self, key: Option<&SharedStr>) {
         let mut seen = lock(&self.seen);
         let now = Instant::now();
         let seen = &mut *seen;
         let mut broken = Vec::new();
-        let mut held: HashMap<Text, Vec<Text>> = HashMap::new();
+        let mut held: HashMap<SharedStr, Vec<SharedStr>> = HashMap::new();
         for (id, handle) in &mut seen.handles {
             if handle.let_go || key.is_some_and(|key| handle.key != *key) {
                 continue;
             }
             let Some(locker) = seen.lockers.get(&handle.process) else { continue };
             // Asking for its state would end a lock whose lease is over.
-            let left = locker.holds().lease(id).unwrap_or_default();
+            let left = locker.leases().validity(id).unwrap_or_default();
             if left.is_zero() {
                 let since = *handle.lost_since.get_or_insert(now);
                 if handle.told.is_none() && now - since > TICK {
-                    handle.told = Some(End::Over);
+                    handle.told = Some(End::Expired);
                     broken.push(("6: loss is told in time", format!("{id} was not told")));
                 }
                 continue;
@@ -127,7 +127,7 @@ impl Witness {
 
     /// 12: at the end there is nothing.
     pub fn check_nothing_is_left(&self) {
-        let keys: Vec<Text> = lock(&self.seen).keys.keys().cloned().collect();
+        let keys: Vec<SharedStr> = lock(&self.seen).keys.keys().cloned().collect();
         let memory = lock(&self.memory);
         let Some((memory, observer)) = &*memory else { return };
         for key in keys {

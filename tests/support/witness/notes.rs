@@ -2,9 +2,9 @@
 
 use tokio::time::Instant;
 
-use dist_lock::backend::{Sharing, Text, Token};
+use dist_lock::backend::{LockMode, SharedStr, Token};
 
-use super::{FORGOTTEN, Fact, Seen, Step};
+use super::{FORGOTTEN, Fact, Operation, Seen};
 
 impl Seen {
     pub(super) fn breaks(&mut self, promise: &str, words: String) {
@@ -25,7 +25,7 @@ impl Seen {
     }
 
     /// 4: each new hold's token is larger, and 5: a hold that is asked for again keeps its own.
-    pub(super) fn note_tokens(&mut self, key: &Text, mut tokens: Vec<(Text, Token)>) {
+    pub(super) fn note_tokens(&mut self, key: &SharedStr, mut tokens: Vec<(SharedStr, Token)>) {
         // Those that were granted in one step are told in several ways.
         tokens.sort_by_key(|(_, token)| *token);
         for (id, token) in &tokens {
@@ -44,10 +44,15 @@ impl Seen {
         }
     }
 
-    pub(super) fn note_step(&mut self, step: &Step, fact: &Fact, holders: &[(Text, Text)]) {
+    pub(super) fn note_step(
+        &mut self,
+        step: &Operation,
+        fact: &Fact,
+        holders: &[(SharedStr, SharedStr)],
+    ) {
         let key = self.keys.entry(step.key.clone()).or_default();
         let before = key.holders.clone();
-        let has_it = |id: &Text| holders.iter().any(|(holder, _)| holder == id);
+        let has_it = |id: &SharedStr| holders.iter().any(|(holder, _)| holder == id);
         match step.name {
             "acquire" if fact.queued => {
                 if let Some(call) = self.by_owner.get(&step.owner)
@@ -89,20 +94,25 @@ impl Seen {
     }
 
     /// With whom whoever has this owner's text would hold a lock.
-    fn sharing(&self, owner: &Text) -> Sharing {
+    fn sharing(&self, owner: &SharedStr) -> LockMode {
         let call = self.by_owner.get(owner).map(|number| &self.calls[*number]);
-        call.map_or(Sharing::Exclusive, |call| call.sharing)
+        call.map_or(LockMode::Exclusive, |call| call.sharing)
     }
 
     /// `stolen`: who has it now has taken it before its turn.
-    pub(super) fn note_holders(&mut self, name: &Text, holders: Vec<(Text, Text)>, stolen: bool) {
+    pub(super) fn note_holders(
+        &mut self,
+        name: &SharedStr,
+        holders: Vec<(SharedStr, SharedStr)>,
+        stolen: bool,
+    ) {
         let now = Instant::now();
         if !self.keys.contains_key(name) {
             return;
         }
         self.check_company(name, &holders);
         let Some(key) = self.keys.get_mut(name) else { return };
-        let ids: Vec<Text> = holders.iter().map(|(id, _)| id.clone()).collect();
+        let ids: Vec<SharedStr> = holders.iter().map(|(id, _)| id.clone()).collect();
         let before = std::mem::replace(&mut key.holders, ids);
         let mut overtaken = Vec::new();
         for (id, _) in holders.iter().filter(|(id, _)| !before.contains(id)) {
@@ -114,7 +124,7 @@ impl Seen {
                 self.calls[call].granted = Some(now);
                 self.granted.insert(id.clone(), call);
                 self.report.hand_offs += 1;
-                self.report.shares += usize::from(self.calls[call].sharing != Sharing::Exclusive);
+                self.report.shares += usize::from(self.calls[call].sharing != LockMode::Exclusive);
             }
             if !version_2 && !stolen {
                 let earlier = &key.queue[..place.unwrap_or(key.queue.len())];
@@ -132,9 +142,9 @@ impl Seen {
     }
 
     /// 1: who holds a key does so with as many as it asked for.
-    fn check_company(&mut self, name: &Text, holders: &[(Text, Text)]) {
-        let asked: Vec<Sharing> = holders.iter().map(|(_, owner)| self.sharing(owner)).collect();
-        let fits = |sharing: &Sharing| match sharing.capacity() {
+    fn check_company(&mut self, name: &SharedStr, holders: &[(SharedStr, SharedStr)]) {
+        let asked: Vec<LockMode> = holders.iter().map(|(_, owner)| self.sharing(owner)).collect();
+        let fits = |sharing: &LockMode| match sharing.capacity() {
             None => asked.len() == 1,
             Some(0) => true,
             Some(permits) => asked.len() <= permits as usize,
@@ -148,11 +158,11 @@ impl Seen {
     }
 
     /// 8, 9: a free lock reaches a live waiter within a beat, and so does a free share the first who waits.
-    fn check_idle(&mut self, name: &Text, holders: &[(Text, Text)]) {
+    fn check_idle(&mut self, name: &SharedStr, holders: &[(SharedStr, SharedStr)]) {
         let now = Instant::now();
         let Some(key) = self.keys.get(name) else { return };
         let (met_version_2, waiting) = (key.met_version_2, key.queue.clone());
-        let could_have_it = |(_, call, since): &&(Text, usize, Instant)| {
+        let could_have_it = |(_, call, since): &&(SharedStr, usize, Instant)| {
             let call = &self.calls[*call];
             call.ended.is_none() && *since < now && self.is_undisturbed(call.process, call.began)
         };

@@ -6,7 +6,7 @@ use dist_lock::backend::Redis;
 use tokio::runtime::{Builder, Runtime};
 
 use super::super::server::Server;
-use super::{Hand, InRedis, PROCESSES, Step, World};
+use super::{Hand, InRedis, Operation, PROCESSES, World};
 
 /// The notes in a queue that are not about a process.
 const NOTES: [&str; 7] = ["version-2", "window", "delay", "theirs", "shut", "pause", "capacity"];
@@ -39,14 +39,14 @@ impl Twins {
 
     /// Carries out `steps` on both, as long as no lock ends by itself, and fails after the first that does not leave
     /// the same data.
-    pub fn compare(&self, steps: &[Step]) -> Result<(), String> {
+    pub fn compare(&self, steps: &[Operation]) -> Result<(), String> {
         let Twins { runtime, hands: [one, other], processes: [ones, others] } = self;
         let mut worlds = [(one, ones), (other, others)].map(|(hand, processes)| {
             let mut world = runtime.block_on(World::new(hand, processes));
             runtime.block_on(world.subscribe(PROCESSES - 1));
             world
         });
-        runtime.block_on(worlds[1].take(&Step::Travel { together: true }));
+        runtime.block_on(worlds[1].take(&Operation::Travel { together: true }));
         let started = Instant::now();
         for (number, step) in steps.iter().enumerate() {
             let [alone, together] = worlds.each_mut().map(|world| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
-use dist_lock::backend::{Message, Messages, Redis, Text};
+use dist_lock::backend::{Message, Messages, Redis, SharedStr};
 use tokio::time::{advance, sleep, timeout};
 
 use super::super::server::Server;
@@ -20,9 +20,9 @@ pub trait Hand {
     fn time(&self) -> u64;
     /// Where the store's clock is ours to set, it shows that time from now on.
     async fn set_time(&self, time: u64);
-    fn expire(&self, key: &Text);
-    fn take_as_version_2(&self, key: &Text, id: &Text) -> bool;
-    fn release_as_version_2(&self, key: &Text, id: &Text) -> bool;
+    fn expire(&self, key: &SharedStr);
+    fn take_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool;
+    fn release_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool;
     fn flush(&self);
     /// Redis waits; the clock of the memory store follows.
     async fn wait(&self, time: Duration);
@@ -61,15 +61,15 @@ impl Hand for InMemory {
         }
     }
 
-    fn expire(&self, key: &Text) {
+    fn expire(&self, key: &SharedStr) {
         self.memory.expire(key);
     }
 
-    fn take_as_version_2(&self, key: &Text, id: &Text) -> bool {
+    fn take_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
         self.memory.acquire_as_version_2(key, id, TTL)
     }
 
-    fn release_as_version_2(&self, key: &Text, id: &Text) -> bool {
+    fn release_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
         self.memory.release_as_version_2(key, id)
     }
 
@@ -122,11 +122,11 @@ impl Hand for InRedis {
 
     async fn set_time(&self, _: u64) {}
 
-    fn expire(&self, key: &Text) {
+    fn expire(&self, key: &SharedStr) {
         self.ask::<u64>(&["DEL", key]);
     }
 
-    fn take_as_version_2(&self, key: &Text, id: &Text) -> bool {
+    fn take_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
         let is_taken: bool = self.ask(&["EXISTS", key]);
         if !is_taken {
             self.ask::<u64>(&["HSET", key, "id", id, "owner", ""]);
@@ -135,7 +135,7 @@ impl Hand for InRedis {
         !is_taken
     }
 
-    fn release_as_version_2(&self, key: &Text, id: &Text) -> bool {
+    fn release_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
         let holder: Option<String> = self.ask(&["HGET", key, "id"]);
         let is_ours = holder.as_deref() == Some(id);
         if is_ours {
@@ -169,7 +169,7 @@ impl Hand for InRedis {
 
     async fn told(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>> {
         // Messages keep their order, so this one comes after those before it.
-        let mark = Message::Look("mark".into());
+        let mark = Message::Check("mark".into());
         let mut marks = redis::pipe();
         for channel in self.channels.borrow().iter() {
             marks.cmd("PUBLISH").arg(channel).arg("look mark").ignore();

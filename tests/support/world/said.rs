@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use dist_lock::backend::{Text, Token};
+use dist_lock::backend::{SharedStr, Token};
 
 /// Tokens by order of first appearance: those of two stores are equal only in that.
 #[derive(Default)]
 pub(super) struct Tokens {
-    by_id: HashMap<Text, Vec<Token>>,
+    by_id: HashMap<SharedStr, Vec<Token>>,
     /// Before this step, which may grant several shares, and now.
     pub(super) before: Token,
     pub(super) largest: Token,

@@ -7,7 +7,7 @@ use dist_lock::backend::memory::Client;
 use tokio::runtime::{Builder, Runtime};
 
 use super::super::server::Server;
-use super::{Hand, InMemory, InRedis, Step, World};
+use super::{Hand, InMemory, InRedis, Operation, World};
 
 /// Redis counts milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -58,7 +58,7 @@ impl Stage {
     }
 
     /// Carries out `steps` on all stores, each after a `pause`.
-    pub fn compare(&self, steps: &[Step], pause: Duration) -> Outcome {
+    pub fn compare(&self, steps: &[Operation], pause: Duration) -> Outcome {
         let Stage { bounds, runtime, hand, processes } = self;
         let mut real = runtime.block_on(World::new(hand, processes));
         let mut specified = bounds.each_ref().map(|Specification { runtime, hand, processes }| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dist_lock::backend::{Lasts, Wait};
+use dist_lock::backend::{Ttl, Wait};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -10,7 +10,7 @@ use super::{IDS, PROCESSES};
 
 /// What a process does. Ids are numbered over all processes.
 #[derive(Debug, Clone)]
-pub enum Step {
+pub enum Operation {
     Acquire {
         process: usize,
         key: usize,
@@ -37,12 +37,12 @@ pub enum Step {
         process: usize,
         key: usize,
         id: usize,
-        lasts: Lasts,
+        lasts: Ttl,
     },
     HolderExtends {
         process: usize,
         key: usize,
-        lasts: Lasts,
+        lasts: Ttl,
     },
     Abandon {
         process: usize,
@@ -109,7 +109,7 @@ pub enum Step {
 }
 
 /// Any of them, as often as it takes for most to do something.
-pub fn any_step() -> impl Strategy<Value = Step> {
+pub fn any_step() -> impl Strategy<Value = Operation> {
     let process = 0..PROCESSES;
     // Most of the time there is one key, or nobody would queue.
     let key = prop_oneof![19 => Just(0usize), 1 => Just(1usize)];
@@ -117,42 +117,42 @@ pub fn any_step() -> impl Strategy<Value = Step> {
         .prop_map(|(process, key, id)| (process, key, process * IDS + id));
     let any = (process.clone(), key.clone(), 0..PROCESSES * IDS);
     // The last three are none of PEXPIRE's numbers.
-    let exactly = select(vec![900_000.0, 500_000.0, 1.5, -1.5, 1e300]).prop_map(Lasts::Exactly);
-    let at_least = select(vec![900, 500]).prop_map(Duration::from_secs).prop_map(Lasts::AtLeast);
+    let exactly = select(vec![900_000.0, 500_000.0, 1.5, -1.5, 1e300]).prop_map(Ttl::Exactly);
+    let at_least = select(vec![900, 500]).prop_map(Duration::from_secs).prop_map(Ttl::AtLeast);
     let lasts = prop_oneof![2 => exactly, 1 => at_least];
     prop_oneof![
-        160 => (own.clone(), prop_oneof![18 => Just(Wait::Queues), 2 => Just(Wait::Leaves), 1 => Just(Wait::Polls(Duration::from_millis(100))), 1 => Just(Wait::No)])
-            .prop_map(|((process, key, id), wait)| Step::Acquire { process, key, id, wait }),
-        5 => any.clone().prop_map(|(process, key, id)| Step::Release { process, key, id }),
+        160 => (own.clone(), prop_oneof![18 => Just(Wait::JoinQueue), 2 => Just(Wait::LeaveQueue), 1 => Just(Wait::Poll(Duration::from_millis(100))), 1 => Just(Wait::No)])
+            .prop_map(|((process, key, id), wait)| Operation::Acquire { process, key, id, wait }),
+        5 => any.clone().prop_map(|(process, key, id)| Operation::Release { process, key, id }),
         100 => (process.clone(), key.clone())
-            .prop_map(|(process, key)| Step::HolderReleases { process, key }),
-        60 => own.clone().prop_map(|(process, key, id)| Step::Turn { process, key, id }),
+            .prop_map(|(process, key)| Operation::HolderReleases { process, key }),
+        60 => own.clone().prop_map(|(process, key, id)| Operation::Turn { process, key, id }),
         5 => (any.clone(), lasts.clone()).prop_map(
-            |((process, key, id), lasts)| Step::Extend { process, key, id, lasts }
+            |((process, key, id), lasts)| Operation::Extend { process, key, id, lasts }
         ),
         30 => (process.clone(), key.clone(), lasts).prop_map(
-            |(process, key, lasts)| Step::HolderExtends { process, key, lasts }
+            |(process, key, lasts)| Operation::HolderExtends { process, key, lasts }
         ),
-        20 => own.clone().prop_map(|(process, key, id)| Step::Abandon { process, key, id }),
+        20 => own.clone().prop_map(|(process, key, id)| Operation::Abandon { process, key, id }),
         60 => (own.clone(), prop_oneof![Just(600_000u64), Just(50)])
-            .prop_map(|((process, key, id), delay)| Step::Beat { process, key, id, delay }),
+            .prop_map(|((process, key, id), delay)| Operation::Beat { process, key, id, delay }),
         40 => (process.clone(), 0..3usize)
-            .prop_map(|(process, id)| Step::All { process, id: process * IDS + id }),
-        5 => (process.clone(), key.clone()).prop_map(|(process, key)| Step::Read { process, key }),
+            .prop_map(|(process, id)| Operation::All { process, id: process * IDS + id }),
+        5 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::Read { process, key }),
         8 => own.clone().prop_filter_map("nobody steals a share", |(process, key, id)| {
-            (id % IDS < 4).then_some(Step::Steal { process, key, id })
+            (id % IDS < 4).then_some(Operation::Steal { process, key, id })
         }),
-        5 => (process.clone(), key.clone()).prop_map(|(process, key)| Step::Force { process, key }),
-        8 => (process.clone(), key.clone()).prop_map(|(process, key)| Step::List { process, key }),
-        10 => key.clone().prop_map(|key| Step::Expire { key }),
+        5 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::Force { process, key }),
+        8 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::List { process, key }),
+        10 => key.clone().prop_map(|key| Operation::Expire { key }),
         20 => (key.clone(), 0..2usize, prop::bool::weighted(0.3))
-            .prop_map(|(key, id, first)| Step::TakeAsVersion2 { key, id, first }),
-        25 => key.clone().prop_map(|key| Step::ReleaseAsVersion2 { key }),
-        1 => Just(Step::Flush),
-        4 => process.clone().prop_map(|process| Step::Subscribe { process }),
-        4 => process.prop_map(|process| Step::LoseSubscription { process }),
-        20 => Just(Step::Again),
-        20 => prop::bool::ANY.prop_map(|together| Step::Travel { together }),
-        4 => (1..80u64).prop_map(|milliseconds| Step::Wait { milliseconds }),
+            .prop_map(|(key, id, first)| Operation::TakeAsVersion2 { key, id, first }),
+        25 => key.clone().prop_map(|key| Operation::ReleaseAsVersion2 { key }),
+        1 => Just(Operation::Flush),
+        4 => process.clone().prop_map(|process| Operation::Subscribe { process }),
+        4 => process.prop_map(|process| Operation::LoseSubscription { process }),
+        20 => Just(Operation::Again),
+        20 => prop::bool::ANY.prop_map(|together| Operation::Travel { together }),
+        4 => (1..80u64).prop_map(|milliseconds| Operation::Wait { milliseconds }),
     ]
 }

@@ -97,7 +97,7 @@ async fn a_closed_connection_is_detected_while_idle() {
 
     drop(server);
 
-    assert_eq!(client.receive().await, Err(Error::Unreachable(Cause::hung_up())));
+    assert_eq!(client.receive().await, Err(Error::Unreachable(Cause::closed_by_server())));
 }
 
 #[tokio::test]
@@ -108,7 +108,7 @@ async fn a_command_on_a_closed_connection_fails() {
 
     client.send(redis::cmd("PING"));
 
-    assert_eq!(client.receive().await, Err(Error::Unreachable(Cause::hung_up())));
+    assert_eq!(client.receive().await, Err(Error::Unreachable(Cause::closed_by_server())));
 }
 
 #[tokio::test]
@@ -119,7 +119,7 @@ async fn an_invalid_reply_ends_the_connection() {
     for invalid in [&b"HTTP/1.1 400\r\n"[..], b":one\r\n", b"$x\r\n", b"$1\r\nabcd", cut] {
         let reply = reply_to(invalid).await;
 
-        assert!(matches!(reply, Some(Err(Error::Foreign(_)))), "{reply:?}");
+        assert!(matches!(reply, Some(Err(Error::NotRedis(_)))), "{reply:?}");
     }
 }
 

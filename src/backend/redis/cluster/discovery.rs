@@ -12,7 +12,7 @@ use super::settings::Address;
 use super::slots;
 use super::slots::Range;
 use crate::backend::redis::command::reply;
-use crate::backend::redis::connector::Opener;
+use crate::backend::redis::connector::Connector;
 use crate::backend::redis::connector::race;
 use crate::backend::redis::settings::Endpoint;
 use crate::error::{Cause, Error, Result};
@@ -27,21 +27,21 @@ const MOST_NAMED: usize = 3;
 /// A node that is asked over a connection of its own: those for steps may be stuck.
 struct Asked {
     endpoint: Endpoint,
-    opener: Opener,
+    opener: Connector,
     /// Why the latest try has failed, if it has.
     failure: Mutex<Option<Error>>,
 }
 
 /// The first answer of any of these nodes, which are reached with the settings of `opener`. Fails once all have
 /// failed, or after `connectTimeout`.
-pub async fn ask_around(endpoints: Vec<Endpoint>, opener: &Opener) -> Result<Vec<Range>> {
+pub async fn discover_slots(endpoints: Vec<Endpoint>, opener: &Connector) -> Result<Vec<Range>> {
     let nodes: Vec<_> = endpoints.into_iter().map(|one| Asked::new(one, opener)).collect();
     let mut again: FuturesUnordered<_> = nodes.iter().map(Asked::answers_again).collect();
     let (began, limit) = (Instant::now(), opener.settings.connect_timeout);
-    let was_silent = |node: &Asked| node.failure().is_some_and(|error| error.is_silence());
+    let was_silent = |node: &Asked| node.failure().is_some_and(|error| error.is_timeout());
     select! {
         biased;
-        answer = race::first(Vec::from_iter(nodes.iter().map(Asked::ask)), race::head_start(limit, nodes.len())) => match answer {
+        answer = race::first_success(Vec::from_iter(nodes.iter().map(Asked::ask)), race::head_start(limit, nodes.len())) => match answer {
             Err(_) if nodes.iter().any(was_silent) => Err(silence(&nodes, began.elapsed())),
             answer => answer.map_err(gravest),
         },
@@ -63,7 +63,8 @@ fn gravest(failures: Vec<Error>) -> Error {
 /// The error once some nodes have been silent for so `long`.
 fn silence(nodes: &[Asked], long: Duration) -> Error {
     // The others would say the same.
-    let is_refusal = |error: &Error| error.is_not_let_in() || error.redis_code() == Some("NOPERM");
+    let is_refusal =
+        |error: &Error| error.is_auth_failure() || error.redis_code() == Some("NOPERM");
     if let Some(refusal) = nodes.iter().filter_map(Asked::failure).find(is_refusal) {
         return refusal;
     }
@@ -74,12 +75,12 @@ fn silence(nodes: &[Asked], long: Duration) -> Error {
 }
 
 impl Asked {
-    fn new(endpoint: Endpoint, opener: &Opener) -> Self {
-        Asked { opener: opener.elsewhere(endpoint.clone()), endpoint, failure: Mutex::default() }
+    fn new(endpoint: Endpoint, opener: &Connector) -> Self {
+        Asked { opener: opener.for_endpoint(endpoint.clone()), endpoint, failure: Mutex::default() }
     }
 
     async fn ask(&self) -> Result<Vec<Range>> {
-        let reply = self.opener.ask(slots::ask()).await.map_err(explain);
+        let reply = self.opener.query(slots::command()).await.map_err(explain);
         let ranges =
             reply.and_then(|reply| match slots::read(&reply, &Address::from(&self.endpoint)) {
                 ranges if ranges.is_empty() => Err(Error::Redis {
@@ -110,7 +111,7 @@ impl Asked {
     /// Why it has not answered, for people.
     fn fate(&self) -> String {
         match self.failure() {
-            None => self.opener.waits_for(),
+            None => self.opener.describe_progress(),
             // It names the node.
             Some(Error::Unreachable(cause)) => cause.to_string(),
             Some(error) => format!("{}: {error}", self.endpoint),
@@ -121,7 +122,7 @@ impl Asked {
 /// What an error in reply to the question for slots means.
 fn explain(error: Error) -> Error {
     match error {
-        Error::Redis { code, .. } if reply::is_of_no_cluster(&error) => {
+        Error::Redis { code, .. } if reply::is_cluster_disabled(&error) => {
             let message = "this server is not a node of a Redis Cluster: \
                 make the manager from its URL or { host, port }";
             Error::Redis { code, message: message.into() }

@@ -14,30 +14,30 @@ use std::time::Duration;
 use redis::Value;
 
 use crate::backend::Wait;
-use crate::backend::redis::command::operation::{Action, Step};
+use crate::backend::redis::command::operation::{Action, Operation};
 use crate::error::{Error, Result};
 
 /// What to ask in place of `step`, if anything. Who wants to wait asks as if it did already.
-pub fn instead_of(step: &Step) -> Option<Step> {
+pub fn single_key_operation(step: &Operation) -> Option<Operation> {
     match &step.action {
         Action::Release { .. } | Action::Extend { .. } | Action::Beat { .. } | Action::Read => {
             Some(step.clone())
         }
-        Action::Acquire { waiter, wait: Wait::Queues } => {
+        Action::Acquire { waiter, wait: Wait::JoinQueue } => {
             let beat = Action::Beat { first: waiter.clone(), delay: Duration::ZERO };
-            Some(Step::new(step.key.clone(), beat))
+            Some(Operation::new(step.key.clone(), beat))
         }
         Action::List { .. }
-        | Action::Acquire { wait: Wait::No | Wait::Leaves | Wait::Polls(_), .. } => {
-            Some(Step::new(step.key.clone(), Action::Read))
+        | Action::Acquire { wait: Wait::No | Wait::LeaveQueue | Wait::Poll(_), .. } => {
+            Some(Operation::new(step.key.clone(), Action::Read))
         }
         _ => None,
     }
 }
 
 /// What the `answer` to that question means for `step`.
-pub fn answer_to(step: &Step, mut answer: Value) -> Result<Value> {
-    if let Action::Acquire { waiter, wait: Wait::Queues } = &step.action
+pub fn reply_for(step: &Operation, mut answer: Value) -> Result<Value> {
+    if let Action::Acquire { waiter, wait: Wait::JoinQueue } = &step.action
         && let Value::Array(seen) = &mut answer
         && let [_, _, Value::BulkString(holder), _, Value::Int(at), known] = &mut **seen
         && *holder != waiter.id.as_bytes()

@@ -29,11 +29,11 @@ mod slots;
 mod subscriber;
 mod topology;
 
-use super::command::operation::{Route, Step};
-use super::connector::Opener;
-use super::router::{Servers, list_by_slot, mode_after};
-use crate::backend::{Messages, Mode, Text};
-use crate::clock::Moment;
+use super::command::operation::{Operation, Route};
+use super::connector::Connector;
+use super::router::{Router, list_by_slot, mode_after};
+use crate::backend::{Messages, Mode, SharedStr};
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::key;
 use crate::task::Task;
@@ -42,7 +42,7 @@ use node::Node;
 use settings::Address;
 pub use settings::Settings;
 use slots::Redirection;
-use subscriber::Ear;
+use subscriber::ClusterSubscriber;
 use topology::Topology;
 
 /// The most nodes that one step is sent to. After that, its caller pauses before it tries again.
@@ -57,7 +57,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// The Cluster that `settings` name; an error names what cannot be used in them.
-    pub fn new(process: Text, settings: Settings) -> Result<Self> {
+    pub fn new(process: SharedStr, settings: Settings) -> Result<Self> {
         Ok(Cluster {
             topology: Arc::new(Topology::new(process, settings)?),
             watch: OnceLock::new(),
@@ -72,14 +72,14 @@ impl Cluster {
 
     /// How waiting works with one node; connects to find out.
     async fn mode_of(&self, node: &Arc<Node>) -> Result<Mode> {
-        let looked = self.watched().unless_replaced(node.slot(), node, node.look()).await;
-        mode_after(node.opener(), looked).map_err(|error| self.in_trouble(error))
+        let looked = self.watched().unless_replaced(node.slot(), node, node.ping()).await;
+        mode_after(node.connector(), looked).map_err(|error| self.in_trouble(error))
     }
 
     /// Looks at the map again if `error`, with which a step failed, may mean that it is wrong.
     fn in_trouble(&self, error: Error) -> Error {
-        if node::raises_doubt(&error) {
-            self.topology.look_soon();
+        if node::suggests_stale_map(&error) {
+            self.topology.schedule_refresh();
         }
         match error {
             // A redirection to a node that cannot be named.
@@ -87,17 +87,17 @@ impl Cluster {
                 Error::Unreachable(Cause::new(format!("{code} {message}")))
             }
             // It has the address of a node that is gone.
-            Error::Foreign(cause) => Error::Unreachable(cause),
+            Error::NotRedis(cause) => Error::Unreachable(cause),
             error => error,
         }
     }
 
     /// Sends `step` to the node that has its key. `is_done`: whether a node that was replaced since has carried
     /// it out; then the one that took over may or may not know of that.
-    async fn send(&self, step: &Step, is_done: &mut bool) -> Result<Value> {
+    async fn send(&self, step: &Operation, is_done: &mut bool) -> Result<Value> {
         let slot = step.slot().ok_or(Error::CrossSlot)?;
-        let mut route = Route { slot, asking: false, alone: false };
-        let mut alone: Option<Step> = None;
+        let mut route = Route { slot, asking: false, is_migrating: false };
+        let mut alone: Option<Operation> = None;
         let mut other: Option<Arc<Node>> = None;
         for _ in 0..MOST_NODES {
             route.asking = other.is_some();
@@ -107,20 +107,20 @@ impl Cluster {
             };
             let question = alone.as_ref().unwrap_or(step).clone();
             let asked = Instant::now();
-            let question = node.ask(Step { route: Some(route), ..question });
+            let question = node.send(Operation { route: Some(route), ..question });
             let had = Some(slot).filter(|_| !route.asking);
             let answer = self.watched().unless_replaced(had, &node, question).await;
             let took = asked.elapsed();
             if answer.is_ok() && node.was_slow(took) && !self.topology.is_replaced(slot, &node) {
                 // It may have been replaced meanwhile, and not know that yet.
-                node.was_silent();
-                self.topology.look_briefly().await;
+                node.record_timeout();
+                self.topology.refresh_briefly().await;
             }
             let error = match answer {
                 // What it did is lost with it. A lock that ended there need not be known to the node
                 // that took over.
                 Ok(answer)
-                    if step.can_be_repeated()
+                    if step.is_idempotent()
                         && !route.asking
                         && self.topology.is_replaced(slot, &node) =>
                 {
@@ -129,9 +129,9 @@ impl Cluster {
                 }
                 Ok(Value::Int(0)) if *is_done && !step.grants() => return Ok(Value::Int(1)),
                 Ok(answer) => {
-                    node.took(took);
-                    return if route.alone {
-                        migrating::answer_to(step, answer)
+                    node.record_latency(took);
+                    return if route.is_migrating {
+                        migrating::reply_for(step, answer)
                     } else {
                         Ok(answer)
                     };
@@ -143,9 +143,9 @@ impl Cluster {
                 Some(Redirection::Ask(address)) => other = Some(self.topology.node(slot, address)),
                 // Some keys of the slot have been moved, others have not. A lock that is held can
                 // be extended and released all the same.
-                None if error.redis_code() == Some("TRYAGAIN") && !route.alone => {
-                    alone = Some(migrating::instead_of(step).ok_or(error)?);
-                    route.alone = true;
+                None if error.redis_code() == Some("TRYAGAIN") && !route.is_migrating => {
+                    alone = Some(migrating::single_key_operation(step).ok_or(error)?);
+                    route.is_migrating = true;
                 }
                 None => return Err(self.in_trouble(error)),
             }
@@ -155,8 +155,8 @@ impl Cluster {
     }
 }
 
-impl Servers for Cluster {
-    async fn ask(&self, step: Step) -> Result<Value> {
+impl Router for Cluster {
+    async fn send(&self, step: Operation) -> Result<Value> {
         let mut is_done = false;
         let answer = self.send(&step, &mut is_done).await;
         answer.map_err(|error| match is_done {
@@ -165,7 +165,7 @@ impl Servers for Cluster {
         })
     }
 
-    async fn scan(&self, prefix: &str) -> Result<Vec<Text>> {
+    async fn scan(&self, prefix: &str) -> Result<Vec<SharedStr>> {
         // Nothing in the replies says that another node has got slots, or has taken over.
         self.topology.refresh().await?;
         let primaries = self.topology.primaries().await?;
@@ -175,25 +175,25 @@ impl Servers for Cluster {
         Ok(try_join_all(scans).await?.concat())
     }
 
-    fn part(&self, key: &Text) -> key::Slot {
+    fn slot_of(&self, key: &SharedStr) -> key::Slot {
         key::slot(key)
     }
 
-    async fn list(&self, keys: &[Text]) -> Result<Vec<Value>> {
+    async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Value>> {
         list_by_slot(self, keys).await
     }
 
-    fn opener(&self) -> &Opener {
-        &self.topology.opener
+    fn connector(&self) -> &Connector {
+        &self.topology.connector
     }
 
     async fn subscribe(&self) -> Result<Messages> {
         let primaries = self.topology.primaries().await?;
         let (sender, messages) = unbounded_channel();
-        let ear = Arc::new(Ear::new(sender));
+        let ear = Arc::new(ClusterSubscriber::new(sender));
         self.topology.listen(ear.clone());
         let hears = async |node: &Arc<Node>| {
-            self.watched().unless_replaced(node.slot(), node, node.listen(&ear).hears()).await
+            self.watched().unless_replaced(node.slot(), node, node.listen(&ear).subscribed()).await
         };
         // One node is enough: no step joins a queue before the messages of its own node reach us.
         let mut heard: FuturesUnordered<_> = primaries.iter().map(hears).collect();
@@ -207,7 +207,7 @@ impl Servers for Cluster {
         Err(trouble)
     }
 
-    async fn mode(&self, key: Option<&Text>) -> Result<Mode> {
+    async fn mode(&self, key: Option<&SharedStr>) -> Result<Mode> {
         if let Some(key) = key {
             return self.mode_of(&self.topology.owner(key::slot(key)).await?).await;
         }
@@ -235,14 +235,14 @@ impl Servers for Cluster {
         self.topology.is_connected()
     }
 
-    fn settles_until(&self) -> Option<Moment> {
-        self.topology.settles_until()
+    fn grace_period_end(&self) -> Option<BootInstant> {
+        self.topology.grace_period_end()
     }
 }
 
 /// Whether `answer` says that `step` has changed who holds a lock.
-fn has_done(step: &Step, answer: &Value) -> bool {
-    step.has_granted(answer) || (step.frees() && !matches!(answer, Value::Int(..=0)))
+fn has_done(step: &Operation, answer: &Value) -> bool {
+    step.has_granted(answer) || (step.may_release() && !matches!(answer, Value::Int(..=0)))
 }
 
 /// Where `node` redirects a step, if `error` is a redirection.

@@ -27,10 +27,10 @@ pub async fn watch(topology: Weak<Topology>) {
         sleep(BETWEEN_ROUNDS).await;
         let Some(topology) = topology.upgrade() else { return };
         let nodes = topology.responsible();
-        let doubts: FuturesUnordered<_> = nodes.iter().map(|node| node.is_in_doubt()).collect();
+        let doubts: FuturesUnordered<_> = nodes.iter().map(|node| node.needs_refresh()).collect();
         if doubts.any(|is_in_doubt| async move { is_in_doubt }).await {
             // If nobody answers, the next look may tell more.
-            let _ = topology.look().await;
+            let _ = topology.discover().await;
         }
     }
 }

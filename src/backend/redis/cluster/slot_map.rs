@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::node::Node;
-use super::subscriber::Ear;
-use crate::backend::redis::connector::Opener;
+use super::subscriber::ClusterSubscriber;
+use crate::backend::redis::connector::Connector;
 use crate::backend::redis::settings::Endpoint;
 use crate::key::{SLOTS, Slot};
 
@@ -18,7 +18,7 @@ pub struct Map {
     /// The last known owner of each slot, which nobody may have for a moment during a failover.
     last: Vec<Option<Arc<Node>>>,
     nodes: HashMap<Endpoint, Arc<Node>>,
-    ear: Option<Arc<Ear>>,
+    ear: Option<Arc<ClusterSubscriber>>,
 }
 
 impl Map {
@@ -49,7 +49,7 @@ impl Map {
     }
 
     /// The node at `endpoint`, which has or gets slots, reached with the settings of `opener`.
-    pub fn node(&mut self, endpoint: Endpoint, opener: &Opener) -> Arc<Node> {
+    pub fn node(&mut self, endpoint: Endpoint, opener: &Connector) -> Arc<Node> {
         let new = |endpoint: &Endpoint| Arc::new(Node::new(endpoint.clone(), opener));
         let node = self.nodes.entry(endpoint).or_insert_with_key(new).clone();
         if let Some(ear) = &self.ear {
@@ -59,7 +59,7 @@ impl Map {
     }
 
     /// Passes the messages of all nodes, including those to come, to `ear`.
-    pub fn listen(&mut self, ear: Arc<Ear>) {
+    pub fn listen(&mut self, ear: Arc<ClusterSubscriber>) {
         for node in self.primaries() {
             node.listen(&ear);
         }
@@ -84,12 +84,12 @@ impl Map {
     pub fn replace(
         &mut self,
         owned: impl Iterator<Item = (RangeInclusive<Slot>, Endpoint)>,
-        opener: &Opener,
+        opener: &Connector,
     ) -> Vec<Arc<Node>> {
         let mut owners = vec![None; SLOTS];
         for (slots, endpoint) in owned {
             let node = self.node(endpoint, opener);
-            node.opener().server().slot = Some(*slots.start());
+            node.connector().server().slot = Some(*slots.start());
             for slot in slots {
                 if let Some(owner) = owners.get_mut(usize::from(slot)) {
                     *owner = Some(node.clone());
@@ -159,7 +159,7 @@ mod tests {
         Endpoint::Tcp { host: "127.0.0.1".into(), port, family: None }
     }
 
-    fn opener() -> Opener {
+    fn opener() -> Connector {
         let settings = Settings {
             target: Target::Server(at(1)),
             database: 0,
@@ -167,10 +167,10 @@ mod tests {
             tls: None,
             connect_timeout: Duration::from_secs(2),
             command_timeout: Duration::from_secs(1),
-            settle_time: Duration::ZERO,
+            grace_period: Duration::ZERO,
             replication: None,
         };
-        Opener::new(settings).unwrap()
+        Connector::new(settings).unwrap()
     }
 
     /// Lets every client subscribe, and tells of each that does.
@@ -198,14 +198,14 @@ mod tests {
         let (opener, mut map) = (opener(), Map::default());
         map.replace([(ALL, at(port))].into_iter(), &opener);
         let (sender, messages) = unbounded_channel();
-        map.listen(Arc::new(Ear::new(sender)));
+        map.listen(Arc::new(ClusterSubscriber::new(sender)));
         subscribed.recv().await;
 
         // Another node takes over, and only then somebody listens anew.
         map.replace([(ALL, at(1))].into_iter(), &opener);
         drop(messages);
         let (sender, _messages) = unbounded_channel();
-        map.listen(Arc::new(Ear::new(sender)));
+        map.listen(Arc::new(ClusterSubscriber::new(sender)));
         map.replace([(ALL, at(port))].into_iter(), &opener);
 
         assert!(timeout(Duration::from_secs(5), subscribed.recv()).await.is_ok());

@@ -6,7 +6,7 @@ use super::settings::Address;
 use crate::key::{SLOTS, Slot};
 
 /// The command that asks for all slots. It is as old as Clusters are.
-pub fn ask() -> redis::Cmd {
+pub fn command() -> redis::Cmd {
     let mut command = redis::cmd("CLUSTER");
     command.arg("SLOTS");
     command

@@ -16,16 +16,16 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::backend::redis::connector::Opener;
+use crate::backend::redis::connector::Connector;
 use crate::backend::redis::pubsub;
-use crate::backend::{Handed, Message};
+use crate::backend::{Handoff, Message};
 use crate::error::{Cause, Error, Result};
+use crate::retry::Backoff;
 use crate::task::Task;
 use crate::task::lock;
 
 /// The pause after the first failure to subscribe; each further one doubles it.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
 /// The same grant arrives from all nodes within moments. Up to this many others may come in
 /// between.
@@ -33,16 +33,16 @@ const REMEMBERED: usize = 1024;
 
 /// Takes the messages of all nodes.
 #[derive(Debug)]
-pub struct Ear {
+pub struct ClusterSubscriber {
     listener: UnboundedSender<Message>,
     /// The latest grants that were heard of. Two in different slots may have the same token.
-    heard: Mutex<VecDeque<Handed>>,
+    heard: Mutex<VecDeque<Handoff>>,
 }
 
-impl Ear {
+impl ClusterSubscriber {
     /// Passes messages on to `listener`.
     pub fn new(listener: UnboundedSender<Message>) -> Self {
-        Ear { listener, heard: Mutex::default() }
+        ClusterSubscriber { listener, heard: Mutex::default() }
     }
 
     fn hear(&self, message: Message) {
@@ -56,7 +56,7 @@ impl Ear {
         }
     }
 
-    fn is_new(&self, handed: &Handed) -> bool {
+    fn is_new(&self, handed: &Handoff) -> bool {
         let mut heard = lock(&self.heard);
         // Mostly it is among the last.
         let is_new = !heard.iter().rev().any(|one| one == handed);
@@ -72,7 +72,7 @@ impl Ear {
 /// Listens to one node until it is dropped, and subscribes again when the connection breaks.
 #[derive(Debug)]
 pub struct Listener {
-    ear: Arc<Ear>,
+    ear: Arc<ClusterSubscriber>,
     progress: watch::Receiver<Progress>,
     /// Lets those who wait for the progress go on in the order they came, which `watch` does not.
     line: tokio::sync::Mutex<()>,
@@ -88,7 +88,7 @@ enum Progress {
 
 impl Listener {
     /// Listens to the server that `opener` leads to.
-    pub fn start(opener: Arc<Opener>, ear: Arc<Ear>) -> Self {
+    pub fn start(opener: Arc<Connector>, ear: Arc<ClusterSubscriber>) -> Self {
         let (told, progress) = watch::channel(Progress::Opening);
         let _task = Task::start({
             let ear = ear.clone();
@@ -103,12 +103,12 @@ impl Listener {
     }
 
     /// Whether it passes messages on to this `ear`.
-    pub fn is_of(&self, ear: &Arc<Ear>) -> bool {
+    pub fn feeds(&self, ear: &Arc<ClusterSubscriber>) -> bool {
         Arc::ptr_eq(&self.ear, ear)
     }
 
     /// Whether it has no connection to its node, but may have one later. Steps may be waiting for that.
-    pub fn is_in_trouble(&self) -> bool {
+    pub fn is_reconnecting(&self) -> bool {
         match &*self.progress.borrow() {
             // It has ended.
             _ if self.ear.listener.is_closed() => false,
@@ -120,7 +120,7 @@ impl Listener {
 
     /// Waits until it is known whether the messages of this node reach us. An error says why they
     /// do not.
-    pub async fn hears(&self) -> Result<()> {
+    pub async fn subscribed(&self) -> Result<()> {
         let _turn = self.line.lock().await;
         let mut progress = self.progress.clone();
         match progress.wait_for(|progress| !matches!(progress, Progress::Opening)).await.as_deref()
@@ -132,8 +132,8 @@ impl Listener {
     }
 }
 
-async fn listen(opener: &Arc<Opener>, ear: &Ear, told: &watch::Sender<Progress>) {
-    let mut pause = FIRST_PAUSE;
+async fn listen(opener: &Arc<Connector>, ear: &ClusterSubscriber, told: &watch::Sender<Progress>) {
+    let mut pause = BACKOFF.initial;
     loop {
         match pubsub::subscribe(opener.clone()).await {
             Ok(mut messages) => {
@@ -147,8 +147,8 @@ async fn listen(opener: &Arc<Opener>, ear: &Ear, told: &watch::Sender<Progress>)
                 told.send_replace(Progress::Opening);
                 // The node may be gone: a beat finds out.
                 ear.hear(Message::Missed);
-                if opened.elapsed() >= LONGEST_PAUSE {
-                    pause = FIRST_PAUSE;
+                if opened.elapsed() >= BACKOFF.max {
+                    pause = BACKOFF.initial;
                     continue;
                 }
                 // A node may let us subscribe only to hang up.
@@ -158,7 +158,7 @@ async fn listen(opener: &Arc<Opener>, ear: &Ear, told: &watch::Sender<Progress>)
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(LONGEST_PAUSE);
+        pause = BACKOFF.next(pause);
     }
 }
 
@@ -171,9 +171,9 @@ mod tests {
     #[test]
     fn a_grant_that_is_heard_from_several_nodes_is_told_once() {
         let (sender, mut messages) = unbounded_channel();
-        let ear = Ear::new(sender);
+        let ear = ClusterSubscriber::new(sender);
         let granted = |id: &str, token| {
-            let handed = Handed { id: id.into(), token };
+            let handed = Handoff { id: id.into(), token };
             Message::Granted("k".into(), handed)
         };
 
@@ -194,13 +194,13 @@ mod tests {
     async fn who_waits_to_be_heard_goes_on_in_the_order_they_came_and_before_who_comes_later() {
         let (told, progress) = watch::channel(Progress::Opening);
         let _task = Task::start(async {});
-        let ear = Arc::new(Ear::new(unbounded_channel().0));
+        let ear = Arc::new(ClusterSubscriber::new(unbounded_channel().0));
         let listener = Arc::new(Listener { ear, progress, line: Default::default(), _task });
         let order = Arc::<Mutex<Vec<u32>>>::default();
         let ask = |number| {
             let (listener, order) = (listener.clone(), order.clone());
             tokio::spawn(async move {
-                listener.hears().await.unwrap();
+                listener.subscribed().await.unwrap();
                 order.lock().unwrap().push(number);
             })
         };

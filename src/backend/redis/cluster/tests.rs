@@ -81,7 +81,7 @@ fn settings(port: u16) -> Settings {
         tls: None,
         connect_timeout: LIMIT,
         command_timeout: LIMIT,
-        settle_time: Duration::ZERO,
+        grace_period: Duration::ZERO,
         replication: None,
     };
     Settings { node, seeds: vec![seed], nat_map: Default::default() }
@@ -108,11 +108,11 @@ async fn ask(
     }
 
     let cluster = Cluster::new(id::process(), settings(ports[0])).unwrap();
-    Servers::ask(&cluster, Step::new("k".into(), action)).await
+    Router::send(&cluster, Operation::new("k".into(), action)).await
 }
 
 fn acquire() -> Action {
-    Action::Acquire { waiter: Waiter::only("a".into(), LIMIT), wait: Wait::No }
+    Action::Acquire { waiter: Waiter::with_id("a".into(), LIMIT), wait: Wait::No }
 }
 
 #[tokio::test]
@@ -160,7 +160,7 @@ async fn a_node_that_always_takes_long_is_not_suspected_each_time() {
     let steps = 10;
     for _ in 0..steps {
         assert_eq!(
-            Servers::ask(&cluster, Step::new("k".into(), acquire())).await,
+            Router::send(&cluster, Operation::new("k".into(), acquire())).await,
             Ok(Value::Int(1))
         );
     }
@@ -190,7 +190,7 @@ async fn those_who_ask_one_after_the_other_are_refused_together() {
 
     let steps = 10;
     for _ in 0..steps {
-        let refused = Servers::ask(&cluster, Step::new("k".into(), acquire())).await;
+        let refused = Router::send(&cluster, Operation::new("k".into(), acquire())).await;
         assert_eq!(refused.unwrap_err().redis_code(), Some("NOPERM"));
     }
 
@@ -235,7 +235,7 @@ async fn with_a_replaced_node(hangs: &TcpListener) -> Cluster {
     let cluster = Cluster::new(id::process(), settings).unwrap();
     let fake = Fake { answer: ":0\r\n", knows: knows.clone(), last: 0, successor: None };
     tokio::spawn(fake.serve(successor));
-    cluster.topology.look().await.unwrap();
+    cluster.topology.discover().await.unwrap();
     knows.store(new, Ordering::SeqCst);
     cluster
 }
@@ -244,7 +244,7 @@ async fn with_a_replaced_node(hangs: &TcpListener) -> Cluster {
 async fn no_kind_of_question_waits_for_a_node_that_hangs_once_it_is_replaced() {
     let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let cluster = with_a_replaced_node(&hangs).await;
-    let read = Servers::ask(&cluster, Step::new("k".into(), Action::Read));
+    let read = Router::send(&cluster, Operation::new("k".into(), Action::Read));
 
     let all =
         async { tokio::join!(read, cluster.scan(""), cluster.mode(None), cluster.subscribe()) };
@@ -271,7 +271,7 @@ async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_b
         stream
     };
 
-    let (refused, _) = tokio::join!(topology.look(), refuses);
+    let (refused, _) = tokio::join!(topology.discover(), refuses);
     assert_eq!(refused.unwrap_err().redis_code(), Some("NOAUTH"));
 
     let port = other.local_addr().unwrap().port();
@@ -282,8 +282,8 @@ async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_b
         drop(other.accept().await);
         fake.serve(other).await
     });
-    sleep(2 * topology::BETWEEN_LOOKS).await;
-    assert_eq!(topology.look().await, Ok(()));
+    sleep(2 * topology::REFRESH_INTERVAL).await;
+    assert_eq!(topology.discover().await, Ok(()));
 }
 
 #[tokio::test]
@@ -293,7 +293,8 @@ async fn a_seed_that_is_gone_does_not_hide_that_the_others_are_silent() {
     all.seeds.insert(0, Endpoint::Unix("/nowhere".into()));
     all.node.connect_timeout = Duration::from_millis(500);
 
-    let error = Topology::new(id::process(), all).unwrap().look().await.unwrap_err().to_string();
+    let error =
+        Topology::new(id::process(), all).unwrap().discover().await.unwrap_err().to_string();
 
     assert!(
         error.contains("no node of the Cluster answered") && error.contains("/nowhere"),
@@ -327,7 +328,7 @@ async fn locks_are_looked_for_on_all_nodes_that_have_slots_by_now() {
     assert_eq!(cluster.scan("").await.unwrap().concat(), "a");
 
     known.store(ports[1], Ordering::SeqCst);
-    sleep(2 * topology::BETWEEN_LOOKS).await;
+    sleep(2 * topology::REFRESH_INTERVAL).await;
 
     let mut found = cluster.scan("").await.unwrap();
     found.sort();
@@ -346,7 +347,7 @@ async fn the_nodes_of_the_settings_are_asked_in_time_though_all_that_are_known_a
         topology.moved(slot, Address { host: "127.0.0.1".into(), port }).await;
     }
 
-    assert_eq!(topology.look().await, Ok(()));
+    assert_eq!(topology.discover().await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -355,9 +356,11 @@ async fn the_next_node_is_asked_however_short_the_time_to_connect_is() {
     let [first, next] = listeners.each_ref().map(|one| settings(one.local_addr().unwrap().port()));
     let short = redis::Settings { connect_timeout: Duration::from_millis(200), ..first.node };
 
-    let asked =
-        discovery::ask_around([first.seeds, next.seeds].concat(), &Opener::new(short).unwrap())
-            .await;
+    let asked = discovery::discover_slots(
+        [first.seeds, next.seeds].concat(),
+        &Connector::new(short).unwrap(),
+    )
+    .await;
 
     assert!(asked.is_err(), "both are silent");
     listeners[1].set_nonblocking(true).unwrap();

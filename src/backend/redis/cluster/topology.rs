@@ -10,22 +10,22 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::discovery::ask_around;
+use super::discovery::discover_slots;
 use super::node::Node;
 use super::settings::{Address, Settings};
 use super::slot_map::Map;
 use super::slots::Range;
-use super::subscriber::Ear;
-use crate::backend::Text;
-use crate::backend::redis::connector::Opener;
+use super::subscriber::ClusterSubscriber;
+use crate::backend::SharedStr;
+use crate::backend::redis::connector::Connector;
 use crate::backend::redis::settings::Endpoint;
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::key::Slot;
 use crate::task::lock;
 
 /// The shortest time between two looks at the whole map, however many steps went astray.
-pub const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
+pub const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// An answer that is suspect waits no longer than this for a look at the map.
 const BRIEFLY: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ const BEFORE_SEEDS: usize = 2;
 pub struct Topology {
     settings: Settings,
     /// What the openers of all nodes are made from.
-    pub opener: Opener,
+    pub connector: Connector,
     map: Mutex<Map>,
     looking: tokio::sync::Mutex<Looked>,
     /// How often the nodes were asked for the map.
@@ -57,9 +57,9 @@ struct Looked {
 
 impl Topology {
     /// The Cluster that `settings` name; an error names what cannot be used in them.
-    pub fn new(process: Text, settings: Settings) -> Result<Self> {
+    pub fn new(process: SharedStr, settings: Settings) -> Result<Self> {
         Ok(Topology {
-            opener: Opener::of(process, settings.node.clone())?,
+            connector: Connector::for_process(process, settings.node.clone())?,
             settings,
             map: Mutex::default(),
             looking: tokio::sync::Mutex::new(Looked {
@@ -76,7 +76,7 @@ impl Topology {
         if let Some(node) = self.map().owner(slot) {
             return Ok(node);
         }
-        self.look().await?;
+        self.discover().await?;
         let nobody =
             || Error::Redis { code: "CLUSTERDOWN".into(), message: "Hash slot not served".into() };
         self.map().owner(slot).ok_or_else(nobody)
@@ -85,7 +85,7 @@ impl Topology {
     /// All nodes that have slots; looks for them where none is known.
     pub async fn primaries(&self) -> Result<Vec<Arc<Node>>> {
         if self.map().is_empty() {
-            self.look().await?;
+            self.discover().await?;
         }
         Ok(self.map().primaries())
     }
@@ -120,17 +120,17 @@ impl Topology {
 
     /// The node at `address`, which has some keys of `slot` at least.
     pub fn node(&self, slot: Slot, address: Address) -> Arc<Node> {
-        let node = self.map().node(self.settings.reached(address), &self.opener);
-        node.opener().server().slot = Some(slot);
+        let node = self.map().node(self.settings.reached(address), &self.connector);
+        node.connector().server().slot = Some(slot);
         node
     }
 
     /// Notes that a node said that `slot` is at `address` now.
     pub async fn moved(self: &Arc<Self>, slot: Slot, address: Address) {
-        let looks_first = !self.settings.node.settle_time.is_zero();
+        let looks_first = !self.settings.node.grace_period.is_zero();
         if looks_first {
             // Only the whole map tells whether that node has taken over, and nothing may be granted there.
-            self.look_briefly().await;
+            self.refresh_briefly().await;
         }
         let node = self.node(slot, address);
         let took_over = self.map().assign(slot, &node);
@@ -139,39 +139,39 @@ impl Topology {
         }
         // A slot seldom moves alone: others mostly moved with it, or all that a node had.
         if !looks_first || took_over {
-            self.look_soon();
+            self.schedule_refresh();
         }
     }
 
     /// Looks at the map in the background.
-    pub fn look_soon(self: &Arc<Self>) {
+    pub fn schedule_refresh(self: &Arc<Self>) {
         if self.is_due.swap(true, Ordering::SeqCst) {
             return;
         }
         let topology = self.clone();
         tokio::spawn(async move {
             // Steps that need the outcome see it for themselves.
-            let _ = topology.look().await;
+            let _ = topology.discover().await;
             topology.is_due.store(false, Ordering::SeqCst);
         });
     }
 
     /// Looks at the map, but does not wait long for that.
-    pub async fn look_briefly(self: &Arc<Self>) {
+    pub async fn refresh_briefly(self: &Arc<Self>) {
         let topology = self.clone();
-        let looks = tokio::spawn(async move { topology.look().await });
+        let looks = tokio::spawn(async move { topology.discover().await });
         let _ = timeout(BRIEFLY, looks).await;
     }
 
     /// Passes the messages of all nodes, including those that are found later, to `ear`.
-    pub fn listen(&self, ear: Arc<Ear>) {
+    pub fn listen(&self, ear: Arc<ClusterSubscriber>) {
         self.map().listen(ear);
     }
 
     /// Until when at least one node grants nothing.
-    pub fn settles_until(&self) -> Option<Moment> {
+    pub fn grace_period_end(&self) -> Option<BootInstant> {
         let map = self.map();
-        let settles = |node: &Arc<Node>| node.opener().server().succession.settles_until();
+        let settles = |node: &Arc<Node>| node.connector().server().identity.grace_period_end();
         map.nodes().filter_map(settles).max()
     }
 
@@ -179,7 +179,7 @@ impl Topology {
     /// the field `refusal` or `silence` tells why.
     pub async fn describe(&self) -> Result<String> {
         let ask = |node: Arc<Node>| async move {
-            let text = match self.opener.elsewhere(node.endpoint().clone()).describe().await {
+            let text = match self.connector.for_endpoint(node.endpoint().clone()).describe().await {
                 Ok(text) => text,
                 Err(error) if error.redis_code().is_some() => format!("refusal:{error}"),
                 Err(error) => format!("silence:{error}"),
@@ -197,12 +197,12 @@ impl Topology {
     /// Looks at the map, unless somebody has just done so.
     pub async fn refresh(&self) -> Result<()> {
         let is_fresh = Instant::now() < self.looking.lock().await.not_before;
-        if is_fresh { Ok(()) } else { self.look().await }
+        if is_fresh { Ok(()) } else { self.discover().await }
     }
 
     /// Asks the nodes which of them has which slot. Callers that come while somebody asks share the
     /// answer.
-    pub async fn look(&self) -> Result<()> {
+    pub async fn discover(&self) -> Result<()> {
         let before = *self.looks.borrow();
         let mut looking = self.looking.lock().await;
         if *self.looks.borrow() != before {
@@ -216,9 +216,10 @@ impl Topology {
             return Err(refusal.clone());
         }
         sleep_until(looking.not_before).await;
-        let answer = ask_around(self.candidates(), &self.opener).await;
+        let answer = discover_slots(self.candidates(), &self.connector).await;
         // Jitter keeps many processes from asking in the same instant.
-        looking.not_before = Instant::now() + BETWEEN_LOOKS.mul_f64(rand::random_range(1.0..1.5));
+        looking.not_before =
+            Instant::now() + REFRESH_INTERVAL.mul_f64(rand::random_range(1.0..1.5));
         looking.outcome = answer.map(|ranges| self.learn(ranges));
         self.looks.send_modify(|looks| *looks += 1);
         looking.outcome.clone()
@@ -239,7 +240,7 @@ impl Topology {
                 at += 1;
             }
         }
-        nodes.retain(|node| node.may_be_behind());
+        nodes.retain(|node| node.may_be_stale());
         candidates.sort_by_key(|one| nodes.iter().any(|node| node.endpoint() == one));
         candidates
     }
@@ -249,15 +250,15 @@ impl Topology {
         let owned = ranges
             .into_iter()
             .map(|Range { first, last, primary }| (first..=last, self.settings.reached(primary)));
-        for node in map.replace(owned, &self.opener) {
+        for node in map.replace(owned, &self.connector) {
             self.took_over(&node);
         }
     }
 
     /// Notes that this node may have taken over from one that failed, and not know all locks.
     fn took_over(&self, node: &Node) {
-        node.opener().server().succession.succeeds();
-        self.opener.moved.notify_one();
+        node.connector().server().identity.succeeds();
+        self.connector.failed_over.notify_one();
     }
 
     fn map(&self) -> MutexGuard<'_, Map> {

@@ -8,13 +8,13 @@
 
 use redis::{Cmd, Value};
 
-use super::operation::{Action, Route, Step};
+use super::operation::{Action, Operation, Route};
 use super::pending::{Pending, fail};
 use super::reply;
-use super::reply::{is_not_ready, is_unknown};
+use super::reply::{is_not_ready, is_unknown_command};
 use super::script;
-use super::script::Dialect;
-use crate::backend::Text;
+use super::script::ScriptOptions;
+use crate::backend::SharedStr;
 use crate::error::{Cause, Error, Result};
 
 /// The most steps one script carries out: bounds how long other clients wait for it, at about a
@@ -30,7 +30,7 @@ pub struct Batch {
     steps: Vec<Pending>,
     /// The command is no script, so its reply is the one answer.
     is_plain: bool,
-    /// The sum of the [sizes](Step::size) of its operations.
+    /// The sum of the [sizes](Operation::size) of its operations.
     bytes: usize,
 }
 
@@ -40,27 +40,27 @@ pub struct Sender {
     /// Whether it was a replica when it was last connected to, over any connection.
     pub is_replica: bool,
     /// Whether it is final if it refuses to write: it did so before, and this connection was opened to try again.
-    pub is_only: bool,
+    pub is_final: bool,
 }
 
 /// What a reply to a batch means besides the answers in it.
 #[derive(Debug, Default)]
-pub struct Replied {
+pub struct BatchOutcome {
     /// What must be sent again, with the text of the script.
-    pub again: Vec<Batch>,
+    pub resend: Vec<Batch>,
     /// The server does not let this user run scripts by their name.
-    pub in_full_only: bool,
+    pub needs_eval: bool,
     /// What was granted, and has to be proven before its callers may know.
-    pub unproven: Vec<(Pending, Value)>,
+    pub unacknowledged: Vec<(Pending, Value)>,
     /// The connection is of no more use: the server is a replica, so the next step should look for
     /// the primary again, or it has a new password.
-    pub is_over: bool,
+    pub is_rejected: bool,
 }
 
 impl Batch {
     /// Splits `steps` into as many batches as it takes.
-    pub fn of(mut steps: Vec<Pending>) -> Vec<Self> {
-        let route = |pending: &Pending| pending.step.route;
+    pub fn split(mut steps: Vec<Pending>) -> Vec<Self> {
+        let route = |pending: &Pending| pending.operation.route;
         let is_in_cluster = steps.first().is_some_and(|first| route(first).is_some());
         if is_in_cluster {
             // The sort is stable, so steps of the same key stay in order.
@@ -72,7 +72,7 @@ impl Batch {
         for pending in steps {
             match batches.last_mut() {
                 Some(last) if last.takes(&pending) => {
-                    last.bytes += pending.step.size();
+                    last.bytes += pending.operation.size();
                     last.steps.push(pending);
                 }
                 _ => batches.push(Batch::from(vec![pending])),
@@ -82,7 +82,7 @@ impl Batch {
     }
 
     fn from(steps: Vec<Pending>) -> Self {
-        let bytes = steps.iter().map(|pending| pending.step.size()).sum();
+        let bytes = steps.iter().map(|pending| pending.operation.size()).sum();
         Batch { steps, is_plain: false, bytes }
     }
 
@@ -90,16 +90,16 @@ impl Batch {
     fn takes(&self, pending: &Pending) -> bool {
         // Checking the first is enough: a step that goes by itself is alone in its batch.
         let goes_by_itself =
-            pending.goes_by_itself() || self.steps.first().is_some_and(Pending::goes_by_itself);
+            pending.is_unbatched() || self.steps.first().is_some_and(Pending::is_unbatched);
         self.steps.len() < MOST_IN_A_SCRIPT
-            && self.bytes + pending.step.size() <= MAX_BATCH_BYTES
+            && self.bytes + pending.operation.size() <= MAX_BATCH_BYTES
             && !goes_by_itself
-            && self.route() == pending.step.route
+            && self.route() == pending.operation.route
     }
 
     /// How it gets to its keys in a Cluster.
     pub fn route(&self) -> Option<Route> {
-        self.steps.first().and_then(|pending| pending.step.route)
+        self.steps.first().and_then(|pending| pending.operation.route)
     }
 
     /// Whether the command must follow an `ASKING`.
@@ -108,19 +108,21 @@ impl Batch {
     }
 
     /// The command that carries out the batch, in this `dialect`.
-    pub fn command(&mut self, dialect: Dialect<'_>) -> Cmd {
+    pub fn command(&mut self, dialect: ScriptOptions<'_>) -> Cmd {
         self.is_plain = true;
         match &*self.steps {
-            [Pending { step: Step { action: Action::Command(command), .. }, .. }] => {
+            [Pending { operation: Operation { action: Action::Command(command), .. }, .. }] => {
                 command.clone()
             }
             // This takes no more rights than version 2 needed to ask who holds a lock.
-            [Pending { step: Step { key, action: Action::Read, .. }, .. }] if !dialect.queue => {
-                script::look(key)
+            [Pending { operation: Operation { key, action: Action::Read, .. }, .. }]
+                if !dialect.has_full_script =>
+            {
+                script::read_holder(key)
             }
             steps => {
                 self.is_plain = false;
-                script::command(steps.iter().map(|one| &one.step), dialect)
+                script::command(steps.iter().map(|one| &one.operation), dialect)
             }
         }
     }
@@ -128,21 +130,21 @@ impl Batch {
     /// Hands out the answers in `reply`, the reply to the command that went `in_full` or not.
     /// `needs_proof`: whether what is granted does not count yet.
     /// `resent`: the locks that earlier steps may free only after these, because they had to be sent again.
-    pub fn replied(
+    pub fn complete(
         self,
         reply: Value,
         in_full: bool,
         sender: Sender,
         needs_proof: bool,
-        resent: &[Text],
-    ) -> Replied {
-        let mut replied = Replied::default();
+        resent: &[SharedStr],
+    ) -> BatchOutcome {
+        let mut replied = BatchOutcome::default();
         if self.is_plain {
             let answer = reply::or_unknown(reply).map_err(unsupported);
             self.hand_out(vec![answer], sender, needs_proof, &mut replied);
             return replied;
         }
-        match reply::answers(reply, self.steps.len()) {
+        match reply::batch_results(reply, self.steps.len()) {
             Ok(mut answers) => {
                 self.void_refusals(&mut answers, resent);
                 self.hand_out(answers, sender, needs_proof, &mut replied);
@@ -154,55 +156,60 @@ impl Batch {
             }
             // After this, the server knows the script.
             Err(Error::Redis { code, .. }) if code == "NOSCRIPT" && !in_full => {
-                replied.again.push(self);
+                replied.resend.push(self);
             }
             // A user with only the rights that version 2 needed may have to send scripts in full.
             Err(Error::Redis { code, message }) if !in_full && refuses_evalsha(&code, &message) => {
-                replied.in_full_only = true;
-                replied.again.push(self);
+                replied.needs_eval = true;
+                replied.resend.push(self);
             }
-            Err(error) if error.is_of_whole_slot() || is_not_ready(&error) => self.fail(&error),
+            Err(error) if error.affects_whole_slot() || is_not_ready(&error) => self.fail(&error),
             // One key that the user must not touch, or that is missing while its slot is being
             // moved, is no reason to refuse the other steps.
-            Err(Error::Redis { message, .. }) if self.steps.len() > 1 && !is_unknown(&message) => {
+            Err(Error::Redis { message, .. })
+                if self.steps.len() > 1 && !is_unknown_command(&message) =>
+            {
                 let one_by_one = self.steps.into_iter().map(|one| Batch::from(vec![one]));
-                replied.again.extend(one_by_one);
+                replied.resend.extend(one_by_one);
             }
             Err(error) => self.fail(&unsupported(error)),
         }
         // A caller that gave up meanwhile has undone its step already: it must not be carried out
         // now.
-        for batch in &mut replied.again {
-            batch.steps.retain(|pending| !pending.answer.is_closed());
+        for batch in &mut replied.resend {
+            batch.steps.retain(|pending| !pending.reply.is_closed());
         }
-        replied.again.retain(|batch| !batch.steps.is_empty());
+        replied.resend.retain(|batch| !batch.steps.is_empty());
         replied
     }
 
     /// Refuses all steps as a replica does; see [`Sender::is_only`].
-    pub fn refuse(self, is_only: bool) {
+    pub fn reject_as_replica(self, is_only: bool) {
         let answers = vec![Err(read_only()); self.steps.len()];
         self.hand_out(
             answers,
-            Sender { is_replica: true, is_only },
+            Sender { is_replica: true, is_final: is_only },
             false,
-            &mut Replied::default(),
+            &mut BatchOutcome::default(),
         );
     }
 
     /// Whether a step may change something.
     pub fn writes(&self) -> bool {
-        self.steps.iter().any(|pending| pending.step.writes())
+        self.steps.iter().any(|pending| pending.operation.writes())
     }
 
     /// The locks that these steps may free.
-    pub fn frees(&self) -> impl Iterator<Item = Text> + '_ {
-        self.steps.iter().filter(|one| one.step.frees()).map(|one| one.step.key.clone())
+    pub fn released_keys(&self) -> impl Iterator<Item = SharedStr> + '_ {
+        self.steps
+            .iter()
+            .filter(|one| one.operation.may_release())
+            .map(|one| one.operation.key.clone())
     }
 
     /// Makes callers ask again that were told that a lock is taken though its release is under way.
-    fn void_refusals(&self, answers: &mut [Result<Value>], resent: &[Text]) {
-        for (Pending { step, .. }, answer) in self.steps.iter().zip(answers) {
+    fn void_refusals(&self, answers: &mut [Result<Value>], resent: &[SharedStr]) {
+        for (Pending { operation: step, .. }, answer) in self.steps.iter().zip(answers) {
             let is_meant = || step.acquires() && step.keys().any(|key| resent.contains(key));
             if matches!(answer, Ok(Value::Int(..=0))) && is_meant() {
                 *answer = Err(Error::Unreachable(Cause::new("an earlier step was sent again")));
@@ -217,7 +224,7 @@ impl Batch {
 
     /// Whether a step may let its caller believe in a lock.
     pub fn grants(&self) -> bool {
-        self.steps.iter().any(|pending| pending.step.grants())
+        self.steps.iter().any(|pending| pending.operation.grants())
     }
 
     fn hand_out(
@@ -225,7 +232,7 @@ impl Batch {
         answers: Vec<Result<Value>>,
         sender: Sender,
         needs_proof: bool,
-        replied: &mut Replied,
+        replied: &mut BatchOutcome,
     ) {
         let mut deferred = Vec::new();
         for (pending, mut answer) in self.steps.into_iter().zip(answers) {
@@ -234,8 +241,8 @@ impl Batch {
                     deferred.push(pending);
                     continue;
                 }
-                Ok(value) if needs_proof && pending.step.has_granted(&value) => {
-                    replied.unproven.push((pending, value));
+                Ok(value) if needs_proof && pending.operation.has_granted(&value) => {
+                    replied.unacknowledged.push((pending, value));
                     continue;
                 }
                 _ => {}
@@ -247,16 +254,16 @@ impl Batch {
             if let Err(error) = &mut answer
                 && ends_connection(error)
             {
-                replied.is_over = true;
-                if !sender.is_only || error.redis_code() == Some("NOAUTH") {
+                replied.is_rejected = true;
+                if !sender.is_final || error.redis_code() == Some("NOAUTH") {
                     // Nothing was done, and the next try may go to another server, or logs in.
                     *error = Error::Unreachable(Cause::new(error.to_string()));
                 }
             }
             // A caller that is gone needs no answer.
-            let _ = pending.answer.send(answer);
+            let _ = pending.reply.send(answer);
         }
-        replied.again.extend(Batch::of(deferred));
+        replied.resend.extend(Batch::split(deferred));
     }
 }
 
@@ -264,7 +271,7 @@ impl Batch {
 /// it to this user.
 fn unsupported(error: Error) -> Error {
     match error {
-        Error::Redis { message, .. } if is_unknown(&message) => {
+        Error::Redis { message, .. } if is_unknown_command(&message) => {
             Error::Unsupported(Cause::new(reply::without_script(&message)))
         }
         error => error,
@@ -275,7 +282,7 @@ fn unsupported(error: Error) -> Error {
 fn refuses_evalsha(code: &str, message: &str) -> bool {
     let said = format!("{code} {message}").to_ascii_lowercase();
     let is_refusal = ["noperm", "allowed", "supported"].iter().any(|word| said.contains(word));
-    is_unknown(message) || is_refusal && said.contains("evalsha")
+    is_unknown_command(message) || is_refusal && said.contains("evalsha")
 }
 
 /// How a replica refuses a step.
@@ -298,7 +305,7 @@ mod tests {
     fn a_batch_is_bounded_by_count_and_by_bytes() {
         let sizes = |count, key_length| {
             let operation = |_| Pending::new(release(&"k".repeat(key_length))).0;
-            let batches = Batch::of((0..count).map(operation).collect());
+            let batches = Batch::split((0..count).map(operation).collect());
             batches.iter().map(|batch| batch.steps.len()).collect::<Vec<_>>()
         };
 
@@ -310,7 +317,7 @@ mod tests {
     #[test]
     fn what_a_server_refuses_to_everybody_is_not_sent_again_one_by_one() {
         let release = |id: &str| {
-            let step = Step::new("k".into(), Action::Release { id: id.into() });
+            let step = Operation::new("k".into(), Action::Release { id: id.into() });
             Pending::new(step)
         };
         for (refusal, again) in [
@@ -319,18 +326,18 @@ mod tests {
             ("NOPERM No permissions to access a key", 2),
         ] {
             let ((one, _answered), (other, _answered_too)) = (release("a"), release("b"));
-            let mut batches = Batch::of(vec![one, other]);
+            let mut batches = Batch::split(vec![one, other]);
             let reply = redis::parse_redis_value(format!("-{refusal}\r\n").as_bytes()).unwrap();
 
-            let replied = batches.remove(0).replied(
+            let replied = batches.remove(0).complete(
                 reply,
                 true,
-                Sender { is_replica: false, is_only: false },
+                Sender { is_replica: false, is_final: false },
                 false,
                 &[],
             );
 
-            assert_eq!(replied.again.len(), again, "{refusal}");
+            assert_eq!(replied.resend.len(), again, "{refusal}");
         }
     }
 }

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use redis::{Cmd, Value};
 
-use crate::backend::{Lasts, Sharing, Text, Ticket, Wait, Waiter};
+use crate::backend::{LockMode, SharedStr, Ticket, Ttl, Wait, Waiter};
 use crate::key;
 use crate::key::Slot;
 
 /// One atomic step, as [`crate::Backend`] describes it, on one key.
 #[derive(Debug, Clone)]
-pub struct Step {
+pub struct Operation {
     /// The lock's key.
-    pub key: Text,
+    pub key: SharedStr,
     /// What to do with it.
     pub action: Action,
     /// How it gets to its key in a Cluster.
@@ -28,7 +28,7 @@ pub struct Route {
     /// The node is still taking the slot over, and does this step only if it follows an `ASKING`.
     pub asking: bool,
     /// The slot is being moved, key by key: the step touches only the lock's own key.
-    pub alone: bool,
+    pub is_migrating: bool,
 }
 
 /// What a step does.
@@ -44,17 +44,17 @@ pub enum Action {
     /// Free the lock.
     Release {
         /// The lock's id.
-        id: Text,
+        id: SharedStr,
     },
     /// Change the remaining time of the lock.
     Extend {
         /// The lock's id.
-        id: Text,
+        id: SharedStr,
         /// The new time: Redis decides which numbers it takes.
-        lasts: Lasts,
+        lasts: Ttl,
     },
     /// Leave the queue.
-    Abandon {
+    Cancel {
         /// Who waited.
         waiter: Waiter,
     },
@@ -71,11 +71,11 @@ pub enum Action {
         waiter: Waiter,
     },
     /// Free the lock for the first waiter, whoever holds it.
-    Force,
+    ForceRelease,
     /// Take several locks or none; the step's own key is that of the first.
-    All {
+    AcquireAll {
         /// The locks, with one owner and ttl.
-        wanted: Arc<[(Text, Waiter)]>,
+        wanted: Arc<[(SharedStr, Waiter)]>,
     },
     /// Ask who holds the lock.
     Read,
@@ -95,15 +95,15 @@ impl Action {
     }
 }
 
-impl Step {
+impl Operation {
     /// A step on one server.
-    pub fn new(key: Text, action: Action) -> Self {
-        Step { key, action, route: None }
+    pub fn new(key: SharedStr, action: Action) -> Self {
+        Operation { key, action, route: None }
     }
 
     /// Whether it asks for locks. It is safe to ask twice.
     pub fn acquires(&self) -> bool {
-        matches!(self.action, Action::Acquire { .. } | Action::All { .. })
+        matches!(self.action, Action::Acquire { .. } | Action::AcquireAll { .. })
     }
 
     /// Whether it may change something in the store.
@@ -117,7 +117,7 @@ impl Step {
             self.action,
             Action::Acquire { .. }
                 | Action::Steal { .. }
-                | Action::All { .. }
+                | Action::AcquireAll { .. }
                 | Action::Extend { .. }
         )
     }
@@ -132,13 +132,13 @@ impl Step {
     }
 
     /// Whether it may join the queue.
-    pub fn joins(&self) -> bool {
-        matches!(self.action, Action::Acquire { wait: Wait::Queues, .. })
+    pub fn joins_queue(&self) -> bool {
+        matches!(self.action, Action::Acquire { wait: Wait::JoinQueue, .. })
     }
 
     /// Turns an acquire that would join the queue into a single attempt.
     pub fn stay_out_of_queue(&mut self) {
-        if let Action::Acquire { wait: wait @ Wait::Queues, .. } = &mut self.action {
+        if let Action::Acquire { wait: wait @ Wait::JoinQueue, .. } = &mut self.action {
             *wait = Wait::No;
         }
     }
@@ -148,7 +148,7 @@ impl Step {
         self.key.len()
             + match &self.action {
                 Action::Acquire { waiter, .. }
-                | Action::Abandon { waiter }
+                | Action::Cancel { waiter }
                 | Action::Steal { waiter }
                 | Action::Beat { first: waiter, .. } => waiter.id.len() + waiter.owner.len(),
                 Action::Release { id } | Action::Extend { id, .. } => id.len(),
@@ -157,17 +157,17 @@ impl Step {
     }
 
     /// Whether it may free the lock.
-    pub fn frees(&self) -> bool {
-        matches!(self.action, Action::Release { .. } | Action::Abandon { .. } | Action::Force)
+    pub fn may_release(&self) -> bool {
+        matches!(self.action, Action::Release { .. } | Action::Cancel { .. } | Action::ForceRelease)
     }
 
     /// How long a lock may live that this step grants or renews.
-    pub fn lasts(&self) -> Option<Duration> {
+    pub fn ttl(&self) -> Option<Duration> {
         match &self.action {
             Action::Acquire { waiter, .. }
             | Action::Steal { waiter }
             | Action::Beat { first: waiter, .. } => Some(waiter.ttl),
-            Action::All { wanted } => wanted.first().map(|(_, waiter)| waiter.ttl),
+            Action::AcquireAll { wanted } => wanted.first().map(|(_, waiter)| waiter.ttl),
             Action::Extend { lasts, .. } => lasts.duration(),
             _ => None,
         }
@@ -175,34 +175,34 @@ impl Step {
 
     /// Whether the step is safe to repeat. Only `Force` is not: without an id, it could free the next
     /// holder's lock.
-    pub fn can_be_repeated(&self) -> bool {
-        !matches!(self.action, Action::Force)
+    pub fn is_idempotent(&self) -> bool {
+        !matches!(self.action, Action::ForceRelease)
     }
 
     /// Whether its caller waits for the lock.
     pub fn waits(&self) -> bool {
-        self.joins() || matches!(self.action, Action::Beat { .. })
+        self.joins_queue() || matches!(self.action, Action::Beat { .. })
     }
 
     /// Whether the script can go through this step and `other` in one run, see
     /// [`Self::write_head_to`].
-    pub fn is_like(&self, other: &Step) -> bool {
+    pub fn shares_header_with(&self, other: &Operation) -> bool {
         match (&self.action, &other.action) {
             (
                 Action::Acquire { waiter, wait },
                 Action::Acquire { waiter: others, wait: other_waits },
             ) => {
-                (&waiter.owner, waiter.ttl, waiter.sharing, wait)
-                    == (&others.owner, others.ttl, others.sharing, other_waits)
+                (&waiter.owner, waiter.ttl, waiter.mode, wait)
+                    == (&others.owner, others.ttl, others.mode, other_waits)
             }
             _ => self.name() == other.name(),
         }
     }
 
     /// The keys of the locks it is about.
-    pub fn keys(&self) -> impl Iterator<Item = &Text> {
+    pub fn keys(&self) -> impl Iterator<Item = &SharedStr> {
         let (wanted, own) = match &self.action {
-            Action::All { wanted } => (&**wanted, None),
+            Action::AcquireAll { wanted } => (&**wanted, None),
             _ => (&[][..], Some(&self.key)),
         };
         wanted.iter().map(|(key, _)| key).chain(own)
@@ -216,12 +216,12 @@ impl Step {
     }
 
     /// Whether it leaves in a script of its own.
-    pub fn goes_by_itself(&self) -> bool {
-        matches!(self.action, Action::All { .. } | Action::Command(_))
+    pub fn is_unbatched(&self) -> bool {
+        matches!(self.action, Action::AcquireAll { .. } | Action::Command(_))
     }
 
     /// Appends what a run of `count` steps like this one has in common to the arguments of the script.
-    pub fn write_head_to(&self, count: usize, command: &mut Cmd) {
+    pub fn write_header_to(&self, count: usize, command: &mut Cmd) {
         if count > 1 {
             command.arg(count);
         }
@@ -229,12 +229,12 @@ impl Step {
         if let Action::Acquire { waiter, wait } = &self.action {
             write_terms(command.arg(&*waiter.owner), waiter).arg(match wait {
                 Wait::No => 0,
-                Wait::Leaves => -1,
-                Wait::Queues => 1,
-                Wait::Polls(delay) => milliseconds(*delay).max(2) as i64,
+                Wait::LeaveQueue => -1,
+                Wait::JoinQueue => 1,
+                Wait::Poll(delay) => milliseconds(*delay).max(2) as i64,
             });
         }
-        if let Action::All { wanted } = &self.action
+        if let Action::AcquireAll { wanted } = &self.action
             && let Some((_, waiter)) = wanted.first()
         {
             write_terms(command.arg(&*waiter.owner), waiter);
@@ -250,13 +250,13 @@ impl Step {
             Action::Extend { id, lasts } => {
                 command.arg(&**id).arg(lasts.milliseconds().to_string());
             }
-            Action::Abandon { waiter } | Action::Steal { waiter } => {
+            Action::Cancel { waiter } | Action::Steal { waiter } => {
                 write_waiter(command, waiter);
             }
-            Action::All { wanted } => wanted.iter().for_each(|(_, waiter)| {
+            Action::AcquireAll { wanted } => wanted.iter().for_each(|(_, waiter)| {
                 command.arg(&*waiter.id);
             }),
-            Action::Force => {
+            Action::ForceRelease => {
                 command.arg("").arg("").arg(0);
             }
             Action::Beat { first, delay } => {
@@ -272,17 +272,17 @@ impl Step {
     /// Appends the whole step, as the script for servers without a queue takes it.
     pub fn write_classic_to(&self, command: &mut Cmd) {
         match &self.action {
-            Action::Acquire { waiter, .. } if waiter.sharing == Sharing::Exclusive => {
+            Action::Acquire { waiter, .. } if waiter.mode == LockMode::Exclusive => {
                 write_waiter(command.arg("acquire"), waiter);
             }
             Action::Acquire { .. }
             | Action::Steal { .. }
-            | Action::All { .. }
-            | Action::Force
+            | Action::AcquireAll { .. }
+            | Action::ForceRelease
             | Action::List { .. } => {
                 command.arg("unsupported");
             }
-            Action::Release { id } | Action::Abandon { waiter: Waiter { id, .. } } => {
+            Action::Release { id } | Action::Cancel { waiter: Waiter { id, .. } } => {
                 command.arg("release").arg(&**id);
             }
             Action::Extend { .. } => self.write_to(command.arg(self.name())),
@@ -297,17 +297,17 @@ impl Step {
 
     fn name(&self) -> &'static str {
         match &self.action {
-            Action::Acquire { waiter, .. } => match waiter.sharing {
-                Sharing::Exclusive => "acquire",
-                Sharing::Shared | Sharing::Permits(_) => "share",
+            Action::Acquire { waiter, .. } => match waiter.mode {
+                LockMode::Exclusive => "acquire",
+                LockMode::Shared | LockMode::Permits(_) => "share",
             },
-            Action::Steal { .. } | Action::Force => "steal",
-            Action::All { .. } => "all",
+            Action::Steal { .. } | Action::ForceRelease => "steal",
+            Action::AcquireAll { .. } => "all",
             Action::List { .. } => "list",
             Action::Release { .. } => "release",
-            Action::Extend { lasts: Lasts::Exactly(_), .. } => "extend",
-            Action::Extend { lasts: Lasts::AtLeast(_), .. } => "renew",
-            Action::Abandon { .. } => "abandon",
+            Action::Extend { lasts: Ttl::Exactly(_), .. } => "extend",
+            Action::Extend { lasts: Ttl::AtLeast(_), .. } => "renew",
+            Action::Cancel { .. } => "abandon",
             Action::Beat { .. } => "beat",
             Action::Read | Action::Command(_) => "read",
         }
@@ -321,7 +321,7 @@ fn write_waiter<'c>(command: &'c mut Cmd, waiter: &Waiter) -> &'c mut Cmd {
 /// The ttl and, if the lock would be shared, a colon and how many may hold it at once.
 fn write_terms<'c>(command: &'c mut Cmd, waiter: &Waiter) -> &'c mut Cmd {
     let ttl = milliseconds(waiter.ttl);
-    match waiter.sharing.capacity() {
+    match waiter.mode.capacity() {
         None => command.arg(ttl),
         Some(capacity) => command.arg(format!("{ttl}:{capacity}")),
     }

@@ -7,41 +7,41 @@ use redis::Value;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::operation::{Route, Step};
+use super::operation::{Operation, Route};
 use crate::error::{Error, Result};
 
 /// A step whose caller waits for its answer.
 #[derive(Debug)]
 pub struct Pending {
     /// The step.
-    pub step: Step,
+    pub operation: Operation,
     /// Where its answer goes.
-    pub answer: oneshot::Sender<Result<Value>>,
+    pub reply: oneshot::Sender<Result<Value>>,
     /// When it was asked.
-    pub asked: Instant,
+    pub submitted_at: Instant,
 }
 
 impl Pending {
     /// A step that is asked now, and what brings its answer.
-    pub fn new(step: Step) -> (Self, oneshot::Receiver<Result<Value>>) {
+    pub fn new(step: Operation) -> (Self, oneshot::Receiver<Result<Value>>) {
         let (answer, answered) = oneshot::channel();
-        (Pending { step, answer, asked: Instant::now() }, answered)
+        (Pending { operation: step, reply: answer, submitted_at: Instant::now() }, answered)
     }
 
-    /// [`Step::goes_by_itself`].
-    pub fn goes_by_itself(&self) -> bool {
-        self.step.goes_by_itself()
+    /// [`Operation::goes_by_itself`].
+    pub fn is_unbatched(&self) -> bool {
+        self.operation.is_unbatched()
     }
 }
 
 /// Sends each step to the slot of its key, for a server that [is divided](super::server::Server). One
 /// that needs several slots is refused.
-pub fn by_slot(steps: &mut Vec<Pending>) {
+pub fn route_by_slot(steps: &mut Vec<Pending>) {
     let all = std::mem::take(steps);
     for mut pending in all {
-        match pending.step.slot() {
+        match pending.operation.slot() {
             Some(slot) => {
-                pending.step.route = Some(Route { slot, asking: false, alone: false });
+                pending.operation.route = Some(Route { slot, asking: false, is_migrating: false });
                 steps.push(pending);
             }
             None => fail([pending], &Error::CrossSlot),
@@ -53,7 +53,7 @@ pub fn by_slot(steps: &mut Vec<Pending>) {
 /// they must not pass the next try.
 pub fn older_than(age: Duration, steps: &mut Vec<Pending>) -> Vec<Pending> {
     let mut keys = HashSet::new();
-    let is_meant = |Pending { step, asked, .. }: &mut Pending| {
+    let is_meant = |Pending { operation: step, submitted_at: asked, .. }: &mut Pending| {
         let is_behind = || step.acquires() && step.keys().any(|key| keys.contains(key));
         let is_meant = asked.elapsed() >= age || is_behind();
         if is_meant {
@@ -67,6 +67,6 @@ pub fn older_than(age: Duration, steps: &mut Vec<Pending>) -> Vec<Pending> {
 /// Tells the callers of `steps` the same error.
 pub fn fail(steps: impl IntoIterator<Item = Pending>, error: &Error) {
     for pending in steps {
-        let _ = pending.answer.send(Err(error.clone()));
+        let _ = pending.reply.send(Err(error.clone()));
     }
 }

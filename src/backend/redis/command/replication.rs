@@ -25,7 +25,7 @@ impl Replication {
 
     /// Understands the reply to [`wait`](Self::wait); an error says how many have it.
     pub fn check(&self, reply: Value) -> Result<()> {
-        let (got, cause) = match reply::reply(reply) {
+        let (got, cause) = match reply::into_result(reply) {
             Ok(Value::Int(got)) => {
                 let got = u32::try_from(got).unwrap_or(0);
                 if got >= self.replicas {

@@ -6,13 +6,13 @@ use redis::{ServerError, Value};
 
 use super::proxy;
 use crate::backend::{
-    Acquired, AcquiredAll, Beat, Handed, Held, Holder, Listing, Message, Queued, Released, Sharing,
-    Text, Ticket, Token, View,
+    Acquired, AcquiredAll, Handoff, Heartbeat, Held, Holder, Listing, LockMode, Message, Queued,
+    Released, SharedStr, Ticket, Token, View,
 };
 use crate::error::{Error, Result};
 
 /// A reply, or the error the server sent in its place.
-pub fn reply(value: Value) -> Result<Value> {
+pub fn into_result(value: Value) -> Result<Value> {
     match value {
         Value::ServerError(error) => Err(refusal(&error)),
         value => Ok(value),
@@ -21,7 +21,7 @@ pub fn reply(value: Value) -> Result<Value> {
 
 /// The same where a gateway may have passed the command on, and got no reply.
 pub fn or_unknown(value: Value) -> Result<Value> {
-    proxy::failure(&value).map_or_else(|| reply(value), |cause| Err(Error::Unknown(cause)))
+    proxy::failure(&value).map_or_else(|| into_result(value), |cause| Err(Error::Unknown(cause)))
 }
 
 /// How a server refuses what the user may not do in a script, without a code of its own: 7.0 and older, then newer
@@ -33,7 +33,7 @@ fn refusal(error: &ServerError) -> Error {
     let message = error.details().unwrap_or_default();
     let (code, message) = raised(message).unwrap_or((error.code(), message));
     match code {
-        "PERMITS" => Error::Permits(Sharing::of(message.parse().unwrap_or_default())),
+        "PERMITS" => Error::Permits(LockMode::from_capacity(message.parse().unwrap_or_default())),
         "ERR" if FORBIDDEN.iter().any(|refusal| message.contains(refusal)) => {
             Error::Redis { code: "NOPERM".into(), message: message.to_owned() }
         }
@@ -78,7 +78,7 @@ pub fn is_not_ready(error: &Error) -> bool {
 }
 
 /// Whether this message says that the server does not know a command.
-pub fn is_unknown(message: &str) -> bool {
+pub fn is_unknown_command(message: &str) -> bool {
     message.to_ascii_lowercase().starts_with("unknown command")
 }
 
@@ -91,13 +91,13 @@ pub fn info(reply: Value) -> Option<String> {
 }
 
 /// Whether this refuses a question about the Cluster because the server is in none.
-pub fn is_of_no_cluster(error: &Error) -> bool {
+pub fn is_cluster_disabled(error: &Error) -> bool {
     matches!(error, Error::Redis { message, .. } if message.contains("cluster support disabled"))
 }
 
 /// Whether this refuses a script because its keys lie in different slots. Not every gateway says so as
 /// Redis does.
-pub fn wants_one_slot(reply: &Value) -> bool {
+pub fn is_cross_slot(reply: &Value) -> bool {
     match reply {
         Value::ServerError(error) => {
             let details = error.details().unwrap_or_default();
@@ -113,11 +113,11 @@ pub fn without_script(message: &str) -> &str {
 }
 
 /// The answers to a batch of `count` steps. The answer to a single one may come without a list.
-pub fn answers(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
+pub fn batch_results(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
     match or_unknown(value)? {
         answer @ (Value::Int(_) | Value::BulkString(_)) if count == 1 => Ok(vec![Ok(answer)]),
         Value::Array(answers) if answers.len() == count => {
-            Ok(answers.into_iter().map(reply).collect())
+            Ok(answers.into_iter().map(into_result).collect())
         }
         other => Err(unexpected(&other)),
     }
@@ -126,7 +126,7 @@ pub fn answers(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
 /// The answer to [`super::step::Action::Acquire`].
 pub fn acquired(value: Value) -> Result<Acquired> {
     match value {
-        Value::Int(0) => Ok(Acquired::Taken),
+        Value::Int(0) => Ok(Acquired::Busy),
         Value::Int(-1) => Ok(Acquired::NoQueue),
         Value::Int(1) => Ok(Acquired::Held(None)),
         Value::BulkString(words) if words.contains(&b' ') => joined(&words),
@@ -137,7 +137,7 @@ pub fn acquired(value: Value) -> Result<Acquired> {
                 Some(other) => return Err(unexpected(&other)),
                 None => None,
             };
-            Ok(Acquired::Waits(view(fields)?, ticket))
+            Ok(Acquired::Waiting(view(fields)?, ticket))
         }
         other => Err(unexpected(&other)),
     }
@@ -155,8 +155,8 @@ fn joined(words: &[u8]) -> Result<Acquired> {
     // Lua writes numbers beyond 10^14 with an exponent.
     let left = std::str::from_utf8(left).ok().and_then(|left| left.parse::<f64>().ok());
     let left = left.filter(|left| *left >= 0.0).map(|left| Duration::from_millis(left as u64));
-    let view = View { held: Held::Ours(handed(id, token)?), left };
-    Ok(Acquired::Waits(view, Some(number(ticket)?)))
+    let view = View { held: Held::Ours(handed(id, token)?), ttl_left: left };
+    Ok(Acquired::Waiting(view, Some(number(ticket)?)))
 }
 
 /// The answer to [`super::step::Action::All`] for `count` locks.
@@ -164,7 +164,7 @@ pub fn acquired_all(value: Value, count: usize) -> Result<AcquiredAll> {
     match value {
         Value::BulkString(token) => Ok(AcquiredAll::Held(number(&token)?)),
         Value::Int(taken) => match usize::try_from(-1 - taken) {
-            Ok(number) if number < count => Ok(AcquiredAll::Taken(number)),
+            Ok(number) if number < count => Ok(AcquiredAll::Busy(number)),
             _ => Err(unexpected(&Value::Int(taken))),
         },
         other => Err(unexpected(&other)),
@@ -180,7 +180,7 @@ pub fn released(value: Value) -> Result<Released> {
         Value::BulkString(words) => {
             let mut fields = words.split(|byte| *byte == b' ');
             match (fields.next(), fields.next()) {
-                (Some(id), Some(token)) => Ok(Released::HandedOn(vec![handed(id, token)?])),
+                (Some(id), Some(token)) => Ok(Released::HandedOff(vec![handed(id, token)?])),
                 _ => Err(unexpected(&Value::BulkString(words))),
             }
         }
@@ -189,20 +189,20 @@ pub fn released(value: Value) -> Result<Released> {
                 [Value::BulkString(id), Value::BulkString(token)] => handed(id, token),
                 _ => Err(unexpected(&Value::Array(pair.to_vec()))),
             });
-            Ok(Released::HandedOn(pairs.collect::<Result<_>>()?))
+            Ok(Released::HandedOff(pairs.collect::<Result<_>>()?))
         }
         other => Err(unexpected(&other)),
     }
 }
 
 /// The answer to [`super::step::Action::Beat`].
-pub fn beaten(value: Value) -> Result<Beat> {
+pub fn heartbeat(value: Value) -> Result<Heartbeat> {
     match value {
-        Value::Int(-1) => Ok(Beat::NoQueue),
+        Value::Int(-1) => Ok(Heartbeat::NoQueue),
         Value::Array(mut fields) if fields.len() == 6 => {
             let known = fields.pop() == Some(Value::Int(1));
             let view = view(fields)?;
-            Ok(if known { Beat::Known(view) } else { Beat::Lost(view) })
+            Ok(if known { Heartbeat::Known(view) } else { Heartbeat::Lost(view) })
         }
         other => Err(unexpected(&other)),
     }
@@ -223,11 +223,11 @@ fn view(fields: Vec<Value>) -> Result<View> {
         _ => Held::Window,
     };
     let left = u64::try_from(*left).ok().map(Duration::from_millis);
-    Ok(View { held, left })
+    Ok(View { held, ttl_left: left })
 }
 
-fn handed(id: &[u8], token: &[u8]) -> Result<Handed> {
-    Ok(Handed { id: String::from_utf8_lossy(id).into(), token: number(token)? })
+fn handed(id: &[u8], token: &[u8]) -> Result<Handoff> {
+    Ok(Handoff { id: String::from_utf8_lossy(id).into(), token: number(token)? })
 }
 
 fn number(digits: &[u8]) -> Result<Token> {
@@ -244,18 +244,18 @@ pub fn message(payload: &[u8]) -> Option<Message> {
             let mut words = rest.splitn(4, ' ');
             let (id, token) = (words.next()?.into(), words.next()?.parse().ok()?);
             // Released versions date the grant by the server's time, which comes next.
-            Some(Message::Granted(words.nth(1)?.into(), Handed { id, token }))
+            Some(Message::Granted(words.nth(1)?.into(), Handoff { id, token }))
         }
-        "look" => Some(Message::Look(rest.into())),
-        "lost" => lost(rest).map(Message::Lost),
+        "look" => Some(Message::Check(rest.into())),
+        "lost" => lost(rest).map(Message::Revoked),
         _ => None,
     }
 }
 
 /// An id and a token.
-fn lost(lock: &str) -> Option<Handed> {
+fn lost(lock: &str) -> Option<Handoff> {
     let (id, token) = lock.split_once(' ')?;
-    Some(Handed { id: id.into(), token: token.parse().ok()? })
+    Some(Handoff { id: id.into(), token: token.parse().ok()? })
 }
 
 /// The answer to [`super::step::Action::Read`].
@@ -276,17 +276,17 @@ fn holder_of(fields: Vec<Value>) -> Option<Holder> {
         Some(Value::Int(left)) => u64::try_from(left).ok().map(Duration::from_millis),
         _ => None,
     };
-    Some(Holder { id, owner, token, left, sharing: sharing(fields.next()) })
+    Some(Holder { id, owner, token, ttl_left: left, mode: sharing(fields.next()) })
 }
 
-fn sharing(capacity: Option<Value>) -> Sharing {
+fn sharing(capacity: Option<Value>) -> LockMode {
     let capacity = capacity.and_then(text).and_then(|capacity| capacity.parse().ok());
-    capacity.map_or(Sharing::Exclusive, Sharing::of)
+    capacity.map_or(LockMode::Exclusive, LockMode::from_capacity)
 }
 
 /// The answer to [`super::step::Action::List`] about `key`, and the ticket to go on from if there
 /// are more waiters. That is 0 if the script had no room for them, and has not read the holders either.
-pub fn listing(key: Text, value: Value) -> Result<(Listing, Option<Ticket>)> {
+pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)> {
     let Value::Array(parts) = value else { return Err(unexpected(&value)) };
     let Ok([Value::Array(holders), Value::Array(waiters), last]) = <[Value; 3]>::try_from(parts)
     else {
@@ -314,18 +314,18 @@ fn queued(fields: Vec<Value>) -> Option<Queued> {
     let sharing = sharing(fields.next());
     let Some(Value::Int(waited)) = fields.next() else { return None };
     let waited = Duration::from_millis(u64::try_from(waited).unwrap_or_default());
-    Some(Queued { id, owner, sharing, waited })
+    Some(Queued { id, owner, mode: sharing, waited })
 }
 
 /// The next cursor and the keys in a reply to `SCAN`.
-pub fn scanned(value: Value) -> Result<(Vec<u8>, Vec<Text>)> {
+pub fn scanned(value: Value) -> Result<(Vec<u8>, Vec<SharedStr>)> {
     let Value::Array(parts) = value else { return Err(unexpected(&value)) };
     let Ok([Value::BulkString(cursor), Value::Array(keys)]) = <[Value; 2]>::try_from(parts) else {
         return Err(unexpected(&Value::Nil));
     };
     let keys = keys.into_iter().filter_map(|key| match key {
         // A key that is not UTF-8 is none of ours.
-        Value::BulkString(bytes) => std::str::from_utf8(&bytes).ok().map(Text::from),
+        Value::BulkString(bytes) => std::str::from_utf8(&bytes).ok().map(SharedStr::from),
         _ => None,
     });
     Ok((cursor, keys.collect()))
@@ -361,7 +361,7 @@ mod tests {
         for place in places {
             let line = format!("-{place}READONLY {text}\r\n");
             let value = redis::parse_redis_value(line.as_bytes()).unwrap();
-            assert_eq!(reply(value), Err(expected.clone()), "{place}");
+            assert_eq!(into_result(value), Err(expected.clone()), "{place}");
         }
     }
 
@@ -374,19 +374,19 @@ mod tests {
             "ERR ACL failure in script: User ada has no permissions to run the 'pexpire' command",
         ] {
             let value = redis::parse_redis_value(format!("-{refusal}\r\n").as_bytes()).unwrap();
-            assert_eq!(reply(value).unwrap_err().redis_code(), Some("NOPERM"), "{refusal}");
+            assert_eq!(into_result(value).unwrap_err().redis_code(), Some("NOPERM"), "{refusal}");
         }
     }
 
     #[test]
     fn a_payload_is_understood_or_ignored() {
-        let handed = Handed { id: "c1".into(), token: 1_795_445_887_480_303 };
+        let handed = Handoff { id: "c1".into(), token: 1_795_445_887_480_303 };
         let granted = Message::Granted("lock:a b".into(), handed.clone());
 
         let payload = b"granted c1 1795445887480303 1795445887480 lock:a b";
         assert_eq!(message(payload), Some(granted));
-        assert_eq!(message(b"lost c1 1795445887480303"), Some(Message::Lost(handed)));
-        assert_eq!(message(b"look lock:a b"), Some(Message::Look("lock:a b".into())));
+        assert_eq!(message(b"lost c1 1795445887480303"), Some(Message::Revoked(handed)));
+        assert_eq!(message(b"look lock:a b"), Some(Message::Check("lock:a b".into())));
         for nonsense in
             [&b""[..], b"granted", b"granted c1", b"granted c1 1 1", b"lost c1", b"other c1 1"]
         {

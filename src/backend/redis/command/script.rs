@@ -33,7 +33,7 @@ use std::sync::LazyLock;
 
 use redis::Cmd;
 
-use super::operation::Step;
+use super::operation::Operation;
 use crate::key;
 use crate::key::Slot;
 
@@ -101,13 +101,13 @@ const RUN: &str = include_str!("../lua/server_id.lua");
 
 /// How scripts are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dialect<'p> {
+pub struct ScriptOptions<'p> {
     /// Whether the server can keep queues for us.
-    pub queue: bool,
+    pub has_full_script: bool,
     /// Whether it has met version 2.
-    pub met_version_2: bool,
+    pub has_version_2: bool,
     /// Whether scripts go with their text, instead of by the name the server cached them under.
-    pub in_full: bool,
+    pub uses_eval: bool,
     /// The name under which our waiters queue.
     pub process: &'p str,
 }
@@ -132,20 +132,20 @@ pub fn load() -> [Cmd; 2] {
 /// Cluster, its key is in `slot`, which must be one of the server's.
 pub fn probe(process: &str, slot: Option<Slot>) -> Cmd {
     let mut command = redis::cmd("EVAL");
-    command.arg(PROBE).arg(2).arg(&*fence(slot)).arg(key::trial(slot, process)).arg(process);
+    command.arg(PROBE).arg(2).arg(&*fence(slot)).arg(key::probe_key(slot, process)).arg(process);
     command
 }
 
 /// The command that asks which run of a server has the key that [`probe`] tries out; a replica refuses it. A script
 /// hears that from the server itself, whatever stands in front of it and answers `INFO`, or hangs up on it.
-pub fn find_run(process: &str, slot: Option<Slot>) -> Cmd {
+pub fn server_id(process: &str, slot: Option<Slot>) -> Cmd {
     let mut command = redis::cmd("EVAL");
-    command.arg(RUN).arg(1).arg(key::trial(slot, process));
+    command.arg(RUN).arg(1).arg(key::probe_key(slot, process));
     command
 }
 
 /// A command that does nothing and is refused: it asks for a script that there is not.
-pub fn nothing() -> Cmd {
+pub fn no_op() -> Cmd {
     let mut command = redis::cmd("EVALSHA");
     command.arg("0".repeat(40)).arg(0);
     command
@@ -160,7 +160,7 @@ fn fence(slot: Option<Slot>) -> Cow<'static, str> {
 const VERSION_2: &str = "68c369c9caadc07bd3c92dfbf3f41b7c6d2b035d";
 
 /// The command that tells whether the server has met version 2.
-pub fn find_version_2() -> Cmd {
+pub fn detect_version_2() -> Cmd {
     let mut command = redis::cmd("SCRIPT");
     command.arg("EXISTS").arg(VERSION_2);
     command
@@ -174,7 +174,7 @@ pub fn channel(process: &str) -> String {
 /// The command that counts who hears the messages for this process. If nobody does though it is
 /// subscribed, that is at another server: a former primary keeps the connections that it had, but
 /// publishes nothing on them that we have to know. In a Cluster, the node that has `slot` counts.
-pub fn count_listeners(process: &str, slot: Option<Slot>) -> Cmd {
+pub fn count_subscribers(process: &str, slot: Option<Slot>) -> Cmd {
     match slot {
         None => {
             let mut publish = redis::cmd("PUBLISH");
@@ -184,14 +184,14 @@ pub fn count_listeners(process: &str, slot: Option<Slot>) -> Cmd {
         Some(slot) => {
             let mut publish = redis::cmd("EVAL");
             publish.arg("return redis.call('PUBLISH', ARGV[1], '')");
-            publish.arg(1).arg(key::trial(Some(slot), process)).arg(channel(process));
+            publish.arg(1).arg(key::probe_key(Some(slot), process)).arg(channel(process));
             publish
         }
     }
 }
 
 /// The command that asks who holds a key, which takes no more rights than version 2 needed.
-pub fn look(key: &str) -> Cmd {
+pub fn read_holder(key: &str) -> Cmd {
     let mut command = redis::cmd("HMGET");
     command.arg(key).arg("id").arg("owner");
     command
@@ -225,12 +225,17 @@ fn escape(text: &str) -> String {
 
 /// The command that carries out `steps`, which in a Cluster all have the same route.
 pub fn command<'s>(
-    steps: impl Iterator<Item = &'s Step>,
-    Dialect { queue, met_version_2, in_full, process }: Dialect<'_>,
+    steps: impl Iterator<Item = &'s Operation>,
+    ScriptOptions {
+        has_full_script: queue,
+        has_version_2: met_version_2,
+        uses_eval: in_full,
+        process,
+    }: ScriptOptions<'_>,
 ) -> Cmd {
     let steps: Vec<_> = steps.collect();
     let route = steps.first().and_then(|step| step.route);
-    let is_alone = queue && route.is_some_and(|route| route.alone);
+    let is_alone = queue && route.is_some_and(|route| route.is_migrating);
     let script = match queue {
         true if is_alone => &ALONE,
         true => &QUEUE,
@@ -245,7 +250,7 @@ pub fn command<'s>(
         let slot = route.map(|route| route.slot);
         // A node that moves the slot would fail the script halfway, at the first command for a key that it has deleted.
         // With a key that never exists, it refuses all of it (`cluster/alone.rs`).
-        let missing = slot.map(|slot| key::trial(Some(slot), ""));
+        let missing = slot.map(|slot| key::probe_key(Some(slot), ""));
         command.arg(1 + 2 * keys().count() + missing.iter().count()).arg(&*fence(slot));
         for key in keys() {
             command.arg(&**key).arg(key::queue(key));
@@ -254,9 +259,9 @@ pub fn command<'s>(
         if met_version_2 {
             command.arg("version-2");
         }
-        for run in steps.chunk_by(|one, next| one.is_like(next)) {
+        for run in steps.chunk_by(|one, next| one.shares_header_with(next)) {
             if let Some(first) = run.first() {
-                first.write_head_to(run.len(), &mut command);
+                first.write_header_to(run.len(), &mut command);
             }
             run.iter().for_each(|step| step.write_to(&mut command));
         }

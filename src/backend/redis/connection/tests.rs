@@ -25,11 +25,11 @@ use crate::backend::{Messages, Waiter};
 const HANDSHAKE: usize = 6;
 
 /// A listener, and an opener for connections to it.
-async fn listen() -> (TcpListener, Arc<Opener>) {
+async fn listen() -> (TcpListener, Arc<Connector>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let endpoint = Endpoint::Tcp { host: "127.0.0.1".into(), port, family: None };
-    (listener, Arc::new(Opener::new(settings(endpoint)).unwrap()))
+    (listener, Arc::new(Connector::new(settings(endpoint)).unwrap()))
 }
 
 /// Accepts a connection and replies to `count` commands.
@@ -71,7 +71,7 @@ async fn serve_as(run_id: u16, error: Option<&str>, stream: &mut TcpStream, coun
 }
 
 /// A subscription, and the server's end of its connection.
-async fn subscribe(opener: &Arc<Opener>, listener: &TcpListener) -> (Messages, TcpStream) {
+async fn subscribe(opener: &Arc<Connector>, listener: &TcpListener) -> (Messages, TcpStream) {
     // `CLIENT SETNAME` and `SUBSCRIBE`.
     let (messages, server) = tokio::join!(pubsub::subscribe(opener.clone()), accept(listener, 2));
     (messages.unwrap(), server)
@@ -83,7 +83,7 @@ async fn unsent_commands_are_discarded_when_a_connection_fails() {
     let connection = Connection::new(opener);
 
     // More than the kernel buffers for a server that does not read.
-    let reply = connection.ask(release(&"k".repeat(32 << 20)));
+    let reply = connection.send(release(&"k".repeat(32 << 20)));
     let (reply, mut server) = tokio::join!(reply, accept(&listener, HANDSHAKE));
 
     assert!(matches!(reply, Err(Error::Unknown(_))), "{reply:?}");
@@ -95,7 +95,7 @@ async fn unsent_commands_are_discarded_when_a_connection_fails() {
 async fn a_dropped_connection_closes_after_the_last_reply() {
     let (listener, opener) = listen().await;
     let connection = Connection::new(opener);
-    let reply = connection.ask(release("k"));
+    let reply = connection.send(release("k"));
     let mut server = accept(&listener, HANDSHAKE).await;
 
     drop(connection);
@@ -112,9 +112,10 @@ async fn operations_reach_the_server_in_order_under_load() {
     let (listener, opener) = listen().await;
     let connection = Connection::new(opener);
     // Each of these is a command of its own.
-    let echo =
-        |number| Step::new("k".into(), Action::Command(redis::cmd("ECHO").arg(number).clone()));
-    let replies: Vec<_> = (0..COUNT).map(|number| connection.ask(echo(number))).collect();
+    let echo = |number| {
+        Operation::new("k".into(), Action::Command(redis::cmd("ECHO").arg(number).clone()))
+    };
+    let replies: Vec<_> = (0..COUNT).map(|number| connection.send(echo(number))).collect();
 
     let mut server = accept(&listener, HANDSHAKE).await;
     let (mut commands, mut received) = (Commands::default(), Vec::new());
@@ -139,11 +140,11 @@ async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
     let (listener, opener) = listen().await;
     let (mut messages, _server) = subscribe(&opener, &listener).await;
     // Another connection has found a Cluster behind the address.
-    opener.server().is_divided = true;
+    opener.server().is_sharded = true;
 
-    let heartbeat = Action::Beat { first: Waiter::only("a".into(), LIMIT), delay: LIMIT };
-    for (topic, _) in opener.questions(&[Pending::new(Step::new("k".into(), heartbeat)).0]) {
-        opener.learn(topic, Value::Int(0));
+    let heartbeat = Action::Beat { first: Waiter::with_id("a".into(), LIMIT), delay: LIMIT };
+    for (topic, _) in opener.due_checks(&[Pending::new(Operation::new("k".into(), heartbeat)).0]) {
+        opener.record_check(topic, Value::Int(0));
     }
 
     assert_eq!(timeout(LIMIT, messages.recv()).await, Ok(None));
@@ -156,9 +157,9 @@ async fn a_subscriber_count_for_an_earlier_subscription_ends_no_connection() {
     let _later = opener.server().subscribed().unwrap();
     let mut failover = opener.primary.find().await.unwrap().confirm();
 
-    opener.learn(Topic::Listeners(earlier), Value::Int(0));
+    opener.record_check(Topic::Subscribers(earlier), Value::Int(0));
 
-    assert!(timeout(Duration::ZERO, failover.until()).await.is_err());
+    assert!(timeout(Duration::ZERO, failover.wait()).await.is_err());
 }
 
 #[tokio::test]
@@ -199,8 +200,8 @@ async fn a_probe_that_started_for_an_earlier_command_does_not_fail_a_slow_connec
         }
     };
     let operations = async {
-        connection.ask(release("k")).await.unwrap();
-        connection.ask(release("k")).await
+        connection.send(release("k")).await.unwrap();
+        connection.send(release("k")).await
     };
 
     let (reply, ()) = tokio::join!(operations, slow_server);

@@ -39,7 +39,7 @@ type Latest = HashMap<Name, Found>;
 static LATEST: LazyLock<watch::Sender<Latest>> = LazyLock::new(watch::Sender::default);
 
 /// The addresses of `host`.
-pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     match host.parse::<IpAddr>() {
         Ok(address) => Ok(vec![SocketAddr::new(address, port)]),
         Err(_) => {

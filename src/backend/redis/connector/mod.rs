@@ -24,17 +24,17 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::client::Client;
 use super::command::pending::Pending;
-use super::command::script::Dialect;
+use super::command::script::ScriptOptions;
 use super::handshake::eviction;
 use super::handshake::server::{Server, Topic};
-use super::handshake::{Greeting, Met};
-use super::sentinel::primary::{Candidate, Left, Primary};
+use super::handshake::{Handshake, Met};
+use super::sentinel::primary::{Candidate, FailoverSignal, Primary};
 use super::settings::{Endpoint, Login, Settings, Target};
-use crate::backend::Text;
-use crate::clock::Moment;
+use crate::backend::SharedStr;
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::task::lock;
-use reachability::Reach;
+use reachability::Reachability;
 use socket::Plain;
 use transport::Transport;
 
@@ -64,18 +64,18 @@ const FORGOTTEN: Duration = Duration::from_secs(200);
 
 /// Makes connections with the same settings.
 #[derive(Debug)]
-pub struct Opener {
+pub struct Connector {
     /// How to connect.
     pub settings: Settings,
     /// Which server to use.
     pub primary: Primary,
     /// Notified when another server has taken over, which may not know all locks that are held; the same for all
     /// servers of a store.
-    pub moved: Arc<Notify>,
+    pub failed_over: Arc<Notify>,
     /// The name under which our waiters queue.
-    pub process: Text,
+    pub process: SharedStr,
     /// Tells listeners whether the server is reached.
-    pub reach: Reach,
+    pub reachability: Reachability,
     transport: Transport,
     server: Mutex<Server>,
     /// When the last connection failed, open or not, and why: a server that one cannot reach, others cannot reach
@@ -105,31 +105,31 @@ pub struct Opened {
     /// Whether the server was a replica at the greeting.
     pub is_replica: bool,
     /// Until when it is of use.
-    pub left: Left,
+    pub failover: FailoverSignal,
 }
 
-impl Opener {
+impl Connector {
     #[cfg(test)]
     pub fn new(settings: Settings) -> Result<Self> {
-        Opener::of(crate::id::process(), settings)
+        Connector::for_process(crate::id::process(), settings)
     }
 
     /// Makes connections with `settings` for the process with this name; an error names the setting that cannot be used.
-    pub fn of(process: Text, settings: Settings) -> Result<Self> {
+    pub fn for_process(process: SharedStr, settings: Settings) -> Result<Self> {
         let transport = Transport::new(settings.tls.as_ref(), "tls")?;
         let (answer, attempt) = (settings.command_timeout, settings.attempt_timeout());
         let moved = Arc::<Notify>::default();
         let primary = Primary::new(&settings.target, answer, attempt, moved.clone())?;
-        Ok(Opener::with(settings, transport, primary, moved, process))
+        Ok(Connector::with(settings, transport, primary, moved, process))
     }
 
     /// Makes connections to another server, for the same process and with otherwise equal settings.
-    pub fn elsewhere(&self, endpoint: Endpoint) -> Self {
+    pub fn for_endpoint(&self, endpoint: Endpoint) -> Self {
         let target = Target::Server(endpoint.clone());
         let settings = Settings { target, ..self.settings.clone() };
         let primary = Primary::fixed(endpoint);
-        let (transport, moved) = (self.transport.clone(), self.moved.clone());
-        Opener::with(settings, transport, primary, moved, self.process.clone())
+        let (transport, moved) = (self.transport.clone(), self.failed_over.clone());
+        Connector::with(settings, transport, primary, moved, self.process.clone())
     }
 
     fn with(
@@ -137,15 +137,15 @@ impl Opener {
         transport: Transport,
         primary: Primary,
         moved: Arc<Notify>,
-        process: Text,
+        process: SharedStr,
     ) -> Self {
-        Opener {
-            reach: Reach::new(settings.target.to_string()),
+        Connector {
+            reachability: Reachability::new(settings.target.to_string()),
             server: Mutex::new(Server::at(&settings)),
             settings,
             transport,
             primary,
-            moved,
+            failed_over: moved,
             process,
             failed: Mutex::default(),
             probing: tokio::sync::Mutex::default(),
@@ -159,37 +159,44 @@ impl Opener {
     }
 
     /// How scripts are sent.
-    pub fn dialect(&self) -> Dialect<'_> {
+    pub fn dialect(&self) -> ScriptOptions<'_> {
         let server = self.server();
-        let (queue, met_version_2) = (server.capabilities.has_full_script(), server.met_version_2);
-        Dialect { queue, met_version_2, in_full: false, process: &self.process }
+        let (queue, met_version_2) = (server.capabilities.has_full_script(), server.has_version_2);
+        ScriptOptions {
+            has_full_script: queue,
+            has_version_2: met_version_2,
+            uses_eval: false,
+            process: &self.process,
+        }
     }
 
     /// When the server last rejected a write, if that was recent and Sentinel cannot name another server.
-    pub fn rejected_at(&self) -> Option<Moment> {
-        self.server().refused.filter(|at| !self.primary.is_named() && Moment::now() - *at < LATELY)
+    pub fn rejected_at(&self) -> Option<BootInstant> {
+        self.server()
+            .rejected_at
+            .filter(|at| !self.primary.uses_sentinel() && BootInstant::now() - *at < LATELY)
     }
 
     /// Whether a connection that has been `idle` for so long is replaced. It is kept if reconnecting needs a
     /// JavaScript callback, because a renewal could not reconnect while the event loop is blocked.
     pub fn is_idle_too_long(&self, idle: Duration) -> bool {
-        idle >= FORGOTTEN && !self.settings.asks_program()
+        idle >= FORGOTTEN && !self.settings.calls_javascript()
     }
 
     /// What to ask the server together with `steps`.
-    pub fn questions(&self, steps: &[Pending]) -> Vec<(Topic, Cmd)> {
-        self.server().questions(&self.process, steps)
+    pub fn due_checks(&self, steps: &[Pending]) -> Vec<(Topic, Cmd)> {
+        self.server().due_checks(&self.process, steps)
     }
 
     /// Understands the replies to such questions.
-    pub fn learn(&self, topic: Topic, reply: Value) {
+    pub fn record_check(&self, topic: Topic, reply: Value) {
         match topic {
-            Topic::Info => eviction::found(&reply, &self.settings.target),
-            Topic::Version2 => self.server().found_version_2(&reply),
+            Topic::Info => eviction::check_policy(&reply, &self.settings.target),
+            Topic::Version2 => self.server().record_version_2(&reply),
             Topic::Capabilities { is_last } => self.server().probed_again(reply, is_last),
-            Topic::Listeners(subscription) => {
-                if reply == Value::Int(0) && self.server().unheard(&subscription) {
-                    self.primary.doubt();
+            Topic::Subscribers(subscription) => {
+                if reply == Value::Int(0) && self.server().record_no_subscriber(&subscription) {
+                    self.primary.suspect_failover();
                 }
             }
         }
@@ -201,7 +208,7 @@ impl Opener {
         let mut opening = pin!(self.paced(self.attempt(|login| self.open_as(login))));
         let limit = match &*lock(&self.failed) {
             // It was waited for already, by callers whose time may be over soon.
-            Some((_, error)) if error.is_silence() => self.settings.connect_timeout / 20,
+            Some((_, error)) if error.is_timeout() => self.settings.connect_timeout / 20,
             _ => self.settings.attempt_timeout(),
         };
         loop {
@@ -209,7 +216,7 @@ impl Opener {
                 Ok(Ok(opened)) => return Ok(opened),
                 Ok(Err(error)) => {
                     // Who came meanwhile has not waited for that long.
-                    fail(&error, if error.is_silence() { limit } else { Duration::ZERO });
+                    fail(&error, if error.is_timeout() { limit } else { Duration::ZERO });
                     return Err(error);
                 }
                 Err(_) => fail(&self.trouble(), limit),
@@ -222,16 +229,16 @@ impl Opener {
             let mut found = self.primary.find().await?;
             let greet = || self.greeted(&found, login.as_ref());
             let Some(greeted) = self.unless_replaced(&found, greet).await else { continue };
-            let (client, Met { is_replica, is_another }) = greeted?;
+            let (client, Met { is_replica, is_new_server: is_another }) = greeted?;
             if let Some(is_another) = is_another {
-                self.primary.met(&mut found, is_another);
+                self.primary.record_handshake(&mut found, is_another);
             }
             if is_another == Some(true) {
-                self.moved.notify_one();
+                self.failed_over.notify_one();
             }
             // What is sent over a connection that is to end would be lost with it.
-            if !found.is_doubted() {
-                return Ok(Opened { client, is_replica, left: self.stays_with(found) });
+            if !found.is_suspected() {
+                return Ok(Opened { client, is_replica, failover: self.stays_with(found) });
             }
         }
     }
@@ -243,18 +250,18 @@ impl Opener {
         attempt: impl FnMut() -> F,
     ) -> Option<F::Output> {
         select! {
-            outcome = race::again(attempt, ALONE, || self.is_busy()) => Some(outcome),
+            outcome = race::hedged(attempt, ALONE, || self.is_busy()) => Some(outcome),
             () = found.replaced() => None,
         }
     }
 
     /// Notes that the server that was found has said that it is the primary.
-    fn stays_with(&self, found: Candidate) -> Left {
+    fn stays_with(&self, found: Candidate) -> FailoverSignal {
         self.primary.follow(|| {
-            let opener = self.elsewhere(found.endpoint.clone());
+            let opener = self.for_endpoint(found.endpoint.clone());
             Arc::new(move |endpoint| {
-                let opener = opener.elsewhere(endpoint);
-                Box::pin(async move { opener.ask(redis::cmd("ROLE")).await })
+                let opener = opener.for_endpoint(endpoint);
+                Box::pin(async move { opener.query(redis::cmd("ROLE")).await })
             })
         });
         found.confirm()
@@ -263,15 +270,15 @@ impl Opener {
     /// Connects to the server that was found, and greets it.
     async fn greeted(&self, found: &Candidate, login: Option<&Login>) -> Result<(Client, Met)> {
         let mut client = self.connect(&found.endpoint).await?;
-        let greeting = Greeting {
+        let greeting = Handshake {
             login,
             database: self.settings.database,
             process: &self.process,
             server: &self.server,
-            found,
-            must_be_primary: self.primary.is_named(),
+            candidate: found,
+            must_be_primary: self.primary.uses_sentinel(),
         };
-        let met = self.transport.greet(&found.endpoint, greeting.say(&mut client)).await?;
+        let met = self.transport.handshake(&found.endpoint, greeting.perform(&mut client)).await?;
         Ok((client, met))
     }
 
@@ -302,11 +309,11 @@ impl Opener {
 
     /// The error for an attempt that took too long.
     fn no_connection(&self) -> Error {
-        Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message: self.waits_for() })
+        Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message: self.describe_progress() })
     }
 
     /// What the latest attempt to connect lacks, for people.
-    pub fn waits_for(&self) -> String {
+    pub fn describe_progress(&self) -> String {
         let what = match *lock(&self.progress) {
             Progress::Credentials => "the function for credentials has not returned any",
             Progress::Connection => "no connection",
@@ -324,8 +331,8 @@ impl Opener {
     }
 
     /// Notes that an open connection has failed.
-    pub fn lost(&self, cause: &Cause) {
-        self.reach.lost(cause);
+    pub fn record_failure(&self, cause: &Cause) {
+        self.reachability.set_unreachable(cause);
         *lock(&self.failed) = Some((Instant::now(), Error::Unreachable(cause.clone())));
     }
 
@@ -344,9 +351,9 @@ impl Opener {
     /// A server that refuses us something has been reached all the same.
     fn note<T>(&self, opened: &Result<T>) {
         match opened {
-            Ok(_) => self.reach.answers(),
+            Ok(_) => self.reachability.set_reachable(),
             Err(Error::Redis { .. } | Error::Credentials { .. }) => {}
-            Err(error) => self.reach.lost(error),
+            Err(error) => self.reachability.set_unreachable(error),
         }
     }
 

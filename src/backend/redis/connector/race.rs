@@ -18,7 +18,7 @@ pub fn head_start(limit: Duration, count: usize) -> Duration {
 
 /// The first success. Another attempt begins when one has failed, or when the latest has taken `alone`. Fails
 /// with all failures, in the order they came.
-pub async fn first<T, E, F: Future<Output = Result<T, E>>>(
+pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     attempts: impl IntoIterator<Item = F>,
     alone: Duration,
 ) -> Result<T, Vec<E>> {
@@ -41,7 +41,7 @@ pub async fn first<T, E, F: Future<Output = Result<T, E>>>(
 /// double twice: the network may have lost what was sent, and be well again. The first and the latest ones go on.
 ///
 /// A server that `is_busy` has seven times as long for the first, and then pauses twice as long as others.
-pub async fn again<F: Future>(
+pub async fn hedged<F: Future>(
     mut attempt: impl FnMut() -> F,
     alone: Duration,
     is_busy: impl Fn() -> bool,
@@ -84,7 +84,7 @@ mod tests {
                 pending::<()>()
             };
 
-            assert!(timeout(24 * alone, again(attempt, alone, || is_busy)).await.is_err());
+            assert!(timeout(24 * alone, hedged(attempt, alone, || is_busy)).await.is_err());
 
             assert_eq!(times, expected);
         }
@@ -95,7 +95,8 @@ mod tests {
         let (limit, count) = (Duration::from_secs(1), 9);
         let ask = async |number| if number == count { Ok::<_, ()>(()) } else { pending().await };
 
-        let answer = timeout(limit, first((1..=count).map(ask), head_start(limit, count))).await;
+        let answer =
+            timeout(limit, first_success((1..=count).map(ask), head_start(limit, count))).await;
 
         assert_eq!(answer, Ok(Ok(())));
     }
@@ -111,7 +112,7 @@ mod tests {
             }
         };
 
-        let at_once = timeout(101 * alone, again(attempt, alone, || false)).await;
+        let at_once = timeout(101 * alone, hedged(attempt, alone, || false)).await;
 
         assert_eq!(at_once, Ok(MOST_AT_ONCE));
     }

@@ -8,25 +8,25 @@ use crate::task::lock;
 
 /// Whether a server is reached.
 #[derive(Debug)]
-pub struct Reach {
+pub struct Reachability {
     server: String,
     /// What listeners were told last.
     is_connected: Mutex<Option<bool>>,
 }
 
-impl Reach {
+impl Reachability {
     /// For a server of which nothing is known yet.
     pub fn new(server: String) -> Self {
-        Reach { server, is_connected: Mutex::default() }
+        Reachability { server, is_connected: Mutex::default() }
     }
 
     /// Notes that it answers over some connection.
-    pub fn answers(&self) {
+    pub fn set_reachable(&self) {
         self.set(true, None);
     }
 
     /// Notes that a connection broke, or could not be opened.
-    pub fn lost(&self, reason: impl std::fmt::Display) {
+    pub fn set_unreachable(&self, reason: impl std::fmt::Display) {
         self.set(false, Some(reason.to_string()));
     }
 

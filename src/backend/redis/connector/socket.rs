@@ -45,7 +45,7 @@ impl Plain {
 }
 
 async fn open_tcp(host: &str, port: u16, family: Option<Family>) -> io::Result<Plain> {
-    let mut addresses = dns::look_up(host, port).await?;
+    let mut addresses = dns::resolve(host, port).await?;
     addresses.retain(|address| is_of(family, address));
     let stream = connect(addresses).await?;
     stream.set_nodelay(true)?;
@@ -56,7 +56,7 @@ async fn open_tcp(host: &str, port: u16, family: Option<Family>) -> io::Result<P
 
 /// Connects to the first of `addresses` that lets us.
 async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let connected = race::first(addresses.into_iter().map(connect_to), ALONE).await;
+    let connected = race::first_success(addresses.into_iter().map(connect_to), ALONE).await;
     connected.map_err(most_telling)
 }
 

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use super::transport;
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error};
 use crate::task::lock;
 
@@ -50,7 +50,7 @@ pub struct SharedStream(Arc<Mutex<State>>);
 struct State {
     stream: Box<dyn Stream>,
     first_bytes: Vec<u8>,
-    last_read: Moment,
+    last_read: BootInstant,
     read_error: Option<Error>,
     write_error: Option<Error>,
 }
@@ -61,7 +61,7 @@ impl SharedStream {
         SharedStream(Arc::new(Mutex::new(State {
             stream,
             first_bytes: Vec::new(),
-            last_read: Moment::now(),
+            last_read: BootInstant::now(),
             read_error: None,
             write_error: None,
         })))
@@ -69,7 +69,7 @@ impl SharedStream {
 
     /// Why the crate ended the connection. Without an I/O error, it could not parse a reply.
     pub fn error(&self) -> Error {
-        let protocol_error = || Error::Foreign(Cause::new("the server sent an invalid reply"));
+        let protocol_error = || Error::NotRedis(Cause::new("the server sent an invalid reply"));
         lock(&self.0).read_error.clone().unwrap_or_else(protocol_error)
     }
 
@@ -79,7 +79,7 @@ impl SharedStream {
     }
 
     /// When bytes last arrived.
-    pub fn last_read(&self) -> Moment {
+    pub fn last_read(&self) -> BootInstant {
         lock(&self.0).last_read
     }
 
@@ -99,7 +99,7 @@ impl SharedStream {
         if state.write_error.is_none() {
             match ready!(write(Pin::new(&mut *state.stream))) {
                 Ok(written) => return Poll::Ready(Ok(written)),
-                Err(error) => state.write_error = Some(transport::lost(&error)),
+                Err(error) => state.write_error = Some(transport::io_error(&error)),
             }
         }
         Poll::Ready(Ok(discarded))
@@ -116,13 +116,15 @@ impl AsyncRead for SharedStream {
         let start = buffer.filled().len();
         let result = ready!(Pin::new(&mut *state.stream).poll_read(context, buffer));
         match (&result, &buffer.filled()[start..]) {
-            (Err(error), _) => _ = state.read_error.get_or_insert_with(|| transport::lost(error)),
+            (Err(error), _) => {
+                _ = state.read_error.get_or_insert_with(|| transport::io_error(error))
+            }
             (Ok(()), []) => {
-                let closed = Error::Unreachable(Cause::hung_up());
+                let closed = Error::Unreachable(Cause::closed_by_server());
                 state.read_error.get_or_insert(state.write_error.clone().unwrap_or(closed));
             }
             (Ok(()), bytes) => {
-                state.last_read = Moment::now();
+                state.last_read = BootInstant::now();
                 let room = FIRST_BYTES - state.first_bytes.len();
                 state.first_bytes.extend(bytes.iter().take(room));
             }

@@ -1,13 +1,16 @@
 use std::pin::Pin;
 
 use super::*;
-use crate::backend::redis::handshake::credentials::{Ask, Credentials, Provider, Shown};
+use crate::backend::redis::handshake::credentials::{Callback, Credentials, Provider, Shown};
 
 #[derive(Debug)]
 struct Silent;
 
-impl Ask for Silent {
-    fn ask(&self, _: Option<Shown>) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {
+impl Callback for Silent {
+    fn call(
+        &self,
+        _: Option<Shown>,
+    ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {
         Box::pin(std::future::pending())
     }
 
@@ -16,7 +19,7 @@ impl Ask for Silent {
     }
 }
 
-fn opener(credentials: Credentials) -> Opener {
+fn opener(credentials: Credentials) -> Connector {
     let settings = Settings {
         target: Target::Server(Endpoint::Unix("/nowhere".into())),
         database: 0,
@@ -24,14 +27,14 @@ fn opener(credentials: Credentials) -> Opener {
         tls: None,
         connect_timeout: Duration::from_secs(5),
         command_timeout: Duration::from_secs(1),
-        settle_time: Duration::ZERO,
+        grace_period: Duration::ZERO,
         replication: None,
     };
-    Opener::new(settings).unwrap()
+    Connector::new(settings).unwrap()
 }
 
 fn asked() -> Credentials {
-    Credentials::Asked(Provider(Arc::new(Silent)))
+    Credentials::Dynamic(Provider(Arc::new(Silent)))
 }
 
 #[tokio::test]
@@ -44,7 +47,7 @@ async fn an_idle_connection_is_kept_if_the_program_would_have_to_help_with_the_n
 async fn credentials_that_never_come_do_not_keep_a_subscription_from_being_tried_again() {
     let opener = opener(asked());
 
-    let subscribed = timeout(Duration::from_secs(6), opener.subscribed()).await;
+    let subscribed = timeout(Duration::from_secs(6), opener.open_subscriber()).await;
 
     assert!(subscribed.unwrap().is_err_and(|error| error.is_transient()));
 }
@@ -52,7 +55,7 @@ async fn credentials_that_never_come_do_not_keep_a_subscription_from_being_tried
 #[tokio::test(start_paused = true)]
 async fn that_a_connection_was_closed_is_not_given_as_the_reason_why_the_next_takes_long() {
     let (opener, mut told) = (opener(asked()), Vec::new());
-    opener.lost(&Cause::hung_up());
+    opener.record_failure(&Cause::closed_by_server());
 
     let opened = opener.open(|error, age| told.push((error.to_string(), age, Instant::now())));
     let began = Instant::now();

@@ -27,7 +27,7 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 /// Returns if a server that does not answer a handshake turns out to expect no encryption; never if
 /// it does.
-pub async fn is_plain_after_all(endpoint: &Endpoint) {
+pub async fn detect_plaintext(endpoint: &Endpoint) {
     sleep(UNUSUAL).await;
     if !is_plain(endpoint).await {
         pending::<()>().await;
@@ -35,12 +35,12 @@ pub async fn is_plain_after_all(endpoint: &Endpoint) {
 }
 
 /// Whether the server speaks only without encryption.
-pub async fn is_only_plain(endpoint: &Endpoint) -> bool {
+pub async fn is_plaintext_only(endpoint: &Endpoint) -> bool {
     is_plain(endpoint).await && !is_encrypted(endpoint).await
 }
 
 /// Whether the server speaks only with encryption.
-pub async fn is_only_encrypted(endpoint: &Endpoint) -> bool {
+pub async fn is_tls_only(endpoint: &Endpoint) -> bool {
     is_encrypted(endpoint).await && !is_plain(endpoint).await
 }
 

@@ -87,7 +87,7 @@ impl Transport {
             opened = shaken => opened,
             // A Redis that expects no encryption takes the first message for half a command, and
             // waits.
-            () = tls_detection::is_plain_after_all(endpoint), if !is_understood => {
+            () = tls_detection::detect_plaintext(endpoint), if !is_understood => {
                 return Err(self.not_encrypted(endpoint));
             }
         };
@@ -117,7 +117,7 @@ impl Transport {
                 refused(format!("{endpoint}: {reason}"), refusal)
             }
             None if self.is_worth_a_question(endpoint)
-                && tls_detection::is_only_plain(endpoint).await =>
+                && tls_detection::is_plaintext_only(endpoint).await =>
             {
                 self.not_encrypted(endpoint)
             }
@@ -130,7 +130,7 @@ impl Transport {
     }
 
     fn not_encrypted(&self, endpoint: &Endpoint) -> Error {
-        Error::Refused(Cause::new(format!(
+        Error::TlsRejected(Cause::new(format!(
             "{endpoint} does not speak TLS: use a URL with redis in place of rediss, or no option `{}`",
             self.option
         )))
@@ -153,7 +153,7 @@ impl Transport {
 
     /// Waits for `greeting`, the first that is said to `endpoint`. If the server hangs up on that because it
     /// expects encryption, the error says so.
-    pub async fn greet<T>(
+    pub async fn handshake<T>(
         &self,
         endpoint: &Endpoint,
         greeting: impl Future<Output = Result<T>>,
@@ -166,15 +166,15 @@ impl Transport {
             Err(Error::Unreachable(_))
                 if self.encryption.is_none()
                     && self.is_worth_a_question(endpoint)
-                    && tls_detection::is_only_encrypted(endpoint).await =>
+                    && tls_detection::is_tls_only(endpoint).await =>
             {
-                Err(Error::Encrypted(Cause::new(format!(
+                Err(Error::TlsRequired(Cause::new(format!(
                     "{endpoint} speaks TLS: use a URL with rediss, or the option `{}`",
                     self.option
                 ))))
             }
             // A proxy may lose its route for a moment, and answer by itself.
-            Err(Error::Foreign(cause)) if self.is_understood_by(endpoint) => {
+            Err(Error::NotRedis(cause)) if self.is_understood_by(endpoint) => {
                 Err(of_server(endpoint, Error::Unreachable(cause)))
             }
             greeted => greeted.map_err(|error| of_server(endpoint, error)),
@@ -192,8 +192,8 @@ fn of_server(endpoint: &Endpoint, error: Error) -> Error {
     match error {
         Error::Unreachable(cause) => Error::Unreachable(named(cause)),
         // With TLS 1.3, a server says only now that it does not accept our certificate.
-        Error::Refused(cause) => Error::Refused(named(cause)),
-        Error::Foreign(cause) => Error::Foreign(named(cause)),
+        Error::TlsRejected(cause) => Error::TlsRejected(named(cause)),
+        Error::NotRedis(cause) => Error::NotRedis(named(cause)),
         error => error,
     }
 }
@@ -214,7 +214,7 @@ impl Encryption {
         let (Some(judge), Some(certificates)) = (&self.judge, shown) else { return Ok(()) };
         let host = self.name(endpoint).to_owned();
         let certificates = certificates.iter().flat_map(|one| one.to_vec()).collect();
-        let judged = judge.0.ask(Some(Shown { host, certificates })).await;
+        let judged = judge.0.call(Some(Shown { host, certificates })).await;
         judged.map(drop).map_err(|error| match error {
             Error::Unreachable(cause) => {
                 Error::Untrusted(Cause::new(format!("{endpoint}: {}", cause.message)))
@@ -239,7 +239,7 @@ impl Encryption {
 
 /// The error when an open stream fails. With TLS 1.3, a server says only at that point that it does
 /// not accept our certificate.
-pub fn lost(error: &io::Error) -> Error {
+pub fn io_error(error: &io::Error) -> Error {
     match refusal(error) {
         Some(refusal) => refused(tls::reason(refusal, false), refusal),
         None => Error::Unreachable(Cause::from(error)),
@@ -255,7 +255,7 @@ fn refused(message: String, refusal: &rustls::Error) -> Error {
     match refusal {
         // This says nothing of us, and may have passed a moment later.
         rustls::Error::AlertReceived(AlertDescription::InternalError) => Error::Unreachable(cause),
-        rustls::Error::AlertReceived(_) => Error::Refused(cause),
+        rustls::Error::AlertReceived(_) => Error::TlsRejected(cause),
         _ => Error::Untrusted(cause),
     }
 }

@@ -19,7 +19,7 @@ const FULL: &str = "max number of clients";
 
 /// Logs in, and only then sends the commands of `then`, whose replies it returns: a server hangs up
 /// on a long command from a client that has not logged in.
-pub async fn log_in(
+pub async fn authenticate(
     client: &mut Client,
     login: Option<&Login>,
     then: Pipeline,
@@ -35,7 +35,7 @@ pub async fn log_in(
     if let Some(login) = login
         && let Some(reply) = replies.next()
     {
-        authenticated(login, reply::reply(reply))?;
+        authenticated(login, reply::into_result(reply))?;
     }
     if let Some(named) = replies.next() {
         must_be_let_in(&named)?;
@@ -60,7 +60,7 @@ pub async fn exchange(client: &mut Client, pipeline: &Pipeline) -> Result<Vec<re
                 replies.extend(redis::parse_redis_value(&first_bytes));
                 replies.iter().try_for_each(must_be_let_in)?;
                 return Err(match error {
-                    Error::Foreign(cause) => nonsense(&first_bytes, cause),
+                    Error::NotRedis(cause) => nonsense(&first_bytes, cause),
                     error => error,
                 });
             }
@@ -81,18 +81,18 @@ fn nonsense(said: &[u8], cause: Cause) -> Error {
         [b'2'..=b'5', b'0'..=b'9', b'0'..=b'9', ..] => "like a mail server",
         _ => "in another protocol",
     };
-    Error::Foreign(Cause::new(format!("it answers {like}; check the host and the port")))
+    Error::NotRedis(Cause::new(format!("it answers {like}; check the host and the port")))
 }
 
 /// Fails if the server refuses everything: we did not log in, protected mode forbids our host, or
 /// there are too many clients. Only the last of these passes by itself.
 fn must_be_let_in(reply: &redis::Value) -> Result<()> {
     let redis::Value::ServerError(_) = reply else { return Ok(()) };
-    match reply::reply(reply.clone()) {
+    match reply::into_result(reply.clone()) {
         Err(Error::Redis { message, .. }) if message.contains(FULL) => {
             Err(Error::Unreachable(Cause::new(message)))
         }
-        Err(error) if error.is_not_let_in() => Err(error),
+        Err(error) if error.is_auth_failure() => Err(error),
         _ => Ok(()),
     }
 }
@@ -108,7 +108,7 @@ fn authenticated(login: &Login, reply: Result<redis::Value>) -> Result<()> {
         }
         // A server that does not know `AUTH` repeats its arguments, or the beginning of them.
         Err(Error::Redis { code, message })
-            if reply::is_unknown(&message)
+            if reply::is_unknown_command(&message)
                 || !login.password.is_empty() && message.contains(&login.password) =>
         {
             Err(Error::Redis { code, message: "AUTH was refused".into() })
@@ -119,17 +119,17 @@ fn authenticated(login: &Login, reply: Result<redis::Value>) -> Result<()> {
 
 /// Understands the reply to `ROLE` of the server at `endpoint`. A server that does not say is taken
 /// for a primary.
-pub fn must_be_primary(endpoint: &Endpoint, role: Option<redis::Value>) -> Result<()> {
+pub fn check_primary(endpoint: &Endpoint, role: Option<redis::Value>) -> Result<()> {
     let Some(redis::Value::Array(role)) = role else { return Ok(()) };
     match role.first() {
         Some(redis::Value::BulkString(role)) if role != b"master" => {
-            Err(no_primary(endpoint, &String::from_utf8_lossy(role)))
+            Err(not_primary(endpoint, &String::from_utf8_lossy(role)))
         }
         _ => Ok(()),
     }
 }
 
 /// The error for a server that has this `role`, as Redis calls it.
-pub fn no_primary(endpoint: &Endpoint, role: &str) -> Error {
+pub fn not_primary(endpoint: &Endpoint, role: &str) -> Error {
     Error::Unreachable(Cause::new(format!("{endpoint}: no primary, its role is {role}")))
 }

@@ -19,6 +19,7 @@ use crate::backend::Mode;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::reply::explain;
 use crate::error::{Error, Result};
+use crate::retry::Backoff;
 
 /// The bounds of the backoff. Each refused probe leaves entries in the server's `ACL LOG` and error statistics.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -62,9 +63,9 @@ impl Capabilities {
     pub fn record(&mut self, reply: Value, is_cluster_node: bool) -> Result<()> {
         let (refusal, fallback): (_, fn(String) -> Mode) = match reply {
             Value::Array(mut publish) => {
-                (publish.pop().map_or(Ok(Value::Nil), reply::reply), Mode::Polling)
+                (publish.pop().map_or(Ok(Value::Nil), reply::into_result), Mode::Polling)
             }
-            reply => (reply::reply(reply), Mode::Classic),
+            reply => (reply::into_result(reply), Mode::Classic),
         };
         let refusal = refusal.map_err(explain).err();
         match &refusal {
@@ -87,7 +88,7 @@ impl Capabilities {
             (self.next_probe, self.probe_interval) = (None, Duration::ZERO);
         } else if self.next_probe.is_none() {
             self.probe_interval =
-                (2 * self.probe_interval).clamp(MIN_PROBE_INTERVAL, MAX_PROBE_INTERVAL);
+                Backoff::new(MIN_PROBE_INTERVAL, MAX_PROBE_INTERVAL).next(self.probe_interval);
             self.next_probe = Some(Instant::now() + self.probe_interval);
         }
     }
@@ -113,7 +114,7 @@ fn rank(mode: &Mode) -> u8 {
 /// Whether the error says nothing about what scripts can do: the server is full, loading or a replica, or it is
 /// a Cluster node that has given the probed slot away.
 fn is_transient(error: &Error, is_cluster_node: bool) -> bool {
-    error.is_passing()
+    error.is_retryable()
         || matches!(error.redis_code(), Some("ASK" | "NOAUTH"))
         || is_cluster_node && error.redis_code() == Some("MOVED")
 }

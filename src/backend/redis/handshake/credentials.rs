@@ -16,7 +16,7 @@ pub enum Credentials {
     /// The same for each connection.
     Fixed(Login),
     /// Asked for before each connection.
-    Asked(Provider),
+    Dynamic(Provider),
 }
 
 impl Credentials {
@@ -25,7 +25,7 @@ impl Credentials {
         match self {
             Credentials::None => Ok(None),
             Credentials::Fixed(login) => Ok(Some(login.clone())),
-            Credentials::Asked(provider) => provider.0.ask(None).await,
+            Credentials::Dynamic(provider) => provider.0.call(None).await,
         }
     }
 
@@ -33,7 +33,7 @@ impl Credentials {
     /// just now. [`Error::Credentials`] is transient, so the function is asked again.
     pub fn refused(&self, error: Error) -> Error {
         match (self, error) {
-            (Credentials::Asked(_), Error::Redis { code, message })
+            (Credentials::Dynamic(_), Error::Redis { code, message })
                 if code == "NOAUTH" || is_wrong_password(&code, &message) =>
             {
                 Error::Credentials { code, message }
@@ -57,7 +57,7 @@ impl fmt::Debug for Credentials {
         f.write_str(match self {
             Credentials::None => "None",
             Credentials::Fixed(_) => "Fixed(…)",
-            Credentials::Asked(_) => "Asked(…)",
+            Credentials::Dynamic(_) => "Asked(…)",
         })
     }
 }
@@ -71,7 +71,7 @@ impl fmt::Debug for Login {
 /// A function of the program that is asked when a connection is made: for credentials, or whether a
 /// certificate is that of the server. Equal only to itself and its clones.
 #[derive(Clone)]
-pub struct Provider(pub Arc<dyn Ask>);
+pub struct Provider(pub Arc<dyn Callback>);
 
 /// What a server has shown to prove who it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,10 +83,10 @@ pub struct Shown {
 }
 
 /// What a [`Provider`] does.
-pub trait Ask: Send + Sync {
+pub trait Callback: Send + Sync {
     /// The credentials to use now; `None` for no authentication. With a certificate, an error says why it
     /// is not that of the server.
-    fn ask(
+    fn call(
         &self,
         shown: Option<Shown>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>>;

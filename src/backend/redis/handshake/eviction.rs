@@ -9,13 +9,13 @@ use redis::Value;
 
 use crate::backend::redis::settings::Target;
 use crate::diagnostics;
-use crate::diagnostics::Notice;
+use crate::diagnostics::Warning;
 
 /// Understands the reply to `INFO`, and warns if locks may be dropped.
-pub fn found(reply: &Value, server: &Target) {
+pub fn check_policy(reply: &Value, server: &Target) {
     let Value::BulkString(text) = reply else { return };
     if let Some(policy) = policy(&String::from_utf8_lossy(text)) {
-        diagnostics::tell(Notice::Eviction { server: server.to_string(), policy });
+        diagnostics::warn(Warning::Eviction { server: server.to_string(), policy });
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::Value;
 
 use crate::backend::redis::settings::{Endpoint, Target};
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::task::lock;
 
 /// For each target and time to settle. They outlive all connections, since a program may make a manager for each job.
@@ -19,7 +19,7 @@ type Shared = Arc<Mutex<Settling>>;
 /// Which server we were connected to last. Another one may not know all locks that are held, nor
 /// may the same after a restart, or after it was a replica.
 #[derive(Debug, Default)]
-pub struct Succession {
+pub struct ServerIdentity {
     last: Last,
     /// `None` if a server that takes over need not settle.
     settling: Option<Shared>,
@@ -30,7 +30,7 @@ pub struct Succession {
 struct Settling {
     time: Duration,
     last: Last,
-    until: Option<Moment>,
+    until: Option<BootInstant>,
 }
 
 /// The server that was met last.
@@ -82,16 +82,16 @@ impl Last {
 
 impl Settling {
     fn begin(&mut self) {
-        self.until = Some(Moment::now() + self.time);
+        self.until = Some(BootInstant::now() + self.time);
     }
 }
 
-impl Succession {
+impl ServerIdentity {
     /// That of the servers at `target`, each of which settles for this `time` when it has taken over.
     pub fn at(target: &Target, time: Duration) -> Self {
         let new = || Arc::new(Mutex::new(Settling { time, ..Settling::default() }));
         let shared = || lock(&SETTLINGS).entry((target.clone(), time)).or_insert_with(new).clone();
-        Succession { last: Last::default(), settling: (!time.is_zero()).then(shared) }
+        ServerIdentity { last: Last::default(), settling: (!time.is_zero()).then(shared) }
     }
 
     /// Notes a connection to the server at `endpoint`, which answered the question for its run with `info`. If
@@ -99,7 +99,7 @@ impl Succession {
     /// taken over since the connection was begun, so only the server that we know counts.
     ///
     /// Returns whether it has taken over from the one before; `None` if that cannot be told.
-    pub fn met(&mut self, endpoint: &Endpoint, info: &Value, is_doubted: bool) -> Option<bool> {
+    pub fn record(&mut self, endpoint: &Endpoint, info: &Value, is_doubted: bool) -> Option<bool> {
         let met = Known::of(endpoint, info);
         if is_doubted && self.last.is_not(&met) {
             return None;
@@ -119,8 +119,8 @@ impl Succession {
     }
 
     /// Until when nothing may be granted.
-    pub fn settles_until(&self) -> Option<Moment> {
-        self.settling()?.until.filter(|until| !until.is_over())
+    pub fn grace_period_end(&self) -> Option<BootInstant> {
+        self.settling()?.until.filter(|until| !until.has_passed())
     }
 
     fn settling(&self) -> Option<MutexGuard<'_, Settling>> {
@@ -144,8 +144,8 @@ mod tests {
         Endpoint::Tcp { host: host.into(), port: 6379, family: None }
     }
 
-    fn new() -> Succession {
-        Succession::at(&Target::Server(at(&crate::id::process())), TIME)
+    fn new() -> ServerIdentity {
+        ServerIdentity::at(&Target::Server(at(&crate::id::process())), TIME)
     }
 
     fn run(id: &str) -> Value {
@@ -155,24 +155,24 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_server_need_not_settle_and_another_does_for_its_time() {
         let mut succession = new();
-        succession.met(&at("a"), &run("1"), false);
-        succession.met(&at("a"), &run("1"), false);
-        assert_eq!(succession.settles_until(), None);
+        succession.record(&at("a"), &run("1"), false);
+        succession.record(&at("a"), &run("1"), false);
+        assert_eq!(succession.grace_period_end(), None);
 
-        succession.met(&at("b"), &run("2"), false);
-        assert_eq!(succession.settles_until(), Some(Moment::now() + TIME));
+        succession.record(&at("b"), &run("2"), false);
+        assert_eq!(succession.grace_period_end(), Some(BootInstant::now() + TIME));
         tokio::time::advance(TIME).await;
 
-        assert_eq!(succession.settles_until(), None);
+        assert_eq!(succession.grace_period_end(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_server_that_was_started_again_is_another_and_one_under_another_name_is_not() {
         let settles = |before: (&str, Value), then: (&str, Value)| {
             let mut succession = new();
-            succession.met(&at(before.0), &before.1, false);
-            succession.met(&at(then.0), &then.1, false);
-            succession.settles_until().is_some()
+            succession.record(&at(before.0), &before.1, false);
+            succession.record(&at(then.0), &then.1, false);
+            succession.grace_period_end().is_some()
         };
 
         assert!(settles(("a", run("1")), ("a", run("2"))));
@@ -187,7 +187,7 @@ mod tests {
         let mut succession = new();
         let took_over = |from: &str| {
             let info = format!("run_id:1\nmaster_replid2:{from}").into_bytes();
-            succession.met(&at("a"), &Value::BulkString(info), false) == Some(true)
+            succession.record(&at("a"), &Value::BulkString(info), false) == Some(true)
         };
 
         assert_eq!(
@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn each_run_takes_over_from_another_and_one_that_does_not_tell_changes_nothing() {
         let mut succession = new();
-        let mut took_over = |info: Value| succession.met(&at("a"), &info, false);
+        let mut took_over = |info: Value| succession.record(&at("a"), &info, false);
 
         assert_eq!(took_over(run("1")), Some(false));
         assert_eq!(took_over(run("2")), Some(true));
@@ -210,15 +210,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_was_met_and_noticed_at_a_target_is_known_to_all_connections_there() {
-        let there = || Succession::at(&Target::Server(at("shared")), TIME);
+        let there = || ServerIdentity::at(&Target::Server(at("shared")), TIME);
         let earlier = there();
-        there().met(&at("a"), &run("1"), false);
+        there().record(&at("a"), &run("1"), false);
 
-        there().met(&at("a"), &run("2"), false);
+        there().record(&at("a"), &run("2"), false);
 
         for one in [earlier, there()] {
-            assert_eq!(one.settles_until(), Some(Moment::now() + TIME));
+            assert_eq!(one.grace_period_end(), Some(BootInstant::now() + TIME));
         }
-        assert_eq!(new().settles_until(), None);
+        assert_eq!(new().grace_period_end(), None);
     }
 }

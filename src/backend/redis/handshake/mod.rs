@@ -12,7 +12,7 @@ use super::settings::Login;
 use crate::error::{Cause, Error, Result};
 use crate::key::LAST_SLOT;
 use crate::task::lock;
-use auth::{exchange, log_in, must_be_primary, no_primary};
+use auth::{authenticate, check_primary, exchange, not_primary};
 use server::Server;
 
 pub mod auth;
@@ -24,7 +24,7 @@ pub mod server;
 
 /// What is said to a server before anything else.
 #[derive(Debug)]
-pub struct Greeting<'g> {
+pub struct Handshake<'g> {
     /// Who we are.
     pub login: Option<&'g Login>,
     /// The number of the database.
@@ -34,7 +34,7 @@ pub struct Greeting<'g> {
     /// Where to note what the server says about itself.
     pub server: &'g Mutex<Server>,
     /// Why it is asked.
-    pub found: &'g Candidate,
+    pub candidate: &'g Candidate,
     /// Whether a replica will not do.
     pub must_be_primary: bool,
 }
@@ -45,13 +45,13 @@ pub struct Met {
     /// Whether it refuses to write.
     pub is_replica: bool,
     /// Whether it has taken over from the server before; `None` if that is not known, as with a replica.
-    pub is_another: Option<bool>,
+    pub is_new_server: Option<bool>,
 }
 
-impl Greeting<'_> {
+impl Handshake<'_> {
     /// Logs in, selects the database, loads the scripts, and finds out what the server is and can
     /// do.
-    pub async fn say(&self, client: &mut Client) -> Result<Met> {
+    pub async fn perform(&self, client: &mut Client) -> Result<Met> {
         let slot = lock(self.server).slot;
         let mut greeting = Pipeline::new();
         if self.must_be_primary {
@@ -67,50 +67,50 @@ impl Greeting<'_> {
             greeting.cmd("CLUSTER").arg("SLOTS");
         }
         greeting
-            .add_command(script::find_version_2())
+            .add_command(script::detect_version_2())
             .add_command(script::probe(self.process, slot))
-            .add_command(script::find_run(self.process, slot));
+            .add_command(script::server_id(self.process, slot));
 
-        let mut replies = log_in(client, self.login, greeting).await?;
+        let mut replies = authenticate(client, self.login, greeting).await?;
         let (mut run, mut probed, found) = (replies.pop(), replies.pop(), replies.pop());
         if let Some(cause) = probed.iter().chain(&run).find_map(proxy::failure) {
             return Err(Error::Unreachable(cause));
         }
         if slot.is_some()
-            && let Some(Err(error)) = replies.pop().map(reply::reply)
-            && reply::is_of_no_cluster(&error)
+            && let Some(Err(error)) = replies.pop().map(reply::into_result)
+            && reply::is_cluster_disabled(&error)
         {
             // It would grant any lock.
-            let other = format!("{}: no node of the Cluster any more", self.found.endpoint);
+            let other = format!("{}: no node of the Cluster any more", self.candidate.endpoint);
             return Err(Error::Unreachable(Cause::new(other)));
         }
         let mut replies = replies.into_iter();
         if self.must_be_primary {
-            must_be_primary(&self.found.endpoint, replies.next())?;
+            check_primary(&self.candidate.endpoint, replies.next())?;
         }
         if self.database != 0
             && let Some(selected) = replies.next()
         {
-            reply::reply(selected)?;
+            reply::into_result(selected)?;
         }
         if slot.is_none() {
-            let refusal = probed.clone().map(reply::reply).and_then(Result::err);
+            let refusal = probed.clone().map(reply::into_result).and_then(Result::err);
             let is_divided = match refusal {
-                _ if probed.as_ref().is_some_and(reply::wants_one_slot) => true,
+                _ if probed.as_ref().is_some_and(reply::is_cross_slot) => true,
                 // Such a refusal may come before that for the slots.
                 Some(error) if matches!(error.redis_code(), Some("CLUSTERDOWN" | "TRYAGAIN")) => {
                     return Err(error);
                 }
                 // Any other refusal says nothing about them, such as the timeout of a gateway.
-                Some(_) => lock(self.server).is_divided,
+                Some(_) => lock(self.server).is_sharded,
                 None => false,
             };
-            lock(self.server).is_divided = is_divided;
+            lock(self.server).is_sharded = is_divided;
             if is_divided {
                 probed = Some(self.probe_slots(client).await?);
             }
         }
-        let refusal = run.clone().map(reply::reply).and_then(Result::err);
+        let refusal = run.clone().map(reply::into_result).and_then(Result::err);
         let refusal = refusal.as_ref().and_then(Error::redis_code);
         let mut is_replica = refusal == Some("READONLY");
         if matches!(refusal, Some("NOPERM" | "CLUSTERDOWN" | "MOVED" | "ASK")) {
@@ -123,21 +123,21 @@ impl Greeting<'_> {
         }
         // The user may have no right to ask for its role.
         if is_replica && self.must_be_primary {
-            return Err(no_primary(&self.found.endpoint, "slave"));
+            return Err(not_primary(&self.candidate.endpoint, "slave"));
         }
         let mut server = lock(self.server);
         if let Some(found) = found {
-            server.found_version_2(&found);
+            server.record_version_2(&found);
         }
         if let Some(probed) = probed {
             server.probed(probed)?;
         }
         server.is_replica = is_replica;
         // Behind one address for several nodes, each connection may hear of another one.
-        let run = run.filter(|_| !server.is_divided && !is_replica);
-        let (endpoint, is_doubted) = (&self.found.endpoint, self.found.is_doubted());
-        let is_another = run.and_then(|run| server.succession.met(endpoint, &run, is_doubted));
-        Ok(Met { is_replica, is_another })
+        let run = run.filter(|_| !server.is_sharded && !is_replica);
+        let (endpoint, is_doubted) = (&self.candidate.endpoint, self.candidate.is_suspected());
+        let is_another = run.and_then(|run| server.identity.record(endpoint, &run, is_doubted));
+        Ok(Met { is_replica, is_new_server: is_another })
     }
 
     /// Finds out whether there can be a queue in each slot. A single node of a Cluster, unlike one

@@ -16,12 +16,12 @@ use tokio::time::Instant;
 
 use super::capabilities;
 use super::capabilities::Capabilities;
-use super::identity::Succession;
+use super::identity::ServerIdentity;
 use crate::backend::redis::command::pending::Pending;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::command::script;
 use crate::backend::redis::settings::Settings;
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::key::{LAST_SLOT, Slot};
 
@@ -35,22 +35,22 @@ pub struct Server {
     /// One of its slots, if it is a node of a Cluster; the probe needs a key that the node has.
     pub slot: Option<Slot>,
     /// Whether processes of version 2 have used it.
-    pub met_version_2: bool,
+    pub has_version_2: bool,
     /// Whether it was a replica when a connection was last opened.
     pub is_replica: bool,
     /// When it last refused to write.
-    pub refused: Option<Moment>,
+    pub rejected_at: Option<BootInstant>,
     /// Whether it stands for a Cluster behind one address: a script may take keys of one slot only, and
     /// we do not know which node carries it out.
-    pub is_divided: bool,
+    pub is_sharded: bool,
     /// Whether it has been seen to publish messages that do not reach us.
-    pub is_unheard: bool,
+    pub loses_messages: bool,
     /// Whether scripts are always sent with `EVAL`, because the server's refusal of `EVALSHA` cannot be parsed.
     pub needs_eval: bool,
     /// Whether the command connection is open.
     pub is_connected: bool,
     /// Keeps track of whether it is still the same server.
-    pub succession: Succession,
+    pub identity: ServerIdentity,
     /// What its scripts can do.
     pub capabilities: Capabilities,
     /// The reply to the first of two repeated probes.
@@ -68,7 +68,7 @@ pub enum Topic {
     /// Whether it has met version 2.
     Version2,
     /// How many hear the messages for us, as long as this subscription lasts.
-    Listeners(Arc<Notify>),
+    Subscribers(Arc<Notify>),
     /// What its scripts can do now. A Cluster behind one address takes two probes.
     Capabilities {
         /// Whether this is the last of the probes.
@@ -79,29 +79,29 @@ pub enum Topic {
 impl Server {
     /// The one that `settings` name, before it is greeted.
     pub fn at(settings: &Settings) -> Self {
-        let succession = Succession::at(&settings.target, settings.settle_time);
-        Server { succession, ..Server::default() }
+        let succession = ServerIdentity::at(&settings.target, settings.grace_period);
+        Server { identity: succession, ..Server::default() }
     }
 
     /// What to ask it together with `steps` of `process`. The caller has to ask.
-    pub fn questions(&mut self, process: &str, steps: &[Pending]) -> Vec<(Topic, Cmd)> {
+    pub fn due_checks(&mut self, process: &str, steps: &[Pending]) -> Vec<(Topic, Cmd)> {
         let mut questions = Vec::new();
-        let waiting = steps.iter().map(|pending| &pending.step).find(|step| step.waits());
+        let waiting = steps.iter().map(|pending| &pending.operation).find(|step| step.waits());
         if let Some(waiting) = waiting
             && self.asked.is_none_or(|asked| asked.elapsed() >= ASK_AGAIN)
         {
             self.asked = Some(Instant::now());
-            questions.push((Topic::Version2, script::find_version_2()));
+            questions.push((Topic::Version2, script::detect_version_2()));
             if let Some(subscription) = self.subscription.upgrade() {
-                let is_by_slot = waiting.route.is_some() || self.is_divided;
+                let is_by_slot = waiting.route.is_some() || self.is_sharded;
                 let slot = waiting.slot().filter(|_| is_by_slot);
-                let count = script::count_listeners(process, slot);
-                questions.push((Topic::Listeners(subscription), count));
+                let count = script::count_subscribers(process, slot);
+                questions.push((Topic::Subscribers(subscription), count));
             }
         }
         if self.capabilities.take_due_probe() {
             let slots =
-                if self.is_divided { &[Some(0), Some(LAST_SLOT)][..] } else { &[self.slot] };
+                if self.is_sharded { &[Some(0), Some(LAST_SLOT)][..] } else { &[self.slot] };
             for (index, slot) in slots.iter().enumerate() {
                 let topic = Topic::Capabilities { is_last: index + 1 == slots.len() };
                 questions.push((topic, script::probe(process, *slot)));
@@ -114,8 +114,8 @@ impl Server {
     }
 
     /// Understands the reply to [`script::find_version_2`]; a refusal counts as "no".
-    pub fn found_version_2(&mut self, reply: &Value) {
-        self.met_version_2 =
+    pub fn record_version_2(&mut self, reply: &Value) {
+        self.has_version_2 =
             matches!(reply, Value::Array(known) if known.first() == Some(&Value::Int(1)));
     }
 
@@ -138,20 +138,20 @@ impl Server {
 
     /// Notes that a message for us did not reach the `subscription`. Returns whether another server may have
     /// taken over since: not if there are several, nor if we have subscribed again since that was asked.
-    pub fn unheard(&mut self, subscription: &Arc<Notify>) -> bool {
+    pub fn record_no_subscriber(&mut self, subscription: &Arc<Notify>) -> bool {
         let last = self.subscription.upgrade();
         if !last.is_some_and(|last| Arc::ptr_eq(&last, subscription)) {
             return false;
         }
-        self.is_unheard = self.is_divided;
+        self.loses_messages = self.is_sharded;
         subscription.notify_one();
-        !self.is_divided
+        !self.is_sharded
     }
 
     /// Records the reply to the [`script::probe`] of a handshake. Fails if the server is not ready to run scripts.
     pub fn probed(&mut self, reply: Value) -> Result<()> {
         // It may be another server than before.
-        (self.asked, self.is_unheard, self.first_probe) = (None, false, None);
+        (self.asked, self.loses_messages, self.first_probe) = (None, false, None);
         self.record_probe(reply)
     }
 
@@ -165,7 +165,7 @@ impl Server {
             return;
         }
         // The handshake's probe may have failed before it could reveal a Cluster behind the address.
-        self.is_divided |= self.slot.is_none() && reply::wants_one_slot(&reply);
+        self.is_sharded |= self.slot.is_none() && reply::is_cross_slot(&reply);
         // The operations on the same connection fail by themselves if the server is not ready.
         let _ = self.record_probe(reply);
     }

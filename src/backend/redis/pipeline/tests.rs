@@ -9,7 +9,7 @@ use tokio::task::unconstrained;
 use tokio::time::advance;
 
 use super::*;
-use crate::backend::redis::command::operation::{Action, Step};
+use crate::backend::redis::command::operation::{Action, Operation};
 use crate::backend::redis::settings::{Endpoint, Settings};
 use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
 
@@ -33,9 +33,9 @@ impl Fixture {
     fn with(replication: Option<Replication>, is_replica: bool, capacity: usize) -> Self {
         let defaults = settings(Endpoint::Unix("/nowhere".into()));
         let settings = Settings { replication, command_timeout: LIMIT, ..defaults };
-        let opener = Arc::new(Opener::new(settings).unwrap());
+        let opener = Arc::new(Connector::new(settings).unwrap());
         // Skips the `INFO` that follows the first operations.
-        opener.questions(&[]);
+        opener.due_checks(&[]);
         let (stream, server) = duplex(capacity);
         let client = Client::new(Box::new(stream)).now_or_never().unwrap().unwrap();
         Fixture { pipeline: Pipeline::new(client, opener, is_replica), server }
@@ -55,7 +55,7 @@ impl Fixture {
         Ok(())
     }
 
-    fn send(&mut self, step: Step) -> Reply {
+    fn send(&mut self, step: Operation) -> Reply {
         let (pending, reply) = Pending::new(step);
         self.pipeline.send(vec![pending]);
         self.run().unwrap();
@@ -167,15 +167,15 @@ async fn only_the_first_rejection_ends_other_connections() {
     let mut newer = opener.primary.find().await.unwrap().confirm();
     assert!(fixture.reply(readonly).is_err());
 
-    assert!(older.until().now_or_never().is_some());
-    assert!(newer.until().now_or_never().is_none());
+    assert!(older.wait().now_or_never().is_some());
+    assert!(newer.wait().now_or_never().is_none());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_was_a_replica_in_the_handshake_receives_only_reads() {
     let mut fixture = Fixture::with(None, true, 1 << 20);
     let (write, mut released) = Pending::new(release("k"));
-    let (read, mut holder) = Pending::new(Step::new("k".into(), Action::Read));
+    let (read, mut holder) = Pending::new(Operation::new("k".into(), Action::Read));
 
     fixture.pipeline.send(vec![write, read]);
     fixture.run().unwrap();

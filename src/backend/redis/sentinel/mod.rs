@@ -56,7 +56,7 @@ pub struct Sentinel {
 
 /// The server that a sentinel names as the primary. The sentinel may be out of date.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Nominee {
+pub struct ReportedPrimary {
     /// Where the server listens.
     pub endpoint: Endpoint,
     /// Who says so.
@@ -80,7 +80,7 @@ impl Sentinel {
 
     /// Where the primary is. Sentinels are asked one after the other, without waiting long for any of
     /// them, and without believing one that is outvoted by those who name the primary that we know to be `at`.
-    pub async fn find(&self, at: Option<&Endpoint>) -> Result<Nominee> {
+    pub async fn find(&self, at: Option<&Endpoint>) -> Result<ReportedPrimary> {
         let order = lock(&self.order).clone();
         let answers = order.into_iter().map(|sentinel| async move {
             let nominee = self.query(sentinel, None).await?;
@@ -88,7 +88,7 @@ impl Sentinel {
             if is_outvoted { Err(self.unknown()) } else { Ok(nominee) }
         });
         let alone = race::head_start(self.attempt, answers.len());
-        race::first(answers, alone).await.map_err(|failures| {
+        race::first_success(answers, alone).await.map_err(|failures| {
             // A refusal tells more than that none knows it, and that more than the news that another one is
             // down.
             let refusal = failures.iter().find(|error| !error.is_transient());
@@ -106,7 +106,10 @@ impl Sentinel {
     /// Subscribes to the [announcements](Self::announced) of `sentinel`, and then queries it for the primary. In
     /// the other order, a failover between the two would be missed. There is no subscriber if the sentinel does
     /// not allow it.
-    pub async fn listen(&self, sentinel: &Endpoint) -> Result<(Nominee, Option<Subscriber>)> {
+    pub async fn listen(
+        &self,
+        sentinel: &Endpoint,
+    ) -> Result<(ReportedPrimary, Option<Subscriber>)> {
         let subscribe_and_query = async {
             let subscriber = self.subscribe(sentinel).await?;
             let replaced = lock(&self.replaced).get(sentinel).map(|(old, _)| old.clone());
@@ -179,8 +182,8 @@ impl Sentinel {
         commands: Pipeline,
     ) -> Result<(Client, Vec<Value>)> {
         let mut client = Client::new(self.transport.open(sentinel).await?).await?;
-        let handshake = auth::log_in(&mut client, self.settings.login.as_ref(), commands);
-        let replies = self.transport.greet(sentinel, handshake).await.map_err(from_sentinel)?;
+        let handshake = auth::authenticate(&mut client, self.settings.login.as_ref(), commands);
+        let replies = self.transport.handshake(sentinel, handshake).await.map_err(from_sentinel)?;
         Ok((client, replies))
     }
 
@@ -199,12 +202,16 @@ impl Sentinel {
     /// Queries `sentinel` for the primary. `replaced` is the former primary of a failover that it announced.
     /// Only [`listen`](Self::listen) passes that: an open subscription misses no failback, and behind a load
     /// balancer another query may reach a sentinel that knows less.
-    async fn query(&self, sentinel: Endpoint, replaced: Option<Endpoint>) -> Result<Nominee> {
+    async fn query(
+        &self,
+        sentinel: Endpoint,
+        replaced: Option<Endpoint>,
+    ) -> Result<ReportedPrimary> {
         let mut query = Pipeline::new();
         query.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.settings.name);
         let (_, mut replies) = self.connect(&sentinel, query).await?;
         let primary =
-            match reply::reply(replies.pop().unwrap_or(Value::Nil)).map_err(from_sentinel)? {
+            match reply::into_result(replies.pop().unwrap_or(Value::Nil)).map_err(from_sentinel)? {
                 Value::Array(words) => match words.as_slice() {
                     [Value::BulkString(host), Value::BulkString(port)] => {
                         let (host, port) =
@@ -222,7 +229,8 @@ impl Sentinel {
             Some(_) => {}
         }
         let primary = primary.filter(|primary| !self.is_replaced(primary));
-        let nominee = Nominee { endpoint: primary.ok_or_else(|| self.unknown())?, by: sentinel };
+        let nominee =
+            ReportedPrimary { endpoint: primary.ok_or_else(|| self.unknown())?, by: sentinel };
         self.names(&nominee.by, &nominee.endpoint);
         Ok(nominee)
     }
@@ -259,7 +267,7 @@ impl Sentinel {
 
 /// Marks an authentication error as a sentinel's, so that its message names the right options.
 fn from_sentinel(error: Error) -> Error {
-    match (error.is_not_let_in(), error) {
+    match (error.is_auth_failure(), error) {
         (true, Error::Redis { code, message }) => Error::Sentinel { code, message },
         (_, error) => error,
     }

@@ -17,19 +17,20 @@ use redis::Value;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{Nominee, Sentinel};
+use super::{ReportedPrimary, Sentinel};
 use crate::backend::redis::command::reply;
 use crate::backend::redis::handshake::auth;
 use crate::backend::redis::pubsub::Subscriber;
 use crate::backend::redis::settings::{Endpoint, Target};
 use crate::error::{Cause, Error, Result};
+use crate::retry::Backoff;
 use crate::task::Task;
 
 /// The pause before listening to a sentinel again. Each time in vain doubles it: one may be gone for good. But
 /// if we were cut off from all of them together with the old primary, that one grants locks until they make it
 /// a replica, 8 seconds after they reach it again. We should know before.
 const BEFORE_LISTENING: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(BEFORE_LISTENING, Duration::from_secs(4));
 
 /// If no sentinel has answered for this long, or for half an attempt to connect, the last known
 /// primary is tried.
@@ -41,7 +42,7 @@ pub enum Primary {
     /// The one that listens there, and what tells connections that it may be another one now.
     Fixed(Endpoint, watch::Sender<()>),
     /// The one that sentinels name, and what listens to each of them.
-    Named(Arc<Named>, OnceLock<Vec<Task>>),
+    Sentinel(Arc<Named>, OnceLock<Vec<Task>>),
 }
 
 /// A primary that sentinels name.
@@ -89,15 +90,15 @@ struct Nomination {
 }
 
 /// Asks the server at an address for its `ROLE`.
-pub type AskRole = Arc<dyn Fn(Endpoint) -> Role + Send + Sync>;
+pub type RoleQuery = Arc<dyn Fn(Endpoint) -> Role + Send + Sync>;
 
 type Role = Pin<Box<dyn Future<Output = Result<Value>> + Send>>;
 
 /// Tells a connection when its server is no longer the primary.
 #[derive(Debug)]
-pub enum Left {
+pub enum FailoverSignal {
     /// Another one may be behind the address of this one.
-    Doubted(watch::Receiver<()>),
+    Suspected(watch::Receiver<()>),
     /// Another address than this one was announced.
     Announced(watch::Receiver<Option<Endpoint>>, Endpoint),
 }
@@ -123,7 +124,7 @@ impl Primary {
                     moved,
                     is_followed: AtomicBool::new(false),
                 };
-                Primary::Named(Arc::new(named), OnceLock::new())
+                Primary::Sentinel(Arc::new(named), OnceLock::new())
             }
         })
     }
@@ -135,7 +136,7 @@ impl Primary {
 
     /// Notes that a server has turned out to be no primary. Behind a fixed address there may be another one by
     /// now, so all connections end that were opened until now: steps over two of them might reach two servers.
-    pub fn doubt(&self) {
+    pub fn suspect_failover(&self) {
         if let Primary::Fixed(_, doubted) = self {
             doubted.send_replace(());
         }
@@ -143,9 +144,9 @@ impl Primary {
 
     /// Notes that `found` is the server that we use, whatever was doubted while we connected to it. If it
     /// `is_another` than before, the connections to that one end, which may still be a primary.
-    pub fn met(&self, found: &mut Candidate, is_another: bool) {
+    pub fn record_handshake(&self, found: &mut Candidate, is_another: bool) {
         if is_another {
-            self.doubt();
+            self.suspect_failover();
         }
         if let Why::Fixed(doubted) = &mut found.why {
             doubted.mark_unchanged();
@@ -153,8 +154,8 @@ impl Primary {
     }
 
     /// Whether another server may become the primary.
-    pub fn is_named(&self) -> bool {
-        matches!(self, Primary::Named(..))
+    pub fn uses_sentinel(&self) -> bool {
+        matches!(self, Primary::Sentinel(..))
     }
 
     /// Where it should listen now.
@@ -163,13 +164,13 @@ impl Primary {
             Primary::Fixed(endpoint, doubted) => {
                 Ok(Candidate { endpoint: endpoint.clone(), why: Why::Fixed(doubted.subscribe()) })
             }
-            Primary::Named(named, _) => named.find().await,
+            Primary::Sentinel(named, _) => named.find().await,
         }
     }
 
     /// Hears from now on of a new primary, whose role can be asked for with what `make` returns.
-    pub fn follow(&self, make: impl FnOnce() -> AskRole) {
-        if let Primary::Named(named, listening) = self {
+    pub fn follow(&self, make: impl FnOnce() -> RoleQuery) {
+        if let Primary::Sentinel(named, listening) = self {
             listening.get_or_init(|| {
                 named.is_followed.store(true, Ordering::Relaxed);
                 let ask_role = make();
@@ -197,7 +198,7 @@ impl Named {
             found.await
         };
         let (endpoint, by) = match (asked, &before) {
-            (Ok(Nominee { endpoint, by }), _) => (endpoint, Some(by)),
+            (Ok(ReportedPrimary { endpoint, by }), _) => (endpoint, Some(by)),
             (Err(error), Some(last)) if error.is_transient() => (last.clone(), None),
             (Err(error), _) => return Err(error),
         };
@@ -219,13 +220,17 @@ impl Named {
     }
 
     /// What this sentinel announces from now on, if it can be believed and we may hear it. Otherwise it is asked again.
-    async fn hears(&self, sentinel: &Endpoint, ask_role: &AskRole) -> Option<Subscriber> {
+    async fn hears(&self, sentinel: &Endpoint, ask_role: &RoleQuery) -> Option<Subscriber> {
         let (nominee, announcements) = self.sentinel.listen(sentinel).await.ok()?;
         self.believes(&nominee, ask_role).await.then_some(announcements)?
     }
 
     /// Whether this can be believed: unlike an announcement, it may be old.
-    async fn believes(&self, Nominee { endpoint, by }: &Nominee, ask_role: &AskRole) -> bool {
+    async fn believes(
+        &self,
+        ReportedPrimary { endpoint, by }: &ReportedPrimary,
+        ask_role: &RoleQuery,
+    ) -> bool {
         let at = self.at.borrow().clone();
         match &at {
             Some(at) if at == endpoint => return true,
@@ -233,9 +238,11 @@ impl Named {
             _ => {}
         }
         let is_primary = match ask_role(endpoint.clone()).await {
-            Ok(role) => auth::must_be_primary(endpoint, Some(role)).is_ok(),
+            Ok(role) => auth::check_primary(endpoint, Some(role)).is_ok(),
             // It does not say.
-            Err(Error::Redis { code, message }) => code == "NOPERM" || reply::is_unknown(&message),
+            Err(Error::Redis { code, message }) => {
+                code == "NOPERM" || reply::is_unknown_command(&message)
+            }
             Err(_) => false,
         };
         if is_primary {
@@ -265,7 +272,7 @@ impl Named {
 
 impl Candidate {
     /// Whether another one may listen there since it was found.
-    pub fn is_doubted(&self) -> bool {
+    pub fn is_suspected(&self) -> bool {
         matches!(&self.why, Why::Fixed(doubted) if doubted.has_changed().unwrap_or(false))
     }
 
@@ -287,10 +294,10 @@ impl Candidate {
     }
 
     /// Notes that it has said that it is the primary.
-    pub fn confirm(self) -> Left {
+    pub fn confirm(self) -> FailoverSignal {
         let Candidate { endpoint, why } = self;
         let mut nomination = match why {
-            Why::Fixed(doubted) => return Left::Doubted(doubted),
+            Why::Fixed(doubted) => return FailoverSignal::Suspected(doubted),
             Why::Named(nomination) => nomination,
         };
         nomination.is_right = true;
@@ -301,7 +308,7 @@ impl Candidate {
         }
         // Otherwise another one was announced meanwhile, and the connection ends at once.
         named.is_at(&endpoint, |at| at == before);
-        Left::Announced(named.at.subscribe(), endpoint)
+        FailoverSignal::Announced(named.at.subscribe(), endpoint)
     }
 }
 
@@ -322,11 +329,11 @@ impl Drop for Nomination {
 
 /// Hears of a new primary as soon as this sentinel does. The old one may go on answering until it is
 /// made a replica, and what it grants in that time is lost.
-async fn listen(named: Arc<Named>, sentinel: Endpoint, ask_role: AskRole) {
-    let mut pause = BEFORE_LISTENING;
+async fn listen(named: Arc<Named>, sentinel: Endpoint, ask_role: RoleQuery) {
+    let mut pause = BACKOFF.initial;
     loop {
         if let Some(mut announcements) = named.hears(&sentinel, &ask_role).await {
-            pause = BEFORE_LISTENING;
+            pause = BACKOFF.initial;
             while let Some(payload) = announcements.next().await {
                 if let Some(endpoint) = named.sentinel.announced(&sentinel, &payload) {
                     named.is_at(&endpoint, |_| true);
@@ -334,16 +341,16 @@ async fn listen(named: Arc<Named>, sentinel: Endpoint, ask_role: AskRole) {
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(LONGEST_PAUSE);
+        pause = BACKOFF.next(pause);
     }
 }
 
-impl Left {
+impl FailoverSignal {
     /// Waits until the server is no longer the primary.
-    pub async fn until(&mut self) {
+    pub async fn wait(&mut self) {
         let told = match self {
-            Left::Doubted(doubted) => doubted.changed().await.is_ok(),
-            Left::Announced(primary, endpoint) => {
+            FailoverSignal::Suspected(doubted) => doubted.changed().await.is_ok(),
+            FailoverSignal::Announced(primary, endpoint) => {
                 let is_another =
                     |at: &Option<Endpoint>| at.as_ref().is_some_and(|at| at != endpoint);
                 primary.wait_for(is_another).await.is_ok()

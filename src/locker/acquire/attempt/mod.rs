@@ -21,26 +21,25 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use crate::backend::{Acquired, Backend, Text, Ticket, View, Wait, Waiter};
-use crate::clock::{LOOK, Moment};
+use crate::backend::{Acquired, Backend, SharedStr, Ticket, View, Wait, Waiter};
+use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
 use crate::diagnostics;
-use crate::diagnostics::Notice;
+use crate::diagnostics::Warning;
 use crate::error::{Cause, Error, Result};
 use crate::id;
 use crate::lease::Grant;
-use crate::retry::LEAST;
-use crate::retry::Undo;
-use crate::waiters::local_queue::Order;
-use crate::waiters::table::next_order;
-use crate::waiters::{Undone, Waiting};
+use crate::retry::MIN_REPLY_TIMEOUT;
+use crate::retry::Rollback;
+use crate::waiters::local_queue::Sequence;
+use crate::waiters::table::next_sequence;
+use crate::waiters::{RollbackDone, Waiters};
 
 pub mod multi;
 mod queued;
 mod stake;
-mod tie;
 
+use crate::retry::SplitVoteBackoff;
 use stake::Stake;
-use tie::Tie;
 
 /// Tries to acquire one key under one id, which makes every attempt safe to repeat: if one was
 /// carried out but its answer was lost, the next one finds that the lock is ours. Where the store
@@ -50,8 +49,8 @@ use tie::Tie;
 /// that stops waiting (a deadline, an abort, a thread that ends) locks nobody out.
 #[derive(Debug)]
 pub struct Claim<B: Backend> {
-    waiting: Arc<Waiting<B>>,
-    key: Text,
+    waiting: Arc<Waiters<B>>,
+    key: SharedStr,
     waiter: Waiter,
     stake: Stake,
     attempts: u64,
@@ -59,8 +58,8 @@ pub struct Claim<B: Backend> {
     is_taken: bool,
     was_taken: bool,
     /// Since when a question has had no answer.
-    asked: Option<Moment>,
-    order: Order,
+    asked: Option<BootInstant>,
+    order: Sequence,
     /// Whether an attempt asked for a place in the queue.
     has_queued: bool,
     /// Whether to wait, rather than fail, while the store [settles](Backend::settles_until).
@@ -79,9 +78,9 @@ pub enum Attempt {
     /// The lock is ours.
     Held(Grant),
     /// Somebody else holds it or comes first.
-    Taken,
+    Busy,
     /// We are in the queue with this ticket.
-    Waits(View, Ticket),
+    Queued(View, Ticket),
     /// Somebody else holds it, and this server has no queue.
     NoQueue,
 }
@@ -97,7 +96,7 @@ impl Attempt {
 
     /// Whether the lock is ours or refused, rather than waited for in the queue.
     fn is_final(&self) -> bool {
-        !matches!(self, Attempt::Waits(..))
+        !matches!(self, Attempt::Queued(..))
     }
 }
 
@@ -113,15 +112,15 @@ enum Reply {
 impl<B: Backend> Claim<B> {
     /// A claim on `key` for `waiter`, whose id must be new. `is_patient`: the caller would wait for
     /// the lock.
-    pub fn new(waiting: Arc<Waiting<B>>, key: Text, waiter: Waiter, is_patient: bool) -> Self {
-        Claim::of(waiting, key, waiter, next_order(), is_patient)
+    pub fn new(waiting: Arc<Waiters<B>>, key: SharedStr, waiter: Waiter, is_patient: bool) -> Self {
+        Claim::of(waiting, key, waiter, next_sequence(), is_patient)
     }
 
     fn of(
-        waiting: Arc<Waiting<B>>,
-        key: Text,
+        waiting: Arc<Waiters<B>>,
+        key: SharedStr,
         waiter: Waiter,
-        order: Order,
+        order: Sequence,
         is_patient: bool,
     ) -> Self {
         Claim {
@@ -147,19 +146,20 @@ impl<B: Backend> Claim<B> {
     /// the queue: the lock may have a holder that the store has forgotten, and the holder that the
     /// store names may never have been told.
     pub async fn attempt(&mut self, wait: Wait) -> Result<Attempt> {
-        let mut tie = Tie::default();
+        let mut tie = SplitVoteBackoff::default();
         loop {
             self.settled().await?;
-            let sent = Moment::now();
+            let sent = BootInstant::now();
             match self.ask(wait, sent).await? {
-                Reply::Is(attempt) if attempt.is_final() && self.waiting.settling().is_some() => {}
+                Reply::Is(attempt)
+                    if attempt.is_final() && self.waiting.grace_period_error().is_some() => {}
                 Reply::Is(attempt) => {
                     self.was_taken |= !matches!(attempt, Attempt::Held(_));
                     return Ok(attempt);
                 }
                 Reply::Tie => {
-                    let pause = tie.pause(Moment::now() - sent, rand::random());
-                    if tie.is_long() {
+                    let pause = tie.next_delay(BootInstant::now() - sent, rand::random());
+                    if tie.is_at_max() {
                         self.was_taken = true;
                         return Ok(Attempt::NoQueue);
                     }
@@ -171,25 +171,25 @@ impl<B: Backend> Claim<B> {
     }
 
     async fn settled(&self) -> Result<()> {
-        while let Some(until) = self.waiting.backend().settles_until() {
-            match self.waiting.settling() {
+        while let Some(until) = self.waiting.backend().grace_period_end() {
+            match self.waiting.grace_period_error() {
                 Some(error) if !self.is_patient => return Err(error),
-                _ => sleep(until.left().min(LOOK)).await,
+                _ => sleep(until.remaining().min(CLOCK_CHECK_INTERVAL)).await,
             }
         }
         Ok(())
     }
 
-    async fn ask(&mut self, wait: Wait, sent: Moment) -> Result<Reply> {
+    async fn ask(&mut self, wait: Wait, sent: BootInstant) -> Result<Reply> {
         if self.is_undone {
             self.renew_id();
         }
-        self.is_undone = self.waiting.backend().is_majority();
-        self.has_queued |= wait == Wait::Queues;
+        self.is_undone = self.waiting.backend().is_quorum();
+        self.has_queued |= wait == Wait::JoinQueue;
         let mut before = self.asks(sent);
         let answer = self.waiting.acquire(&self.key, &self.waiter, wait).await;
         // With an answer, it has left the queue.
-        if wait == Wait::Leaves && before == Stake::Pending && answer.is_ok() {
+        if wait == Wait::LeaveQueue && before == Stake::Pending && answer.is_ok() {
             before = Stake::Nothing;
         }
         self.answered(answer, before, sent)
@@ -200,11 +200,11 @@ impl<B: Backend> Claim<B> {
     pub async fn steal(&mut self) -> Result<Grant> {
         loop {
             self.settled().await?;
-            let sent = Moment::now();
+            let sent = BootInstant::now();
             let before = self.asks(sent);
             let answer = self.waiting.backend().steal(&self.key, &self.waiter).await;
             match self.answered(answer, before, sent)? {
-                Reply::Is(Attempt::Held(grant)) if self.waiting.settling().is_none() => {
+                Reply::Is(Attempt::Held(grant)) if self.waiting.grace_period_error().is_none() => {
                     return Ok(grant);
                 }
                 _ => {}
@@ -213,7 +213,7 @@ impl<B: Backend> Claim<B> {
     }
 
     /// Notes that a question is sent now. Returns the stake before.
-    fn asks(&mut self, sent: Moment) -> Stake {
+    fn asks(&mut self, sent: BootInstant) -> Stake {
         self.asked.get_or_insert(sent);
         let before = self.stake;
         if before == Stake::Nothing {
@@ -230,7 +230,12 @@ impl<B: Backend> Claim<B> {
         self.was_stale &= !is_taken;
     }
 
-    fn answered(&mut self, answer: Result<Acquired>, before: Stake, sent: Moment) -> Result<Reply> {
+    fn answered(
+        &mut self,
+        answer: Result<Acquired>,
+        before: Stake,
+        sent: BootInstant,
+    ) -> Result<Reply> {
         if let Ok(answer) = &answer {
             self.hears(!matches!(answer, Acquired::Held(_)));
         }
@@ -244,14 +249,16 @@ impl<B: Backend> Claim<B> {
                 }
                 Ok(Reply::Is(Attempt::Held(grant)))
             }
-            Ok(Acquired::Waits(view, Some(ticket))) => Ok(Reply::Is(Attempt::Waits(view, ticket))),
+            Ok(Acquired::Waiting(view, Some(ticket))) => {
+                Ok(Reply::Is(Attempt::Queued(view, ticket)))
+            }
             Ok(answer) => {
                 self.stake = before;
                 Ok(match answer {
-                    Acquired::Tie => Reply::Tie,
+                    Acquired::SplitVote => Reply::Tie,
                     Acquired::NoQueue if std::mem::take(&mut self.is_in_own_way) => Reply::Tie,
                     Acquired::NoQueue => Reply::Is(Attempt::NoQueue),
-                    _ => Reply::Is(Attempt::Taken),
+                    _ => Reply::Is(Attempt::Busy),
                 })
             }
             Err(error) => {
@@ -265,17 +272,20 @@ impl<B: Backend> Claim<B> {
     /// Whether a grant came before its lease was over. If not, it says nothing of who has the lock
     /// now, but asking once more renews it. If that grant is stale, too, it is an error.
     fn is_in_time(&mut self, grant: &Grant) -> Result<bool> {
-        if !grant.valid_until().is_over() {
+        if !grant.valid_until().has_passed() {
             self.was_stale = false;
             return Ok(true);
         }
-        diagnostics::tell(Notice::ShortTtl { ttl: grant.ttl, took: Moment::now() - grant.since });
+        diagnostics::warn(Warning::ShortTtl {
+            ttl: grant.ttl,
+            took: BootInstant::now() - grant.since,
+        });
         self.was_stale = !self.was_stale;
-        if self.was_stale { Ok(false) } else { Err(stale_grant()) }
+        if self.was_stale { Ok(false) } else { Err(expired_grant()) }
     }
 
     /// The key of the lock.
-    pub fn key(&self) -> &Text {
+    pub fn key(&self) -> &SharedStr {
         &self.key
     }
 
@@ -285,7 +295,7 @@ impl<B: Backend> Claim<B> {
     }
 
     /// Its number in the order of the calls of this process.
-    pub fn order(&self) -> Order {
+    pub fn order(&self) -> Sequence {
         self.order
     }
 
@@ -295,8 +305,9 @@ impl<B: Backend> Claim<B> {
     }
 
     /// Whether others have the lock: the store said so last, and answers still.
-    pub fn is_taken(&self) -> bool {
-        self.is_taken && self.asked.is_none_or(|asked| Moment::now() - asked < LEAST)
+    pub fn is_busy(&self) -> bool {
+        self.is_taken
+            && self.asked.is_none_or(|asked| BootInstant::now() - asked < MIN_REPLY_TIMEOUT)
     }
 
     /// Notes that one who asked for all in its line was told that the lock is taken.
@@ -305,7 +316,7 @@ impl<B: Backend> Claim<B> {
     }
 
     /// Whether others had the lock at some time since the call began.
-    pub fn was_taken(&self) -> bool {
+    pub fn was_contended(&self) -> bool {
         self.was_taken
     }
 
@@ -327,25 +338,25 @@ impl<B: Backend> Claim<B> {
 
     /// Ends the claim without undoing anything, because its lock is now among the holds. Returns
     /// the id.
-    pub fn keep(mut self) -> Text {
+    pub fn keep(mut self) -> SharedStr {
         (self.stake, self.is_in_own_way) = (Stake::Nothing, false);
         self.waiter.id.clone()
     }
 
     /// Gives back what it may have, in the background, and continues under a new id. Returns what ends once
     /// that is done.
-    pub fn give_back(&mut self) -> Undone {
+    pub fn roll_back(&mut self) -> RollbackDone {
         let (ttl, lost) = (self.waiter.ttl, self.stake == Stake::Lost);
         let undo = match (self.is_undone, self.has_queued) {
             // The store sees to it. This only makes later calls wait for one step behind that.
-            (true, _) => Undo::once(),
-            (false, true) => Undo::of_place(ttl, lost),
-            (false, false) => Undo::new(ttl, lost),
+            (true, _) => Rollback::once(),
+            (false, true) => Rollback::for_queue_entry(ttl, lost),
+            (false, false) => Rollback::new(ttl, lost),
         };
         self.stake = Stake::Nothing;
         // Undoing this attempt must not undo a later one.
         let waiter = self.renew_id();
-        self.waiting.undo_for(self.order, &self.key, waiter, undo)
+        self.waiting.roll_back_in_order(self.order, &self.key, waiter, undo)
     }
 
     /// Continues under a new id. Returns the waiter with the old one.
@@ -357,7 +368,7 @@ impl<B: Backend> Claim<B> {
 }
 
 /// The error for a stale grant: a lock that nobody heard of before its lease was over.
-pub fn stale_grant() -> Error {
+pub fn expired_grant() -> Error {
     Error::Unknown(Cause::new("none was read within the ttl; the event loop may have been blocked"))
 }
 
@@ -366,9 +377,9 @@ impl<B: Backend> Drop for Claim<B> {
         if self.is_open() || self.is_in_own_way {
             // For all who called while it queued, the lock was taken. They would wait for one leaver after the other.
             if self.has_queued && self.is_taken {
-                self.order = next_order();
+                self.order = next_sequence();
             }
-            self.give_back();
+            self.roll_back();
         } else if self.has_queued {
             self.waiting.forget(&self.key, &self.waiter.id);
         }

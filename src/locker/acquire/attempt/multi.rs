@@ -2,10 +2,10 @@
 
 use super::{Claim, Stake};
 use crate::backend::{AcquiredAll, Backend};
-use crate::clock::Moment;
+use crate::clock::BootInstant;
 use crate::error::Result;
 use crate::lease::Grant;
-use crate::waiters::Waiting;
+use crate::waiters::Waiters;
 
 /// The outcome of an attempt to acquire several locks at once.
 #[derive(Debug)]
@@ -30,17 +30,17 @@ impl<B: Backend> Claim<B> {
             first.settled().await?;
             let waiting = first.waiting.clone();
             let attempts = Self::ask_for_all(claims, &waiting).await?;
-            if let Some(attempts) = attempts.filter(|_| waiting.settling().is_none()) {
+            if let Some(attempts) = attempts.filter(|_| waiting.grace_period_error().is_none()) {
                 return Ok(attempts);
             }
         }
     }
 
     /// Returns `None` if the grant was stale.
-    async fn ask_for_all(claims: &mut [Self], waiting: &Waiting<B>) -> Result<Option<Attempts>> {
+    async fn ask_for_all(claims: &mut [Self], waiting: &Waiters<B>) -> Result<Option<Attempts>> {
         let wanted: Vec<_> =
             claims.iter().map(|claim| (claim.key.clone(), claim.waiter.clone())).collect();
-        let sent = Moment::now();
+        let sent = BootInstant::now();
         let before: Vec<Stake> = claims.iter_mut().map(|claim| claim.asks(sent)).collect();
         let answer = waiting.backend().acquire_all(&wanted).await;
         if let Ok(answer) = &answer {
@@ -54,7 +54,7 @@ impl<B: Backend> Claim<B> {
                 let Some(first) = claims.first_mut() else { return Ok(None) };
                 return Ok(first.is_in_time(&grant)?.then_some(Attempts::Held(grant)));
             }
-            Ok(AcquiredAll::Taken(number)) => Ok(Some(Attempts::Taken(number))),
+            Ok(AcquiredAll::Busy(number)) => Ok(Some(Attempts::Taken(number))),
             Err(error) => Err(error),
         };
         for (claim, before) in claims.iter_mut().zip(before) {

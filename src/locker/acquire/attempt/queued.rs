@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::{Claim, Stake};
-use crate::backend::{Backend, Text, Waiter};
-use crate::waiters::Waiting;
-use crate::waiters::local_queue::Order;
+use crate::backend::{Backend, SharedStr, Waiter};
+use crate::waiters::Waiters;
+use crate::waiters::local_queue::Sequence;
 
 impl<B: Backend> Claim<B> {
     /// The claim that [has only a place](Self::has_only_a_place), after so many `attempts`.
     pub fn with_place(
-        waiting: Arc<Waiting<B>>,
-        key: Text,
+        waiting: Arc<Waiters<B>>,
+        key: SharedStr,
         waiter: Waiter,
-        order: Order,
+        order: Sequence,
         attempts: u64,
     ) -> Self {
         let mut claim = Claim::of(waiting, key, waiter, order, true);

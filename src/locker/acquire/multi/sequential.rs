@@ -11,15 +11,15 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
-use crate::backend::{Backend, Text};
-use crate::clock::Moment;
+use crate::backend::{Backend, SharedStr};
+use crate::clock::BootInstant;
 use crate::error::Result;
-use crate::lease::lease;
 use crate::lease::table::Renewal;
-use crate::locker::acquire::attempt::stale_grant;
+use crate::lease::validity;
+use crate::locker::acquire::attempt::expired_grant;
 use crate::locker::acquire::schedule::within;
 use crate::locker::{Acquire, Lock, Locker};
-use crate::retry::LEAST;
+use crate::retry::MIN_REPLY_TIMEOUT;
 
 impl<B: Backend> Locker<B> {
     /// Acquires the locks of all `keys` one after the other, each with the time that is left;
@@ -27,9 +27,9 @@ impl<B: Backend> Locker<B> {
     /// if one is lost all the same, it starts over. Returns `None` if one was taken all that time.
     ///
     /// Dropping the future gives up, as with [`Locker::acquire`], and gives back those it has.
-    pub async fn acquire_in_turn(
+    pub async fn acquire_sequentially(
         &self,
-        keys: Vec<Text>,
+        keys: Vec<SharedStr>,
         request: Acquire,
     ) -> Result<Option<Vec<Lock>>> {
         let waits = Arc::new(());
@@ -51,34 +51,34 @@ impl<B: Backend> Locker<B> {
                     ..request.clone()
                 };
                 let answer = self.acquire(one).await;
-                let is_well = answered.is_some_and(|at| at.elapsed() < LEAST);
+                let is_well = answered.is_some_and(|at| at.elapsed() < MIN_REPLY_TIMEOUT);
                 let lock = match answer {
                     // That is no failure of the store: others took too long.
-                    Err(error) if was_taken && is_well && error.is_silence() => None,
+                    Err(error) if was_taken && is_well && error.is_timeout() => None,
                     answer => answer?,
                 };
                 let Some(lock) = lock else { return Ok(None) };
                 answered = Some(Instant::now());
-                was_taken |= lock.was_taken;
+                was_taken |= lock.was_contended;
                 taken.locks.insert(key.clone(), lock);
             }
             // They are held even if there is no time left for the answer.
             let (deadline, ttl, asked) =
-                (request.schedule.deadline(), request.first_ttl(), Moment::now());
+                (request.schedule.deadline(), request.first_ttl(), BootInstant::now());
             within(deadline, taken.extend(ttl)).await.transpose()?;
             if taken.are_held() {
                 let waited = request.schedule.elapsed();
                 let locks = keys.iter().filter_map(|key| taken.locks.remove(key));
                 let hand_over = |lock: Lock| {
-                    self.holds.hand_over(&lock.id, request.renewal.clone());
+                    self.holds.deliver(&lock.id, request.renewal.clone());
                     Lock { waited, ..lock }
                 };
                 return Ok(Some(locks.map(hand_over).collect()));
             }
             // Their time was over before we heard that we have them, as it may be each time.
-            let is_stale = Moment::now() - asked >= lease(ttl);
+            let is_stale = BootInstant::now() - asked >= validity(ttl);
             if is_stale && std::mem::replace(&mut was_stale, true) {
-                return Err(stale_grant());
+                return Err(expired_grant());
             }
         }
     }
@@ -88,7 +88,7 @@ impl<B: Backend> Locker<B> {
 struct Taken<'a, B: Backend> {
     locker: &'a Locker<B>,
     ttl: Duration,
-    locks: HashMap<Text, Lock>,
+    locks: HashMap<SharedStr, Lock>,
 }
 
 impl<B: Backend> Taken<'_, B> {
@@ -106,7 +106,7 @@ impl<B: Backend> Taken<'_, B> {
 impl<B: Backend> Drop for Taken<'_, B> {
     fn drop(&mut self) {
         for (key, lock) in self.locks.drain() {
-            self.locker.give_back(key, lock.id, self.ttl);
+            self.locker.roll_back(key, lock.id, self.ttl);
         }
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::locker::acquire::schedule::Schedule;
 use crate::locker::acquire::state::{End, told};
-use crate::retry::{LEAST, Patience};
+use crate::retry::{MIN_REPLY_TIMEOUT, RetryBudget};
 
 /// How often a caller that has failed looks whether it may ask again.
 const LOOK: Duration = Duration::from_millis(10);
@@ -77,7 +77,7 @@ pub enum Next {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Several {
     schedule: Schedule,
-    patience: Patience,
+    patience: RetryBudget,
     doing: Doing,
     /// The lock that it has because it waited for it, and how often it tries again before it gives that back.
     handed: Option<(usize, u32)>,
@@ -103,7 +103,7 @@ enum Doing {
 impl Several {
     /// A call that tries and ends as `schedule` says, and bears trouble for as long as `patience`.
     pub fn new(schedule: Schedule, patience: Duration) -> Self {
-        let patience = Patience::new(patience);
+        let patience = RetryBudget::new(patience);
         Several {
             schedule,
             patience,
@@ -138,8 +138,8 @@ impl Several {
         }
         // An earlier release may have failed together with its question, and be tried again: the store would say that
         // the lock is taken.
-        let left = self.patience.left(now);
-        let may_be_told_wrong = self.patience.trouble().is_some()
+        let left = self.patience.remaining(now);
+        let may_be_told_wrong = self.patience.failure().is_some()
             && !left.is_zero()
             && locks.iter().any(|lock| !lock.may_ask);
         match &self.doing {
@@ -163,7 +163,7 @@ impl Several {
     /// It has the lock with this number, for which it waited, and which is worth nothing without the others.
     /// `was_taken`: the store has said meanwhile that others had it.
     pub fn handed(&mut self, number: usize, was_taken: bool) {
-        self.patience.rest();
+        self.patience.reset();
         self.is_taken |= was_taken;
         (self.asked, self.doing) = (None, Doing::Tries);
         self.handed = Some((number, MORE_TRIES));
@@ -171,7 +171,7 @@ impl Several {
 
     /// It was told that this lock is taken.
     pub fn refused(&mut self, number: usize, now: Instant) {
-        self.patience.rest();
+        self.patience.reset();
         let took = now - self.asked.take().unwrap_or(now);
         self.is_taken = true;
         self.doing = match self.schedule.waits() {
@@ -193,9 +193,9 @@ impl Several {
 
     /// Its question for all has failed.
     pub fn failed(&mut self, error: Error, now: Instant, jitter: f64) {
-        self.doing = match self.patience.note(error, self.asked.unwrap_or(now), now) {
+        self.doing = match self.patience.record(error, self.asked.unwrap_or(now), now) {
             Ok(()) => {
-                Doing::Pauses(now + self.patience.pause(now, self.schedule.deadline(), jitter))
+                Doing::Pauses(now + self.patience.next_delay(now, self.schedule.deadline(), jitter))
             }
             Err(error) => Doing::Ends(End::Failed(error)),
         };
@@ -203,7 +203,7 @@ impl Several {
 
     /// Its time is over. `trouble`: what keeps the store from granting locks, if anything does.
     pub fn time_is_over(&mut self, trouble: Option<Error>, now: Instant) {
-        let is_silent = self.asked.is_some_and(|asked| now - asked >= LEAST);
+        let is_silent = self.asked.is_some_and(|asked| now - asked >= MIN_REPLY_TIMEOUT);
         let is_taken = (self.is_taken && !is_silent) || !self.keeps(Rule::Answer);
         let trouble = self.patience.error().or(trouble);
         self.doing = Doing::Ends(told(trouble, is_taken, now - self.schedule.started()));

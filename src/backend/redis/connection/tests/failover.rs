@@ -3,9 +3,9 @@
 use super::*;
 
 /// Opens a connection, which reaches a server with a new run id.
-async fn open(opener: &Opener, listener: &TcpListener) -> (Left, TcpStream) {
+async fn open(opener: &Connector, listener: &TcpListener) -> (FailoverSignal, TcpStream) {
     let (opened, server) = tokio::join!(opener.open(|_, _| {}), accept(listener, HANDSHAKE));
-    (opened.unwrap().left, server)
+    (opened.unwrap().failover, server)
 }
 
 #[tokio::test]
@@ -15,8 +15,8 @@ async fn a_connection_to_a_new_server_ends_the_earlier_connections() {
     let (mut first, _old) = open(&opener, &listener).await;
     let (mut second, _new) = open(&opener, &listener).await;
 
-    assert!(timeout(LIMIT, first.until()).await.is_ok());
-    assert!(timeout(Duration::ZERO, second.until()).await.is_err());
+    assert!(timeout(LIMIT, first.wait()).await.is_ok());
+    assert!(timeout(Duration::ZERO, second.wait()).await.is_err());
 }
 
 #[tokio::test]
@@ -35,7 +35,7 @@ async fn a_restarted_node_is_detected_even_if_it_does_not_serve_the_probed_slot(
             assert!(both.is_ok_and(|(opened, _server)| opened.is_ok()), "{error}");
         }
 
-        assert!(timeout(Duration::ZERO, opener.moved.notified()).await.is_ok(), "{error}");
+        assert!(timeout(Duration::ZERO, opener.failed_over.notified()).await.is_ok(), "{error}");
     }
 }
 
@@ -48,8 +48,8 @@ async fn a_connection_to_a_new_server_ends_the_subscription_on_the_old_one() {
     let (mut failover, _new) = open(&opener, &listener).await;
 
     assert_eq!(timeout(LIMIT, messages.recv()).await, Ok(None));
-    assert!(timeout(LIMIT, opener.moved.notified()).await.is_ok());
-    assert!(timeout(Duration::ZERO, failover.until()).await.is_err());
+    assert!(timeout(LIMIT, opener.failed_over.notified()).await.is_ok());
+    assert!(timeout(Duration::ZERO, failover.wait()).await.is_err());
 }
 
 #[tokio::test]
@@ -59,7 +59,7 @@ async fn a_connection_whose_handshake_finishes_after_a_failover_is_opened_again(
     let server = async {
         let mut former = accept(&listener, 0).await;
         let new = accept(&listener, HANDSHAKE).await;
-        opener.moved.notified().await;
+        opener.failed_over.notified().await;
         serve(&mut former, HANDSHAKE).await;
         [new, accept(&listener, HANDSHAKE).await]
     };
@@ -68,7 +68,7 @@ async fn a_connection_whose_handshake_finishes_after_a_failover_is_opened_again(
     let all = timeout(LIMIT, async { tokio::join!(biased; open(), open(), server) }).await;
     let (mut opened, _, _servers) = all.expect("it did not reconnect");
 
-    assert!(timeout(Duration::ZERO, opened.left.until()).await.is_err());
+    assert!(timeout(Duration::ZERO, opened.failover.wait()).await.is_err());
 }
 
 #[tokio::test]
@@ -86,14 +86,14 @@ async fn of_two_first_connections_to_different_servers_only_one_stays_open() {
         let open = || async {
             let opened = Box::pin(opener.open(|_, _| {})).await.unwrap();
             is_open.notify_one();
-            opened.left
+            opened.failover
         };
 
         let (first, second, _servers) = tokio::join!(open(), open(), server);
 
         let mut ended = 0;
         for mut failover in [first, second] {
-            ended += usize::from(timeout(Duration::ZERO, failover.until()).await.is_ok());
+            ended += usize::from(timeout(Duration::ZERO, failover.wait()).await.is_ok());
         }
         assert_eq!(ended, 1);
     }

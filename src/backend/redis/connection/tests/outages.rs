@@ -32,10 +32,10 @@ async fn a_server_that_has_accepted_a_connection_may_exceed_the_attempt_timeout(
 async fn an_operation_that_arrives_during_a_connection_attempt_gets_its_full_time() {
     let (listener, opener) = listen().await;
     let connection = Connection::new(opener);
-    let first = connection.ask(release("k"));
+    let first = connection.send(release("k"));
     let _silent = accept(&listener, 0).await;
     sleep(Duration::from_secs(1)).await;
-    let mut second = pin!(connection.ask(release("k")));
+    let mut second = pin!(connection.send(release("k")));
 
     let reply = select! {
         reply = first => reply,
@@ -60,7 +60,7 @@ async fn probes_are_rate_limited_if_the_server_closes_each_new_connection() {
     };
 
     let reply = select! {
-        reply = connection.ask(release("k")) => reply,
+        reply = connection.send(release("k")) => reply,
         () = server => unreachable!(),
     };
 
@@ -72,10 +72,10 @@ async fn probes_are_rate_limited_if_the_server_closes_each_new_connection() {
 async fn an_acquire_fails_with_the_release_before_it_so_that_it_cannot_overtake_the_retry() {
     let (listener, opener) = listen().await;
     let connection = Connection::new(opener);
-    let released = connection.ask(release("k"));
+    let released = connection.send(release("k"));
     let _silent = accept(&listener, 0).await;
     sleep(Duration::from_secs(1)).await;
-    let acquired = connection.ask(acquire("k"));
+    let acquired = connection.send(acquire("k"));
 
     assert!(matches!(released.await, Err(Error::Unreachable(_))));
 

@@ -90,11 +90,12 @@ fn needs_asking(number: usize) -> bool {
     number % 5 == 4
 }
 
-fn operation(number: usize, in_cluster: bool) -> Step {
+fn operation(number: usize, in_cluster: bool) -> Operation {
     let key = format!("k{number}");
-    let route = Route { slot: (number % 3) as u16, asking: needs_asking(number), alone: false };
+    let route =
+        Route { slot: (number % 3) as u16, asking: needs_asking(number), is_migrating: false };
     let step = if is_acquire(number) { acquire(&key) } else { release(&key) };
-    Step { route: in_cluster.then_some(route), ..step }
+    Operation { route: in_cluster.then_some(route), ..step }
 }
 
 /// A server that records the operations it executes, and replies to each with its number.
@@ -231,7 +232,7 @@ fn check(scenario: Scenario, events: &[Event]) -> Result<(), TestCaseError> {
         let _ = run.reply_to_everything();
     }
     let Run { fixture, server, replies, .. } = run;
-    fixture.pipeline.abort(Cause::hung_up());
+    fixture.pipeline.abort(Cause::closed_by_server());
 
     let executed: HashSet<usize> = server.executed.iter().copied().collect();
     prop_assert_eq!(executed.len(), server.executed.len(), "an operation was executed twice");

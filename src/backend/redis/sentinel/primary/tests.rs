@@ -119,13 +119,13 @@ fn primary(endpoints: Vec<Endpoint>) -> Primary {
 }
 
 /// As if it had said that it is the primary.
-fn use_it(primary: &Primary, found: Candidate) -> Left {
+fn use_it(primary: &Primary, found: Candidate) -> FailoverSignal {
     primary.follow(says_it_is);
     found.confirm()
 }
 
 /// Any server says that it is the primary.
-fn says_it_is() -> AskRole {
+fn says_it_is() -> RoleQuery {
     Arc::new(|_| Box::pin(async { Ok(Value::Nil) }))
 }
 
@@ -135,12 +135,12 @@ async fn connections_that_are_opened_together_to_a_new_server_end_only_those_to_
     let mut old = primary.find().await.unwrap().confirm();
     let [mut first, mut second] = [primary.find().await.unwrap(), primary.find().await.unwrap()];
 
-    primary.met(&mut first, true);
-    primary.met(&mut second, false);
+    primary.record_handshake(&mut first, true);
+    primary.record_handshake(&mut second, false);
 
-    assert!(timeout(LIMIT, old.until()).await.is_ok());
+    assert!(timeout(LIMIT, old.wait()).await.is_ok());
     for mut new in [first.confirm(), second.confirm()] {
-        assert!(timeout(Duration::ZERO, new.until()).await.is_err());
+        assert!(timeout(Duration::ZERO, new.wait()).await.is_err());
     }
 }
 
@@ -154,7 +154,7 @@ async fn a_sentinel_that_has_not_heard_yet_does_not_lead_back_to_the_old_primary
     first.subscribed.notified().await;
 
     first.announce.notify_one();
-    timeout(LIMIT, left.until()).await.unwrap();
+    timeout(LIMIT, left.wait()).await.unwrap();
 
     // Neither has heard of it in this test, as if others answered at their addresses.
     let found = primary.find().await.unwrap();
@@ -168,7 +168,7 @@ async fn a_sentinel_that_has_not_heard_yet_does_not_lead_back_to_the_old_primary
 async fn a_failover_back_that_was_missed_is_believed_of_a_sentinel_that_announced_the_first() {
     let [one, other] = [(); 2].map(|()| Arc::<Fake>::default());
     let [one, other] = [one.start().await, other.start().await];
-    let Primary::Named(named, _) = primary(vec![one.clone(), other.clone()]) else { panic!() };
+    let Primary::Sentinel(named, _) = primary(vec![one.clone(), other.clone()]) else { panic!() };
     let news = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
     named.sentinel.announced(&one, news.as_bytes());
 
@@ -203,7 +203,7 @@ async fn a_sentinel_that_nobody_may_listen_to_is_asked_for_a_new_primary() {
 
     fake.knows_later.store(NEW, Ordering::SeqCst);
 
-    assert!(timeout(2 * LIMIT, left.until()).await.is_ok());
+    assert!(timeout(2 * LIMIT, left.wait()).await.is_ok());
 }
 
 #[tokio::test]
@@ -212,7 +212,7 @@ async fn a_new_primary_that_is_announced_together_with_the_reply_to_subscribe_is
     let primary = primary(vec![fake.start().await]);
     let mut left = use_it(&primary, primary.find().await.unwrap());
 
-    assert!(timeout(LIMIT, left.until()).await.is_ok());
+    assert!(timeout(LIMIT, left.wait()).await.is_ok());
 }
 
 #[tokio::test]
@@ -224,7 +224,7 @@ async fn a_failover_right_after_the_query_is_not_missed() {
 
     let mut failover = use_it(&primary, found);
 
-    assert!(timeout(LIMIT, failover.until()).await.is_ok());
+    assert!(timeout(LIMIT, failover.wait()).await.is_ok());
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn a_new_primary_is_heard_of_though_one_sentinel_is_cut_off_from_the_other
 
     other.announce.notify_one();
 
-    assert!(timeout(LIMIT, left.until()).await.is_ok());
+    assert!(timeout(LIMIT, left.wait()).await.is_ok());
 }
 
 #[tokio::test]
@@ -250,7 +250,7 @@ async fn a_sentinel_that_is_cut_off_does_not_outvote_the_one_that_was_right() {
     // It was not believed, and is asked again.
     cut_off.subscribed.notified().await;
 
-    assert!(timeout(Duration::ZERO, left.until()).await.is_err());
+    assert!(timeout(Duration::ZERO, left.wait()).await.is_err());
 }
 
 #[tokio::test]
@@ -262,7 +262,7 @@ async fn a_sentinel_that_is_cut_off_does_not_lead_back_once_most_have_named_the_
     let primary = primary(sentinels);
     let found = primary.find().await.unwrap();
     assert_eq!(found.endpoint, at(OLD));
-    timeout(LIMIT, use_it(&primary, found).until()).await.unwrap();
+    timeout(LIMIT, use_it(&primary, found).wait()).await.unwrap();
 
     assert_eq!(primary.find().await.unwrap().endpoint, at(NEW));
 }
@@ -287,7 +287,9 @@ async fn sentinels_that_name_no_primary_any_more_outvote_nobody() {
 async fn a_sentinel_that_names_the_new_primary_when_asked_no_longer_stands_for_the_old_one() {
     let [knows, cut_off] = [true, false].map(|knows| Arc::new(Fake { knows, ..Fake::default() }));
     let [knows, cut_off] = [knows.start().await, cut_off.start().await];
-    let Primary::Named(named, _) = primary(vec![knows.clone(), cut_off.clone()]) else { panic!() };
+    let Primary::Sentinel(named, _) = primary(vec![knows.clone(), cut_off.clone()]) else {
+        panic!()
+    };
     let news = format!("mine 127.0.0.1 {NEW} 127.0.0.1 {OLD}");
     named.sentinel.announced(&knows, news.as_bytes());
     named.sentinel.forget_announced();
