@@ -1,11 +1,11 @@
 /// <reference lib="esnext.disposable" />
 
-import type * as diagnostics from './diagnostics'
-import type * as errors from './errors'
-import type * as lock from './lock'
-import type * as options from './options'
-import type * as source from './source'
-import type * as web from './web-locks'
+import type * as diagnostics from './types/diagnostics'
+import type * as errors from './types/errors'
+import type * as lock from './types/lock'
+import type * as options from './types/options'
+import type * as source from './types/source'
+import type * as web from './types/web-locks'
 
 /**
  * Creates a lock manager. `source` is a Redis client, a URL, {@link Settings}, or a list of those
@@ -201,34 +201,34 @@ declare namespace distLock {
 
   // These are interfaces so that applications can extend them by declaration merging.
 
-  /** A lock returned by `acquire`; see `lock.d.ts`. */
+  /** A lock returned by `acquire`; see `types/lock.d.ts`. */
   interface Lock extends lock.Lock {}
   interface Locks extends lock.Locks {}
   interface LockDetails extends lock.LockDetails {}
   type LossSignal = lock.LossSignal
 
-  /** Manager options; see `options.d.ts`. */
+  /** Manager options; see `types/options.d.ts`. */
   interface Options extends options.Options {}
   interface AcquireOptions extends options.AcquireOptions {}
   interface TogetherOptions extends options.TogetherOptions {}
   interface CloseOptions extends options.CloseOptions {}
   interface Signal extends options.Signal {}
 
-  /** The error of a failed call; see `errors.d.ts`. */
+  /** The error of a failed call; see `types/errors.d.ts`. */
   interface LockError extends errors.LockError {}
   type LockErrorCode = errors.LockErrorCode
   interface LockLostError extends errors.LockLostError {}
   interface LockErrorClass extends errors.LockErrorClass {}
   interface LockLostErrorClass extends errors.LockLostErrorClass {}
 
-  /** A client, a URL or settings; see `source.d.ts`. */
+  /** A client, a URL or settings; see `types/source.d.ts`. */
   type Source = source.Source
   type Client = source.Client
   type Settings = source.Settings
   type Credentials = source.Credentials
   type TlsSettings = source.TlsSettings
 
-  /** Options of `request`; see `web-locks.d.ts`. */
+  /** Options of `request`; see `types/web-locks.d.ts`. */
   type RequestOptions = web.RequestOptions
   type WebLock = web.WebLock
   type LockSnapshot = web.LockSnapshot
@@ -236,7 +236,7 @@ declare namespace distLock {
   type HeldLock = web.HeldLock
   type PendingLock = web.PendingLock
 
-  /** The result of `stats()`; see `diagnostics.d.ts`, which also has the channel messages. */
+  /** The result of `stats()`; see `types/diagnostics.d.ts`, which also has the channel messages. */
   type Stats = diagnostics.Stats
   type Histogram = diagnostics.Histogram
   type AcquireContext = diagnostics.AcquireContext

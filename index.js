@@ -7,7 +7,7 @@ const { version } = require('./package.json')
  * it knows the locks and clients of before, and its connections are open.
  */
 const LOADED = Symbol.for(`dist-lock ${version} ${module.id}`)
-const distLock = globalThis[LOADED] ?? require('./lib/dist-lock.js')
+const distLock = globalThis[LOADED] ?? require('./lib/api/dist-lock.js')
 // Does nothing where globals are frozen.
 Reflect.defineProperty(globalThis, LOADED, { value: distLock })
 

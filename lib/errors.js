@@ -1,6 +1,6 @@
 'use strict'
 
-const { printable } = require('./printable.js')
+const { printable } = require('./format/sanitize.js')
 
 /**
  * Says why a call has no answer. A lock that somebody else holds is an answer, never an error. `code` is

@@ -3,7 +3,7 @@
 const { createHash } = require('node:crypto')
 const fs = require('node:fs')
 const path = require('node:path')
-const { platformName } = require('../lib/platform.js')
+const { platformName } = require('../lib/binding/platform.js')
 const { napi } = require('../package.json')
 const { portableBuild } = require('./cross.js')
 const { say } = require('./progress.js')

@@ -10,7 +10,14 @@ const ts = require('typescript')
 
 const ROOT = path.join(__dirname, '..')
 const PAGE = path.join(ROOT, 'docs', 'api.md')
-const FILES = ['index', 'lock', 'options', 'web-locks', 'source', 'diagnostics']
+const FILES = [
+  'index',
+  'types/lock',
+  'types/options',
+  'types/web-locks',
+  'types/source',
+  'types/diagnostics',
+]
 
 /** Where `{@link Name}` points. */
 const LINKS = {
@@ -77,7 +84,7 @@ function outline(api) {
     ['TLS settings', api.text('TlsSettings'), `Supported: ${names(api.members('TlsSettings'))}.`],
     [
       'Diagnostics channels',
-      'Subscribe with `node:diagnostics_channel`. Messages never contain a lock `id`; identify a lock by `key` and `fencingToken`. [diagnostics.d.ts](../diagnostics.d.ts) describes each field.',
+      'Subscribe with `node:diagnostics_channel`. Messages never contain a lock `id`; identify a lock by `key` and `fencingToken`. [diagnostics.d.ts](../types/diagnostics.d.ts) describes each field.',
       [...MESSAGES, 'AcquireContext']
         .map(
           (name) =>

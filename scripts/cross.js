@@ -3,7 +3,7 @@
 const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
-const { platformName, platformOfTarget } = require('../lib/platform.js')
+const { platformName, platformOfTarget } = require('../lib/binding/platform.js')
 const { napi } = require('../package.json')
 const { isOnPath } = require('./programs.js')
 const { say, fail, quietly } = require('./progress.js')

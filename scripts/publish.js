@@ -9,7 +9,7 @@
 const { execFileSync, spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
-const { PREBUILT } = require('../lib/platform.js')
+const { PREBUILT } = require('../lib/binding/platform.js')
 const { name: MAIN, version } = require('../package.json')
 const { say, fail } = require('./progress.js')
 const { addonName, tarballName } = require('./tarballs.js')

@@ -6,7 +6,7 @@
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
-const { PREBUILT, platformName } = require('../lib/platform.js')
+const { PREBUILT, platformName } = require('../lib/binding/platform.js')
 const manifest = require('../package.json')
 const { buildAddon } = require('./addon.js')
 const { LICENSES } = require('./licenses.js')
@@ -33,7 +33,7 @@ function packMain(directory, { isForRegistry = false } = {}) {
   const staged = stage(names.map((name) => path.join(ROOT, name)))
 
   // The loader names the addon packages in string literals, so that bundlers can find them.
-  const loader = path.join(staged, 'lib/native.js')
+  const loader = path.join(staged, 'lib/binding/native.js')
   const code = fs.readFileSync(loader, 'utf8')
   fs.writeFileSync(loader, code.replaceAll("require('dist-lock-", `require('${manifest.name}-`))
 

@@ -119,7 +119,7 @@ jobs:
         run: sudo apt-get update && sudo apt-get install -y redis-server
       - if: runner.os == 'macOS'
         run: brew install redis
-      - run: node --test __test__/${{ matrix.files || '{*,installed/*}' }}.test.js
+      - run: node --test __test__/${{ matrix.files || '{cli,clients,compat,docs,errors,locking,runtime,tls,topologies,web-locks,installed}/*' }}.test.js
         env: { TARBALLS: dist }
 
   test-musl:
@@ -141,7 +141,7 @@ jobs:
         with: { name: '${{ matrix.platform }}' }
       - run: >
           docker run --rm --volume "$PWD:/work" --workdir /work --env TARBALLS=dist node:${{ matrix.node }}-alpine
-          sh -c 'apk add git openssl redis util-linux && npm ci --ignore-scripts && node --test __test__/*.test.js __test__/installed/*.test.js'
+          sh -c 'apk add git openssl redis util-linux && npm ci --ignore-scripts && node --test $(ls __test__/*/*.test.js | grep -v -e /leaks/ -e /released/)'
 
   publish:
     name: Publish

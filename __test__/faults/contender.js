@@ -5,7 +5,7 @@
 
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
-const { Chance } = require('./chance.js')
+const { Chance } = require('./random.js')
 const { now } = require('./clock.js')
 
 const { source, options, names, workers, seed, ttl, longHolds } = JSON.parse(process.argv[2])

@@ -19,7 +19,7 @@ class Contenders {
 
   /**
    * @param {import('./history.js').History} history   where what they say goes
-   * @param {import('./chance.js').Chance} chance
+   * @param {import('./random.js').Chance} chance
    * @param {object} data   for `contender.js`
    */
   constructor(history, chance, data) {

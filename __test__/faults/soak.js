@@ -9,7 +9,7 @@ const { readdirSync } = require('node:fs')
 const { parseArgs } = require('node:util')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
-const { Chance } = require('./chance.js')
+const { Chance } = require('./random.js')
 const { topologies } = require('./topologies.js')
 
 const { values } = parseArgs({

@@ -13,7 +13,8 @@ const { SIGSTOP } = require('node:os').constants.signals
 const path = require('node:path')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { parseArgs } = require('node:util')
-const { Chance } = require('./chance.js')
+const { NODE_SUITES, testFiles } = require('../support/suites.js')
+const { Chance } = require('./random.js')
 
 const TESTS = path.join(__dirname, '..')
 /** Milliseconds between two stalls, and how long one is, at the most. */
@@ -100,14 +101,14 @@ async function run(file, chance) {
   let output = ''
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text))
   const [[code], stalls] = await Promise.all([once(child, 'close'), disturb(child, chance)])
-  console.log(`${code === 0 ? 'passed' : 'FAILED'} ${path.basename(file)}, ${stalls} stalls`)
+  console.log(`${code === 0 ? 'passed' : 'FAILED'} ${path.relative(TESTS, file)}, ${stalls} stalls`)
   if (code === 0) return
   console.log(output)
   process.exitCode = 1
 }
 
 async function main() {
-  const all = fs.readdirSync(TESTS).filter((name) => name.endsWith('.test.js'))
+  const all = testFiles(NODE_SUITES)
   const files = positionals.length > 0 ? positionals : all.map((name) => path.join(TESTS, name))
   console.log(`seed ${values.seed}`)
   const left = files.entries()

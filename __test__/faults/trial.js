@@ -1,7 +1,7 @@
 'use strict'
 
 const { setTimeout: sleep } = require('node:timers/promises')
-const { Chance } = require('./chance.js')
+const { Chance } = require('./random.js')
 const { now } = require('./clock.js')
 const { Contenders } = require('./contenders.js')
 const { faultsOf } = require('./faults.js')

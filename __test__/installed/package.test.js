@@ -7,9 +7,9 @@ const os = require('node:os')
 const path = require('node:path')
 const { promisify } = require('node:util')
 const { after, before, describe, test } = require('node:test')
-const { platformName } = require('../../lib/platform.js')
+const { platformName } = require('../../lib/binding/platform.js')
 const { packMain, addonName } = require('../../scripts/tarballs.js')
-const { VERSIONS, nodeBinary } = require('../support/nodes.js')
+const { VERSIONS, nodeBinary } = require('../support/node-binaries.js')
 const { packAll, filesIn, install, npm } = require('../support/packing.js')
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-package-'))
@@ -33,15 +33,15 @@ test('the package is the library, its types and its documents', () => {
     'LICENSE',
     'README.md',
     'bin/dist-lock.js',
-    'diagnostics.d.ts',
-    'errors.d.ts',
     'index.d.ts',
     'index.js',
-    'lock.d.ts',
-    'options.d.ts',
     'package.json',
-    'source.d.ts',
-    'web-locks.d.ts',
+    'types/diagnostics.d.ts',
+    'types/errors.d.ts',
+    'types/lock.d.ts',
+    'types/options.d.ts',
+    'types/source.d.ts',
+    'types/web-locks.d.ts',
   ])
 })
 

@@ -8,7 +8,7 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { afterEach, beforeEach, test } = require('node:test')
-const { PREBUILT } = require('../../lib/platform.js')
+const { PREBUILT } = require('../../lib/binding/platform.js')
 const manifest = require('../../package.json')
 const { addonName, tarballName } = require('../../scripts/tarballs.js')
 
@@ -31,7 +31,7 @@ let clone
 
 beforeEach(() => {
   clone = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-publish-'))
-  for (const name of ['package.json', 'scripts', 'lib/platform.js']) {
+  for (const name of ['package.json', 'scripts', 'lib/binding/platform.js']) {
     fs.cpSync(path.join(ROOT, name), path.join(clone, name), { recursive: true })
   }
   for (const name of ['dist', 'package', 'bin']) fs.mkdirSync(path.join(clone, name))

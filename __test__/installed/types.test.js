@@ -59,7 +59,7 @@ before(() => {
 after(() => fs.rmSync(EXAMPLES, { recursive: true, force: true }))
 
 function examples() {
-  const manual = ['index.d.ts', 'lock.d.ts', 'errors.d.ts', 'web-locks.d.ts']
+  const manual = ['index.d.ts', 'types/lock.d.ts', 'types/errors.d.ts', 'types/web-locks.d.ts']
     .map((file) => fs.readFileSync(path.join(__dirname, '../..', file), 'utf8'))
     .join('\n')
   const blocks = [...manual.matchAll(/```js\n(.*?)```/gs)]

@@ -137,7 +137,7 @@ test('a client that was closed leaves no memory while other calls wait', async (
 test('of the locks that were lost with an earlier password only their number is kept', async (t) => {
   const program = async ({ distLock, say, until, port }) => {
     const Redis = require('ioredis-5')
-    const { Lock } = require('./lib/lock.js')
+    const { Lock } = require('./lib/operations/lock.js')
     const client = new Redis({ port, host: '127.0.0.1' })
     const locks = distLock(client)
     async function loseOne() {
@@ -260,7 +260,7 @@ test('a client that changes its database again and again does not make its manag
   t.after(() => client.disconnect())
   const locks = distLock(client)
   const held = await locks.acquire('held all along')
-  const looks = t.mock.method(require('../../lib/engine.js'), 'census')
+  const looks = t.mock.method(require('../../lib/binding/engine.js'), 'census')
   const change = async (at) => {
     await client.select(at % 2)
     looks.mock.resetCalls()

@@ -8,7 +8,7 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { fail, say } = require('../../scripts/progress.js')
 const { isOnPath } = require('../../scripts/programs.js')
-const { once, unpack } = require('../support/nodes.js')
+const { once, unpack } = require('../support/node-binaries.js')
 
 /** What starts a program on each platform; its C library is in the same folder. */
 const LOADERS = {

@@ -10,7 +10,8 @@ const { buildAddon } = require('../../scripts/addon.js')
 const { installPackages } = require('../../scripts/packages.js')
 const { installPrograms } = require('../../scripts/programs.js')
 const { fail, say } = require('../../scripts/progress.js')
-const { VERSIONS, nodeBinary, programFromNpm } = require('../support/nodes.js')
+const { VERSIONS, nodeBinary, programFromNpm } = require('../support/node-binaries.js')
+const { NODE_SUITES, testFiles } = require('../support/suites.js')
 const { foreignNode } = require('./foreign.js')
 
 const TESTS = path.join(__dirname, '..')
@@ -18,35 +19,38 @@ const LOGS = path.join(TESTS, '../target/platforms')
 
 /** What may differ from one Node to another: the binding, sockets, threads, callbacks, types and programs. */
 const SENSITIVE = [
-  ...['await-using', 'binding', 'binding-credentials', 'leaks/managers', 'cli-run', 'cli-stop'],
   ...[
-    'clients-live',
-    'call-order',
-    'connection-failures',
-    'dropin-callbacks',
-    'errors-abort',
-    'runtimes',
-    'signals',
+    'locking/await-using',
+    'runtime/binding',
+    'clients/credential-providers',
+    'leaks/managers',
+    'cli/run',
+    'cli/run-stop',
   ],
-  ...['tls-like-node', 'installed/types', 'workers', 'leaks/workers'],
+  ...[
+    'clients/runtime-commands',
+    'locking/call-order',
+    'errors/connection-failures',
+    'compat/callbacks',
+    'errors/abort',
+    'runtime/bun-and-deno',
+    'locking/signals',
+  ],
+  ...['tls/options-parity', 'installed/types', 'runtime/workers', 'leaks/workers'],
 ]
 /** Emulated, it takes seconds to start a process: these start few, and none has a limit of time that is short. */
 const QUICK = [
   ...[
-    'await-using',
-    'deadlines',
-    'call-order',
-    'connection-failures',
-    'dropin-callbacks',
-    'errors-abort',
+    'locking/await-using',
+    'locking/deadlines',
+    'locking/call-order',
+    'errors/connection-failures',
+    'compat/callbacks',
+    'errors/abort',
   ],
-  ...['locks-many', 'runtimes', 'web-locks'],
+  ...['locking/large-listings', 'runtime/bun-and-deno', 'web-locks/request'],
 ]
-const ALL = ['', 'installed/'].flatMap((folder) =>
-  fs
-    .readdirSync(path.join(TESTS, folder))
-    .flatMap((file) => /^(.+)\.test\.js$/.exec(folder + file)?.[1] ?? []),
-)
+const ALL = testFiles([...NODE_SUITES, 'installed']).map((file) => file.replace('.test.js', ''))
 
 const NEWEST = VERSIONS.at(-2)
 
@@ -75,7 +79,7 @@ function onOther(runtime, name, file) {
   const [, version] = runtime.split('@')
   const find = () => path.dirname(programFromNpm(`${name}@${version}`, file))
   const program = () => nodeBinary(NEWEST)
-  return { platform: 'linux-x64-gnu', runtime, tests: ['runtimes'], program, find }
+  return { platform: 'linux-x64-gnu', runtime, tests: ['runtime/bun-and-deno'], program, find }
 }
 
 async function main(names) {

@@ -5,7 +5,7 @@
 
 const fs = require('node:fs')
 const path = require('node:path')
-const { platformName } = require('../../lib/platform.js')
+const { platformName } = require('../../lib/binding/platform.js')
 const { fail, quietly, say } = require('../../scripts/progress.js')
 const { buildLibrary, findRust } = require('../../scripts/rust.js')
 const { RELEASES, ROOT } = require('./versions.js')

@@ -3,7 +3,7 @@
 const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
-const { platformName } = require('../../lib/platform.js')
+const { platformName } = require('../../lib/binding/platform.js')
 const manifest = require('../../package.json')
 const { packMain, packAddon, addonName, tarballName } = require('../../scripts/tarballs.js')
 require('./environment.js')

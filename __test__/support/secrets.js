@@ -1,7 +1,7 @@
 'use strict'
 
 const { inspect } = require('node:util')
-const { Chance } = require('../faults/chance.js')
+const { Chance } = require('../faults/random.js')
 
 const LETTERS = [...'abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789']
 /** What has a meaning in a URL, a shell, a file or a certificate. */

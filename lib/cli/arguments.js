@@ -1,6 +1,6 @@
 'use strict'
 
-const { shown, shownName } = require('../guarded.js')
+const { shown, shownName } = require('../format/redact.js')
 const { UsageError } = require('./errors.js')
 
 /** The options of every command. */

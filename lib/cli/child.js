@@ -4,7 +4,7 @@ const { spawn } = require('node:child_process')
 const { randomUUID } = require('node:crypto')
 const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises')
 const tty = require('node:tty')
-const { Family } = require('./family.js')
+const { Family } = require('./process-tree.js')
 const { onPause } = require('./signals.js')
 
 /** On a terminal, the command stays in our process group: only the one in front may read the keys. */

@@ -1,6 +1,6 @@
 'use strict'
 
-const { shown } = require('../guarded.js')
+const { shown } = require('../format/redact.js')
 const { UsageError } = require('./errors.js')
 
 const UNITS = { ms: 1, s: 1000, m: 60 * 1000, h: 60 * 60 * 1000, d: 24 * 60 * 60 * 1000 }

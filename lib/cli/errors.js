@@ -1,7 +1,7 @@
 'use strict'
 
 const { LockError } = require('../errors.js')
-const { LimitError } = require('../limits.js')
+const { LimitError } = require('../operations/limits.js')
 const exitCodes = require('./exit-codes.js')
 
 /** A mistake on the command line. */

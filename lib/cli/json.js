@@ -1,6 +1,6 @@
 'use strict'
 
-const { printableJson } = require('../printable.js')
+const { printableJson } = require('../format/sanitize.js')
 
 /**
  * Writes a document as JSON, an item of its lists at a time: all together may be longer than any text, and take more

@@ -1,9 +1,9 @@
 'use strict'
 
 const { LockError } = require('../errors.js')
-const { shownName } = require('../guarded.js')
-const { printableJson } = require('../printable.js')
-const { advice } = require('./advice.js')
+const { shownName } = require('../format/redact.js')
+const { printableJson } = require('../format/sanitize.js')
+const { advice } = require('./hints.js')
 const { readArguments, readLine } = require('./arguments.js')
 const { UsageError, explain } = require('./errors.js')
 const exitCodes = require('./exit-codes.js')

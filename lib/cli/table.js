@@ -1,6 +1,6 @@
 'use strict'
 
-const { printable } = require('../printable.js')
+const { printable } = require('../format/sanitize.js')
 const { inWords } = require('./duration.js')
 const { GAP, layOut } = require('./layout.js')
 
@@ -10,7 +10,7 @@ const [RESOURCE, MODE, OWNER, TOKEN, ENDS_IN, WAITING] = HEAD.keys()
 /**
  * Locks as a table: a line for each holder, and for each queue whose lock is free at the moment.
  *
- * @param {import('./look.js').Snapshot} snapshot
+ * @param {import('./snapshot.js').Snapshot} snapshot
  * @param {{ rows: number, columns: number }} [room]   the lines besides the head, and how long they may be
  * @returns {{ lines: Iterable<string>, more: number }} `more`: how many lines there is no room for
  */

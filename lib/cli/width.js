@@ -1,6 +1,6 @@
 'use strict'
 
-const { EMOJI } = require('../printable.js')
+const { EMOJI } = require('../format/sanitize.js')
 
 /** A character with the marks and the parts of a Korean syllable that join it. */
 const CHARACTER = new RegExp(`(?:${EMOJI}|.)[\\p{Mn}\\p{Me}\\u1160-\\u11ff\\ud7b0-\\ud7fb]*`, 'gsu')

@@ -3,7 +3,7 @@
 const { channel } = require('node:diagnostics_channel')
 
 /**
- * The channels for `node:diagnostics_channel`; `diagnostics.d.ts` describes their messages. Without a listener,
+ * The channels for `node:diagnostics_channel`; `types/diagnostics.d.ts` describes their messages. Without a listener,
  * each costs one check.
  */
 const grant = channel('dist-lock:grant')

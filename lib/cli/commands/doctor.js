@@ -1,7 +1,7 @@
 'use strict'
 
 const { LockError } = require('../../errors.js')
-const { printable, printableJson } = require('../../printable.js')
+const { printable, printableJson } = require('../../format/sanitize.js')
 const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, address, connect, serversOf } = require('../connection.js')
 const { check } = require('../doctor/checks.js')

@@ -1,7 +1,7 @@
 'use strict'
 
-const { printableJson } = require('../../printable.js')
-const { queryOne } = require('../../web/query.js')
+const { printableJson } = require('../../format/sanitize.js')
+const { queryOne } = require('../../web-locks/query.js')
 const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, connect, waitForTheRest } = require('../connection.js')
 const { UsageError } = require('../errors.js')

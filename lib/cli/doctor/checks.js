@@ -1,7 +1,7 @@
 'use strict'
 
 const { inWords } = require('../duration.js')
-const { advice } = require('./no-queue.js')
+const { advice } = require('./polling-hints.js')
 
 /**
  * What the facts mean for locks, and what to do about it.

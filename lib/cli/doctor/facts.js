@@ -1,8 +1,8 @@
 'use strict'
 
 const { randomUUID } = require('node:crypto')
-const { dispatch } = require('../../dispatch.js')
-const { Describe } = require('../../questions.js')
+const { dispatch } = require('../../operations/dispatch.js')
+const { Describe } = require('../../operations/inspections.js')
 const { isOutage } = require('../errors.js')
 
 /** How many hand-offs are measured. */
@@ -33,8 +33,8 @@ const resource = () => `dist-lock:doctor:${randomUUID()}`
 /**
  * Gathers the facts.
  *
- * @param {import('../../manager.js').Manager} manager
- * @param {import('../../manager.js').Manager} other   with a connection of its own
+ * @param {import('../../api/manager.js').Manager} manager
+ * @param {import('../../api/manager.js').Manager} other   with a connection of its own
  * @param {number} samples
  * @returns {Promise<Facts>} rejects with a LockError if locks do not work there
  */

@@ -1,6 +1,0 @@
-'use strict'
-
-// The tests for a blocked event loop again, over TLS.
-
-require('./support/encryption.js').encrypt()
-require('./blocked-event-loop.test.js')

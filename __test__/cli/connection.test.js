@@ -1,0 +1,284 @@
+'use strict'
+
+// Which Redis `dist-lock` connects to, and as whom.
+//
+// Known limits, too rare for docs/limitations.md:
+// - DIST_LOCK_USERNAME and DIST_LOCK_PASSWORD override a URL from the environment, but only complete a --url
+//   that has no password and no other user.
+// - An empty DIST_LOCK_PREFIX counts as unset; an empty prefix takes --prefix ''. Quotes and whitespace
+//   around values are stripped, except in passwords.
+
+const assert = require('node:assert/strict')
+const { execFile } = require('node:child_process')
+const { once } = require('node:events')
+const { test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+const { advice } = require('../../lib/cli/hints.js')
+const { address, connect } = require('../../lib/cli/connection.js')
+const { certificates } = require('../support/certificates.js')
+const { cli, cliHere } = require('../support/cli.js')
+const { startProxy } = require('../support/proxy.js')
+const { startRedis } = require('../support/redis.js')
+
+/** The manager that these variables and options make. */
+function connected(env, values = {}) {
+  const before = { ...process.env }
+  Object.assign(process.env, env)
+  try {
+    return connect(values)
+  } finally {
+    for (const name in env) delete process.env[name]
+    Object.assign(process.env, before)
+  }
+}
+
+test('where Redis is, is shown without a password, whatever is given', () => {
+  const shown = (...url) => address(connected({}, { url }).source.settings())
+
+  assert.equal(shown('redis://ada:hunter2@[::1]:7000/3'), 'redis://[::1]:7000/3')
+  assert.equal(shown('rediss://:hunter2@redis.internal'), 'rediss://redis.internal:6379')
+  assert.equal(shown('unix:///a/redis.sock?password=hunter2&db=1'), 'unix:///a/redis.sock?db=1')
+  const sentinel = 'redis+sentinel://:hunter2@a:1,b/2?name=main&sentinelPassword=hunter2'
+  assert.equal(shown(sentinel), 'redis+sentinel://a:1,b:26379/2?name=main')
+  assert.equal(shown('redis+cluster://:hunter2@a:1,b'), 'redis+cluster://a:1,b:6379')
+  assert.equal(shown('memory:x'), 'memory:x')
+  const three = ['a', 'b', 'c'].map((host) => `redis://:hunter2@${host}:1`)
+  assert.equal(shown(...three), 'redis://a:1 redis://b:1 redis://c:1')
+})
+
+/** What is sent to log in. */
+function login(env, ...url) {
+  const { username, password } = connected(env, url.length > 0 ? { url } : {}).source.settings()
+  return [username, password]
+}
+
+test('what a variable has around its value does not count', () => {
+  for (const around of ['', '"', "'"]) {
+    const env = {
+      DIST_LOCK_URL: ` ${around}redis://a:1${around}\r\n`,
+      DIST_LOCK_PREFIX: `${around}app:${around}\n`,
+      DIST_LOCK_USERNAME: `${around}ada${around} `,
+      DIST_LOCK_PASSWORD: 'hunter2\r\n',
+    }
+    const manager = connected(env)
+
+    assert.equal(address(manager.source.settings()), 'redis://a:1')
+    assert.equal(manager.keyOf('x'), 'app:x')
+    assert.deepEqual(login(env), ['ada', 'hunter2'])
+  }
+})
+
+test('a variable that is empty is not set', () => {
+  for (const empty of ['', ' ', '""', '\n']) {
+    const names = ['DIST_LOCK_URL', 'DIST_LOCK_PREFIX', 'DIST_LOCK_USERNAME', 'DIST_LOCK_PASSWORD']
+    const env = Object.fromEntries(names.map((name) => [name, empty]))
+    const manager = connected({ ...env, REDIS_URL: 'redis://ada:old@a:1' })
+
+    assert.equal(address(manager.source.settings()), 'redis://a:1')
+    assert.equal(manager.keyOf('x'), 'lock:x')
+    assert.deepEqual(login({ ...env, REDIS_URL: 'redis://ada:old@a:1' }), ['ada', 'old'])
+    const nowhere = connected({ ...env, REDIS_URL: empty }).source.settings()
+    assert.equal(address(nowhere), 'redis://localhost:6379')
+    assert.equal(nowhere.password, undefined)
+  }
+})
+
+test('an empty prefix on the command line is a prefix', () => {
+  assert.equal(connected({ DIST_LOCK_PREFIX: 'app:' }, { prefix: '' }).keyOf('x'), 'x')
+})
+
+test('several URLs may be in one text, with blanks, line ends or commas between them', () => {
+  const where = (env, values) => address(connected(env, values).source.settings())
+  const three = 'redis://a:1 redis://b:1 redis://c:1'
+
+  for (const text of [three, three.replaceAll(' ', ',\n'), `"${three.replaceAll(' ', '; ')}"`]) {
+    assert.equal(where({ DIST_LOCK_URL: text }), three)
+    assert.equal(where({}, { url: [text] }), three)
+  }
+  const cluster = 'redis+cluster://a:1,b:2'
+  assert.equal(where({ DIST_LOCK_URL: cluster }), cluster)
+  assert.equal(where({}, { url: ['unix:///a place/redis.sock'] }), 'unix:///a place/redis.sock')
+})
+
+test('user and password come from the environment each by itself, before what is in the URL there', () => {
+  const REDIS_URL = 'redis://bob:old@a'
+
+  assert.deepEqual(login({ REDIS_URL }), ['bob', 'old'])
+  assert.deepEqual(login({ REDIS_URL, DIST_LOCK_USERNAME: 'ada' }), ['ada', 'old'])
+  assert.deepEqual(login({ REDIS_URL, DIST_LOCK_PASSWORD: 'new' }), ['bob', 'new'])
+})
+
+test('what --url says of user and password counts, and the variables only complete it', () => {
+  const env = { DIST_LOCK_USERNAME: 'ada', DIST_LOCK_PASSWORD: 'of ada' }
+
+  assert.deepEqual(login(env, 'redis://a'), ['ada', 'of ada'])
+  assert.deepEqual(login(env, 'redis://ada@a'), ['ada', 'of ada'])
+  assert.deepEqual(login(env, 'redis://:right@a'), [undefined, 'right'])
+  assert.deepEqual(login(env, 'redis://bob:right@a'), ['bob', 'right'])
+  assert.deepEqual(login({ DIST_LOCK_PASSWORD: 'of bob' }, 'redis://bob@a'), ['bob', 'of bob'])
+})
+
+test('the password of one user is not sent for another', async (t) => {
+  const { url } = await startRedis(t, { password: 'hunter2' })
+  const env = { DIST_LOCK_USERNAME: 'default', DIST_LOCK_PASSWORD: 'hunter2' }
+
+  const own = await cliHere(['ls', '--url', url], env)
+  const other = await cliHere(['ls', '--url', url.replace('//', '//bob@')], env)
+
+  assert.equal(own.code, 0)
+  assert.equal(other.code, 69)
+  assert.match(other.stderr, /The variable does not count: .* names another user\.\n$/)
+})
+
+test('quotes around a password are sent, since they may belong to it, and are said if it is wrong', async (t) => {
+  const { url } = await startRedis(t, { password: '"hunter2"' })
+
+  const right = await cliHere(['ls', '--url', url], { DIST_LOCK_PASSWORD: '"hunter2"\n' })
+  const wrong = await cliHere(['ls', '--url', url], { DIST_LOCK_PASSWORD: "'hunter2'" })
+
+  assert.equal(right.code, 0)
+  assert.equal(wrong.code, 69)
+  assert.match(wrong.stderr, /The variable has quotes or blanks around it, which are sent\.\n$/)
+})
+
+test('a URL that is wrong is named by where it comes from', async () => {
+  const env = { DIST_LOCK_URL: 'localhost:6379' }
+
+  const variable = await cliHere(['ls'], env)
+  const option = await cliHere(['ls', '--url', 'localhost:6379'], env)
+
+  assert.match(variable.stderr, /^dist-lock: Expected DIST_LOCK_URL to be like .* as in redis:/)
+  assert.match(option.stderr, /^dist-lock: Expected --url to be like .* as in redis:/)
+  const database = await cliHere(['ls'], { REDIS_URL: 'redis://a/x' })
+  assert.match(database.stderr, /^dist-lock: Expected in REDIS_URL `db` to be /)
+})
+
+test('options that do not go together are a mistake, before anything runs', async () => {
+  const args = ['run', '--url', 'memory:', '--min-replicas', '1', 'a', '--', 'true']
+
+  const { code, stderr } = await cliHere(args)
+
+  assert.equal(code, 64)
+  assert.match(stderr, /^dist-lock: --min-replicas needs a Redis with replicas/)
+})
+
+test('a user without rights for a lock learns which it takes', async (t) => {
+  const { url } = await startRedis(t, { users: { ada: 'on >hunter2 ~* &* +ping' } })
+  const env = { DIST_LOCK_USERNAME: 'ada', DIST_LOCK_PASSWORD: 'hunter2' }
+
+  const { code, stderr } = await cliHere(['show', '--url', url, '--prefix', 'app:', 'a'], env)
+
+  assert.equal(code, 69)
+  assert.match(stderr, /NOPERM.*\nIts user needs ~app:\* ~dist-lock:\* .* \+hmget /)
+})
+
+test('who cannot reach the default server is told that it is the default', () => {
+  const error = { code: 'ERR_LOCK_UNREACHABLE' }
+
+  assert.match(advice(error, {}), /^This is the default, as there is no --url, and neither /)
+  assert.equal(advice(error, { url: ['redis://a'] }), undefined)
+})
+
+test('a server that wants a client certificate gets it from files', async (t) => {
+  const { ca, server, client } = certificates()
+  const redis = await startRedis(t, { tls: { certificate: server, authClients: 'yes' } })
+  const env = { NODE_EXTRA_CA_CERTS: ca.certFile }
+  const ls = (...args) =>
+    cli(t, ['ls', '--url', `rediss://127.0.0.1:${redis.tlsPort}`, ...args], env)
+  const cert = ['--cert', client.certFile]
+
+  const [without, half, missing, swapped, right] = [
+    await ls(),
+    await ls(...cert),
+    await ls(...cert, '--key', 'no-such-file'),
+    await ls('--cert', client.keyFile, '--key', client.certFile),
+    await ls(...cert, '--key', client.keyFile),
+  ]
+
+  assert.match(without.stderr, /it wants a client certificate: pass --cert and --key /)
+  assert.match(swapped.stderr, /^dist-lock: Expected --cert to be a certificate in PEM/)
+  assert.match(half.stderr, /^dist-lock: Expected both --cert and --key\n/)
+  assert.match(missing.stderr, /^dist-lock: Expected --key to be a file that can be read/)
+  assert.deepEqual([without.code, half.code, missing.code], [69, 64, 64])
+  assert.deepEqual([right.code, right.stderr], [0, ''])
+})
+
+test('a key from a pipe serves several servers, and the advice after an error', async (t) => {
+  const { ca, server, client } = certificates()
+  const options = { password: 'hunter2', tls: { certificate: server, authClients: 'yes' } }
+  const servers = await Promise.all([startRedis(t, options), startRedis(t, options)])
+  const DIST_LOCK_URL = servers.map(({ tlsPort }) => `rediss://127.0.0.1:${tlsPort}`).join(' ')
+  const env = { ...process.env, NODE_EXTRA_CA_CERTS: ca.certFile, DIST_LOCK_URL }
+  const script = 'cat "$0" | "$@" --key /dev/stdin'
+  const ls = [process.execPath, require.resolve('../../bin/dist-lock.js'), 'ls']
+  const args = ['-c', script, client.keyFile, ...ls, '--cert', client.certFile]
+
+  const { code, message } = await new Promise((resolve) => execFile('sh', args, { env }, resolve))
+
+  assert.equal(code, 69)
+  assert.match(message, /^The password for .* is read from DIST_LOCK_PASSWORD/m)
+})
+
+test('a client certificate for a server without TLS is a mistake', () => {
+  const values = { url: ['redis://a:1'], cert: 'a file', key: 'another' }
+
+  assert.throws(() => connected({}, values), /^Error: Expected a URL with TLS, such as rediss:/)
+})
+
+test('on independent servers, run finds a lock taken of which a server that is down might know more', async (t) => {
+  const servers = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
+  await servers[0].command('HSET', 'lock:a', 'id', 'x')
+  await servers[2].stop()
+  const urls = servers.map(({ url }) => url).join(' ')
+  const options = ['--url', urls, '--wait', '0', '--connect-timeout', '1900ms']
+
+  const { code } = await cli(t, ['run', ...options, 'a', '--', 'true'])
+
+  assert.equal(code, 75)
+})
+
+test('on independent servers, run connects to one that is far away before it asks, if that decides', async (t) => {
+  const [left, near, far] = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
+  await left.command('HSET', 'lock:a', 'id', 'x')
+  const proxy = await startProxy(t, far)
+  const monitor = await near.monitor()
+  t.after(() => monitor.stop())
+  // Longer than an attempt waits for one server.
+  const meanwhile = once(proxy, 'request')
+    .then(() => sleep(800))
+    .then(() => monitor.lines())
+    .then(String)
+  proxy.delay.reply = meanwhile
+  const urls = [left, near, proxy].map(({ url }) => url).join(' ')
+
+  const { code } = await cli(t, ['run', '--url', urls, '--wait', '0', 'a', '--', 'true'])
+
+  assert.doesNotMatch(await meanwhile, /SET" "lock:a"/)
+  assert.equal(code, 0)
+})
+
+test('a run that fails for want of replicas leaves no lock behind', async (t) => {
+  const redis = await startRedis(t)
+  const options = ['--url', redis.url, '--min-replicas', '1', '--wait', '500ms']
+
+  const { code } = await cli(t, ['run', ...options, 'a', '--', 'true'])
+
+  assert.deepEqual([code, await redis.lockKeys()], [69, []])
+})
+
+test('a Cluster that is down is waited for once', async (t) => {
+  const { host, port } = await startRedis(t, { cluster: true })
+  const where = ['--url', `redis+cluster://${host}:${port}`, '--connect-timeout', '6s']
+  const began = performance.now()
+
+  const ends = await Promise.all([
+    cli(t, ['run', ...where, 'a', '--', 'true']),
+    cli(t, ['doctor', ...where]),
+  ])
+
+  assert.deepEqual(
+    ends.map(({ code }) => code),
+    [69, 69],
+  )
+  assert.ok(performance.now() - began < 12_000)
+})

@@ -1,0 +1,364 @@
+'use strict'
+
+// `dist-lock doctor`, and what all commands have in common.
+
+const assert = require('node:assert/strict')
+const fs = require('node:fs')
+const path = require('node:path')
+const { test } = require('node:test')
+const distLock = require('../..')
+const { version } = require('../../package.json')
+const { commands } = require('../../lib/cli/main.js')
+const { check } = require('../../lib/cli/doctor/checks.js')
+const { RIGHTS } = require('../../lib/cli/acl.js')
+const exitCodes = require('../../lib/cli/exit-codes.js')
+const { cli } = require('../support/cli.js')
+const { startGateway } = require('../support/gateway.js')
+const { startProxy } = require('../support/proxy.js')
+const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
+
+const redis = sharedRedis({ args: ['--appendonly', 'yes', '--appendfsync', 'always'] })
+
+/** What doctor finds, by name. */
+async function findings(t, url, env) {
+  const args = ['doctor', '--json', '--samples', '20', '--url', url]
+  const { code, stdout, stderr } = await cli(t, args, env)
+  assert.equal(stderr, '')
+  const document = JSON.parse(stdout)
+  const byName = Object.fromEntries(document.findings.map((finding) => [finding.name, finding]))
+  return { code, document, byName }
+}
+
+test('a server that is as it should be has no problems, and nothing is left there', async (t) => {
+  const { code, document, byName } = await findings(t, redis.url)
+
+  assert.equal(code, 0)
+  assert.equal(document.healthy, true)
+  assert.equal(document.url, redis.url)
+  assert.match(byName.server.message, /^(Redis|Valkey) \d+\.\d+\.\d+, standalone/)
+  assert.match(byName.persistence.level, /^(ok|note)$/)
+  assert.equal(document.mode.mode, 'queue')
+  assert.ok(document.latency.median > 0 && document.latency.p99 >= document.latency.median)
+  assert.ok(document.handoff > 0)
+  assert.ok(Math.abs(document.clock.ahead) < 1000, 'the server is on this machine')
+  assert.deepEqual(await redis.lockKeys(), [])
+})
+
+test('a connection that breaks while somebody waits for a lock is told like any other', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const names = []
+  proxy.on('request', (chunk) => {
+    const [name] = /dist-lock:doctor:[-\w]+/.exec(chunk) ?? []
+    if (name === undefined) return
+    names.push(name)
+    const isAwaited = new Set(names).size === 2 && names.filter((one) => one === name).length === 2
+    if (!isAwaited) return
+    proxy.refuse()
+    proxy.hangUp()
+  })
+
+  const args = ['doctor', '--samples', '1', '--connect-timeout', '300ms', '--url', proxy.url]
+  const { code, stderr } = await cli(t, args)
+
+  assert.equal(code, exitCodes.REDIS)
+  assert.match(stderr, /^dist-lock: .*\n$/)
+})
+
+test('people get a line for each finding, without colours where there is no terminal', async (t) => {
+  const { code, stdout } = await cli(t, ['doctor', '--samples', '5'], { REDIS_URL: redis.url })
+
+  assert.equal(code, 0)
+  assert.ok(stdout.startsWith(`${redis.url}\n\n✓ server `), stdout)
+  assert.match(stdout, /^✓ queue +waiters are handed the lock/m)
+  assert.ok(!stdout.includes('\x1b'))
+})
+
+test('a server that may drop locks or forget them is told, with what to do', async (t) => {
+  const args = ['--maxmemory', '100mb', '--maxmemory-policy', 'allkeys-lru']
+  const server = await startRedis(t, { args })
+
+  const { code, byName } = await findings(t, server.url)
+
+  assert.equal(code, 1)
+  assert.equal(byName.eviction.level, 'problem')
+  assert.match(byName.eviction.advice, /noeviction/)
+  assert.equal(byName.persistence.level, 'warning')
+})
+
+test('a replica is told from a primary', async (t) => {
+  const replica = await startRedis(t, { replicaOf: redis })
+
+  const { code, byName } = await findings(t, replica.url)
+
+  assert.equal(code, 1)
+  assert.match(byName.role.message, /^this server is a replica/)
+})
+
+test('a user who may not queue learns what is missing, and so does one who may not ask', async (t) => {
+  const rights = '+evalsha +eval +exists +hget +hmget +hmset +pexpire +del'
+  const users = { ada: `on >hunter2 ~lock:* ${rights}` }
+  const server = await startRedis(t, { users })
+
+  const { code, document, byName } = await findings(t, server.url, {
+    DIST_LOCK_USERNAME: 'ada',
+    DIST_LOCK_PASSWORD: 'hunter2',
+  })
+
+  assert.equal(code, 0)
+  assert.equal(byName.queue.level, 'warning')
+  assert.match(byName.queue.advice, /~dist-lock:\* &dist-lock:\*/)
+  assert.match(byName.server.advice, /\+info/)
+  assert.ok(!JSON.stringify(document).includes('hunter2'))
+})
+
+test('the rights that doctor names are those that are documented', () => {
+  const page = fs.readFileSync(path.join(__dirname, '../../docs/connections.md'), 'utf8')
+  const [, documented] = /```acl\nACL SETUSER locks (.*)\n```/.exec(page)
+
+  const others = ['on', '>password', '~lock:*', 'resetchannels', '-@all']
+  const wanted = documented.split(' ').filter((word) => !others.includes(word))
+  assert.deepEqual(RIGHTS.split(' '), wanted)
+})
+
+test('without Redis doctor says so, with 69', async (t) => {
+  const url = `redis://:hunter2@127.0.0.1:${await freePort()}`
+
+  const { code, stderr } = await cli(t, ['doctor', '--connect-timeout', '100ms', '--url', url])
+
+  assert.equal(code, 69)
+  assert.match(stderr, /^dist-lock: cannot reach Redis: 127\.0\.0\.1:/)
+  assert.doesNotMatch(stderr, /hunter2/)
+})
+
+test('of several servers, one that cannot be reached is a problem, and the others are examined', async (t) => {
+  const gone = `redis://127.0.0.1:${await freePort()}`
+  const args = ['doctor', '--json', '--samples', '5', '--connect-timeout', '1s']
+
+  const { code, stdout } = await cli(t, [...args, '--url', gone, '--url', redis.url])
+
+  const [first, second] = JSON.parse(stdout)
+  assert.equal(code, 1)
+  assert.deepEqual([first.url, first.healthy, second.healthy], [gone, false, true])
+  assert.deepEqual([first.findings[0].name, first.findings[0].level], ['server', 'problem'])
+  assert.match(first.findings[0].message, /^cannot reach Redis: /)
+})
+
+test('of several servers, none is said to have a queue, which they do not have together', async (t) => {
+  const server = await startRedis(t)
+  const urls = ['--url', redis.url, '--url', server.url]
+  const whole = await distLock([redis.url, server.url]).info()
+
+  const { code, stdout } = await cli(t, ['doctor', '--json', '--samples', '1', ...urls])
+
+  assert.equal(code, 0)
+  for (const { mode, findings } of JSON.parse(stdout)) {
+    const names = findings.map(({ name }) => name)
+    assert.deepEqual(mode, whole)
+    assert.match(findings[names.indexOf('queue')].message, /^no queue, and no fencing tokens; /)
+    assert.ok(!names.includes('hand-off'))
+  }
+})
+
+test('findings follow from the facts', () => {
+  const facts = {
+    info: {
+      redis_version: '7.2.0',
+      role: 'master',
+      aof_enabled: '1',
+      connected_slaves: '2',
+      used_memory: '95',
+      maxmemory: '100',
+      maxmemory_policy: 'noeviction',
+      connected_clients: '9000',
+      maxclients: '10000',
+    },
+    connecting: 1,
+    mode: { mode: 'queue' },
+    latency: { median: 1, p99: 400, samples: 10 },
+    handoff: 900,
+    clock: { ahead: 5000, within: 1 },
+  }
+  const level = (facts, name) =>
+    check({ ...facts, servers: [{ info: facts.info }] }).find((finding) => finding.name === name)
+      ?.level
+
+  for (const name of ['memory', 'replication', 'clients', 'hand-off', 'latency'])
+    assert.equal(level(facts, name), 'warning', name)
+  assert.equal(level(facts, 'clock'), 'note')
+  assert.equal(level({ ...facts, latency: { ...facts.latency, median: 800 } }, 'hand-off'), 'ok')
+  const guarded = { ...facts, info: { ...facts.info, min_slaves_good_slaves: '2' } }
+  assert.equal(level(guarded, 'replication'), 'warning')
+  const failing = { ...facts, info: { ...facts.info, aof_last_write_status: 'err' } }
+  assert.equal(level(failing, 'persistence'), 'problem')
+})
+
+/** The finding of one check on a server that answers to INFO with these fields. */
+function finding(name, { mode = { mode: 'queue' }, refusal, ...info }) {
+  const facts = { connecting: 1, mode, servers: [refusal ? { refusal } : { info }] }
+  return check(facts).find((finding) => finding.name === name)
+}
+
+test('why there is no queue decides what is advised: a user has nothing to do with an old server', () => {
+  const advised = (reason, info) => finding('queue', { ...info, mode: { mode: 'classic', reason } })
+  const old = 'ERR unknown command: redis.set_repl'
+  const rights = [
+    "NOPERM this user has no permissions to run the 'subscribe' command",
+    "NOPERM The user executing the script can't publish to the channel mentioned in the script",
+  ]
+  const others = [
+    [old, '4.0.14', /^Use Redis 5 or newer, or Valkey/],
+    [old, '7.2.0', /^Use Redis 7 or newer itself/],
+    [old, '6.2.1', /^Set lua-replicate-commands yes/],
+    ['ERR Write commands not allowed after non deterministic commands', '2.8.17', /^Use Redis 5/],
+    ["ERR unknown command 'SUBSCRIBE'", '7.0.0', /proxy .* not the user/],
+    ['CROSSSLOT this server is a node of a Redis Cluster', '7.0.0', /^Use redis\+cluster:/],
+  ]
+
+  for (const reason of rights) {
+    assert.equal(advised(reason, {}).advice, `Allow the user what the queue takes: ${RIGHTS}`)
+    // Which does not know rights for channels.
+    assert.doesNotMatch(advised(reason, { redis_version: '6.0.20' }).advice, /&/)
+  }
+  for (const [reason, version, expected] of others) {
+    const { message, advice } = advised(reason, { redis_version: version })
+    assert.ok(message.endsWith(reason))
+    assert.match(advice, expected)
+    assert.doesNotMatch(advice, /allow|\+eval/i)
+  }
+})
+
+test('a database with several primaries is called unfit for locks', () => {
+  for (const info of [{ role: 'master', crdt_config_version: '1' }, { role: 'active-replica' }]) {
+    const { level, message, advice } = finding('role', info)
+
+    assert.equal(level, 'problem')
+    assert.match(
+      message,
+      /several primaries \(Active-Active\).* two callers may hold the same one$/,
+    )
+    assert.equal(advice, 'Keep locks in a database with one primary.')
+  }
+})
+
+test('a Sentinel is told from a server, and named as its URL needs it', async (t) => {
+  const config = `sentinel monitor main 127.0.0.1 ${redis.port} 1`
+  const sentinel = await startRedis(t, { args: ['--sentinel'], config })
+
+  const { code, byName } = await findings(t, sentinel.url)
+
+  assert.equal(code, 1)
+  assert.match(byName.role.message, /^this is a Sentinel/)
+  assert.match(byName.role.advice, /redis\+sentinel:\/\/host:port\?name=main /)
+})
+
+test('what an old server cannot do is not advised', () => {
+  const old = { role: 'master', redis_version: '2.8.17', connected_slaves: '1' }
+
+  const { message, advice } = finding('replication', {
+    ...old,
+    mode: { mode: 'classic', reason: '' },
+  })
+
+  assert.equal(finding('eviction', old).level, 'note')
+  assert.match(message, /^1 replica: /)
+  assert.doesNotMatch(advice ?? '', /minReplicas|token/)
+})
+
+test('a server that does not know INFO is examined all the same', async (t) => {
+  const gateway = await startGateway(t, redis, ([command]) =>
+    command === 'INFO' ? "ERR unknown command 'INFO'" : undefined,
+  )
+
+  const { code, byName } = await findings(t, gateway.url)
+
+  assert.equal(code, 0)
+  assert.equal(byName.server.level, 'note')
+  assert.match(byName.server.message, /it does not say more: ERR unknown command 'INFO'$/)
+  assert.equal(byName.queue.level, 'ok')
+})
+
+test('a database that says only when asked that it has several primaries is recognised', async (t) => {
+  const gateway = await startGateway(t, redis, ([command, section]) =>
+    command === 'INFO' && section === 'crdt'
+      ? ['ECHO', '# CRDT\r\ncrdt_slots:0-16383\r\n']
+      : undefined,
+  )
+
+  const { code, byName } = await findings(t, gateway.url)
+
+  assert.notEqual(code, 0)
+  assert.match(byName.role.message, /several primaries/)
+})
+
+test('every command explains itself with examples, by help and by --help', async (t) => {
+  for (const [name, command] of Object.entries(commands)) {
+    const [help, flag] = await Promise.all([cli(t, ['help', name]), cli(t, [name, '--help'])])
+
+    assert.equal(help.code, 0)
+    assert.equal(help.stdout, flag.stdout)
+    assert.match(help.stdout, /Examples:/)
+    assert.match(help.stdout, /Exit codes?:/)
+    for (const option of Object.keys(command.options))
+      assert.ok(help.stdout.includes(`--${option}`), `${name} --${option}`)
+  }
+})
+
+test('the exit codes are documented', () => {
+  const page = fs.readFileSync(path.join(__dirname, '../../docs/command-line.md'), 'utf8')
+
+  for (const [name, code] of Object.entries(exitCodes))
+    assert.match(page, new RegExp(`^\\| ${code}( \\+ n)? +\\| `, 'm'), name)
+})
+
+test('without a command it lists them, with 64, and it knows its version', async (t) => {
+  const [nothing, help, unknown, its] = await Promise.all([
+    cli(t, []),
+    cli(t, ['--help']),
+    cli(t, ['runn']),
+    cli(t, ['--version']),
+  ])
+
+  assert.equal(nothing.code, 64)
+  assert.equal(nothing.stderr, help.stdout)
+  for (const [name, { summary }] of Object.entries(commands)) {
+    assert.ok(help.stdout.includes(summary), name)
+  }
+  assert.equal(unknown.code, 64)
+  assert.match(unknown.stderr, /there is no command "runn"/)
+  assert.equal(its.stdout, `${version}\n`)
+})
+
+test('a Sentinel of Valkey, whose INFO has other names, is told from a server', async (t) => {
+  const info = '# Server\r\nvalkey_version:8.0.1\r\nserver_mode:sentinel\r\n'
+  const { url } = await startGateway(t, redis, ([name]) =>
+    name === 'INFO' ? ['ECHO', info] : undefined,
+  )
+
+  const { code, byName } = await findings(t, url)
+
+  assert.equal(code, 1)
+  assert.match(byName.role.message, /^this is a Sentinel/)
+})
+
+test('where only messages are refused, there is said to be no queue, but there are tokens', async (t) => {
+  const server = await startRedis(t, { users: { default: 'on nopass ~* &* +@all -subscribe' } })
+
+  const { stdout } = await cli(t, ['doctor', '--samples', '1', '--url', server.url])
+
+  assert.match(stdout, /no queue; waiters try again/)
+})
+
+test('only appendfsync always is reported as keeping locks through a crash', () => {
+  for (const [info, level] of [
+    [{ aof_enabled: '1', appendfsync: 'always' }, 'ok'],
+    [{ aof_enabled: '1' }, 'note'],
+    [{ aof_enabled: '1', appendfsync: 'everysec' }, 'warning'],
+    [{ aof_enabled: '1', appendfsync: 'no' }, 'warning'],
+    [{ aof_enabled: '0', appendfsync: 'always' }, 'warning'],
+  ]) {
+    const found = finding('persistence', info)
+
+    assert.equal(found.level, level, JSON.stringify(info))
+    if (level !== 'ok') assert.match(found.advice, /appendfsync always/)
+  }
+})

@@ -1,0 +1,202 @@
+'use strict'
+
+// What `dist-lock run` does and says once its command has ended.
+
+const assert = require('node:assert/strict')
+const { on, once } = require('node:events')
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { test } = require('node:test')
+const distLock = require('../..')
+const { cli, cliOnTerminal, hasTerminals, shellOnTerminal } = require('../support/cli.js')
+const { eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const redis = sharedRedis()
+
+const WORK = ['sh', '-c', 'echo works; read end; exit 3']
+const [CTRL_S, CTRL_Q] = ['\x13', '\x11']
+
+/** Runs a command that ends while Redis cannot be reached. */
+async function endCutOff(t, ...args) {
+  const proxy = await startProxy(t, redis)
+  const running = cli(t, ['run', '--verbose', '--url', proxy.url, ...args, '--', ...WORK])
+  await running.said('works')
+  proxy.refuse()
+  proxy.hangUp()
+  running.child.stdin.end('end\n')
+  await running.said('the command ended with 3')
+  return { proxy, running }
+}
+
+test('a lock that expires while its release is held up does not count as lost', async (t) => {
+  const { proxy, running } = await endCutOff(t, '--ttl', '2s', 'late')
+
+  await eventually(async () => (await redis.command('EXISTS', 'lock:late')) === 0, 'it expires')
+  await proxy.accept()
+
+  const { code, stderr } = await running
+  assert.equal(code, 3)
+  assert.match(stderr, /: the lock was already gone; since when is not known\n$/)
+})
+
+test('nor does one that is taken away in the last second of --min-hold', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
+  await running.said('works')
+  const id = await redis.command('HGET', 'lock:short', 'id')
+  // Redis is asked about the lock as soon as the command has ended.
+  const asked = new Promise((resolve) =>
+    proxy.on('request', (bytes) => bytes.includes(id) && resolve(once(proxy, 'reply'))),
+  )
+  running.child.stdin.end('end\n')
+  await asked
+
+  await distLock(redis.url).forceRelease('short')
+
+  assert.equal((await running).code, 3)
+})
+
+test('a lock that was gone before the last second of --min-hold was lost', async (t) => {
+  const running = cli(t, ['run', '--url', redis.url, '--min-hold', '1s', 'gone', '--', ...WORK])
+  await running.said('works')
+
+  await redis.command('DEL', 'lock:gone')
+  running.child.stdin.end('end\n')
+
+  assert.equal((await running).code, 79)
+})
+
+test('a lock that cannot be kept for --min-hold is said to be free after its ttl', async (t) => {
+  const { running } = await endCutOff(t, '--connect-timeout', '1s', '--min-hold', '5m', 'kept')
+
+  const { code, stderr } = await running
+
+  assert.equal(code, 3)
+  assert.match(stderr, /: not kept for --min-hold, so it may be free within 30 s: /)
+})
+
+test('on a terminal, what has lost its parent is stopped with the command', async (t) => {
+  if (!hasTerminals || !fs.existsSync('/proc/self/environ')) return t.skip('only on Linux')
+  const running = shellOnTerminal(t, 'run orphan -- sh -c "$JOB"', {
+    DIST_LOCK_URL: redis.url,
+    JOB: '(sh -c "$WORKER" &); echo left; exec sleep 30',
+    WORKER: "trap 'echo got TERM; exit' TERM; echo works; sleep 30 & wait",
+  })
+  await Promise.all([running.said('works'), running.said('left')])
+
+  await distLock(redis.url).forceRelease('orphan')
+
+  assert.match((await running).stdout, /got TERM/)
+})
+
+test('when its terminal is closed, even as it changes its size, it ends with the exit code of the command', async (t) => {
+  if (!hasTerminals) return t.skip('there is no script(1) here')
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
+  t.after(() => fs.rmSync(directory, { recursive: true, force: true }))
+  const FILE = path.join(directory, 'code')
+  const script = 'set +m; ulimit -c 0; trap : HUP; run closed -- sh -c "$JOB"; echo $? > "$FILE"'
+  const JOB = "trap '' HUP; echo works; read end; kill -WINCH $PPID; sleep 0.3; exit 3"
+  const preload = path.join(directory, 'preload.js')
+  fs.writeFileSync(preload, 'process.stderr')
+  const env = { DIST_LOCK_URL: redis.url, NODE_OPTIONS: `--require ${preload}`, FILE, JOB }
+  const running = shellOnTerminal(t, script, env)
+  await running.said('works')
+
+  running.child.kill('SIGKILL')
+
+  const code = () => fs.readFileSync(FILE, { encoding: 'utf8', flag: 'a+' })
+  await eventually(() => code() !== '', 'it ends')
+  assert.equal(code(), '3\n')
+})
+
+for (const minHold of ['0', '2s']) {
+  test(`a terminal that takes no output does not keep the lock beyond --min-hold ${minHold}`, async (t) => {
+    if (!hasTerminals) return t.skip('there is no script(1) here')
+    const options = ['--verbose', '--url', redis.url, '--ttl', '1s', '--min-hold', minHold]
+    const running = cliOnTerminal(t, ['run', ...options, 'stalled', '--', ...WORK])
+    await running.said('works')
+
+    running.child.stdin.write(`${CTRL_S}end\n`)
+
+    await eventually(
+      async () => (await redis.command('EXISTS', 'lock:stalled')) === 0,
+      'it is free',
+    )
+    running.child.stdin.write(CTRL_Q)
+    const { code, stdout } = await running
+    assert.equal(code, 3)
+    assert.match(stdout, /the command ended with 3/)
+  })
+}
+
+test('--min-hold keeps the lock though a renewal arrives after its extension', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const options = ['--ttl', '6s', '--min-hold', '1h']
+  const running = cli(t, ['run', '--url', proxy.url, ...options, 'crossed', '--', ...WORK])
+  const isKept = async () => (await redis.command('PTTL', 'lock:crossed')) > 3_000_000
+  await running.said('works')
+  for await (const [bytes] of on(proxy, 'request')) if (bytes.includes('\r\n6000\r\n')) break
+  proxy.hangUp()
+
+  running.child.stdin.end('end\n')
+  await eventually(isKept, 'it is extended')
+  // As that renewal does, if a proxy passes it on only now.
+  await redis.command('PEXPIRE', 'lock:crossed', '6000')
+
+  assert.equal((await running).code, 3)
+  assert.ok(await isKept())
+})
+
+test('no renewal follows the extension for a --min-hold below the ttl, and sets the ttl again', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const options = ['--ttl', '6s', '--min-hold', '5999ms']
+  const running = cli(t, ['run', '--url', proxy.url, ...options, 'last', '--', ...WORK])
+  await running.said('works')
+  let sent = ''
+  proxy.on('request', (bytes) => {
+    // The answer to the extension comes after the next renewal was due.
+    if (/\r\n[1-5]\d{3}\r\n/.test(bytes)) proxy.delay.reply = 2200
+    if (proxy.delay.reply) sent += bytes
+  })
+
+  running.child.stdin.end('end\n')
+
+  assert.equal((await running).code, 3)
+  assert.match(sent, /lock:last/)
+  assert.doesNotMatch(sent, /\r\n6000\r\n/)
+})
+
+test('a listener that NODE_OPTIONS adds does not end it before its command', async (t) => {
+  const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'preload-'))
+  t.after(() => fs.rmSync(folder, { recursive: true }))
+  const file = path.join(folder, 'tracing.js')
+  fs.writeFileSync(file, "process.on('SIGTERM', () => process.exit(0))")
+  const work = ['sh', '-c', 'trap "exit 3" TERM; echo works; read end']
+  const env = { NODE_OPTIONS: `--require ${JSON.stringify(file)}` }
+  const running = cli(t, ['run', '--url', redis.url, 'preload', '--', ...work], env)
+  await running.said('works')
+
+  running.child.kill('SIGTERM')
+
+  assert.equal((await running).code, 3)
+})
+
+for (const [how, rest] of [
+  ['ends', ''],
+  ['is killed', 'kill -9 $$'],
+]) {
+  test(
+    `the terminal is left as others have set it if the command ${how}`,
+    { skip: !hasTerminals },
+    async (t) => {
+      const script = `run --url ${redis.url} quiet -- sh -c 'stty -echo; ${rest}'; stty -a`
+
+      const { stdout } = await shellOnTerminal(t, script)
+
+      assert.match(stdout, /\s-echo\s/)
+    },
+  )
+}

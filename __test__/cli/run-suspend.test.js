@@ -1,0 +1,120 @@
+'use strict'
+
+// Ctrl-Z for `dist-lock run`, where its command has ideas of its own about that.
+//
+// Known limits, too rare for docs/limitations.md:
+// - On a terminal, a process that does not stop on Ctrl-Z is stopped two seconds later, unless `fg` or
+//   another signal comes first. Inside another `run`, it may stay stopped after `fg`.
+// - A program that reads Ctrl-Z as a key and stops only itself, like Node's readline, leaves `run` holding
+//   the lock. Send the program SIGCONT, or `run` SIGTERM.
+// - If `run` is stopped by SIGSTOP or by background terminal access, the command may keep running while the
+//   lock expires.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { hasTerminals, shellOnTerminal } = require('../support/cli.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const redis = sharedRedis()
+const skip = !hasTerminals && 'there is no script(1) here'
+
+/** Runs a program of Node under a lock, and presses Ctrl-Z once it has said that it runs. */
+async function paused(t, name, program, then) {
+  const running = shellOnTerminal(t, `run ${name} -- "$NODE" -e "$WORK"; ${then}`, {
+    DIST_LOCK_URL: redis.url,
+    WORK: `(${program})(); console.log('runs')`,
+  })
+  await running.said('runs')
+  running.child.stdin.write('\x1a')
+  return { running }
+}
+
+test('a command that takes its time to stop goes on after fg', { skip }, async (t) => {
+  const slow = () => {
+    const alive = setInterval(() => {}, 1000)
+    process.once('SIGTSTP', async () => {
+      for (let turn = 0; turn < 4; turn++) await new Promise((go) => setTimeout(go, 100))
+      process.kill(process.pid, 'SIGTSTP')
+      clearInterval(alive)
+    })
+  }
+
+  const { running } = await paused(t, 'slow', slow, 'fg; echo ended with $?')
+
+  await running.said('ended with 0')
+  assert.equal(await redis.command('EXISTS', 'lock:slow'), 0)
+})
+
+test('a command that ignores it is stopped all the same', { skip }, async (t) => {
+  const deaf = () => {
+    setInterval(() => {}, 1000)
+    process.on('SIGTSTP', () => {}).on('SIGCONT', () => process.exit(7))
+  }
+
+  const { running } = await paused(t, 'deaf', deaf, 'echo stopped; fg; echo ended with $?')
+
+  assert.match((await running).stdout, /stopped.*ended with 7/s)
+})
+
+test('run does not stop if its command ends instead', { skip }, async (t) => {
+  const ending = () => {
+    setInterval(() => {}, 1000)
+    process.on('SIGTSTP', () => setTimeout(process.exit, 100, 7))
+  }
+
+  const { running } = await paused(t, 'ending', ending, 'echo ended with $?')
+
+  assert.match((await running).stdout, /ended with 7/)
+  assert.equal(await redis.command('EXISTS', 'lock:ending'), 0)
+})
+
+/** Ignores Ctrl-Z, and takes longer to end after Ctrl-C than `run` waits for it to stop. */
+const tidy = () => {
+  setInterval(() => {}, 1000)
+  process.on('SIGTSTP', () => console.log('ignored'))
+  process.on('SIGINT', () => setTimeout(process.exit, 3500, 7))
+}
+
+test(
+  'run does not stop if Ctrl-C follows, however long the command then cleans up',
+  { skip },
+  async (t) => {
+    const { running } = await paused(t, 'tidy', tidy, 'echo ended with $?')
+    await running.said('ignored')
+
+    running.child.stdin.write('\x03')
+
+    assert.match((await running).stdout, /ended with 7/)
+  },
+)
+
+/** What happens in the process of `run` on a busy machine. */
+const ON_A_BUSY_MACHINE = {
+  'hears Ctrl-C first': () => {
+    process.kill(0, 'SIGINT')
+    process.kill(0, 'SIGTSTP')
+  },
+  'stands still between them': () => {
+    process.once('SIGTSTP', async () => {
+      await new Promise(setImmediate)
+      process.kill(0, 'SIGINT')
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2100)
+    })
+    process.kill(0, 'SIGTSTP')
+  },
+}
+
+for (const [what, happen] of Object.entries(ON_A_BUSY_MACHINE)) {
+  test(`nor does it stop if it ${what}`, { skip }, async (t) => {
+    const preload = `process.once('SIGURG', ${happen})`
+    const run = `"$NODE" --import "$PRELOAD" "$PROGRAM" run '${what}' -- "$NODE" -e "$WORK"`
+
+    const { stdout } = await shellOnTerminal(t, `${run}; echo ended with $?`, {
+      DIST_LOCK_URL: redis.url,
+      PRELOAD: `data:text/javascript,${encodeURIComponent(preload)}`,
+      WORK: `(${tidy})(); process.kill(process.ppid, 'SIGURG')`,
+    })
+
+    assert.match(stdout, /ended with 7/)
+  })
+}

@@ -1,0 +1,404 @@
+'use strict'
+
+// `dist-lock run`: a command that runs only while its lock is held.
+//
+// Known limits, too rare for docs/limitations.md:
+// - Without a terminal, the command leads its own session: `setpgid` fails, and `setsid` needs --wait.
+// - Arguments and variables that are not UTF-8 are altered, the soft limit on open files is raised to the
+//   hard one, and inherited descriptors 3 to 15 are closed.
+// - `nohup` and `trap ''` work only inside the command, not in front of `dist-lock`.
+// - Node 20.12 to 20.17 consumes the command's --env-file, and Node 22 its --experimental-config-file. Wrap
+//   the command in `sh -c`.
+// - If a real-time signal ends the command, Node reports exit code 0, and so does `run`.
+// - The `acquired` line may appear after the command's first output.
+
+const assert = require('node:assert/strict')
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { before, beforeEach, test } = require('node:test')
+const distLock = require('../..')
+const { cli, cliHere } = require('../support/cli.js')
+const { eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
+
+let locks
+const redis = sharedRedis()
+before(async () => {
+  await redis.started
+  locks = distLock(redis.url)
+})
+beforeEach(() => redis.command('FLUSHALL'))
+
+const run = (t, args, env) => cli(t, ['run', ...args], { DIST_LOCK_URL: redis.url, ...env })
+
+const isFree = async (name) => (await redis.command('EXISTS', `lock:${name}`)) === 0
+
+test('the command runs while the lock is held, and its exit code is passed on', async (t) => {
+  const running = run(t, ['--owner', 'ada', 'a', '--', 'sh', '-c', 'echo runs; read end; exit 3'])
+  await running.said('runs')
+
+  assert.equal((await locks.getAcquiredLock('a')).owner, 'ada')
+  running.child.stdin.end('end\n')
+
+  const { code, stdout, stderr } = await running
+  assert.deepEqual({ code, stdout, stderr }, { code: 3, stdout: 'runs\n', stderr: '' })
+  assert.ok(await isFree('a'))
+})
+
+test('the command is told the resource, the key, the owner and a token that grows', async (t) => {
+  const script =
+    'echo "$DIST_LOCK_RESOURCE $DIST_LOCK_KEY $DIST_LOCK_OWNER $DIST_LOCK_TOKEN"; env | grep -c "$SECRET"'
+  const runOnce = async () => {
+    const args = ['--owner', 'ada', '--prefix', 'l:', 'a', '--', 'sh', '-c', script]
+    const { stdout } = await run(t, args, { SECRET: 'DIST_LOCK_ID' })
+    return stdout.split('\n')[0].split(' ')
+  }
+
+  const [first, second] = [await runOnce(), await runOnce()]
+
+  assert.deepEqual(first.slice(0, 3), ['a', 'l:a', 'ada'])
+  assert.ok(Number(second[3]) > Number(first[3]), `${first[3]} ${second[3]}`)
+})
+
+test('of five that start together with --wait 0 exactly one runs, and the others are quiet', async (t) => {
+  const started = Array.from({ length: 5 }, () =>
+    run(t, ['--wait', '0', 'a', '--', 'sh', '-c', 'echo runs; read end']),
+  )
+  const ended = []
+  for (const running of started) running.then((outcome) => ended.push(outcome))
+
+  await eventually(() => ended.length === 4, 'four have ended', 50000)
+  for (const { code, stdout, stderr } of ended) {
+    assert.deepEqual({ code, stdout, stderr }, { code: 75, stdout: '', stderr: '' })
+  }
+  for (const { child } of started) child.stdin.end('end\n')
+  await Promise.all(started)
+
+  assert.equal(ended.filter(({ code }) => code === 0).length, 1)
+})
+
+test('a lock that another program has as a string is taken, and waited for', async (t) => {
+  await redis.command('SET', 'lock:a', 'text')
+
+  const taken = await run(t, ['--wait', '0', 'a', '--', 'true'])
+  const waiting = run(t, ['--json', 'a', '--', 'true'])
+  await eventually(
+    () => redis.command('EXISTS', 'dist-lock:queue:{lock:a}').then((count) => count === 1),
+    'it waits',
+  )
+  await redis.command('DEL', 'lock:a')
+
+  assert.deepEqual({ ...taken }, { code: 75, signal: null, stdout: '', stderr: '' })
+  assert.equal((await waiting).code, 0)
+})
+
+test('who waits for longer than a second is told for whom', async (t) => {
+  const lock = await locks.acquire('a', 'ada')
+
+  const waiting = run(t, ['a', '--', 'echo', 'runs'])
+  await waiting.said('waits for ada')
+  await lock.release()
+
+  const { code, stdout, stderr } = await waiting
+  assert.deepEqual([code, stdout, stderr], [0, 'runs\n', 'dist-lock: a: waits for ada\n'])
+})
+
+test('who waits for a key of another program is told so', async (t) => {
+  await redis.command('SET', 'lock:a', 'of redlock', 'PX', 60_000)
+
+  const waiting = run(t, ['a', '--', 'true'])
+  await waiting.said('waits for a key that another program has written')
+  await redis.command('DEL', 'lock:a')
+
+  assert.equal((await waiting).code, 0)
+})
+
+test('a run that waits for the one that has started it says so', async (t) => {
+  const program = path.join(__dirname, '../../bin/dist-lock.js')
+  const inner = [process.execPath, program, 'run', '--wait', '3s', 'a', '--', 'true']
+
+  const { code, stderr } = await run(t, ['--owner', 'ada', 'a', '--', ...inner])
+
+  assert.equal(code, 75)
+  assert.match(stderr, /^dist-lock: a: waits for ada, which waits for this command to end\n/)
+})
+
+test('a run that needs replicas says that it waits for another of the same owner', async (t) => {
+  await locks.acquire('a', 'ada')
+
+  const waiting = run(t, ['--owner', 'ada', '--min-replicas', '1', 'a', '--', 'true'])
+  await waiting.said('waits for')
+  waiting.child.kill('SIGTERM')
+
+  assert.match((await waiting).stderr, /^dist-lock: a: waits for ada\n/)
+})
+
+test('it does not say that it waits for itself while replicas have not answered', async (t) => {
+  const running = run(t, ['--min-replicas', '1', '--wait', '1500ms', 'a', '--', 'true'])
+
+  assert.doesNotMatch((await running).stderr, /waits for/)
+})
+
+test('with --wait it waits in the queue, and says when that was in vain', async (t) => {
+  const lock = await locks.acquire('a')
+
+  const inVain = await run(t, ['--wait', '500ms', 'a', '--', 'echo', 'runs'])
+  const waiting = run(t, ['a', '--', 'echo', 'runs'])
+  await eventually(() => redis.command('EXISTS', 'dist-lock:queue:{lock:a}'), 'in the queue')
+  await lock.release()
+
+  assert.equal(inVain.code, 75)
+  assert.equal(inVain.stderr, 'dist-lock: a: still taken after 500 ms\n')
+  assert.equal(inVain.stdout, '')
+  assert.deepEqual([(await waiting).code, (await waiting).stdout], [0, 'runs\n'])
+})
+
+test('what it ends with when the lock is taken can be chosen', async (t) => {
+  await locks.acquire('a')
+
+  const args = ['--wait', '0', '--conflict-exit-code', '0', 'a', '--', 'echo', 'runs']
+  const { code, stdout } = await run(t, args)
+
+  assert.deepEqual([code, stdout], [0, ''])
+})
+
+test('the lock is renewed for as long as the command runs', async (t) => {
+  const running = run(t, [
+    '--ttl',
+    '1500ms',
+    'a',
+    '--',
+    'sh',
+    '-c',
+    // The last look must be answered before the command ends, and the lock with it.
+    'echo runs; sleep 3; echo done; sleep 1',
+  ])
+  await running.said('runs')
+  const holder = (await locks.getAcquiredLock('a')).id
+
+  const seen = new Set()
+  const looking = setInterval(async () => seen.add((await locks.getAcquiredLock('a'))?.id), 20)
+  await running.said('done')
+  clearInterval(looking)
+
+  assert.deepEqual([...seen], [holder])
+  assert.equal((await running).code, 0)
+})
+
+test('with --min-hold the lock outlives a command that ends sooner, by no more than that', async (t) => {
+  const began = performance.now()
+  const { code, stderr } = await run(t, ['--json', '--min-hold', '20s', 'a', '--', 'false'])
+  const { remaining } = await locks.getAcquiredLock('a')
+  const since = performance.now() - began
+
+  assert.equal(code, 1)
+  assert.equal(JSON.parse(stderr.trim().split('\n').at(-1)).event, 'kept')
+  assert.ok(remaining > 20000 - since && remaining <= 20000, `${remaining} after ${since}`)
+})
+
+test('a command that ends just before --min-hold is over has not lost the lock', async (t) => {
+  const proxy = await startProxy(t, redis)
+  proxy.delay.reply = 400
+  const { code, stderr } = await run(t, [
+    '--url',
+    proxy.url,
+    '--min-hold',
+    '300ms',
+    'a',
+    '--',
+    'true',
+  ])
+
+  assert.equal(stderr, '')
+  assert.equal(code, 0)
+})
+
+test('with --min-hold the lock is free as soon as a command has ended that took longer', async (t) => {
+  const { code } = await run(t, ['--min-hold', '10ms', 'a', '--', 'sleep', '0.1'])
+
+  assert.equal(code, 0)
+  assert.ok(await isFree('a'))
+})
+
+test('a command that is killed gives 128 and the number of the signal', async (t) => {
+  const { code } = await run(t, ['a', '--', 'sh', '-c', 'kill -KILL $$'])
+
+  assert.equal(code, 137)
+  assert.ok(await isFree('a'))
+})
+
+test('a command that ended after its lock was gone is not passed off as guarded', async (t) => {
+  const running = run(t, ['a', '--', 'sh', '-c', 'echo runs; read end'])
+  await running.said('runs')
+
+  await redis.command('DEL', 'lock:a')
+  running.child.stdin.end('end\n')
+
+  const { code, stderr } = await running
+  assert.equal(code, 79)
+  // It may just have been looked for when it was deleted.
+  assert.match(
+    stderr,
+    /the lock (was gone, perhaps before the command had ended|is lost: Redis does not know)/,
+  )
+})
+
+test('a lock that cannot be released does not make the command a failure', async (t) => {
+  const server = await startRedis(t)
+  const args = [
+    '--connect-timeout',
+    '1500ms',
+    '--url',
+    server.url,
+    'a',
+    '--',
+    'sh',
+    '-c',
+    'echo runs; read end',
+  ]
+  const running = cli(t, ['run', ...args])
+  await running.said('runs')
+
+  await server.stop()
+  running.child.stdin.end('end\n')
+
+  const { code, stderr } = await running
+  assert.equal(code, 0)
+  assert.match(stderr, /^dist-lock: a: may not be released, but is free within 30 s: /)
+})
+
+test('a command that there is not gives 127, one that cannot be run 126, and the lock is free', async (t) => {
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
+  t.after(() => fs.rmSync(directory, { recursive: true, force: true }))
+  const file = path.join(directory, 'no-program')
+  fs.writeFileSync(file, '', { mode: 0o600 })
+
+  const missing = await run(t, ['a', '--', 'no-such-command-here'])
+  const refused = await run(t, ['a', '--', file])
+
+  assert.equal(missing.code, 127)
+  assert.match(missing.stderr, /^dist-lock: a: no-such-command-here: command not found: .+\n$/)
+  assert.equal(refused.code, 126)
+  assert.ok(await isFree('a'))
+})
+
+test('without Redis the command does not run, and the password is not shown', async (t) => {
+  const url = `redis://:hunter2@127.0.0.1:${await freePort()}`
+
+  for (const json of [[], ['--json']]) {
+    const args = [...json, '--connect-timeout', '100ms', '--url', url, 'a', '--', 'echo', 'runs']
+    const { code, stdout, stderr } = await run(t, args)
+
+    assert.equal(code, 69)
+    assert.equal(stdout, '')
+    assert.match(stderr, /cannot reach Redis/)
+    assert.doesNotMatch(stderr, /hunter2/)
+  }
+})
+
+test('a password may come in the environment, apart from the URL', async (t) => {
+  const password = 'p/w%40:@ü'
+  const server = await startRedis(t, { password })
+
+  const right = await cli(t, ['run', 'a', '--', 'echo', 'runs'], {
+    REDIS_URL: server.url,
+    DIST_LOCK_PASSWORD: password,
+  })
+  const wrong = await cli(t, ['run', 'a', '--', 'echo', 'runs'], {
+    REDIS_URL: `unix://${server.path}`,
+    DIST_LOCK_PASSWORD: 'hunter2',
+  })
+
+  const none = await cli(t, ['run', 'a', '--', 'echo', 'runs'], {
+    REDIS_URL: `redis://127.0.0.1:${server.port}`,
+  })
+
+  assert.deepEqual([right.code, right.stdout, right.stderr], [0, 'runs\n', ''])
+  assert.match(none.stderr, /NOAUTH/)
+  const advice = `The password for redis://127.0.0.1:${server.port} is read from DIST_LOCK_PASSWORD, or from the URL.`
+  assert.equal(none.stderr.split('\n')[1], advice)
+  assert.equal(wrong.code, 69)
+  assert.match(wrong.stderr, /WRONGPASS/)
+  assert.doesNotMatch(wrong.stderr, /hunter2/)
+})
+
+test('of several servers a majority is enough, and one that is gone does not matter', async (t) => {
+  const servers = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
+  const url = servers.map((server) => server.url).join(' ')
+  const holding = cli(t, ['run', 'a', '--', 'sh', '-c', 'echo runs; read end'], {
+    DIST_LOCK_URL: url,
+  })
+  await holding.said('runs')
+  await servers[0].stop()
+
+  const urls = servers.flatMap((server) => ['--url', server.url])
+  const { code, stderr } = await cli(t, ['run', '--wait', '0', ...urls, 'a', '--', 'echo', 'runs'])
+
+  assert.equal(code, 75, stderr)
+  holding.child.stdin.end('end\n')
+  assert.equal((await holding).code, 0)
+})
+
+test('with --json each event is a line of JSON on stderr', async (t) => {
+  const { stdout, stderr } = await run(t, ['--json', '--owner', 'ada', 'a', '--', 'echo', 'runs'])
+
+  const events = stderr
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line))
+  assert.deepEqual(
+    events.map(({ event }) => event),
+    ['acquired', 'started', 'ended', 'released'],
+  )
+  assert.equal(events[0].owner, 'ada')
+  assert.ok(events[0].fencingToken > 0)
+  assert.equal(stdout, 'runs\n')
+})
+
+test('with --verbose the command is named before it starts, not among what it says', async () => {
+  const { stderr } = await cliHere(['run', '--verbose', '--url', 'memory:', 'a', '--', 'true'])
+
+  const said = stderr.replace(/\d+ ms/, 'some ms').replaceAll('dist-lock: a: ', '')
+  const lines = ['acquired after some ms; runs true', 'the command ended with 0', 'released', '']
+  assert.deepEqual(said.split('\n'), lines)
+})
+
+test('a lock that excludes nobody, as a variable for examples says memory:, is told', async () => {
+  const args = ['run', 'a', '--', 'sh', '-c', 'exit 3']
+
+  const { code, stderr } = await cliHere(args, { REDIS_URL: 'memory:' })
+
+  assert.equal(code, 3)
+  assert.match(stderr, /^dist-lock: a: this lock excludes nobody: .*\n$/)
+})
+
+test('what is wrong in the arguments is said, with 64, and nothing runs', async () => {
+  const wrong = {
+    'a COMMAND is missing': ['a'],
+    'two resources': ['a', 'b', '--', 'true'],
+    'no resource': ['--', 'true'],
+    'no unit': ['--wait', '30', 'a', '--', 'true'],
+    'a ttl without end': ['--ttl', 'forever', 'a', '--', 'true'],
+    'no such option': ['--forever', 'a', '--', 'true'],
+    'no number': ['--conflict-exit-code', '256', 'a', '--', 'true'],
+    'an empty number': ['--conflict-exit-code', '', 'a', '--', 'true'],
+    'longer than a timer can wait': ['--connect-timeout', '100d', 'a', '--', 'true'],
+    'longer than a number can say': ['--ttl', '1000000000d', 'a', '--', 'true'],
+    'no URL': ['--url', 'nonsense', 'a', '--', 'true'],
+  }
+  const outcomes = []
+  for (const [name, args] of Object.entries(wrong)) {
+    outcomes.push([name, await cliHere(['run', ...args], { DIST_LOCK_URL: redis.url })])
+  }
+
+  for (const [name, { code, stderr }] of outcomes) {
+    assert.equal(code, 64, `${name}: ${stderr}`)
+    assert.match(stderr, /^dist-lock: .+\ndist-lock help run explains it\.\n$/, name)
+  }
+  assert.deepEqual(await redis.command('KEYS', '*'), [])
+  const said = Object.fromEntries(outcomes.map(([name, { stderr }]) => [name, stderr]))
+  assert.match(said['two resources'], /Expected one resource before --; got a and b\n/)
+  assert.match(said['longer than a timer can wait'], /--connect-timeout to be 24 d 20 h at most/)
+})

@@ -1,0 +1,101 @@
+'use strict'
+
+// A password is in no output of `dist-lock`, wherever on the command line or in the environment it was put.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { commands } = require('../../lib/cli/main.js')
+const { Chance } = require('../faults/random.js')
+const { cliHere } = require('../support/cli.js')
+const { freePort, startRedis } = require('../support/redis.js')
+
+const ROUNDS = 500
+
+/** No part of a password may be shown. This is in each of them, as URLs and shells cut at special characters. */
+const PART = 'hunter2'
+
+/** Passwords that need to be percent-encoded in a URL, and were not; with what shells and files add. */
+function password(chance) {
+  const between = chance.oneOf([...'@:/?#%& =,;"\'\\[]|\n', '://', '%zz', '--'])
+  return chance.oneOf([PART, `${PART}${between}${PART}`, `${between}${PART}`, `${PART}${between}`])
+}
+
+/** Where somebody may have put it. */
+function misplaced(chance, port) {
+  const secret = password(chance)
+  return chance.oneOf([
+    secret,
+    `redis://:${secret}@127.0.0.1:${port}`,
+    `redis://${secret}@127.0.0.1:${port}/0`,
+    `rediss://ada:${encodeURIComponent(secret)}@127.0.0.1:${port}`,
+    `redis://ada:${secret}@[127.0.0.1]:${port}`,
+    `127.0.0.1:${port},password=${secret}`,
+    `redis+sentinel://127.0.0.1:${port}?name=a&sentinelPassword=${secret}`,
+    `redis+cluster://:${secret}@127.0.0.1:${port},127.0.0.1:${port}`,
+    `unix:///no/such/redis.sock?password=${secret}`,
+    `http://ada:${secret}@127.0.0.1`,
+  ])
+}
+
+test('a password that is put anywhere is not shown when something is wrong', async () => {
+  const chance = new Chance(1)
+  const port = await freePort()
+  const variables = ['URL', 'PREFIX', 'USERNAME', 'PASSWORD'].map((name) => `DIST_LOCK_${name}`)
+  for (let round = 0; round < ROUNDS; round++) {
+    const name = chance.oneOf(Object.keys(commands))
+    const options = Object.keys(commands[name].options).filter((name) => name !== 'connect-timeout')
+    const secret = misplaced(chance, port)
+    const place = chance.oneOf(['option', 'inline', 'unknown', 'name', 'command', 'variable'])
+    const option = `--${chance.oneOf(options)}`
+    const words = {
+      option: [name, option, secret],
+      inline: [name, `${option}=${secret}`],
+      unknown: [name, chance.oneOf([`--${secret}`, `-${secret}`, `-p${secret}`])],
+      name: [name, secret, 'b'],
+      command: [secret, name],
+      variable: [name],
+    }[place]
+    const env = place === 'variable' ? { [chance.oneOf([...variables, 'REDIS_URL'])]: secret } : {}
+    const isNowhere =
+      !words.some((word) => word.startsWith('--url')) && !/_URL/.test(Object.keys(env))
+    const args = [
+      ...words,
+      ...(isNowhere ? [`--url=redis://127.0.0.1:${port}`] : []),
+      ...['--connect-timeout=1ms', ...chance.oneOf([[], ['--json']]), 'a', '--', 'true'],
+    ]
+
+    const { code, stdout, stderr } = await cliHere(args, env)
+
+    const seen = JSON.stringify({ args, env, code, stdout, stderr })
+    assert.ok(!(stdout + stderr).toLowerCase().includes(PART), seen)
+    assert.ok(code !== 0 && code !== 70, seen)
+  }
+})
+
+test('the password that is in use is not shown by any command, whether it is right or wrong', async (t) => {
+  const { port } = await startRedis(t, { password: PART })
+  const given = [
+    [{ DIST_LOCK_PASSWORD: PART }, `redis://127.0.0.1:${port}`],
+    [{}, `redis://:${PART}@127.0.0.1:${port}`],
+    [{ DIST_LOCK_PASSWORD: `${PART}${PART}` }, `redis://127.0.0.1:${port}`],
+  ]
+  const all = [
+    ['run', '--verbose', 'a', '--', 'sh', '-c', `exit 3 # ${PART}`],
+    ['run', '--json', 'a', '--', 'true', PART],
+    ['run', 'a', '--', `PASSWORD=${PART}`, 'backup'],
+    ['release', 'a'],
+    ['show', '--json', 'a'],
+    ['ls'],
+    ['watch', '--count', '1'],
+    ['doctor', '--samples', '1'],
+    ['doctor', '--samples', '1', '--json'],
+    ['run', '--help'],
+  ]
+  for (const [env, url] of given) {
+    for (const [name, ...args] of all) {
+      const { stdout, stderr } = await cliHere([name, '--url', url, ...args], env)
+
+      assert.ok(!(stdout + stderr).includes(PART), `${name}: ${stdout}${stderr}`)
+    }
+  }
+})

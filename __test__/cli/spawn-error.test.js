@@ -1,0 +1,124 @@
+'use strict'
+
+// What `dist-lock run` says of a command that cannot be run.
+
+const assert = require('node:assert/strict')
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { after, test } = require('node:test')
+const distLock = require('../..')
+const { obstacle } = require('../../lib/cli/spawn-error.js')
+const { cliHere } = require('../support/cli.js')
+
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-obstacle-'))
+after(() => fs.rmSync(directory, { recursive: true, force: true }))
+
+const run = (...command) =>
+  cliHere(['run', '--url', 'memory:', 'a', '--', ...command], {
+    PATH: [process.env.PATH, directory].join(path.delimiter),
+  })
+
+function script(content, mode = 0o755, name = `script-${fs.readdirSync(directory).length}`) {
+  const file = path.join(directory, name)
+  fs.writeFileSync(file, content, { mode })
+  return file
+}
+
+for (const [what, command, code, expected] of [
+  [
+    'a script whose interpreter is missing',
+    script('#! /no/such/sh -e\n'),
+    127,
+    /its first line \(#!\) names \/no\/such\/sh, which is missing/,
+  ],
+  ['a script with lines of Windows', script('#!/bin/sh\r\ntrue\r\n'), 127, /end as on Windows/],
+  ['one in the PATH', path.basename(script('#!/bin/sh\r\n')), 127, /end as on Windows/],
+  ['one whose path has a space', script('#!/bin/sh\r\n', 0o755, 'a b'), 127, /end as on Windows/],
+  [
+    'a file that is not executable',
+    script('#!/bin/sh\n', 0o644),
+    126,
+    /may not execute it, which chmod \+x changes$/,
+  ],
+  [
+    'an interpreter that is not executable',
+    script(`#!${script('', 0o644)}\n`),
+    126,
+    /may not execute \S+script-\d+, which its first line \(#!\) names$/,
+  ],
+  ['a directory', directory, 126, /it is a directory$/],
+  ['a path through a file', path.join(script(''), 'a'), 126, /not a directory$/],
+  [
+    'a path to nothing',
+    path.join(directory, 'none'),
+    127,
+    /command not found: there is no such file$/,
+  ],
+  [
+    'a name that is not in the PATH',
+    'no-such-command-here',
+    127,
+    /command not found: it is not in the PATH$/,
+  ],
+  ['a variable before the command', 'PASSWORD=hunter2', 127, /PASSWORD…: .* env sets variables$/],
+  ['a line in one word', 'mysql -phunter2 shop', 127, /mysql…: .*; sh -c runs a whole line/],
+]) {
+  test(`${what} is named as the cause, with ${code}`, async () => {
+    const ended = await run(command)
+
+    assert.equal(ended.code, code)
+    assert.match(ended.stderr, /^dist-lock: a: .+\n$/)
+    assert.match(ended.stderr.trim(), expected)
+    assert.doesNotMatch(ended.stderr, /hunter2/)
+  })
+}
+
+test('a script without a first line that names its interpreter runs, as in a shell', async () => {
+  assert.deepEqual(await run(script('exit 3\n')), { code: 3, stdout: '', stderr: '' })
+})
+
+test('where the system does not run such a script, as in Alpine, that is named as the cause', () => {
+  const { exitCode, why } = obstacle(script('exit 3\n'), { code: 'ENOEXEC' })
+
+  assert.equal(exitCode, 126)
+  assert.match(why, /a script must name its interpreter in its first line, such as #!\/bin\/sh/)
+})
+
+test('a program that is there and yet not found is said to be for another C library', () => {
+  assert.match(obstacle(process.execPath, { code: 'ENOENT' }).why, /another C library$/)
+})
+
+test('a directory that this user may not search is named as the cause', () => {
+  const why = (file) => obstacle(file, { code: 'EACCES' }).why
+
+  assert.match(why('no-such-command-here'), /may not search a directory in the PATH$/)
+  assert.match(why('/no/such/command'), /may not search its directory$/)
+})
+
+test('a command that could not run does not keep its lock, which another host may need', async () => {
+  const args = ['run', '--url', 'memory:obstacle', '--min-hold', '1h']
+
+  const { code } = await cliHere([...args, 'a', '--', 'no-such-command-here'])
+
+  assert.equal(code, 127)
+  assert.equal(await distLock('memory:obstacle').getAcquiredLock('a'), null)
+})
+
+test('arguments that are too long are named as the cause, with 126', async () => {
+  const { code, stderr } = await run('true', 'x'.repeat(3_000_000))
+
+  assert.equal(code, 126)
+  assert.match(stderr, /^dist-lock: a: true: argument list too long: pass its arguments in a file/)
+})
+
+test('on Windows, batch files are named as the cause', (t) => {
+  const { platform } = process
+  t.after(() => Object.defineProperty(process, 'platform', { value: platform }))
+  Object.defineProperty(process, 'platform', { value: 'win32' })
+
+  assert.deepEqual(obstacle('npm', { code: 'ENOENT' }), {
+    exitCode: 127,
+    why: 'command not found: batch files, such as npm, run by cmd /c',
+  })
+})

@@ -1,0 +1,379 @@
+'use strict'
+
+// Locks that are held while their client changes: its database, its password, its options; or is closed.
+//
+// Known limits, too rare for docs/limitations.md:
+// - These are not detected if they precede `distLock()`: `select()` on `redis` 4 to 5.11, a raw SELECT or
+//   `auth()` on `redis` 4 to 6 and ioredis, and any such command still in flight on `redis` 4 to 6. Neither
+//   is a `database` next to a URL that ends in /0 on `redis` 5 before 5.12.
+// - A `select()` that overtakes the client's offline queue, as with `send_anyways`, does not apply to earlier
+//   calls.
+// - After a refused `select()`, ioredis still reports that database, so calls fail until it has reconnected.
+// - A list of nodes or a `natMap` must be replaced, not mutated, for a change to be seen.
+
+const assert = require('node:assert/strict')
+const { subscribe, unsubscribe } = require('node:diagnostics_channel')
+const { once } = require('node:events')
+const { setTimeout: sleep } = require('node:timers/promises')
+const { beforeEach, test } = require('node:test')
+const distLock = require('../..')
+const { clientKinds } = require('../support/clients.js')
+const { called, eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis } = require('../support/redis.js')
+
+/** Such a user may send any password. */
+const EVERYTHING = 'on nopass ~* &* +@all'
+
+const redis = sharedRedis({ users: { default: EVERYTHING, ada: EVERYTHING } })
+beforeEach(() => redis.command('FLUSHALL'))
+
+const ioredis = clientKinds.find(({ name }) => name === 'ioredis-5')
+const open = (t, options) => ioredis.open(t, { host: '127.0.0.1', port: redis.port, ...options })
+const isFree = async () => (await redis.command('EXISTS', 'lock:a')) === 0
+
+/** Closes a client, and waits until it says that it is. */
+async function closed(client, way) {
+  const ended = once(client, 'end')
+  client[way]()
+  await ended
+}
+
+const CHANGES = {
+  'its client selected another database': ({ client }) => client.select(1),
+  'its client sent another password': ({ client }) => client.auth('ada', 'another'),
+  'its client has another prefix': ({ client }) => (client.options.keyPrefix = 'new:'),
+  'its manager has another prefix': ({ options }) => (options.keyPrefix = 'other:'),
+  'its manager has another timeout': ({ options }) => (options.commandTimeout = 4321),
+}
+
+for (const [what, change] of Object.entries(CHANGES)) {
+  test(`a lock is extended and released where it is held, though ${what} since`, async (t) => {
+    const options = { ttl: 1000, autoExtend: true }
+    const client = open(t)
+    const locks = distLock(client, options)
+    const lock = await locks.acquire('a')
+    const { signal } = lock
+
+    await change({ client, options })
+
+    assert.equal(await lock.extend(60000), true)
+    // A renewal may cross it, and then it is set once more.
+    await eventually(async () => (await redis.command('PTTL', 'lock:a')) > 50000, 'extended')
+    assert.equal(await called((done) => lock.release(done)), true)
+    assert.equal(await isFree(), true)
+    await (await distLock(redis.url).acquire('a')).release()
+    assert.deepEqual([lock.state, signal.aborted], ['released', false])
+  })
+
+  test(`the lock of a request ends with its callback, though ${what} since`, async (t) => {
+    const options = {}
+    const client = open(t)
+
+    await distLock(client, options).request('a', () => change({ client, options }))
+
+    assert.equal(await isFree(), true)
+  })
+}
+
+test('a lock is released by its id though its client sent another password since', async (t) => {
+  const client = open(t)
+  const locks = distLock(client, { ttl: 600, autoExtend: true })
+  const lock = await locks.acquire('a')
+  const { signal } = lock
+  await client.auth('ada', 'another')
+
+  assert.equal(await locks.releaseLock('a', lock.id), true)
+
+  await sleep(800)
+  assert.equal(signal.aborted, false)
+})
+
+test('a lock that crosses its abort is given back where it was acquired', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  await locks.getAcquiredLock('a round trip')
+  const controller = new AbortController()
+
+  const error = await new Promise((resolve) => {
+    locks.acquire('b', () => {
+      client.select(1)
+      controller.abort()
+    })
+    locks.acquire('a', { signal: controller.signal }, resolve)
+  })
+
+  assert.equal(error?.name, 'AbortError', 'they did not arrive together, so nothing was tested')
+  await eventually(isFree, 'it is free')
+})
+
+test('a release by id that waits for its client is carried out though that changes its database', async (t) => {
+  const client = open(t)
+  const { id } = await distLock(redis.url).acquire('a')
+  const locks = distLock(client)
+  await locks.getAcquiredLock('a')
+  client.stream.destroy()
+  await once(client, 'close')
+
+  const written = client.set('written', 'before')
+  const released = locks.releaseLock('a', id)
+  await Promise.all([client.select(1), locks.getAcquiredLock('a')])
+
+  assert.equal(await released, true)
+  await written
+})
+
+test('changing the password again and again leaves no connections behind', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  for (let number = 0; number < 20; number++) {
+    await client.auth('ada', `password ${number}`)
+    await (await locks.acquire('a')).release()
+  }
+
+  const isOneLeft = async () => {
+    const all = (await redis.command('CLIENT', 'LIST')).split('\n')
+    return all.filter((line) => / name=dist-lock .* user=ada/.test(line)).length === 1
+  }
+  await eventually(isOneLeft, 'the connections with old passwords are closed')
+})
+
+test('a lock counts once, however often its client changed its database', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  await locks.acquire('a')
+
+  for (const database of [1, 0, 1, 0]) {
+    await client.select(database)
+    await locks.getAcquiredLock('a')
+  }
+
+  assert.equal(locks.stats().held, 1)
+})
+
+for (const name of ['redis-4', 'redis-5', 'redis-6', 'ioredis-4', 'ioredis-5', 'ioredis-6']) {
+  const kind = clientKinds.find((kind) => kind.name === name)
+  const skip = kind === undefined && 'needs a newer Node'
+  for (const way of Object.keys(kind?.closers ?? {}).filter((way) => way !== 'end')) {
+    test(`${name}: after ${way}() and connect() a manager works again`, { skip }, async (t) => {
+      const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
+      await kind.ready(client)
+      const locks = distLock(client)
+      const lock = await locks.acquire('a', { ttl: 60000 })
+      const { signal } = lock
+      await closed(client, way)
+      await assert.rejects(locks.acquire('b'), { code: 'ERR_LOCK_CLOSED' })
+
+      await client.connect()
+
+      assert.ok(await locks.acquire('b'))
+      assert.equal(await lock.release(), true)
+      assert.equal(await isFree(), true)
+      assert.deepEqual([lock.state, signal.aborted], ['released', false])
+    })
+  }
+}
+
+test('a release waits for a write that had no answer, and that its client sends again', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const client = open(t, { host: proxy.host, port: proxy.port, retryStrategy: () => 500 })
+  const lock = await distLock(client).acquire('a')
+  await ioredis.ready(client)
+  proxy.hangUp()
+  client.set('written', 1)
+  await once(client, 'reconnecting')
+
+  await lock.release()
+
+  assert.equal(await redis.command('EXISTS', 'written'), 1)
+})
+
+test('a release waits no longer for that once the client has given up', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const retryStrategy = (attempt) => (attempt > 2 ? null : 100)
+  const client = open(t, { host: proxy.host, port: proxy.port, retryStrategy })
+  const lock = await distLock(client, { connectTimeout: 600000 }).acquire('a')
+  await ioredis.ready(client)
+  proxy.mode = 'hang up'
+  proxy.hangUp()
+  client.set('written', 1).catch(() => {})
+  await new Promise((resolve) => client.once('reconnecting', resolve))
+
+  const released = lock.release()
+  await new Promise((resolve) => client.once('end', resolve))
+  proxy.mode = 'pass'
+
+  await Promise.allSettled([released])
+  await eventually(isFree, 'released')
+})
+
+/** A client that has lost its connection, and a manager on it. */
+async function reconnecting(t, options) {
+  const proxy = await startProxy(t, redis)
+  const client = open(t, { host: proxy.host, port: proxy.port })
+  const locks = distLock(client, options)
+  const lock = await locks.acquire('a')
+  await ioredis.ready(client)
+  proxy.hangUp()
+  await once(client, 'reconnecting')
+  return { client, locks, lock }
+}
+
+test('after disconnect() while its client reconnects, and connect(), a manager works again', async (t) => {
+  const { client, locks } = await reconnecting(t)
+  client.disconnect()
+  await assert.rejects(locks.acquire('b'), { code: 'ERR_LOCK_CLOSED' })
+
+  await client.connect()
+
+  assert.ok(await locks.acquire('b'))
+})
+
+test('a lock is not renewed after its client was closed while it reconnected', async (t) => {
+  const { client, lock } = await reconnecting(t, { ttl: 1000, autoExtend: true })
+
+  client.disconnect()
+
+  await eventually(isFree, 'it is free')
+  assert.equal(lock.state, 'lost')
+})
+
+test('a release that waits for a client that quits is not ended by a call that is refused', async (t) => {
+  const { client, locks, lock } = await reconnecting(t)
+  client.set('written', 'under the lock')
+  const released = lock.release()
+  const quit = client.quit()
+
+  await assert.rejects(locks.acquire('b'), { code: 'ERR_LOCK_CLOSED' })
+
+  assert.equal(await released, true)
+  assert.ok(await isFree())
+  await quit
+})
+
+test('the last release before quit() is answered, however many calls are refused meanwhile', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  const lock = await locks.acquire('a')
+  await ioredis.ready(client)
+  const released = lock.release()
+  const quit = client.quit()
+
+  const refused = Array.from({ length: 100 }, () => locks.acquire('b').catch(() => {}))
+
+  assert.equal(await released, true)
+  await Promise.all([quit, ...refused])
+})
+
+test('the signal of a lock does not fire if its client was closed and opened before its release', async (t) => {
+  const client = open(t)
+  const lock = await distLock(client, { ttl: 1000 }).acquire('a')
+  const { signal } = lock
+  await closed(client, 'quit')
+  await client.connect()
+
+  assert.equal(await lock.release(), true)
+
+  await sleep(1200)
+  assert.equal(signal.aborted, false)
+})
+
+test('a theft is heard of at once though the client was closed and opened since', async (t) => {
+  const client = open(t)
+  const locks = distLock(client, { ttl: 60_000 })
+  const lock = await locks.acquire('a')
+  const lost = once(lock.signal, 'abort')
+  await closed(client, 'quit')
+  await client.connect()
+  assert.deepEqual(await locks.info(), { mode: 'queue' })
+
+  await distLock(redis.url).forceRelease('a')
+
+  await lost
+  assert.equal(lock.state, 'lost')
+})
+
+test('a lock knows its new end if its client was closed and opened before it was extended', async (t) => {
+  const client = open(t)
+  const lock = await distLock(client, { ttl: 1000 }).acquire('a')
+  await closed(client, 'quit')
+  await client.connect()
+
+  assert.equal(await lock.extend(60_000), true)
+
+  assert.ok(lock.remaining > 50_000, `${lock.remaining} ms are left`)
+  assert.equal(await lock.release(), true)
+})
+
+test('a lock is not renewed after its client was closed, though others use the server', async (t) => {
+  const client = open(t)
+  const others = distLock(redis.url)
+  await others.acquire('b')
+  const locks = distLock(client, { ttl: 1000, autoExtend: true })
+  const lock = await locks.acquire('a')
+  await client.select(1)
+  await locks.acquire('c')
+
+  await client.quit()
+
+  await eventually(isFree, 'it is free')
+  assert.equal(lock.state, 'lost')
+  const one = await redis.connect()
+  t.after(() => one.close())
+  await one.command('SELECT', 1)
+  await eventually(async () => (await one.command('EXISTS', 'lock:c')) === 0, 'so is the other')
+})
+
+test('close({ release: true }) releases a lock once, though its client was closed and opened', async (t) => {
+  const outcomes = []
+  const hear = ({ outcome }) => outcomes.push(outcome)
+  subscribe('dist-lock:release', hear)
+  t.after(() => unsubscribe('dist-lock:release', hear))
+  const client = open(t)
+  const locks = distLock(client)
+  const lock = await locks.acquire('a')
+  await closed(client, 'quit')
+  await client.connect()
+  await locks.getAcquiredLock('b')
+
+  await locks.close({ release: true })
+
+  assert.deepEqual(outcomes, ['released'])
+  assert.equal(lock.state, 'released')
+})
+
+test('close({ release: true }) fails if the client was closed while a lock is held', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  await locks.acquire('a')
+  await closed(client, 'quit')
+
+  await assert.rejects(locks.close({ release: true }), { code: 'ERR_LOCK_CLOSED' })
+})
+
+test('close({ release: true }) does not mind locks that are over, though the client was closed', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  const lock = await locks.acquire('a', { ttl: 300 })
+  await closed(client, 'quit')
+  await eventually(() => lock.state === 'lost', 'its end')
+
+  assert.equal(await locks.close({ release: true }), undefined)
+})
+
+test('a query shows a request that waits once, and only in its own database', async (t) => {
+  const client = open(t)
+  const locks = distLock(client)
+  await distLock(redis.url).acquire('a')
+  const ended = assert.rejects(locks.request('a', assert.fail), { code: 'ERR_LOCK_CLOSED' })
+  const look = async () => (await distLock(redis.url).query()).pending.length === 1
+  await eventually(look, 'it is in the queue')
+
+  const here = locks.query()
+  client.select(1)
+  const there = locks.query()
+
+  assert.deepEqual([(await here).pending.length, (await there).pending.length], [1, 0])
+  await locks.close()
+  await ended
+})

@@ -1,0 +1,254 @@
+'use strict'
+
+// In which order version 2 called back.
+
+const assert = require('node:assert/strict')
+const { ask, bothVersions, seen } = require('../support/both-versions.js')
+
+const { differs, each, same } = bothVersions()
+
+each('of acquires in one tick the first one gets the lock', async ({ distLock, client }) => {
+  const locks = distLock(client, { maxRetries: 0 })
+
+  const owners = ['first', 'second', 'third', 'fourth', 'fifth']
+  const got = await Promise.all(owners.map((owner) => ask(locks.acquire, 'a', owner)))
+
+  assert.deepEqual(
+    got.map((lock) => lock && lock.owner),
+    ['first', false, false, false, false],
+  )
+})
+
+each('over two managers, too, the first acquire gets the lock', async ({ distLock, client }) => {
+  const [one, other] = [
+    distLock(client, { maxRetries: 0 }),
+    distLock(client, { maxRetries: 0, ttl: 50000 }),
+  ]
+
+  for (let round = 0; round < 10; round++) {
+    const name = `round ${round}`
+    const got = await Promise.all([ask(other.acquire, name), ask(one.acquire, name)])
+
+    assert.equal(got[0].acquiredOnAttempt, 1)
+    assert.equal(got[1], false)
+  }
+})
+
+each('a lock released in the same tick can be acquired', async ({ distLock, client }) => {
+  const locks = distLock(client, { maxRetries: 0 })
+
+  for (let round = 0; round < 10; round++) {
+    const lock = await ask(locks.acquire, 'a')
+    const [released, next] = await Promise.all([ask(lock.release), ask(locks.acquire, 'a')])
+
+    assert.equal(released, true)
+    assert.notEqual(next, false)
+    await ask(next.release)
+  }
+})
+
+each('over two managers, too, a lock released in the same tick can be acquired', async (world) => {
+  const { distLock, client } = world
+  const [one, other] = [distLock(client), distLock(client, { maxRetries: 0 })]
+
+  for (let round = 0; round < 10; round++) {
+    const lock = await ask(one.acquire, 'a')
+    const [released, next] = await Promise.all([ask(lock.release), ask(other.acquire, 'a')])
+
+    assert.equal(released, true)
+    assert.notEqual(next, false)
+    await ask(next.release)
+  }
+})
+
+each('an acquire is refused only for what came before it', async ({ locks, distLock, client }) => {
+  const impatient = distLock(client, { maxRetries: 0 })
+
+  for (let round = 0; round < 20; round++) {
+    const lock = await ask(locks.acquire, 'a')
+    const [early, released, late] = await Promise.all([
+      ask(impatient.acquire, 'a', 'early'),
+      ask(lock.release),
+      ask(impatient.acquire, 'a', 'late'),
+    ])
+
+    assert.equal(early, false)
+    assert.equal(released, true)
+    assert.equal(late.owner, 'late')
+    await ask(late.release)
+  }
+})
+
+same('a lock can be looked up in the tick of its acquire', async ({ locks }) =>
+  Promise.all([
+    seen((callback) => locks.getAcquiredLock('a', callback)),
+    seen((callback) => locks.acquire('a', 'me', callback)),
+    seen((callback) => locks.getAcquiredLock('a', callback)),
+  ]),
+)
+
+same('calls of one tick on a held lock see each other in order', async ({ locks }) => {
+  const { id } = await ask(locks.acquire, 'a', 'old')
+
+  return Promise.all([
+    seen((callback) => locks.getAcquiredLock('a', callback)),
+    seen((callback) => locks.extendLock('a', id, 5000, callback)),
+    seen((callback) => locks.releaseLock('a', id, callback)),
+    seen((callback) => locks.releaseLock('a', id, callback)),
+    seen((callback) => locks.getAcquiredLock('a', callback)),
+    seen((callback) => locks.acquire('a', 'new', callback)),
+    seen((callback) => locks.getAcquiredLock('a', callback)),
+    seen((callback) => locks.extendLock('a', id, 5000, callback)),
+  ])
+})
+
+same(
+  'callbacks of one tick come in the order of their calls',
+  async ({ locks, distLock, client }) => {
+    const impatient = distLock(client, { maxRetries: 0 })
+    const { id } = await ask(locks.acquire, 'a')
+    const order = []
+    const next = (name) => new Promise((resolve) => (next[name] = () => resolve(order.push(name))))
+
+    const all = [next('get'), next('extend'), next('acquire'), next('release'), next('other')]
+    locks.getAcquiredLock('a', next.get)
+    locks.extendLock('a', id, 5000, next.extend)
+    impatient.acquire('a', next.acquire)
+    locks.releaseLock('a', id, next.release)
+    locks.acquire('b', next.other)
+    await Promise.all(all)
+
+    return order
+  },
+)
+
+each('the client sees a lock in its callback', async ({ locks, client, kind }) => {
+  const id = await new Promise((resolve, reject) => {
+    locks.acquire('a', (error, lock) => {
+      if (error) return reject(error)
+      kind.command(client, 'hget', 'lock:a', 'id').then((found) => {
+        assert.equal(found, lock.id)
+        resolve(found)
+      }, reject)
+    })
+  })
+
+  assert.notEqual(id, null)
+})
+
+each('the client sees an extension in its callback', async ({ distLock, client, kind }) => {
+  const lock = await ask(distLock(client, { ttl: 20000 }).acquire, 'a')
+
+  const pttl = await new Promise((resolve, reject) => {
+    lock.extend(90000, (error) => {
+      if (error) return reject(error)
+      kind.command(client, 'pttl', 'lock:a').then(resolve, reject)
+    })
+  })
+
+  assert.ok(pttl > 60000 && pttl <= 90000, `pttl ${pttl}`)
+})
+
+each('the client sees a release in its callback', async ({ locks, client, kind }) => {
+  const lock = await ask(locks.acquire, 'a')
+
+  const exists = await new Promise((resolve, reject) => {
+    lock.release((error) => {
+      if (error) return reject(error)
+      kind.command(client, 'exists', 'lock:a').then(resolve, reject)
+    })
+  })
+
+  assert.equal(exists, 0)
+})
+
+/** Breaks the client's connection, so that it keeps what it is to write until it has another. */
+async function hangUp({ client, kind, redis }) {
+  const id = await kind.command(client, 'client', 'id')
+  const end = kind.name.startsWith('ioredis') ? 'close' : 'end'
+  // Before that, some say ECONNRESET.
+  const broken = new Promise((resolve) => client.once(end, resolve))
+  await redis.command('CLIENT', 'KILL', 'ID', id)
+  await broken
+}
+
+each('who gets the lock next sees what was written before its release', async (world) => {
+  const { locks, distLock, client, kind, open, redis } = world
+  const lock = await ask(locks.acquire, 'a')
+  const next = ask(distLock(open(), { retryDelay: 5 }).acquire, 'a')
+  await hangUp(world)
+
+  kind.command(client, 'set', 'written', 'before').catch(() => {})
+  const released = ask(lock.release)
+  await next
+
+  assert.equal(await redis.command('GET', 'written'), 'before')
+  assert.equal(await released, true)
+})
+
+each('a client may quit right after a release that waits for what it keeps', async (world) => {
+  const lock = await ask(world.locks.acquire, 'a')
+  await hangUp(world)
+
+  world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
+  const released = ask(lock.release)
+  world.client.quit()
+
+  assert.equal(await released, true)
+  assert.equal(await world.redis.command('GET', 'written'), 'before')
+})
+
+differs('a release does not wait for a command of the client that blocks', async (world) => {
+  const lock = await ask(world.locks.acquire, 'a')
+  await hangUp(world)
+  world.kind.command(world.client, 'blpop', 'jobs', '0').catch(() => {})
+  const started = performance.now()
+
+  assert.equal(await ask(lock.release), true)
+
+  assert.ok(performance.now() - started < 5000)
+})
+
+differs('who gets the lock after a request sees what was written in it', async (world) => {
+  const { locks, distLock, client, kind, open, redis } = world
+  let next
+
+  await locks.request('a', async () => {
+    next = ask(distLock(open()).acquire, 'a')
+    await hangUp(world)
+    kind.command(client, 'set', 'written', 'before').catch(() => {})
+  })
+  await next
+
+  assert.equal(await redis.command('GET', 'written'), 'before')
+})
+
+differs(
+  'a release that waits for what the client keeps ends with the client',
+  async (world) => {
+    const lock = await ask(world.locks.acquire, 'a')
+    await hangUp(world)
+    world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
+    const started = performance.now()
+
+    const released = ask(lock.release)
+    for (const close of Object.values(world.kind.closers)) close(world.client)
+
+    await released.then(null, () => {})
+    assert.ok(performance.now() - started < 5000)
+  },
+  { kinds: ['redis-0.8', 'redis-0.10', 'redis-0.12', 'redis-3.1', 'ioredis-5'] },
+)
+
+each(
+  'an extension leaves before synchronous work that follows it',
+  async ({ distLock, client }) => {
+    const lock = await ask(distLock(client, { ttl: 1000 }).acquire, 'a')
+
+    const extended = ask(lock.extend, 60000)
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
+    await extended
+
+    assert.equal((await ask(distLock(client).getAcquiredLock, 'a'))?.id, lock.id)
+  },
+)

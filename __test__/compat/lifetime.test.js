@@ -1,0 +1,297 @@
+'use strict'
+
+// How long a process lives, and what it still does at its end.
+
+const assert = require('node:assert/strict')
+const { test, beforeEach } = require('node:test')
+const { eventually } = require('../support/outcome.js')
+const { runProgram } = require('../support/program.js')
+const { freePort, sharedRedis } = require('../support/redis.js')
+const { VERSIONS } = require('../support/versions.js')
+
+const redis = sharedRedis()
+beforeEach(() => redis.command('FLUSHALL'))
+
+/** Version 2 has quirks of its own with the other clients when these are closed. */
+const KINDS = {
+  'version 2': ['redis-3.1'],
+  'version 3': ['redis-0.12', 'redis-3.1', 'ioredis-5'],
+}
+
+/** Runs a program with each version, or those named, each client and each closer, all at once. */
+async function runAll(t, main, { closers = [undefined], versions = VERSIONS, ...others } = {}) {
+  const runs = []
+  for (const version of versions) {
+    for (const kind of KINDS[version]) {
+      for (const closer of closers) {
+        const name = `resource ${runs.length}`
+        const options = { version, kind, port: redis.port, closer, name, ...others }
+        runs.push(runProgram(t, options, main).then((outcome) => ({ ...options, ...outcome })))
+      }
+    }
+  }
+  return Promise.all(runs)
+}
+
+/** It ended by itself, without complaints. */
+function endedWell(outcome) {
+  const { version, kind, closer } = outcome
+  const who = `${version} on ${kind}, ${closer ?? 'not closed'}`
+  assert.equal(outcome.signal, null, `${who}: did not end`)
+  assert.equal(outcome.code, 0, `${who}: ${outcome.errors}`)
+  assert.equal(outcome.errors, '', who)
+}
+
+const CLOSERS = ['quit', 'end']
+
+test('a process stays alive while its client is open, though nothing is pending', async (t) => {
+  const outcomes = await runAll(t, ({ locks, name, say }) => {
+    locks.acquire(name, (error, lock) => {
+      lock.release(() => {
+        // Comes only where something else keeps the process alive.
+        setTimeout(() => process.exit(say('alive')), 200).unref()
+      })
+    })
+  })
+
+  for (const { said } of outcomes) assert.deepEqual(said, [['alive']])
+})
+
+test('a process stays alive while it waits for a lock', async (t) => {
+  const outcomes = await runAll(t, ({ locks, name, say }) => {
+    locks.acquire(name, () => {
+      locks.acquire(name, () => say('impossible'))
+      setTimeout(() => process.exit(say('alive')), 200).unref()
+    })
+  })
+
+  for (const { said } of outcomes) assert.deepEqual(said, [['alive']])
+})
+
+test('a process ends after its client was closed, with a lock held', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, close, name }) => {
+      locks.acquire(name, () => setImmediate(() => close()))
+    },
+    { closers: CLOSERS },
+  )
+
+  outcomes.forEach(endedWell)
+})
+
+test('a process ends after its client was closed, with a lock waited for', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, close, name }) => {
+      locks.acquire(name, () => {
+        locks.acquire(name, () => {})
+        setTimeout(() => close(), 20)
+      })
+    },
+    { closers: CLOSERS },
+  )
+
+  outcomes.forEach(endedWell)
+})
+
+test('who waits for a lock when the client is closed is told so, once', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, close, name, say }) => {
+      locks.acquire(name, () => {
+        locks.acquire(name, (...args) => say(args.length, args[0].code))
+        locks.acquire(name).catch((error) => say('promise', error.code))
+        setTimeout(() => close(), 20)
+      })
+    },
+    { closers: CLOSERS, versions: ['version 3'] },
+  )
+
+  for (const outcome of outcomes) {
+    endedWell(outcome)
+    assert.deepEqual(outcome.said.slice().sort(), [
+      [1, 'ERR_LOCK_CLOSED'],
+      ['promise', 'ERR_LOCK_CLOSED'],
+    ])
+  }
+})
+
+test('a release and a quit in one tick still release', async (t) => {
+  const outcomes = await runAll(t, ({ locks, client, name, say }) => {
+    locks.acquire(name, (error, lock) => {
+      lock.release((...args) => say(...args))
+      client.quit()
+    })
+  })
+
+  for (const outcome of outcomes) {
+    endedWell(outcome)
+    assert.deepEqual(outcome.said, [[null, true]])
+    assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0)
+  }
+})
+
+test('a bare release and a quit in one tick still release', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, client, name }) => {
+      locks.acquire(name, (error, lock) => {
+        lock.release()
+        client.quit()
+      })
+    },
+    { versions: ['version 3'] },
+  )
+
+  for (const outcome of outcomes) {
+    endedWell(outcome)
+    assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0)
+  }
+})
+
+test('a release and a quit in the first tick, before any connection, still release', async (t) => {
+  for (let index = 0; index < 4; index++) {
+    await redis.command('HSET', `lock:resource ${index}`, 'id', 'left over', 'owner', '')
+  }
+
+  const outcomes = await runAll(t, ({ locks, client, name, say }) => {
+    locks.releaseLock(name, 'left over', (...args) => say(...args))
+    client.quit()
+  })
+
+  for (const outcome of outcomes) {
+    assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0, outcome.kind)
+    endedWell(outcome)
+    assert.deepEqual(outcome.said, [[null, true]])
+  }
+})
+
+test('an acquire and a quit in one tick end once, with the lock or without one', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, client, name, say }) => {
+      locks.getAcquiredLock(name, () => {
+        locks.acquire(name, (error, lock) => say(error ? error.code : lock.id))
+        client.quit()
+      })
+    },
+    { versions: ['version 3'] },
+  )
+
+  for (const outcome of outcomes) {
+    endedWell(outcome)
+    const holder = await redis.command('HGET', `lock:${outcome.name}`, 'id')
+    assert.deepEqual(outcome.said, [[holder ?? 'ERR_LOCK_CLOSED']])
+  }
+})
+
+test('process.exit() ends a process at once, whatever is pending', async (t) => {
+  const outcomes = await runAll(t, ({ locks, name, say }) => {
+    locks.acquire(name, () => {
+      for (let index = 0; index < 100; index++) locks.acquire(name, () => say('impossible'))
+      setTimeout(() => process.exit(7), 20)
+    })
+  })
+
+  for (const { said, code, signal } of outcomes)
+    assert.deepEqual([said, code, signal], [[], 7, null])
+})
+
+test('a lock that a listener of the end releases is free, whenever the listener was added', async (t) => {
+  const outcomes = await runAll(t, ({ locks, name }) => {
+    locks.acquire(name, (error, lock) => {
+      process.on('exit', () => lock.release(() => {}))
+      process.exit()
+    })
+  })
+
+  for (const outcome of outcomes) {
+    endedWell(outcome)
+    const who = `${outcome.version} on ${outcome.kind}`
+    assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0, who)
+  }
+})
+
+test('a release right before the end or in it frees the lock, though the client still keeps commands', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, client, name, say }) => {
+      locks.acquire(['before', 'after'].map((when) => `${name} ${when}`)).then(({ locks }) => {
+        client.once('reconnecting', () => {
+          client.set('written', 'never', () => {})
+          locks[0].release(() => say('impossible'))
+          process.on('exit', () => locks[1].release(() => say('impossible')))
+          process.exit()
+        })
+        client.stream.destroy()
+      })
+    },
+    { versions: ['version 3'] },
+  )
+
+  for (const outcome of outcomes) {
+    endedWell(outcome)
+    assert.deepEqual(outcome.said, [])
+    const isFree = async () => (await redis.command('KEYS', `lock:${outcome.name} *`)).length === 0
+    await eventually(isFree, outcome.kind)
+  }
+})
+
+test('process.exit() in a callback leaves no lock that no callback got', async (t) => {
+  const locksLeft = async () => {
+    const outcomes = await runAll(
+      t,
+      ({ locks, name }) => {
+        for (let index = 0; index < 100; index++) {
+          locks.acquire(`${name} ${index}`, () => process.exit())
+        }
+      },
+      { versions: ['version 3'] },
+    )
+    outcomes.forEach(endedWell)
+    const left = outcomes.map(({ name }) => redis.command('KEYS', `lock:${name} *`))
+    const counts = (await Promise.all(left)).map((keys) => keys.length)
+    await redis.command('FLUSHALL')
+    return Math.max(...counts)
+  }
+
+  // A process that ends waits for Redis for 100 ms only, which a machine may be frozen for.
+  const left = []
+  while (left.length < 5 && left.at(-1) !== 1) left.push(await locksLeft())
+
+  assert.equal(left.at(-1), 1, `locks left: ${left}`)
+})
+
+test('a program without an error listener survives that there is no server', async (t) => {
+  const outcomes = await runAll(
+    t,
+    ({ locks, client, say }) => {
+      locks.getAcquiredLock('a', () => {})
+      client.on('reconnecting', () => process.exit(say('survived')))
+    },
+    { port: await freePort() },
+  )
+
+  for (const { said, errors } of outcomes) {
+    assert.deepEqual(said, [['survived']])
+    assert.equal(errors, '')
+  }
+})
+
+test('without a client a process ends when no call is pending, with a lock held', async (t) => {
+  const options = { version: 'version 3', kind: 'redis-3.1', port: redis.port, url: redis.url }
+
+  const outcome = await runProgram(t, options, async ({ client, distLock, url, say }) => {
+    client.end(true)
+    // On a slow machine, so short a ttl is warned of.
+    process.removeAllListeners('warning')
+    const locks = distLock(url)
+    const lock = await locks.acquire('without a client', { ttl: 300 })
+    const waited = await locks.acquire('without a client')
+    say(lock.id !== waited.id)
+  })
+
+  endedWell(outcome)
+  assert.deepEqual(outcome.said, [[true]])
+})

@@ -1,0 +1,86 @@
+'use strict'
+
+// Runs the SQL of docs/recipes.md: with the token a late write is refused, without it an update is
+// lost.
+
+const assert = require('node:assert/strict')
+const { execFile } = require('node:child_process')
+const { readFileSync } = require('node:fs')
+const { join } = require('node:path')
+const { test } = require('node:test')
+const { promisify } = require('node:util')
+const initSql = require('sql.js')
+const distLock = require('../../index.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const ROOT = join(__dirname, '../..')
+
+const redis = sharedRedis()
+
+const page = readFileSync(join(ROOT, 'docs/recipes.md'), 'utf8')
+const [addColumn, reads, writes] = [...page.matchAll(/```sql\n(.*?)\n```/gs)].map(
+  ([, code]) => code,
+)
+
+/** A table that was in use before it got its column for tokens. */
+async function openAccounts() {
+  const { Database } = await initSql()
+  const database = new Database()
+  database.run('CREATE TABLE accounts (id INTEGER, balance INTEGER)')
+  database.run('INSERT INTO accounts VALUES (42, 0)')
+  database.run(addColumn)
+  return database
+}
+
+/** Two holders each add 10 to a balance; the first is paused until the other has read. Returns whose writes count. */
+async function addTwice(reading) {
+  const database = await openAccounts()
+  const read = ({ fencingToken }) => database.exec(reading, [fencingToken, 42])[0].values[0][0]
+  const write = ({ fencingToken }, value) => {
+    database.run(writes, [fencingToken, value, 42])
+    return database.getRowsModified() === 1
+  }
+  const locks = distLock(`redis://127.0.0.1:${redis.port}`)
+
+  const paused = await locks.acquire('account', { ttl: 100 })
+  const seen = read(paused)
+  const other = await locks.acquire('account')
+  const seenByOther = read(other)
+  const accepted = { paused: write(paused, seen + 10), other: write(other, seenByOther + 10) }
+  await locks.close({ release: true })
+  return accepted
+}
+
+test('the statements in the recipe refuse the write of a holder that was paused', async () => {
+  assert.deepEqual(await addTwice(reads), { paused: false, other: true })
+})
+
+test('with a read that does not note the token, both write, and one update is lost', async () => {
+  const plain = 'SELECT balance FROM accounts WHERE $1 AND id = $2'
+
+  assert.deepEqual(await addTwice(plain), { paused: true, other: true })
+})
+
+test('a holder that was not overtaken may write as often as it likes', async () => {
+  const database = await openAccounts()
+  const locks = distLock(`redis://127.0.0.1:${redis.port}`)
+  const lock = await locks.acquire('account')
+
+  for (const balance of [1, 2]) {
+    database.run(writes, [lock.fencingToken, balance, 42])
+    assert.equal(database.getRowsModified(), 1)
+  }
+  await locks.close({ release: true })
+})
+
+test('examples/fencing.js loses an update without the token and none with it', async () => {
+  const env = { ...process.env, REDIS_URL: `redis://127.0.0.1:${redis.port}` }
+  const example = join(ROOT, 'examples/fencing.js')
+
+  const { stdout } = await promisify(execFile)(process.execPath, [example], { env })
+
+  assert.deepEqual(stdout.trim().split('\n'), [
+    'without the token: 1 + 1 = 1, an update was lost',
+    'with the token:    1 + 1 = 2, the stale write was rejected',
+  ])
+})

@@ -1,0 +1,106 @@
+'use strict'
+
+const assert = require('node:assert/strict')
+const fs = require('node:fs')
+const path = require('node:path')
+const { describe, test } = require('node:test')
+const { generatedParts } = require('../../bench/report/pages.js')
+const { readRuns } = require('../../bench/report/runs.js')
+const distLock = require('../..')
+const { anchors } = require('../../scripts/anchor.js')
+const { apiPage } = require('../../scripts/api.js')
+const { ROOT, read, testExamples } = require('../support/pages.js')
+
+const PAGES = [
+  ...fs.readdirSync(ROOT).filter((name) => name.endsWith('.md')),
+  ...fs.readdirSync(path.join(ROOT, 'docs')).map((name) => `docs/${name}`),
+].sort()
+
+// docs/readme.test.js runs the README's examples, and installed/types.test.js compiles those of the API page.
+for (const page of PAGES) {
+  const isGuide = page.startsWith('docs/') && page !== 'docs/api.md'
+  if (isGuide && read(page).includes('```js')) testExamples(page)
+}
+
+test('docs/api.md matches the declarations', async () => {
+  const isCurrent = read('docs/api.md') === (await apiPage())
+  assert.ok(isCurrent, 'the declarations have changed: run `npm run docs`')
+})
+
+describe('every link points to an existing file and heading', () => {
+  for (const page of PAGES) {
+    test(page, () =>
+      assert.deepEqual(
+        links(page).filter((link) => !leadsSomewhere(page, link)),
+        [],
+      ),
+    )
+  }
+})
+
+test('docs/api.md has a section for every member of a manager', () => {
+  const page = read('docs/api.md')
+
+  for (const name of Object.keys(distLock('memory:'))) {
+    assert.match(page, new RegExp(`^## locks\\.${name}(\\(\\))?$`, 'm'))
+  }
+})
+
+test('docs/errors.md lists every error code and every warning code', () => {
+  const errors = read('types/errors.d.ts').match(/ERR_LOCK_[A-Z_]+/g)
+  const warnings = ['lib', 'src']
+    .flatMap((folder) => sourcesIn(folder))
+    .filter((file) => !file.startsWith(path.join('lib', 'cli')))
+    .flatMap((file) => read(file).match(/(?<=['"])DIST_LOCK_[A-Z_]+(?=['"])/g) ?? [])
+  const documented = read('docs/errors.md').match(/(?<=^\| `)(ERR|DIST)_LOCK_[A-Z_]+/gm)
+
+  assert.ok(warnings.length > 0)
+  assert.deepEqual(
+    [...errors, ...warnings].filter((code) => !documented.includes(code)),
+    [],
+  )
+})
+
+test('every guarantee links to a test', () => {
+  const guarantees = read('docs/guarantees.md')
+    .split(/^\d+\. /m)
+    .slice(1)
+
+  assert.ok(guarantees.length >= 15)
+  for (const text of guarantees) assert.match(text, /Tests: \[.+?\]\(\.\.\/(tests|__test__)\//)
+})
+
+test('the benchmark figures match bench/results/latest.json', () => {
+  for (const [page, paragraphs] of Object.entries(generatedParts(readRuns()))) {
+    const isCurrent = read(page).includes(paragraphs.join('\n\n'))
+    assert.ok(isCurrent, `${page} is out of date: run \`node bench/index.js --report\``)
+  }
+})
+
+function sourcesIn(folder) {
+  return fs.readdirSync(path.join(ROOT, folder), { withFileTypes: true }).flatMap((entry) => {
+    const file = path.join(folder, entry.name)
+    return entry.isDirectory() ? sourcesIn(file) : [file]
+  })
+}
+
+/** The targets of a page's links within the repository. */
+function links(page) {
+  const text = read(page).replaceAll(/```.*?```|`[^`\n]*`/gs, '``')
+  const targets = [...text.matchAll(/\]\(([^)\s]+)\)/g)].map(([, target]) => target)
+  return targets.filter((target) => !/^https?:/.test(target))
+}
+
+function leadsSomewhere(page, link) {
+  const [file, heading] = link.split('#')
+  const target = file ? path.join(path.dirname(page), file) : page
+  if (!fs.existsSync(path.join(ROOT, target))) return false
+  return heading === undefined || anchorsOf(target).includes(heading)
+}
+
+function anchorsOf(page) {
+  const text = read(page).replaceAll(/```.*?```/gs, '')
+  return anchors(
+    [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading]) => heading.replaceAll('\\', '')),
+  )
+}

@@ -1,0 +1,54 @@
+'use strict'
+
+// What messages say of a value that a user passed.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const distLock = require('../..')
+const { shown, shownName } = require('../../lib/format/redact.js')
+const { startRedis } = require('../support/redis.js')
+
+const HIDDEN = 'a string (not shown: it may be a secret)'
+
+for (const [value, expected] of [
+  ['s3cret-password', HIDDEN],
+  ['redis://:s3cret@localhost', HIDDEN],
+  ['84739201', HIDDEN],
+  [['s3cret'], 'an array'],
+  [Buffer.from('s3cret'), 'an object'],
+  [Symbol('s3cret'), 'a symbol'],
+  [() => 's3cret', 'a function'],
+]) {
+  test(`a message does not quote ${String(value)}, which may be a secret`, () => {
+    assert.equal(shown(value), expected)
+  })
+}
+
+test('a message quotes what cannot be a secret, so that people find their mistake', () => {
+  const values = [70000, -1, null, undefined, true, '', 'x', '70000', '10 min', 'undefined']
+
+  assert.deepEqual(values.map(shown), [
+    '70000',
+    '-1',
+    'null',
+    'undefined',
+    'true',
+    "''",
+    "'x'",
+    "'70000'",
+    "'10 min'",
+    "'undefined'",
+  ])
+})
+
+test('a message quotes the name of an unknown property, unless it is no name', () => {
+  assert.equal(shownName('retries'), '`retries`')
+  assert.equal(shownName('s3cret@localhost'), '(not shown)')
+})
+
+test('a server that repeats the beginning of a long password does not make an error show it', async (t) => {
+  const { host, port } = await startRedis(t, { args: ['--rename-command', 'AUTH', ''] })
+  const locks = distLock({ host, port, password: 'secret'.repeat(30) })
+
+  await assert.rejects(locks.acquire('a'), { message: 'ERR AUTH was refused' })
+})

@@ -1,0 +1,400 @@
+'use strict'
+
+// The callers of one lock in one process stand in one line, whatever their threads and connections do.
+
+const assert = require('node:assert/strict')
+const { once } = require('node:events')
+const { beforeEach, test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+const distLock = require('../..')
+const { runChild } = require('../support/child.js')
+const { eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis } = require('../support/redis.js')
+const { queued } = require('../support/queue.js')
+
+const redis = sharedRedis()
+beforeEach(() => redis.command('FLUSHALL'))
+
+const tick = () => new Promise(process.nextTick)
+
+/** What happens to a proxy next, if anything does. */
+const next = (proxy, event) => once(proxy, event, { signal: AbortSignal.timeout(30000) })
+
+/** Returns what waits until a proxy has heard of a lock so many times from now on. */
+function hearingOf(proxy, name) {
+  let heard = 0
+  // Each step names the lock's queue once.
+  proxy.on('request', (bytes) => (heard += `${bytes}`.split(`${name}}`).length - 1))
+  return async (times) => {
+    while (heard < times) await next(proxy, 'request')
+  }
+}
+
+test('a later call does not pass an earlier one over another connection', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const [holder, locks, memory] = [redis.url, proxy.url, 'memory:'].map((url) => distLock(url))
+  // Messages reach this process, over a connection that is not the one for lone calls.
+  await locks.request('before', () => {})
+
+  for (let round = 0; round < 20; round++) {
+    const held = await holder.acquire('order', { ttl: 600000 })
+    const got = []
+    const wait = async (name) => {
+      const lock = await locks.acquire('order')
+      got.push(name)
+      await lock.release()
+    }
+
+    let letThrough
+    proxy.delay.request = new Promise((resolve) => (letThrough = resolve))
+    const earlier = wait('earlier')
+    await next(proxy, 'request')
+    proxy.delay.request = 0
+    memory.acquire(`something else ${round}`)
+    await tick()
+    const later = wait('later')
+    await next(proxy, 'request')
+    // What gets through has arrived by then.
+    for (let trips = 0; trips < 20; trips++) await redis.command('PING')
+    letThrough()
+    await eventually(async () => (await holder.query()).pending.length === 2, 'both wait')
+    await held.release()
+    await Promise.all([earlier, later])
+
+    assert.deepEqual(got, ['earlier', 'later'])
+  }
+})
+
+test('a later call for several locks does not pass an earlier one over another connection', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const [locks, memory] = [proxy.url, 'memory:several'].map((url) => distLock(url))
+  await locks.request('before', () => {})
+
+  for (let round = 0; round < 20; round++) {
+    const got = []
+    const take = async (names) => {
+      const lock = await locks.acquire(names)
+      got.push(names)
+      await lock.release()
+    }
+
+    let letThrough
+    proxy.delay.request = new Promise((resolve) => (letThrough = resolve))
+    const earlier = take('one')
+    await once(proxy, 'request')
+    proxy.delay.request = 0
+    memory.acquire(`something else ${round}`)
+    await tick()
+    const later = take(['one', 'another'])
+    // What gets through has arrived by then.
+    for (let trips = 0; trips < 20; trips++) await redis.command('PING')
+    letThrough()
+    await Promise.all([earlier, later])
+
+    assert.deepEqual(got, ['one', ['one', 'another']])
+  }
+})
+
+test('a lock that nobody has is not taken because the call before was aborted', async () => {
+  const locks = distLock(redis.url)
+  await (await locks.acquire('before')).release()
+
+  for (const isAwaited of [false, true]) {
+    for (let round = 0; round < 100; round++) {
+      const controller = new AbortController()
+      const aborted = locks.acquire('aborted', { signal: controller.signal }).catch(() => {})
+      await tick()
+      controller.abort()
+      if (isAwaited) await aborted
+
+      const lock = await locks.acquire('aborted', { timeout: 0 })
+      assert.ok(lock, `round ${round}`)
+      await lock.release()
+    }
+  }
+})
+
+test('a lock that nobody has is not taken because a call was aborted between two of its locks', async () => {
+  const locks = distLock(redis.url)
+  await (await locks.acquire('before')).release()
+  const all = Array.from({ length: 8 }, (_, call) =>
+    Array.from({ length: 10 }, (_, lock) => `between ${call} ${lock}`),
+  )
+
+  for (let round = 0; round < 150; round++) {
+    const controller = new AbortController()
+    const { signal } = controller
+    const aborted = all.map((names) =>
+      locks.acquire(names, { inTurn: true, signal }).catch(() => {}),
+    )
+    for (let turns = 0; turns < round % 6; turns++) await new Promise(setImmediate)
+    controller.abort()
+
+    const first = await Promise.all(all.map(([name]) => locks.acquire(name, { timeout: 0 })))
+    const before = await Promise.all(aborted)
+    assert.ok(
+      all.every((_, call) => first[call] || before[call]),
+      `round ${round}`,
+    )
+    await Promise.all([...first, ...before].map((lock) => lock && lock.release()))
+  }
+})
+
+test('a lock that nobody has is not taken because it was granted to a call that was aborted', async () => {
+  const locks = distLock(redis.url)
+  await (await locks.acquire('before')).release()
+  const names = Array.from({ length: 60 }, (_, number) => `granted ${number}`)
+
+  for (let round = 0; round < 20; round++) {
+    const controller = new AbortController()
+    const { signal } = controller
+    const aborted = names.map((name) => locks.acquire(name, { signal }).catch(() => false))
+    await tick()
+    // The grants arrive, and nobody hears of them.
+    for (const end = performance.now() + 5; performance.now() < end;);
+    controller.abort()
+
+    const free = await Promise.all(names.map((name) => locks.acquire(name, { timeout: 0 })))
+    assert.deepEqual(await Promise.all(aborted), Array(names.length).fill(false))
+    assert.ok(free.every(Boolean), `round ${round}`)
+    await Promise.all(free.map((lock) => lock.release()))
+  }
+})
+
+test('a thread that is busy holds up nobody in another thread', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, say, url } = here
+    const done = new Int32Array(new SharedArrayBuffer(4))
+    const worker = thread({ url, done }, async ({ distLock, say, url, done }) => {
+      distLock(url).acquire('busy', { ttl: 1000 })
+      await new Promise(process.nextTick)
+      await new Promise(setImmediate)
+      say('computes')
+      // The end is for the case that nobody is left to stop it.
+      const end = Date.now() + 30000
+      while (Atomics.load(done, 0) === 0 && Date.now() < end);
+    })
+    await worker.heard('computes')
+    const locks = distLock(url)
+    // Now this thread's calls take a place in the queue.
+    await locks.request('before', () => {})
+
+    say('has it', Boolean(await locks.acquire('busy')))
+
+    Atomics.store(done, 0, 1)
+    process.exit()
+  })
+
+  assert.deepEqual({ said, errors }, { said: [['has it', true]], errors: '' })
+})
+
+test('a thread that waits for another synchronously does not keep that from an answer', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, say, url } = here
+    const locks = distLock(url)
+    await (await locks.acquire('first')).release()
+    const state = new Int32Array(new SharedArrayBuffer(8))
+    const worker = thread({ url, state }, async ({ distLock, say, url, state }) => {
+      say('ready')
+      Atomics.wait(state, 0, 0)
+      await distLock(url).acquire('sync', { mode: 'shared', timeout: 0 })
+      Atomics.store(state, 1, 1)
+      Atomics.notify(state, 1)
+    })
+    await worker.heard('ready')
+    locks.acquire('sync', { ttl: 1000 })
+    await new Promise(process.nextTick)
+    Atomics.store(state, 0, 1)
+    Atomics.notify(state, 0)
+
+    say('answered', Atomics.wait(state, 1, 0, 20000) !== 'timed-out')
+
+    process.exit()
+  })
+
+  assert.deepEqual({ said, errors }, { said: [['answered', true]], errors: '' })
+})
+
+test('a thread does not wait for what another one that is busy has asked about the same locks', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, say, url } = here
+    const state = new Int32Array(new SharedArrayBuffer(8))
+    const worker = thread({ url, state }, async ({ distLock, say, url, state }) => {
+      const locks = distLock(url)
+      await locks.getAcquiredLock('before')
+      say('ready')
+      Atomics.wait(state, 0, 0)
+      // So many go over the connection that all threads share.
+      const many = (call) => Promise.all(Array.from({ length: 9 }, call))
+      await many(() => locks.getAcquiredLock('released'))
+      await many(() => locks.acquire('released', { timeout: 0 }))
+      await many(() => locks.acquire('asked for again', { timeout: 0 }))
+      const [lock] = await many(() => locks.acquire('looked at', { timeout: 0 }))
+      await many(() => lock.release())
+      Atomics.store(state, 1, 1)
+      Atomics.notify(state, 1)
+    })
+    await worker.heard('ready')
+    const locks = distLock(url)
+    const [lock, another] = [
+      await locks.acquire('released'),
+      await locks.acquire('asked for again'),
+    ]
+    lock.release()
+    another.release()
+    locks.acquire('asked for again')
+    locks.getAcquiredLock('looked at')
+    await new Promise(process.nextTick)
+    Atomics.store(state, 0, 1)
+    Atomics.notify(state, 0)
+
+    say('answered', Atomics.wait(state, 1, 0, 10000) !== 'timed-out')
+
+    process.exit()
+  })
+
+  assert.deepEqual({ said, errors }, { said: [['answered', true]], errors: '' })
+})
+
+test('a thread does not wait for a lock that another one has given up and is busy since', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, say, url } = here
+    const state = new Int32Array(new SharedArrayBuffer(8))
+    const worker = thread({ url, state }, async ({ distLock, say, url, state }) => {
+      const locks = distLock(url)
+      say('ready')
+      Atomics.wait(state, 0, 0)
+      const lock = await locks.acquire('given up', { timeout: 0 })
+      Atomics.store(state, 1, lock ? 1 : 2)
+      Atomics.notify(state, 1)
+    })
+    await worker.heard('ready')
+    const locks = distLock(url)
+    await locks.getAcquiredLock('before')
+    const controller = new AbortController()
+    locks.acquire('given up', { signal: controller.signal }).catch(() => {})
+    await new Promise(process.nextTick)
+    controller.abort()
+    Atomics.store(state, 0, 1)
+    Atomics.notify(state, 0)
+
+    Atomics.wait(state, 1, 0, 10000)
+    say(['no answer', 'acquired', 'taken'][state[1]])
+
+    process.exit()
+  })
+
+  assert.deepEqual({ said, errors }, { said: [['acquired']], errors: '' })
+})
+
+test('a lock is free at once though the thread that releases it is busy and has to connect anew', async (t) => {
+  const holder = runChild(t, { url: redis.url }, async ({ distLock, say, told, url }) => {
+    const lock = await distLock(url).acquire('released', { ttl: 60000 })
+    say('holds')
+    await told('release')
+    lock.release()
+    await new Promise(process.nextTick)
+    for (;;);
+  })
+  await holder.heard('holds')
+  await redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
+
+  holder.tell('release')
+
+  assert.ok(await distLock(redis.url).acquire('released', { timeout: 5000 }))
+})
+
+test('a caller that gives up while its thread is busy leaves no lock behind', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const hears = hearingOf(proxy, 'given up')
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, told, url }) => {
+    const locks = distLock(url)
+    await (await locks.acquire('before')).release()
+    say('ready')
+    await told('ask')
+    locks.acquire('given up', { ttl: 60000, timeout: 300 })
+    // It is sent by then.
+    await new Promise(process.nextTick)
+    await new Promise(process.nextTick)
+    for (;;);
+  })
+  await child.heard('ready')
+
+  proxy.mode = 'swallow replies'
+  child.tell('ask')
+  await hears(2)
+
+  assert.ok(await distLock(redis.url).acquire('given up', { timeout: 5000 }))
+})
+
+test('a second thread does not wait for an answer that the first is too busy to read', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, say, url } = here
+    const locks = distLock(url)
+    await locks.getAcquiredLock('before')
+    const state = new Int32Array(new SharedArrayBuffer(4))
+    const acquired = locks.acquire('unread')
+    await new Promise(process.nextTick)
+    await new Promise(process.nextTick)
+
+    thread({ url, state }, async ({ distLock, url, state }) => {
+      await distLock(url).acquire('unread', { mode: 'shared', timeout: 0 })
+      Atomics.store(state, 0, 1)
+      Atomics.notify(state, 0)
+    })
+
+    say('answered', Atomics.wait(state, 0, 0, 20000) !== 'timed-out')
+    say('released', await (await acquired).release())
+  })
+
+  assert.deepEqual(
+    { said, errors },
+    {
+      said: [
+        ['answered', true],
+        ['released', true],
+      ],
+      errors: '',
+    },
+  )
+})
+
+test('a thread that releases a lock, asks for it again and is busy since keeps nobody from it', async (t) => {
+  const other = distLock(redis.url)
+  const child = runChild(t, { url: redis.url }, async ({ distLock, thread, say, told, url }) => {
+    const mine = distLock(url)
+    await mine.getAcquiredLock('before')
+    const go = new Int32Array(new SharedArrayBuffer(4))
+    const worker = thread({ url, go }, async ({ distLock, say, url, go }) => {
+      const locks = distLock(url)
+      const lock = await locks.acquire('turns')
+      say('holds')
+      Atomics.wait(go, 0, 0)
+      lock.release()
+      locks.acquire('turns', { ttl: 500 })
+      await new Promise(process.nextTick)
+      for (;;);
+    })
+    await worker.heard('holds')
+    say('holds')
+    await told('again')
+    Atomics.store(go, 0, 1)
+    Atomics.notify(go, 0)
+    await told('ask')
+    say('has it', Boolean(await mine.acquire('turns', { timeout: 10000 })))
+    process.exit()
+  })
+  await child.heard('holds')
+  const waiting = other.acquire('turns')
+  await queued(redis, 1, 'turns')
+  child.tell('again')
+  const lock = await waiting
+  // By then, somebody has noticed that the thread is busy.
+  await sleep(200)
+  await lock.release()
+
+  child.tell('ask')
+
+  assert.deepEqual(await child.heard('has it'), ['has it', true])
+})

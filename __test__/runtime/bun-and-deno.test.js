@@ -1,0 +1,168 @@
+'use strict'
+
+// Bun and Deno, where they are on the PATH: `npm run test:platforms bun deno` puts them there. See docs/installation.md.
+
+const assert = require('node:assert/strict')
+const { execFileSync } = require('node:child_process')
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { beforeEach, describe, test } = require('node:test')
+const distLock = require('../..')
+const { isOnPath } = require('../../scripts/programs.js')
+const { runChild } = require('../support/child.js')
+const { certificates, sharedRedis } = require('../support/redis.js')
+const { queued } = require('../support/queue.js')
+
+const EVALUATORS = {
+  // What holds here is expected of the others.
+  node: [process.execPath, '--eval'],
+  bun: ['bun', '--eval'],
+  deno: ['deno', 'eval', '--ext=cjs'],
+}
+
+const redis = sharedRedis({ tls: true })
+beforeEach(() => redis.command('FLUSHALL'))
+
+for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
+  describe(`on ${runtime}`, { skip: isMissing(evaluator[0]) }, () => {
+    const start = (t, main, data) => runChild(t, { url: redis.url, ...data }, main, [], evaluator)
+
+    async function run(t, main, data) {
+      const { code, said, errors } = await start(t, main, data)
+      assert.deepEqual({ code, errors }, { code: 0, errors: '' })
+      return said
+    }
+
+    test('a lock is acquired, taken for others, extended and released', async (t) => {
+      const said = await run(t, async ({ distLock, say, url }) => {
+        const locks = distLock(url)
+        const lock = await locks.acquire('a', 'ada')
+        say(lock.owner, await locks.acquire('a', { timeout: 0 }), await lock.extend(5000))
+        say(await lock.release(), await lock.release())
+      })
+
+      assert.deepEqual(said, [
+        ['ada', false, true],
+        [true, false],
+      ])
+    })
+
+    test('the calls of version 2 answer by callback', async (t) => {
+      const said = await run(t, ({ distLock, say, url }) => {
+        distLock(url).acquire('a', 'ada', (error, lock) => {
+          lock.release((error, released) => say(lock.owner, error, released))
+        })
+      })
+
+      assert.deepEqual(said, [['ada', null, true]])
+    })
+
+    test('processes hand a lock to each other, here to Node and back', async (t) => {
+      const child = start(t, async ({ distLock, say, until, url }) => {
+        const locks = distLock(url)
+        const lock = await locks.acquire('a')
+        say('acquired')
+        await until(async () => (await locks.query()).pending.length === 1)
+        await lock.release()
+        await locks.request('a', () => say('acquired again'))
+      })
+      await child.heard('acquired')
+
+      const lock = await distLock(redis.url).acquire('a')
+      await queued(redis, 1)
+      await lock.release()
+
+      await child.heard('acquired again')
+      assert.equal((await child).code, 0)
+    })
+
+    test('a lock is renewed while the event loop is blocked', async (t) => {
+      const said = await run(t, async ({ distLock, say, url }) => {
+        const locks = distLock(url)
+        const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
+        const end = Date.now() + 3000
+        while (Date.now() < end);
+        say(lock.state, await locks.acquire('a', { timeout: 0 }), await lock.release())
+      })
+
+      assert.deepEqual(said, [['held', false, true]])
+    })
+
+    test('connections are encrypted, and only to servers that are trusted', async (t) => {
+      const program = async ({ distLock, say, port, ca }) => {
+        const settings = { host: '127.0.0.1', port, tls: { ca } }
+        const trusting = distLock(settings)
+        say(await (await trusting.acquire('a')).release())
+        const strict = distLock({ ...settings, tls: true }, { connectTimeout: 5000 })
+        say(await strict.acquire('a').catch(({ code }) => code))
+      }
+      const said = await run(t, program, { port: redis.tlsPort, ca: certificates().ca.cert })
+
+      assert.deepEqual(said, [[true], ['ERR_LOCK_UNREACHABLE']])
+    })
+
+    test('a client of ioredis or redis can be passed', async (t) => {
+      const said = await run(t, async ({ distLock, say, url }) => {
+        const Redis = require('ioredis-5')
+        const { createClient } = require('redis-5')
+        const client = new Redis(url)
+        for (const each of [client, createClient({ url })]) {
+          say(await (await distLock(each).acquire('a')).release())
+        }
+        client.disconnect()
+      })
+
+      assert.deepEqual(said, [[true], [true]])
+    })
+
+    test('a worker thread waits for a lock of the main thread', async (t) => {
+      const said = await run(t, async ({ distLock, say, thread, url }) => {
+        const lock = await distLock(url).acquire('a')
+        const worker = thread({ url }, async ({ distLock, say, url }) => {
+          const locks = distLock(url)
+          say('taken', await locks.acquire('a', { timeout: 0 }))
+          say('acquired', (await locks.acquire('a', 'worker')).owner)
+        })
+        say(...(await worker.heard('taken')))
+        await lock.release()
+        say(...(await worker.heard('acquired')))
+        say(await worker.ended)
+      })
+
+      assert.deepEqual(said, [['taken', false], ['acquired', 'worker'], [0]])
+    })
+  })
+}
+
+test('Deno needs four permissions, and none for the network', { skip: isMissing('deno') }, (t) => {
+  const file = path.join(fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-deno-')), 'program.cjs')
+  t.after(() => fs.rmSync(path.dirname(file), { recursive: true }))
+  const locks = `require(${JSON.stringify(path.join(__dirname, '../..'))})('${redis.url}')`
+  fs.writeFileSync(file, `${locks}.acquire('a').then((lock) => lock.release()).then(console.log)`)
+
+  const permissions = ['--allow-env', '--allow-ffi', '--allow-read', '--allow-sys', '--no-prompt']
+  const said = execFileSync('deno', ['run', ...permissions, file], { encoding: 'utf8' })
+
+  assert.equal(said, 'true\n')
+})
+
+function isMissing(program) {
+  return !isOnPath(program) && `${program} is not on the PATH`
+}
+
+test('under the permissions of Node, locks need none for the network', async (t) => {
+  const flag = ['--permission', '--experimental-permission'].find((name) =>
+    process.allowedNodeEnvironmentFlags.has(name),
+  )
+  if (!flag) return t.skip('this Node has no permissions')
+  const main = async ({ distLock, say, url }) => {
+    const locks = distLock(url)
+    for (const name of ['a', 'b']) say(await (await locks.acquire(name)).release())
+  }
+
+  const flags = [flag, '--allow-addons', '--allow-fs-read=*']
+  const { said, errors } = await runChild(t, { url: redis.url }, main, flags)
+
+  assert.deepEqual(said, [[true], [true]], errors)
+})

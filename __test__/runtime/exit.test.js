@@ -1,0 +1,163 @@
+'use strict'
+
+// The program's own listeners of `exit` come before its locks are given back.
+//
+// Known limits, too rare for docs/limitations.md:
+// - The 100 ms wait applies to each thread in turn, and can be too short for thousands of locks or waiters.
+// - Locks are left to expire if a listener kills the process, a prepended listener throws or exits, all
+//   listeners are removed, or an uncaughtException handler throws.
+// - A listener can release other locks only if it awaits nothing first.
+
+const assert = require('node:assert/strict')
+const { execFile } = require('node:child_process')
+const { beforeEach, test } = require('node:test')
+const { promisify } = require('node:util')
+const distLock = require('../..')
+const { runChild } = require('../support/child.js')
+const { eventually } = require('../support/outcome.js')
+const { sharedRedis } = require('../support/redis.js')
+const { LONG } = require('../support/requester.js')
+
+const redis = sharedRedis()
+beforeEach(() => redis.command('FLUSHALL'))
+
+const allAreFree = () => eventually(async () => (await redis.lockKeys()).length === 0, 'all free')
+
+/** The ways to end, right after `listener` was added. */
+const ENDS = {
+  'process.exit()': `process.on('exit', listener); process.exit()`,
+  'an error': `process.on('exit', listener); throw new Error('of the program')`,
+  'an empty event loop': `process.on('exit', listener)`,
+  'process.exit() in a listener': `process.on('exit', () => process.exit(listener()))`,
+  'an error in a listener': `process.on('exit', () => { throw listener() }); process.exit()`,
+  'an error, and another in a listener': `process.on('exit', () => { throw listener() }); throw 1`,
+  'an error that its listener throws again': `process.on('uncaughtException', (error) => { listener(); throw error }); throw 1`,
+  'an empty event loop, after an error that was survived': `
+    process.once('uncaughtException', () => setTimeout(() => {
+      if (process.emit === original.emit) process.on('exit', listener)
+    }, 1))
+    setTimeout(() => { throw new Error('of the program') })`,
+  'process.exit() beside signal-exit, which puts methods back': `
+    process.on('exit', () => Object.assign(process, original)).on('exit', listener)
+    process.exit()`,
+  'an empty event loop, with signal-exit to call the listener': `
+    process.emit = (event, ...values) => {
+      const result = original.emit.call(process, event, ...values)
+      if (event === 'exit') listener()
+      return result
+    }`,
+}
+
+for (const [name, end] of Object.entries(ENDS)) {
+  test(`a request has its lock in the listeners, and not after them: ${name}`, async (t) => {
+    const main = `({ distLock, source, ttl, say }) => {
+      const original = { emit: process.emit, reallyExit: process.reallyExit }
+      distLock(source, { ttl }).request('a', (lock) => {
+        const listener = () => void say(lock.state)
+        setImmediate(() => { ${end} })
+        return new Promise(() => {})
+      })
+    }`
+
+    const { said, errors } = await runChild(t, { source: redis.url, ttl: LONG }, main)
+
+    assert.deepEqual(said, [['held']], errors)
+    await allAreFree()
+  })
+}
+
+test('a request is given back also after garbage was collected', async (t) => {
+  const main = ({ distLock, source, ttl }) =>
+    distLock(source, { ttl }).request('a', async () => {
+      await new Promise(setImmediate)
+      globalThis.gc()
+      process.exit()
+    })
+
+  const { code } = await runChild(t, { source: redis.url, ttl: LONG }, main, ['--expose-gc'])
+
+  assert.equal(code, 0)
+  await allAreFree()
+})
+
+for (const count of [1, 70]) {
+  test(`a listener releases ${count} without a new connection, for which nobody could give a password`, async (t) => {
+    const data = { host: redis.host, port: redis.port, ttl: LONG, count }
+
+    const { code } = await runChild(t, data, async ({ distLock, host, port, ttl, count }) => {
+      const locks = distLock({ host, port, credentials: () => ({}) }, { ttl })
+      for (let index = 0; index < count; index++) await locks.acquire(`${index}`)
+      process.on('exit', () => locks.close({ release: true }))
+    })
+
+    assert.equal(code, 0)
+    await allAreFree()
+  })
+}
+
+for (const end of ['process.exit()', 'throw 1', '']) {
+  test(`a listener releases a lock though that is the first call of its program: ${end}`, async (t) => {
+    const { id } = await distLock(redis.url).acquire('a', { ttl: LONG })
+    const main = `({ distLock, source, id }) => {
+      process.on('exit', () => distLock(source).releaseLock('a', id))
+      setImmediate(() => { ${end} })
+    }`
+
+    // It has 100 ms to connect, which a machine that stands still may miss.
+    await eventually(async () => {
+      await runChild(t, { source: redis.url, id }, main)
+      return (await redis.lockKeys()).length === 0
+    }, 'it is free')
+  })
+}
+
+test('what somebody else makes of process.emit stays if the program goes on after an error', async (t) => {
+  const { said } = await runChild(t, {}, async ({ distLock, say }) => {
+    await distLock('memory:').acquire('a')
+    const { emit } = process
+    const theirs = (...values) => emit.apply(process, values)
+    process.once('uncaughtException', () => {
+      Object.defineProperty(process, 'emit', { value: theirs, writable: true })
+      setImmediate(() => say(process.emit === theirs))
+    })
+    setImmediate(() => {
+      throw new Error('of the program')
+    })
+  })
+
+  assert.deepEqual(said, [[true]])
+})
+
+test('a lock is given back where a test runner gives the package a process of its own', async () => {
+  const program = `
+    globalThis.copy = Object.assign(Object.create(process), { _events: {} })
+    const { wrapper } = require('node:module')
+    wrapper[0] = '((process) => ' + wrapper[0]
+    wrapper[1] = '\\n}))(copy)'
+    require(${JSON.stringify(require.resolve('../..'))})('${redis.url}').request('a', () => process.exit())`
+
+  await promisify(execFile)(process.execPath, ['-e', program])
+
+  await allAreFree()
+})
+
+test('a lock is given back also where a bundler has removed the exports that nobody uses', async (t) => {
+  const program = async ({ distLock, url }) => {
+    await distLock(url).request('a', async () => {
+      // The watch for a loss starts on a timer, and still needs the exports.
+      await new Promise(setImmediate)
+      await new Promise((resolve) => setTimeout(resolve, 10))
+      // As far as the end is concerned, nobody uses any.
+      const engine = require('./lib/binding/engine.js')
+      for (const name of Object.keys(engine)) delete engine[name]
+      await new Promise(setImmediate)
+      global.gc()
+      process.exit()
+    })
+  }
+
+  const { code } = await runChild(t, { url: redis.url }, program, ['--expose-gc'])
+
+  assert.equal(code, 0)
+  await allAreFree()
+})

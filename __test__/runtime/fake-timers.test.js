@@ -1,0 +1,118 @@
+'use strict'
+
+// Tests of programs replace the clock and the timers by fakes that stand still until they are told to go on.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { runChild } = require('../support/child.js')
+const { startRedis } = require('../support/redis.js')
+
+/** A main program that runs `work` under fake timers, and says what it returns. */
+const underFakeTimers = (work) => `async ({ distLock, say }) => {
+  const { nextTick } = process
+  const keepsAlive = setInterval(() => {}, 1000)
+  const never = () => ({ unref() {} })
+  process.nextTick = never
+  Object.assign(globalThis, { setImmediate: never, setInterval: never, setTimeout: never })
+  globalThis.performance = { now: () => 0 }
+  const answer = await (${work})(distLock('memory:'))
+  process.nextTick = nextTick
+  clearInterval(keepsAlive)
+  say(answer)
+}`
+
+test('under fake timers, calls are answered', async (t) => {
+  const main = underFakeTimers(async (locks) => {
+    const lock = await locks.acquire('a')
+    const both = await locks.acquire(['b', 'c'], { inTurn: true })
+    return {
+      taken: await locks.acquire('a', { timeout: 10 }),
+      aborted: await locks.acquire('d', { signal: AbortSignal.abort('aborted') }).catch(String),
+      called: await new Promise((resolve) => both.release((...outcome) => resolve(outcome))),
+      released: await lock.release(),
+    }
+  })
+
+  const { said, errors } = await runChild(t, {}, main)
+
+  const answers = { taken: false, aborted: 'aborted', called: [null, true], released: true }
+  assert.deepEqual(said, [[answers]], errors)
+})
+
+test('calls are answered where the timers are those of a browser, as under Jest with jsdom', async (t) => {
+  const main = async ({ say }) => {
+    delete globalThis.setImmediate
+    Object.assign(globalThis, { setInterval: () => 1, setTimeout: () => 1 })
+    for (const file of Object.keys(require.cache)) delete require.cache[file]
+    // Not index.js, which gives the copy that was loaded before.
+    const locks = require('./lib/api/dist-lock.js')('memory:')
+    say(await locks.request('a', ({ name }) => name))
+  }
+
+  const { said, errors } = await runChild(t, {}, main)
+
+  assert.deepEqual(said, [['a']], errors)
+})
+
+test('calls are answered where the package is loaded under fake timers, of Jest or Node', async (t) => {
+  const main = async ({ say }) => {
+    // Jest gives the modules of a test file a `process` of their own.
+    globalThis.processOfTest = Object.create(process, { nextTick: { value: () => {} } })
+    const Module = require('node:module')
+    const [begin, end] = Module.wrapper
+    Module.wrapper = [`${begin}const process = processOfTest;`, end]
+    // Node's own fakes are in its module, too.
+    const never = () => ({ unref() {} })
+    const fakes = { setImmediate: never, setInterval: never, setTimeout: never }
+    Object.assign(require('node:timers'), fakes)
+    for (const file of Object.keys(require.cache)) delete require.cache[file]
+
+    const locks = require('./lib/api/dist-lock.js')('memory:')
+    say(await locks.request('a', ({ name }) => name))
+  }
+
+  const { said, errors } = await runChild(t, {}, main)
+
+  assert.deepEqual(said, [['a']], errors)
+})
+
+test('under fake timers, a request hears that its lock was stolen', async (t) => {
+  const main = underFakeTimers(async (locks) => {
+    let request
+    await new Promise((held) => {
+      request = locks.request('a', () => {
+        held()
+        return new Promise(() => {})
+      })
+    })
+    const outcome = request.catch(({ name }) => name)
+    await locks.request('a', { steal: true }, () => {})
+    return outcome
+  })
+
+  const { said, errors } = await runChild(t, {}, main)
+
+  assert.deepEqual(said, [['AbortError']], errors)
+})
+
+test('where `setImmediate` is wrapped, a reply counts that came while the event loop was blocked', async (t) => {
+  const wrap =
+    'const timers = require("timers"), own = timers.setImmediate; timers.setImmediate = (...all) => own(...all)'
+  const program = async ({ distLock, say, url }) => {
+    const locks = distLock(url, { commandTimeout: 1000 })
+    // By then, this thread has a connection of its own.
+    for (let turn = 0; turn < 50; turn++) await locks.getAcquiredLock('wrapped')
+    const lock = await locks.acquire('wrapped')
+    await new Promise(setImmediate)
+    const released = lock.release()
+    await new Promise(process.nextTick)
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1200)
+    say(await released)
+  }
+
+  const { url } = await startRedis(t)
+
+  const { said } = await runChild(t, { url }, `(() => { ${wrap}; return ${program} })()`)
+
+  assert.deepEqual(said, [[true]])
+})

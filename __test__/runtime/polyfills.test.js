@@ -1,0 +1,72 @@
+'use strict'
+
+// Programs that have replaced or extended what JavaScript comes with.
+
+const assert = require('node:assert/strict')
+const { beforeEach, test } = require('node:test')
+const { runChild } = require('../support/child.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const redis = sharedRedis()
+beforeEach(() => redis.command('FLUSHALL'))
+
+test('where Bluebird has replaced Promise, locks that are gone are not extended or released', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+    globalThis.Promise = require('bluebird')
+    const locks = distLock(url)
+    const both = await locks.acquire(['a', 'b'])
+    await locks.forceRelease('b')
+    say(await both.extend(1000), await both.release())
+    await locks.close()
+  })
+
+  assert.deepEqual(said, [[false, false]], errors)
+})
+
+test('what was added to all objects is no option and no setting', async (t) => {
+  const data = { host: redis.host, port: redis.port }
+  const { said, errors } = await runChild(t, data, async ({ distLock, say, host, port }) => {
+    Reflect.set(Object.prototype, 'isEmpty', () => {})
+    Reflect.defineProperty(Object.prototype, 'extend', { value() {} })
+    const locks = distLock({ host, port }, { ttl: 5000 })
+    const behindNat = { cluster: [{ host, port }], natMap: { 'there:1': { host, port } } }
+    say(
+      await distLock(behindNat)
+        .info()
+        .catch(({ name }) => name),
+    )
+    const lock = await locks.acquire('a', { timeout: 1000 })
+    say(await lock.release(), await locks.request('a', () => locks.query().then(() => 'done')))
+    await locks.close({ release: true })
+  })
+
+  assert.deepEqual([said, errors], [[['LockError'], [true, 'done']], ''])
+})
+
+test('with an AbortController that fires at each abort and lets errors through, a loss is told once, and calls go on', async (t) => {
+  const { said, errors } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+    globalThis.AbortController = class {
+      signal = { aborted: false }
+      abort() {
+        this.signal.aborted = true
+        this.signal.onabort?.()
+      }
+    }
+    process.on('uncaughtException', ({ message }) => say(message))
+    const locks = distLock(url)
+    // A callback that only waits keeps no process alive, and the thief may be done before the loss is told.
+    const keepsAlive = setInterval(() => {}, 1000)
+    let thief
+    const request = locks.request('a', (lock) => {
+      lock.signal.onabort = () => {
+        throw new Error(`aborted: ${lock.signal.aborted}`)
+      }
+      thief = locks.request('a', { steal: true }, () => 'stolen')
+      return new Promise(() => {})
+    })
+    say(await request.catch(({ name }) => name), await thief)
+    clearInterval(keepsAlive)
+  })
+
+  assert.deepEqual(said, [['aborted: true'], ['AbortError', 'stolen']], errors)
+})

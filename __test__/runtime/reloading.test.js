@@ -1,0 +1,96 @@
+'use strict'
+
+// Development servers and test runners load the package again and again in one process.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { runChild } = require('../support/child.js')
+
+const run = (t, program) => runChild(t, {}, program, ['--expose-gc'])
+
+test('a package that is loaded again is the same, with its clients, errors and locks', async (t) => {
+  const { said, errors } = await run(t, async ({ distLock, say }) => {
+    const lock = await distLock('memory:').acquire('a')
+
+    for (const file of Object.keys(require.cache)) delete require.cache[file]
+    const again = require('./index.js')
+
+    const isHeld = (await again('memory:').acquire('a', { timeout: 0 })) === false
+    say(again === distLock, again.LockError === distLock.LockError, isHeld, await lock.release())
+  })
+
+  assert.deepEqual(said, [[true, true, true, true]], errors)
+})
+
+test('300 loads, each used, do not make the process grow', async (t) => {
+  const { said, errors } = await run(t, async ({ say }) => {
+    const size = async () => {
+      for (let turn = 0; turn < 3; turn++) {
+        global.gc()
+        await new Promise(setImmediate)
+      }
+      const { heapUsed, external } = process.memoryUsage()
+      return heapUsed + external
+    }
+    const use = async (loads) => {
+      for (let load = 0; load < loads; load++) {
+        for (const file of Object.keys(require.cache)) delete require.cache[file]
+        const lock = await require('./index.js')('memory:').acquire('a')
+        await lock.release()
+      }
+    }
+    await use(50)
+    const before = await size()
+    await use(300)
+    say((await size()) - before)
+  })
+
+  const [[grown]] = said
+  // Each copy took more than 100 kB.
+  assert.ok(grown < 3e6, `it has grown by ${grown} bytes${errors}`)
+})
+
+test('after an upgrade the new version is loaded, and excludes the old one', async (t) => {
+  const { said, errors } = await run(t, async ({ distLock, say }) => {
+    const lock = await distLock('memory:').acquire('a')
+
+    for (const file of Object.keys(require.cache)) delete require.cache[file]
+    // Its addon is the same here.
+    require('./lib/binding/native.js')
+    require('./package.json').version = '99.0.0'
+    const upgraded = require('./index.js')
+
+    const isHeld = (await upgraded('memory:').acquire('a', { timeout: 0 })) === false
+    say(upgraded === distLock, isHeld, await lock.release())
+  })
+
+  assert.deepEqual(said, [[false, true, true]], errors)
+})
+
+test('who waits in a copy that nobody else knows is served', async (t) => {
+  const { said, errors } = await run(t, async ({ distLock, say }) => {
+    const lock = await distLock('memory:').acquire('a')
+    const forget = () => {
+      for (const file of Object.keys(require.cache)) delete require.cache[file]
+    }
+    const waitElsewhere = () => {
+      forget()
+      Reflect.defineProperty = () => false // As if globals were frozen.
+      const load = require('node:module').createRequire(`${process.cwd()}/`)
+      load('./lib/binding/native.js')
+      load('./package.json').version = '99.0.0'
+      const waiting = load('./index.js')('memory:').acquire('a')
+      waiting.then(() => say('served'))
+      forget()
+    }
+    waitElsewhere()
+    for (let turn = 0; turn < 10; turn++) {
+      await new Promise(setImmediate)
+      global.gc()
+    }
+
+    await lock.release()
+  })
+
+  assert.deepEqual(said, [['served']], errors)
+})

@@ -1,0 +1,120 @@
+'use strict'
+
+// A process that has used up its file descriptors or threads: calls fail and say so, and work again once there are
+// some.
+
+const assert = require('node:assert/strict')
+const { execFileSync, spawnSync } = require('node:child_process')
+const { test } = require('node:test')
+const { runChild } = require('../support/child.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const hasLimits = spawnSync('prlimit', ['--version']).status === 0
+
+const redis = sharedRedis()
+
+/** Threads are counted per user, but not for root. */
+const NOBODY = 65534
+const user = process.getuid?.() === 0 ? { uid: NOBODY } : {}
+
+/** Sets a soft limit of a child: `nofile` or `nproc`. */
+function limit(pid, what, most) {
+  execFileSync('prlimit', [`--${what}=${most}:`, `--pid=${pid}`], user)
+}
+
+/** Runs in the child: what each kind of call comes to. */
+async function outcomes({ distLock, url, name, uid, say, told }) {
+  const uncaught = []
+  process.on('uncaughtException', (error) => uncaught.push(error.message))
+  const options = { connectTimeout: 300 }
+  const locks = distLock(url, options)
+  const calls = {
+    acquire: () => locks.acquire(name, { timeout: options.connectTimeout }),
+    several: () => locks.acquire([`${name} 1`, `${name} 2`], { timeout: options.connectTimeout }),
+    request: () => locks.request(`${name} 3`, () => 'done'),
+    info: () => locks.info(),
+  }
+  const all = () =>
+    Promise.all(
+      Object.entries(calls).map(async ([name, call]) => {
+        const outcome = await call().then(
+          (value) => (value ? 'works' : 'taken'),
+          (error) => [error.name, error.code, error.cause?.code, error.message],
+        )
+        return [name, outcome]
+      }),
+    )
+
+  if (uid) process.setuid(uid)
+  say('ready', process.pid)
+  await told('limited')
+  const open = []
+  const fs = require('node:fs')
+  try {
+    while (open.length < 300) open.push(fs.openSync('/dev/null'))
+  } catch {
+    // There are no more.
+  }
+  const short = await all()
+  open.forEach((descriptor) => fs.closeSync(descriptor))
+  say('short', Object.fromEntries(short), uncaught)
+  await told('free')
+  options.connectTimeout = 10000
+  say('free', Object.fromEntries(await all()), uncaught)
+}
+
+for (const [missing, what, most, code, number] of [
+  ['file descriptor', 'nofile', 200, 'EMFILE', 24],
+  ['thread', 'nproc', 1, 'EAGAIN', 11],
+]) {
+  test(`first calls that find no ${missing} fail, and later ones work`, async (t) => {
+    if (!hasLimits) return t.skip('there is no prlimit(1) here')
+    const child = runChild(t, { url: redis.url, name: missing, ...user }, outcomes)
+    const [, pid] = await child.heard('ready')
+    limit(pid, what, most)
+    child.tell('limited')
+
+    const [, short, uncaught] = await child.heard('short')
+    limit(pid, what, 4096)
+    child.tell('free')
+    const [, free, uncaughtLater] = await child.heard('free')
+
+    // Each C library has words of its own for the reason.
+    const message = `cannot reach Redis: no thread can be started for it: (os error ${number})`
+    for (const outcome of Object.values(short)) outcome[3] = outcome[3].replace(/[^:]+(?=\()/, ' ')
+    const failed = ['LockError', 'ERR_LOCK_UNREACHABLE', code, message]
+    assert.deepEqual(short, { acquire: failed, several: failed, request: failed, info: failed })
+    const works = 'works'
+    assert.deepEqual(free, { acquire: works, several: works, request: works, info: works })
+    assert.deepEqual([uncaught, uncaughtLater], [[], []])
+    assert.equal((await child).errors, '')
+  })
+}
+
+test('to find the address of a host takes a thread, and without one the call says so', async (t) => {
+  if (!hasLimits) return t.skip('there is no prlimit(1) here')
+  const url = `redis://localhost:${redis.port}`
+  const child = runChild(t, { url, ...user }, async ({ distLock, url, uid, say, told }) => {
+    if (uid) process.setuid(uid)
+    await distLock('memory:').acquire('a')
+    const locks = distLock(url, { connectTimeout: 1200 })
+    const acquire = () => locks.acquire('e').then(Boolean, (error) => [error.code, error.message])
+    say('ready', process.pid)
+    await told('limited')
+    say('short', await acquire())
+    await told('free')
+    say('free', await acquire())
+  })
+  const [, pid] = await child.heard('ready')
+  limit(pid, 'nproc', 1)
+  child.tell('limited')
+
+  const [, [code, message]] = await child.heard('short')
+  limit(pid, 'nproc', 4096)
+  child.tell('free')
+
+  assert.equal(code, 'ERR_LOCK_UNREACHABLE')
+  assert.match(message, /^cannot reach Redis: localhost:\d+: Resource temporarily unavailable/)
+  assert.deepEqual(await child.heard('free'), ['free', true])
+  assert.equal((await child).errors, '')
+})

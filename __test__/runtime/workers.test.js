@@ -1,0 +1,385 @@
+'use strict'
+
+// Guarantees 8 and 12 of docs/guarantees.md: many threads on one core; a thread may end at any moment.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+const distLock = require('../..')
+const { runChild } = require('../support/child.js')
+const { eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const redis = sharedRedis()
+
+/** Runs a program that must end well; what it said. */
+async function run(t, program, data) {
+  const { code, signal, said, errors } = await runChild(t, { url: redis.url, ...data }, program)
+  assert.deepEqual({ code, signal, errors }, { code: 0, signal: null, errors: '' })
+  return said
+}
+
+const keys = (pattern) => redis.command('KEYS', `lock:${pattern}`)
+
+test('all four calls work in a worker thread, over promises and callbacks', async (t) => {
+  const said = await run(t, async ({ thread, say, url }) => {
+    const worker = thread({ url }, async ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      const lock = await locks.acquire('four', 'a worker')
+      const details = await locks.getAcquiredLock('four')
+      say('promises', details.owner, await lock.extend(5000), await lock.release())
+      locks.acquire('four', 'a worker', (error, lock) =>
+        locks.getAcquiredLock('four', (error, { owner }) =>
+          lock.extend(5000, (error, extended) =>
+            lock.release((error, released) => say('callbacks', owner, extended, released)),
+          ),
+        ),
+      )
+    })
+    say(...(await worker.heard('promises')))
+    say(...(await worker.heard('callbacks')))
+    await worker.ended
+  })
+
+  assert.deepEqual(said, [
+    ['promises', 'a worker', true, true],
+    ['callbacks', 'a worker', true, true],
+  ])
+})
+
+test('a worker that uses another Redis, or none, leaves the connection of the main thread alone', async (t) => {
+  const proxy = await startProxy(t, redis)
+  const data = { url: proxy.url, other: redis.url }
+  await runChild(t, data, async ({ distLock, thread, url, other }) => {
+    // Opens both connections.
+    await distLock(url).info()
+    const lock = await distLock(url).acquire('alone')
+    await thread({ other }, ({ distLock, other }) => distLock(other).getAcquiredLock('a')).ended
+    await lock.release()
+  })
+
+  assert.equal(proxy.connections, 2)
+})
+
+test('calls that always overlap keep their order when a second thread comes', async (t) => {
+  const proxy = await startProxy(t, redis)
+  proxy.delay.request = 4
+  const { said } = await runChild(t, { url: proxy.url }, async ({ distLock, say, thread, url }) => {
+    const locks = distLock(url)
+    let lock = await locks.acquire('overlapping')
+    const looking = setInterval(() => locks.getAcquiredLock('overlapping'), 1)
+    let left = Infinity
+    thread({ url }, ({ distLock, url }) => distLock(url).getAcquiredLock('another')).ended.then(
+      () => (left = 30),
+    )
+    while (lock && left-- > 0) {
+      // It may be busy when the other thread comes.
+      lock.release().catch(() => {})
+      lock = await locks.acquire('overlapping', { maxRetries: 0 })
+    }
+    clearInterval(looking)
+    say(await (lock && lock.release()))
+  })
+
+  assert.deepEqual(said, [[true]])
+})
+
+test('threads exclude each other', async (t) => {
+  const said = await run(t, async ({ thread, say, url }) => {
+    const counter = new Int32Array(new SharedArrayBuffer(8))
+    const workers = Array.from({ length: 4 }, () =>
+      thread({ url, counter }, async ({ distLock, url, counter }) => {
+        const locks = distLock(url, { retryDelay: 1 })
+        for (let round = 0; round < 25; round++) {
+          const lock = await locks.acquire('counter')
+          // Reading and writing apart: who is alone in here loses no count.
+          const count = counter[0]
+          if (Atomics.add(counter, 1, 1) !== 0) counter[0] = -1000
+          await locks.getAcquiredLock('a round trip')
+          counter[0] = count + 1
+          Atomics.sub(counter, 1, 1)
+          await lock.release()
+        }
+      }),
+    )
+    await Promise.all(workers.map((worker) => worker.ended))
+    say('counted', counter[0])
+  })
+
+  assert.deepEqual(said, [['counted', 100]])
+})
+
+test('a worker terminated while it waits for locks leaves none behind and stops nobody', async (t) => {
+  const said = await run(t, async ({ distLock, thread, say, url }) => {
+    const locks = distLock(url, { retryDelay: 10 })
+    const held = await locks.acquire('waited')
+    const worker = thread({ url }, ({ distLock, say, url }) => {
+      const locks = distLock(url, { retryDelay: 10 })
+      for (let at = 0; at < 100; at++) locks.acquire('waited')
+      locks.getAcquiredLock('a round trip').then(() => say('waits'))
+    })
+    await worker.heard('waits')
+    const mine = locks.acquire('waited', { timeout: 15000 })
+
+    await worker.terminate()
+    await held.release()
+
+    say('mine', Boolean(await mine))
+    await (await mine).release()
+  })
+
+  assert.deepEqual(said, [['mine', true]])
+  await eventually(async () => (await keys('waited')).length === 0, 'free')
+})
+
+test('a worker terminated while it takes locks in turn leaves none of them behind', async (t) => {
+  const said = await run(t, async ({ distLock, thread, until, say, url }) => {
+    const locks = distLock(url)
+    await locks.acquire('turn 2')
+    const worker = thread({ url }, ({ distLock, url }) => {
+      distLock(url).acquire(['turn 1', 'turn 2'], { inTurn: true })
+    })
+    await until(() => locks.getAcquiredLock('turn 1'))
+
+    await worker.terminate()
+
+    say('free', Boolean(await locks.acquire('turn 1', { timeout: 15000 })))
+  })
+
+  assert.deepEqual(said, [['free', true]])
+})
+
+test('locks held by a terminated worker stay for their ttl, as those of a dead process', async (t) => {
+  const said = await run(t, async ({ distLock, thread, say, url }) => {
+    const locks = distLock(url)
+    const worker = thread({ url }, async ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      await Promise.all(Array.from({ length: 50 }, (_, at) => locks.acquire(`held${at}`)))
+      say('holds')
+    })
+    await worker.heard('holds')
+
+    await worker.terminate()
+
+    say('taken', await locks.acquire('held7', { timeout: 1000 }))
+  })
+
+  assert.deepEqual(said, [['taken', false]])
+  assert.equal((await keys('held*')).length, 50)
+})
+
+test('a closed manager tells the end of its lock even if a worker that shared its connection has ended', async (t) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, thread, say, url }) => {
+    const locks = distLock(url)
+    const worker = thread({ url }, async ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      await locks.getAcquiredLock('a round trip')
+      say('connected')
+      setInterval(() => locks, 60000)
+    })
+    await worker.heard('connected')
+    const lock = await locks.acquire('told', { ttl: 1000 })
+    lock.signal.addEventListener('abort', () => say('lost', lock.signal.reason.code))
+
+    await locks.close()
+    await worker.terminate()
+    setInterval(() => lock, 60000)
+  })
+
+  assert.deepEqual(await child.heard('lost'), ['lost', 'ERR_LOCK_LOST'])
+})
+
+test('locks granted to a worker that ends before it takes them are released', async (t) => {
+  await run(t, async ({ distLock, thread, until, url }) => {
+    const locks = distLock(url)
+    const worker = thread({ url }, async ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      await locks.getAcquiredLock('before')
+      for (let at = 0; at < 1000; at++) locks.acquire(`mailbox${at}`)
+      process.nextTick(() => {
+        say('asked')
+        // Blocked, so that all 1000 completions wait for this thread.
+        for (;;);
+      })
+    })
+    await worker.heard('asked')
+    await until(() => locks.getAcquiredLock('mailbox999'), 'granted')
+
+    await worker.terminate()
+
+    const isOurs = ({ name }) => name.startsWith('mailbox')
+    await until(async () => !(await locks.query()).held.some(isOurs), 'released')
+  })
+})
+
+test('a worker terminated in a callback keeps no lock that no callback got', async (t) => {
+  await run(t, async ({ thread, url }) => {
+    const worker = thread({ url }, ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      for (let at = 0; at < 100; at++) {
+        locks.acquire(`callback${at}`, () => {
+          say('called')
+          for (;;);
+        })
+      }
+    })
+    await worker.heard('called')
+    await worker.terminate()
+  })
+
+  await eventually(async () => (await keys('callback*')).length === 1, 'the others are released')
+})
+
+test('a worker terminated while completions stream into it does not crash the process', async (t) => {
+  await run(t, async ({ thread, url }) => {
+    for (let round = 0; round < 10; round += 2) {
+      const worker = thread({ url }, async ({ distLock, say, url }) => {
+        const locks = distLock(url)
+        say('started')
+        for (;;) {
+          const calls = Array.from({ length: 1000 }, (_, at) =>
+            locks.acquire(`stream${at}`, { ttl: 1000, maxRetries: 0 }).then((lock) => {
+              if (lock) return lock.release()
+            }),
+          )
+          await Promise.all(calls)
+        }
+      })
+      await worker.heard('started')
+      await new Promise((resolve) => setTimeout(resolve, 5 * round))
+      await worker.terminate()
+    }
+  })
+
+  await eventually(async () => (await keys('stream*')).length === 0, 'released')
+})
+
+test('25 workers started and terminated at any moment do not crash the process', async (t) => {
+  const said = await run(t, async ({ distLock, thread, say, url }) => {
+    const locks = distLock(url, { retryDelay: 5 })
+    const held = await locks.acquire('contended')
+    const one = async (number) => {
+      const worker = thread({ url, number }, ({ distLock, say, url, number }) => {
+        const locks = distLock(url, { retryDelay: 5 })
+        for (let at = 0; at < 20; at++) locks.acquire('contended').then((lock) => lock.release())
+        // One that reaches a worker in its last moment is held by nobody, and ends with its ttl.
+        const options = { ttl: 1000 }
+        locks.acquire(`own${number}`, options, (error, lock) => lock.release())
+        say('started')
+        // Some end by themselves, in the tick of their calls.
+        if (number % 5 === 0) process.exit()
+      })
+      if (number % 2 === 0) await worker.heard('started').catch(() => {})
+      else await new Promise((resolve) => setTimeout(resolve, number))
+      await worker.terminate()
+    }
+    for (let batch = 0; batch < 25; batch += 5) {
+      await Promise.all([0, 1, 2, 3, 4].map((at) => one(batch + at)))
+    }
+
+    await held.release()
+    const lock = await locks.acquire('contended', { timeout: 15000 })
+    say('alive', Boolean(lock))
+    await lock.release()
+  })
+
+  assert.deepEqual(said, [['alive', true]])
+  await eventually(async () => (await keys('own*')).length === 0, 'own released')
+})
+
+test('a worker that ends in the tick of its calls sends none of them and leaves no connection', async (t) => {
+  const connections = async () => {
+    const list = await redis.command('CLIENT', 'LIST')
+    return list
+      .split('\n')
+      .filter((line) => / db=9 .*name=dist-lock|name=dist-lock .*db=9 /.test(line))
+  }
+  const child = runChild(t, { url: `${redis.url}/9` }, async ({ thread, say, url }) => {
+    const worker = thread({ url }, async ({ distLock, url }) => {
+      const locks = distLock(url)
+      await locks.getAcquiredLock('connected')
+      locks.acquire('never sent')
+      process.exit()
+    })
+    await worker.ended
+    say('ended')
+    // Alive, so that nothing but the end of the worker closes its connection.
+    setTimeout(() => {}, 60000)
+  })
+  await child.heard('ended')
+
+  await eventually(async () => (await connections()).length === 0, 'closed')
+  // What was undone is not undone again, over another connection.
+  await sleep(300)
+  assert.deepEqual(await connections(), [])
+})
+
+test('process.exit() with calls under way in several threads does not crash', async (t) => {
+  const { code, signal, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, url } = here
+    const locks = distLock(url)
+    const start = ({ distLock, say, url }) => {
+      const locks = distLock(url)
+      for (let at = 0; at < 500; at++) locks.acquire(`exit${at}`, { ttl: 2000 })
+      say('started')
+    }
+    const workers = [1, 2, 3].map(() => thread({ url }, start))
+    await Promise.all(workers.map((worker) => worker.heard('started')))
+    for (let at = 0; at < 500; at++) locks.acquire(`exit${at}`, { ttl: 2000 })
+    await locks.getAcquiredLock('a round trip')
+    process.exit(7)
+  })
+
+  assert.deepEqual({ code, signal, errors }, { code: 7, signal: null, errors: '' })
+})
+
+test('process.exit() ends a process though others release the locks it waits for', async (t) => {
+  const locks = distLock(redis.url)
+  // Each time, a release may or may not meet the moment in which the process gives up waiting.
+  for (let time = 0; time < 3; time++) {
+    const names = Array.from({ length: 200 }, (_, at) => `exit${time}-${at}`)
+    const held = await Promise.all(names.map((name) => locks.acquire(name)))
+    const child = runChild(t, { url: redis.url, names }, async ({ distLock, names, say, url }) => {
+      const locks = distLock(url)
+      await locks.request('messages reach us', () => {})
+      for (const name of names) {
+        locks.acquire(name).then(() => process.exit(7))
+        // Few calls at a time stay on this thread.
+        await new Promise(setImmediate)
+      }
+      say('waits')
+    })
+    await child.heard('waits')
+
+    for (const lock of held) await lock.release()
+
+    const { code, signal, errors } = await child
+    assert.deepEqual({ code, signal, errors }, { code: 7, signal: null, errors: '' })
+  }
+})
+
+test('a worker that ends by an exception leaves the lock it waited for to others', async (t) => {
+  const said = await run(t, async ({ distLock, thread, say, url }) => {
+    const locks = distLock(url, { retryDelay: 10 })
+    const held = await locks.acquire('thrown')
+    const worker = thread({ url }, async ({ distLock, url }) => {
+      const locks = distLock(url, { retryDelay: 10 })
+      locks.acquire('thrown')
+      await locks.getAcquiredLock('a round trip')
+      throw new Error('on purpose')
+    })
+    worker.on('error', (error) => say('error', error.message))
+    await worker.ended
+
+    await held.release()
+
+    const lock = await locks.acquire('thrown', { timeout: 15000 })
+    say('acquired', await lock.release())
+  })
+
+  assert.deepEqual(said, [
+    ['error', 'on purpose'],
+    ['acquired', true],
+  ])
+})

@@ -1,0 +1,161 @@
+'use strict'
+
+// Without `ca`, those are trusted whom Node trusts, and those whom the platform trusts.
+
+const assert = require('node:assert/strict')
+const { execFile } = require('node:child_process')
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { test } = require('node:test')
+const { promisify } = require('node:util')
+
+const { certificates, issue } = require('../support/certificates.js')
+const { runChild } = require('../support/child.js')
+const { sharedRedis } = require('../support/redis.js')
+const { tlsFront } = require('../support/tls.js')
+
+const { ca, otherCa, server } = certificates()
+
+const redis = sharedRedis({ tls: { certificate: server } })
+
+/** A system that trusts nobody, as in slim images. */
+const NOBODY = { SSL_CERT_FILE: '/dev/null', SSL_CERT_DIR: '/dev/null' }
+
+/** Tells whether Node connects, and whether there is a lock, in a process that begins with `start`. */
+async function outcomesIn(env, start, port = redis.tlsPort) {
+  const program = async (port) => {
+    const { answersNode } = require('./__test__/support/tls.js')
+    const locks = require('..')(`rediss://localhost:${port}`, { connectTimeout: 5000 })
+    const lock = await locks.acquire(`authorities:${process.pid}`).catch(({ message }) => message)
+    const node = await answersNode({ host: 'localhost', port })
+    console.log(JSON.stringify({ node, lock: lock.id ? true : lock }))
+    process.exit()
+  }
+  const script = `(${start})(require('node:tls'), ${JSON.stringify(ca.cert)})
+    ;(${program})(${port})`
+  const { stdout } = await promisify(execFile)(process.execPath, ['-e', script], {
+    cwd: path.join(__dirname, '../..'),
+    env: { ...process.env, NODE_EXTRA_CA_CERTS: '', NODE_OPTIONS: '', ...NOBODY, ...env },
+  })
+  return JSON.parse(stdout)
+}
+
+const UNKNOWN =
+  /^cannot trust Redis: localhost:\d+: its certificate is signed by "dist-lock test ca", which is not trusted: /
+
+for (const [what, env, isTrusted] of [
+  ['nothing is set', {}, false],
+  ['NODE_EXTRA_CA_CERTS names them', { NODE_EXTRA_CA_CERTS: ca.certFile }, true],
+  ['NODE_EXTRA_CA_CERTS names others', { NODE_EXTRA_CA_CERTS: otherCa.certFile }, false],
+  ['NODE_EXTRA_CA_CERTS names no file', { NODE_EXTRA_CA_CERTS: '/nowhere.pem' }, false],
+  [
+    'Node is to trust what OpenSSL does',
+    { NODE_OPTIONS: '--use-openssl-ca', SSL_CERT_FILE: ca.certFile },
+    true,
+  ],
+  ['NODE_TLS_REJECT_UNAUTHORIZED is 0', { NODE_TLS_REJECT_UNAUTHORIZED: '0' }, true],
+  ['NODE_TLS_REJECT_UNAUTHORIZED is false', { NODE_TLS_REJECT_UNAUTHORIZED: 'false' }, false],
+]) {
+  test(`as in Node, a server is ${isTrusted ? '' : 'not '}trusted if ${what}`, async () => {
+    const { node, lock } = await outcomesIn(env, () => {})
+
+    assert.equal(node, isTrusted)
+    if (isTrusted) assert.equal(lock, true)
+    else assert.match(lock, UNKNOWN)
+  })
+}
+
+test('as in Node, NODE_EXTRA_CA_CERTS may name those that lead to others', async (t) => {
+  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
+  t.after(() => fs.rmSync(dir, { recursive: true, force: true }))
+  const between = issue(dir, 'between', { by: ca, extensions: ['basicConstraints=CA:TRUE'] })
+  const last = issue(dir, 'last', { by: between, extensions: ['subjectAltName=DNS:localhost'] })
+  const file = path.join(dir, 'both.pem')
+  fs.writeFileSync(file, between.cert + ca.cert)
+  const { port } = await tlsFront(t, redis, { cert: last.cert, key: last.key })
+
+  const outcomes = await outcomesIn({ NODE_EXTRA_CA_CERTS: file }, () => {}, port)
+
+  assert.deepEqual(outcomes, { node: true, lock: true })
+})
+
+test("the platform's authorities are trusted, though Node does not ask it", async () => {
+  const { lock } = await outcomesIn({ SSL_CERT_FILE: ca.certFile }, () => {})
+
+  assert.equal(lock, true)
+})
+
+test('those that a program adds to what Node trusts by default are trusted', async () => {
+  const { lock } = await outcomesIn({}, (tls, ours) => {
+    // As `tls.setDefaultCACertificates` of newer versions would have it.
+    const all = [...tls.rootCertificates, ours]
+    tls.getCACertificates = () => all
+  })
+
+  assert.equal(lock, true)
+})
+
+test("a program that keeps all of Node's authorities, however they are written, trusts the platform's", async () => {
+  const { lock } = await outcomesIn({ SSL_CERT_FILE: ca.certFile }, (tls) => {
+    const all = tls.rootCertificates.map((pem) => `${pem}\n`)
+    tls.getCACertificates = () => all
+  })
+
+  assert.equal(lock, true)
+})
+
+test("a program that trusts a few authorities of its own trusts neither the platform's nor extra ones", async () => {
+  const env = { SSL_CERT_FILE: ca.certFile, NODE_EXTRA_CA_CERTS: ca.certFile }
+  const { lock } = await outcomesIn(env, (tls) => {
+    const few = tls.rootCertificates.slice(0, 3)
+    tls.getCACertificates = () => few
+  })
+
+  assert.match(lock, UNKNOWN)
+})
+
+test('nobody waits while the list of those whom the platform trusts is read', async (t) => {
+  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
+  t.after(() => fs.rmSync(dir, { recursive: true, force: true }))
+  const file = path.join(dir, 'slow.pem')
+  await promisify(execFile)('mkfifo', [file])
+  const urls = { plain: redis.url, encrypted: `rediss://localhost:${redis.tlsPort}` }
+
+  const child = runChild(t, { file, urls }, async ({ distLock, say, told, file, urls }) => {
+    process.env.SSL_CERT_FILE = file
+    const encrypted = distLock(urls.encrypted).acquire('slow')
+    await told('reading')
+    // So many go over the thread that also encrypts.
+    const locks = distLock(urls.plain)
+    await Promise.all(Array.from({ length: 100 }, (_, at) => locks.acquire(`meanwhile-${at}`)))
+    say('meanwhile')
+    say('encrypted', Boolean(await encrypted))
+    process.exit()
+  })
+  // It opens once somebody reads it.
+  const slow = await fs.promises.open(file, 'w')
+  child.tell('reading')
+  await child.heard('meanwhile')
+  await slow.writeFile(ca.cert)
+  await slow.close()
+
+  assert.deepEqual(await child.heard('encrypted'), ['encrypted', true])
+})
+
+test('NODE_TLS_REJECT_UNAUTHORIZED is read for each manager, also with the same options', async (t) => {
+  const { said } = await runChild(t, { port: redis.tlsPort }, async ({ distLock, say, port }) => {
+    const settings = { host: 'localhost', port, tls: {} }
+    for (const value of ['0', '1']) {
+      process.env.NODE_TLS_REJECT_UNAUTHORIZED = value
+      say(
+        await distLock(settings)
+          .getAcquiredLock('free')
+          .catch(({ message }) => message),
+      )
+    }
+  })
+
+  assert.equal(said[0][0], null)
+  assert.match(said[1][0], UNKNOWN)
+})

@@ -1,0 +1,194 @@
+'use strict'
+
+// Whoever forgets TLS, or asks a server for it that has none, is told so at once.
+
+const assert = require('node:assert/strict')
+const { once } = require('node:events')
+const http = require('node:http')
+const net = require('node:net')
+const { pipeline } = require('node:stream')
+const { test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+
+const distLock = require('../..')
+const { certificates } = require('../support/certificates.js')
+const { assertLockError, failure } = require('../support/outcome.js')
+const { sharedRedis } = require('../support/redis.js')
+const { startSentinels } = require('../support/sentinels.js')
+const { tlsFront } = require('../support/tls.js')
+
+const redis = sharedRedis({ tls: true })
+
+/** A port that hangs up on whoever does not speak as a client of Redis does. */
+async function strictPort(t) {
+  const server = net.createServer((near) => {
+    near.on('error', () => {})
+    near.once('data', (data) => {
+      if (!/^[*\w]/.test(data.toString('latin1'))) return near.destroy()
+      const far = net.connect(redis.port, '127.0.0.1').on('error', () => {})
+      far.write(data)
+      near.pipe(far).pipe(near)
+    })
+  })
+  server.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.after(() => server.close())
+  return server.address().port
+}
+
+async function webPort(t) {
+  const server = http.createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.after(() => server.close())
+  return server.address().port
+}
+
+/** Ports and what speaks there. */
+const encrypted = {
+  Redis: () => redis.tlsPort,
+  'a proxy': async (t) => (await tlsFront(t, redis, certificates().server)).port,
+}
+const plain = {
+  Redis: () => redis.port,
+  'a strict proxy': strictPort,
+  'a web server': webPort,
+}
+
+const sources = {
+  'a server': (port) => [`redis://127.0.0.1:${port}`, { host: '127.0.0.1', port, tls: true }],
+  'a sentinel': (port) => [
+    `redis+sentinel://127.0.0.1:${port}?name=mymaster`,
+    `rediss+sentinel://127.0.0.1:${port}?name=mymaster`,
+  ],
+  'a node of a Cluster': (port) => [
+    `redis+cluster://127.0.0.1:${port}`,
+    { cluster: [{ host: '127.0.0.1', port }], tls: { rejectUnauthorized: false } },
+  ],
+  'one of several servers': (port) => [
+    [`redis://127.0.0.1:${port}`],
+    [{ host: '127.0.0.1', port, tls: true }],
+  ],
+}
+
+async function refusal(source) {
+  const locks = distLock(source, { connectTimeout: 10_000 })
+  const error = await failure(locks.acquire('a'), 5000)
+  locks.close()
+  return error
+}
+
+for (const [what, sourcesOf] of Object.entries(sources)) {
+  const option = what === 'a sentinel' ? 'sentinelTLS' : 'tls'
+
+  for (const [who, open] of Object.entries(encrypted)) {
+    test(`${what} that speaks TLS, where ${who} listens, wants it at once`, async (t) => {
+      const port = await open(t)
+
+      const error = await refusal(sourcesOf(port)[0])
+
+      const reason = `127.0.0.1:${port} speaks TLS: use a URL with rediss, or the option \`${option}\``
+      assert.ok(error.message.startsWith('Redis expects an encrypted connection: '), error.message)
+      assert.ok(error.message.endsWith(reason), error.message)
+      assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: /TLS/, resource: 'a' })
+    })
+  }
+
+  for (const [who, open] of Object.entries(plain)) {
+    test(`${what} that does not speak TLS, where ${who} listens, says so at once`, async (t) => {
+      const port = await open(t)
+
+      const error = await refusal(sourcesOf(port)[1])
+
+      const reason = `127.0.0.1:${port} does not speak TLS: use a URL with redis in place of rediss, or no option \`${option}\``
+      assert.ok(error.message.startsWith('Redis refuses the encrypted connection: '), error.message)
+      assert.ok(error.message.endsWith(reason), error.message)
+      assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: /TLS/, resource: 'a' })
+    })
+  }
+}
+
+test('a primary that does not speak TLS, though the sentinels were reached, says so at once', async (t) => {
+  const { addresses, name } = await startSentinels(t, { replicas: 0, sentinels: 1 })
+
+  const error = await refusal({ sentinels: addresses, name, tls: true })
+
+  assert.match(error.message, /127\.0\.0\.1:\d+ does not speak TLS: .* or no option `tls`$/)
+})
+
+/** A port that leads to Redis whichever way it is spoken to, but `first` meets the first connection after `before` others. */
+async function twoWayPort(t, first, plainly = () => true, before = 0) {
+  const HANDSHAKE = 22
+  let count = -before
+  const server = net.createServer((near) => {
+    near.on('error', () => {})
+    near.once('data', async (data) => {
+      near.pause()
+      if (count++ === 0) await first(near)
+      if (!near.writable || (data[0] !== HANDSHAKE && !plainly(near))) return
+      const far = net.connect(data[0] === HANDSHAKE ? redis.tlsPort : redis.port, '127.0.0.1')
+      far.on('error', () => {}).write(data)
+      near.pipe(far).pipe(near)
+    })
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => void server.close())
+  return server.address().port
+}
+
+const breaks = (socket) => socket.destroy()
+const refuses = (socket) => void socket.end('-ERR unencrypted connection is prohibited\r\n')
+
+for (const [what, [isEncrypted, ...ways]] of Object.entries({
+  'refuses plain text with an error, and a handshake breaks': [true, breaks, refuses],
+  'takes both, and a handshake breaks': [true, breaks],
+  'takes both, and a handshake is slow': [true, () => sleep(300)],
+  'takes both, and a plain connection breaks': [false, breaks],
+})) {
+  test(`a port is not said to speak another way if it ${what}`, async (t) => {
+    const port = await twoWayPort(t, ...ways)
+    const tls = isEncrypted && { ca: certificates().ca.cert }
+    const locks = distLock({ host: '127.0.0.1', port, tls })
+    t.after(() => locks.close())
+
+    assert.ok(await locks.acquire(what))
+  })
+}
+
+test('nor is one that has spoken TLS, and then says in plain text that it is full', async (t) => {
+  const isFull = (socket) => socket.end('-ERR max number of clients reached\r\n')
+  const port = await twoWayPort(t, isFull, undefined, 1)
+  const locks = distLock({ host: '127.0.0.1', port, tls: { ca: certificates().ca.cert } })
+  t.after(() => locks.close())
+  await locks.acquire('full')
+
+  const names = Array.from({ length: 100 }, (_, at) => `full-${at}`)
+  await redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
+
+  assert.ok((await Promise.all(names.map((name) => locks.acquire(name)))).every(Boolean))
+})
+
+test('a proxy that does not know our name for a moment is an outage, where Redis has answered before', async (t) => {
+  const UNRECOGNIZED_NAME = Buffer.from([21, 3, 3, 0, 2, 2, 112])
+  const sockets = []
+  let refusals = 0
+  const front = net.createServer((near) => {
+    sockets.push(near.on('error', () => {}))
+    if (refusals-- > 0) return void near.once('data', () => near.end(UNRECOGNIZED_NAME))
+    pipeline(near, net.connect(redis.tlsPort, '127.0.0.1'), near, () => {})
+  })
+  await once(front.listen(0, '127.0.0.1'), 'listening')
+  const hangUp = () => sockets.forEach((socket) => socket.destroy())
+  t.after(hangUp)
+  t.after(() => front.close())
+  const { port } = front.address()
+  const lock = await distLock({
+    host: '127.0.0.1',
+    port,
+    tls: { ca: certificates().ca.cert },
+  }).acquire('routed')
+
+  refusals = 3
+  hangUp()
+
+  assert.equal(await lock.release(), true)
+})

@@ -1,0 +1,380 @@
+'use strict'
+
+// What a manager of a Cluster is made from: settings, URLs, and the clients for Clusters.
+
+const assert = require('node:assert/strict')
+const { once } = require('node:events')
+const { after, before, test } = require('node:test')
+const distLock = require('../..')
+const { toSource } = require('../../lib/config/source.js')
+const { allClientKinds, clientKinds } = require('../support/clients.js')
+const { certificates } = require('../support/certificates.js')
+const { startCluster } = require('../support/cluster.js')
+const { eventually } = require('../support/outcome.js')
+const { freePort } = require('../support/redis.js')
+
+const PASSWORD = 'of the Cluster'
+const NODES = [
+  { host: 'one', port: 7000 },
+  { host: 'two', port: 6379 },
+]
+const settingsOf = (input) => {
+  const { cluster, ...settings } = toSource(input).settings()
+  return {
+    ...settings,
+    cluster: { ...cluster, ...(cluster?.natMap && { natMap: { ...cluster.natMap } }) },
+  }
+}
+const refusal = (input) => {
+  try {
+    toSource(input)
+  } catch (error) {
+    assert.equal(error.name, 'TypeError')
+    return error.message
+  }
+  assert.fail('it was accepted')
+}
+
+let cluster
+const starting = startCluster({ after }, { password: PASSWORD })
+before(async () => (cluster = await starting))
+
+/** Takes a lock on each node, and gives it back. */
+async function worksOnAll(locks, prefix = 'lock:') {
+  const names = await cluster.namesOn(cluster.primaries, prefix)
+  const held = await Promise.all(names.map((name) => locks.acquire(name)))
+  const keys = names.map((name) => `${prefix}${name}`).sort()
+  assert.deepEqual(await cluster.lockKeys(), keys)
+  assert.ok((await Promise.all(held.map((lock) => lock.release()))).every(Boolean))
+}
+
+for (const [what, nodes] of Object.entries({
+  settings: NODES,
+  texts: ['one:7000', 'two'],
+  'texts with spaces': 'one:7000, two'.split(','),
+  URLs: ['redis://one:7000', new URL('valkey://two')],
+})) {
+  test(`nodes are given by ${what}`, () => {
+    assert.deepEqual(settingsOf({ cluster: nodes }), { cluster: { addresses: NODES }, db: 0 })
+  })
+}
+
+test('a node may be a port, also as a text', () => {
+  assert.deepEqual(settingsOf({ cluster: ['7000'] }), settingsOf({ cluster: [7000] }))
+})
+
+for (const scheme of ['redis+cluster', 'valkey+cluster', 'rediss+cluster', 'valkeys+cluster']) {
+  test(`a URL of ${scheme}: names some nodes`, () => {
+    const settings = settingsOf(`${scheme}://ada:p%40@one:7000,two?family=4`)
+
+    const { tls, ...others } = settings
+    assert.deepEqual(others, {
+      cluster: { addresses: NODES.map((node) => ({ ...node, family: 4 })) },
+      db: 0,
+      username: 'ada',
+      password: 'p@',
+    })
+    assert.equal(tls !== undefined, /^(rediss|valkeys)/.test(scheme))
+  })
+}
+
+test('a node without a host is one of localhost', () => {
+  const { cluster } = settingsOf({ cluster: [{ port: 7000 }, {}] })
+
+  const ports = [7000, 6379]
+  assert.deepEqual(
+    cluster.addresses,
+    ports.map((port) => ({ host: 'localhost', port })),
+  )
+})
+
+test('what is said of one node goes for all', () => {
+  const own = { host: 'one', port: 7000, username: 'ada', password: 'pw' }
+  assert.deepEqual(settingsOf({ cluster: [own, 'two'] }), {
+    cluster: { addresses: NODES },
+    db: 0,
+    username: 'ada',
+    password: 'pw',
+  })
+  assert.equal(settingsOf({ cluster: [own], password: 'other' }).password, 'other')
+  assert.equal(settingsOf({ cluster: [own], password: 'other' }).username, undefined)
+  assert.ok(settingsOf({ cluster: ['rediss://one'] }).tls)
+})
+
+test('a user in one place and a password in another are one login', async () => {
+  const [rootNodes, ada] = [[{ url: 'redis://one' }], { username: 'ada' }]
+  for (const source of [
+    { cluster: ['redis://ada@one'], password: 'pw' },
+    { cluster: ['redis://ada@one'], password: () => 'pw' },
+    { cluster: ['redis://:pw@one'], ...ada },
+    { rootNodes, defaults: ada, password: () => 'pw' },
+    { rootNodes, defaults: ada, credentials: () => ({ ...ada, password: 'pw' }) },
+    { rootNodes, defaults: { password: 'pw' }, ...ada },
+  ]) {
+    const settings = settingsOf(source)
+
+    const { username, password } = (await settings.credentials?.()) ?? settings
+
+    assert.deepEqual([username, password], ['ada', 'pw'])
+  }
+})
+
+test('a node with rediss: is spoken to with TLS, and the options in its socket, unless that is turned off', () => {
+  const rootNodes = [{ url: 'rediss://one', socket: { servername: 'two' } }]
+
+  assert.equal(settingsOf({ rootNodes }).tls.servername, 'two')
+  assert.equal(settingsOf({ cluster: ['rediss://one'], tls: false }).tls, undefined)
+})
+
+test('a user without a password counts, though only a node names it', () => {
+  assert.equal(settingsOf({ cluster: ['redis://ada@one'] }).username, 'ada')
+})
+
+for (const [source, message] of [
+  [{ cluster: [] }, /Expected `cluster` to be a list of one node or more; got an array/],
+  [{ cluster: 'redis://one' }, /Expected `cluster` to be a list .*; got a string/],
+  [{ cluster: [null] }, /Expected each node of `cluster` to be .*; got null/],
+  [{ cluster: ['unix:///run/redis.sock'] }, /Expected each node of `cluster` to be/],
+  [{ cluster: NODES, db: -1 }, /Expected `db` to be the number of a database; got -1/],
+  [{ cluster: NODES, host: 'one' }, /settings have either `host` or `cluster`/],
+  [{ cluster: NODES, nodes: 1 }, /got an object with `nodes`, which is no setting/],
+  [{ cluster: NODES, natMap: () => {} }, /Expected `natMap` to be an object such as/],
+  [{ cluster: NODES, natMap: { one: 'two' } }, /Expected `natMap` to be an object such as/],
+  ['redis+cluster://', /it has no host/],
+  ['redis+cluster://one:x', /it cannot be parsed/],
+]) {
+  test(`refused: ${typeof source === 'string' ? source : JSON.stringify(source)}`, () => {
+    assert.match(refusal(source), message)
+  })
+}
+
+test('settings and a URL lead to all nodes', async () => {
+  const { host, port } = cluster.primaries[1]
+  const settings = { cluster: [{ host, port }], password: PASSWORD, keyPrefix: 'all:' }
+
+  await worksOnAll(distLock(settings), 'all:lock:')
+  const [login, nobody] = [encodeURIComponent(PASSWORD), await freePort()]
+  await worksOnAll(distLock(`redis+cluster://:${login}@127.0.0.1:${nobody},${host}:${port}`))
+})
+
+test('a wrong password is said, and not shown', async () => {
+  const locks = distLock({ ...cluster.source, password: 'a wrong one' })
+
+  await assert.rejects(locks.acquire('a'), ({ code, redisCode, message }) => {
+    assert.deepEqual([code, redisCode], ['ERR_LOCK_REDIS', 'WRONGPASS'])
+    assert.doesNotMatch(message, /a wrong one/)
+    return true
+  })
+})
+
+test('nodes are found where natMap says', async () => {
+  const [first, ...others] = cluster.primaries
+  const to = (node) => ({ host: 'localhost', port: node.port })
+  const natMap = Object.fromEntries(others.map((node) => [`${node.host}:${node.port}`, to(node)]))
+  const nowhere = { host: '127.0.0.1', port: await freePort() }
+  const wrong = Object.fromEntries(others.map((node) => [`${node.host}:${node.port}`, nowhere]))
+  const manager = (natMap) =>
+    distLock({ cluster: [to(first)], natMap, password: PASSWORD }, { connectTimeout: 1500 })
+
+  await worksOnAll(manager(natMap))
+  const [name] = await cluster.namesOn(others)
+  await assert.rejects(manager(wrong).acquire(name), { code: 'ERR_LOCK_UNREACHABLE' })
+})
+
+test('nodes are spoken to with TLS, each under the name it announces', async (t) => {
+  const { ca, client } = certificates()
+  const args = ['--tls-cluster', 'yes', '--cluster-announce-hostname', 'localhost']
+  args.push('--cluster-preferred-endpoint-type', 'hostname')
+  args.push('--tls-client-cert-file', client.certFile, '--tls-client-key-file', client.keyFile)
+  const encrypted = await startCluster(t, { tls: true, args })
+  const ports = encrypted.primaries.map(({ tlsPort }) => tlsPort)
+  const source = { cluster: [`rediss://localhost:${ports[0]}`], tls: { ca: ca.cert } }
+  const names = await encrypted.namesOn(encrypted.primaries)
+
+  const locks = distLock(source)
+  const held = await Promise.all(names.map((name) => locks.acquire(name)))
+
+  assert.equal((await encrypted.lockKeys()).length, 3)
+  assert.ok((await Promise.all(held.map((lock) => lock.release()))).every(Boolean))
+  const untrusted = distLock({ cluster: source.cluster })
+  await assert.rejects(untrusted.acquire('a'), { code: 'ERR_LOCK_UNREACHABLE' })
+})
+
+for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalkey-0.4']) {
+  if (!clientKinds.some((kind) => kind.name === name)) continue
+  const { Cluster } = require(name)
+
+  test(`${name}: a Cluster client lends its settings, and the manager ends and begins anew with it`, async (t) => {
+    const { cluster: nodes } = cluster.source
+    const client = new Cluster(nodes, {
+      keyPrefix: 'mine:',
+      redisOptions: { password: PASSWORD },
+      scaleReads: 'slave',
+      lazyConnect: true,
+    })
+    client.on('error', () => {})
+    t.after(() => client.disconnect())
+    const locks = distLock(client)
+
+    await worksOnAll(locks, 'mine:lock:')
+    client.disconnect()
+    await assert.rejects(locks.acquire('a'), { code: 'ERR_LOCK_CLOSED' })
+
+    const connected = client.connect()
+    assert.equal(await (await locks.acquire('a')).release(), true)
+    await connected
+  })
+
+  test(`${name}: no lock is renewed after a Cluster client was closed while it reconnected`, async (t) => {
+    const options = { redisOptions: { password: PASSWORD }, clusterRetryStrategy: () => 60_000 }
+    const closeBy = async (way) => {
+      const client = new Cluster(cluster.source.cluster, options)
+      t.after(() => client.disconnect())
+      await once(client, 'ready')
+      const lock = await distLock(client).acquire(name + way, { ttl: 500, autoExtend: true })
+      const lost = once(client, 'reconnecting')
+      client.disconnect(true)
+      await lost
+
+      await client[way]()
+
+      await eventually(() => lock.state === 'lost', `it is over after ${way}()`)
+    }
+    await Promise.all(['disconnect', 'quit'].map(closeBy))
+    await eventually(async () => (await cluster.lockKeys()).length === 0, 'they are free')
+  })
+
+  test(`${name}: a prefix in redisOptions counts`, (t) => {
+    const redisOptions = { password: PASSWORD, keyPrefix: 'mine:' }
+    const client = new Cluster(cluster.source.cluster, { redisOptions, lazyConnect: true })
+    t.after(() => client.disconnect())
+
+    assert.equal(toSource(client).prefix(), 'mine:')
+  })
+
+  test(`${name}: natMap is followed, and what cannot be reproduced is refused`, (t) => {
+    const open = (options) => {
+      const client = new Cluster(NODES, { lazyConnect: true, ...options })
+      client.on('error', () => {})
+      t.after(() => client.disconnect())
+      return client
+    }
+    const natMap = { '10.0.0.1:6379': { host: 'one', port: 7000 } }
+
+    assert.deepEqual(settingsOf(open({ natMap })).cluster, { addresses: NODES, natMap })
+    assert.match(refusal(open({ useSRVRecords: true })), /`useSRVRecords` cannot be reproduced/)
+    assert.match(refusal(open({ natMap: () => {} })), /Expected `natMap` to be an object such as/)
+    const redisOptions = { Connector: class {} }
+    assert.match(refusal(open({ redisOptions })), /its own `Connector`, which cannot be reproduced/)
+  })
+
+  test(`${name}: what a node says of itself goes before what is said of all`, (t) => {
+    const redisOptions = { username: 'eve', password: 'stale', tls: { ca: certificates().ca.cert } }
+    const login = ({ username, password }) => [username, password]
+    const open = (...nodes) => {
+      const client = new Cluster(nodes, { lazyConnect: true, redisOptions })
+      client.on('error', () => {})
+      t.after(() => client.disconnect())
+      return settingsOf(client)
+    }
+
+    assert.deepEqual(login(open(NODES[0])), ['eve', 'stale'])
+    assert.deepEqual(login(open({ ...NODES[0], username: 'ada', password: 'pw' })), ['ada', 'pw'])
+    assert.deepEqual(login(open({ ...NODES[0], password: 'pw' })), ['eve', 'pw'])
+    // In version 4, a URL without a user does not stand for the default one.
+    const user = name === 'ioredis-4' ? 'eve' : undefined
+    assert.deepEqual(login(open('redis://:pw@one:7000')), [user, 'pw'])
+    assert.deepEqual(login(open('redis://ada:pw@one:7000')), ['ada', 'pw'])
+    assert.deepEqual(login(open({ ...NODES[0], password: 'pw' }, 'two:7001')), ['eve', 'pw'])
+    assert.equal(open('rediss://one:7000').tls.ca.length, 1)
+    assert.equal(open({ ...NODES[0], tls: { servername: 'two' } }).tls.servername, 'two')
+  })
+}
+
+for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
+  if (!allClientKinds.some((kind) => kind.name === name)) continue
+  const { createCluster } = require(name)
+
+  test(`${name}: a cluster client lends its settings, and its end ends the manager`, async (t) => {
+    const [first, second] = cluster.primaries
+    const client = createCluster({
+      rootNodes: [{ url: first.url }, { socket: { host: second.host, port: second.port } }],
+      defaults: { password: PASSWORD },
+      useReplicas: true,
+    })
+    client.on('error', () => {})
+    t.after(() => client.isOpen && client.destroy())
+    const locks = distLock(client)
+
+    await worksOnAll(locks)
+    await client.connect()
+    await worksOnAll(locks)
+    await client.close()
+    await assert.rejects(locks.acquire('a'), { code: 'ERR_LOCK_CLOSED' })
+  })
+
+  test(`${name}: a cluster client that was opened and closed between two calls is closed`, async () => {
+    const rootNodes = [{ url: cluster.primaries[0].url }]
+    const client = createCluster({ rootNodes, defaults: { password: PASSWORD } })
+    const source = toSource(client)
+
+    await client.connect()
+    await client.close()
+
+    assert.equal(source.closed(), true)
+  })
+
+  test(`${name}: a lock is not renewed after the cluster client was closed`, async (t) => {
+    const rootNodes = [{ url: cluster.primaries[0].url }]
+    const client = createCluster({ rootNodes, defaults: { password: PASSWORD } })
+    client.on('error', () => {})
+    await client.connect()
+    t.after(() => client.isOpen && client.destroy())
+    const lock = await distLock(client).acquire('renewed', { ttl: 1000, autoExtend: true })
+
+    await client.close()
+
+    await eventually(async () => (await cluster.lockKeys()).length === 0, 'it is over')
+    assert.equal(lock.state, 'lost')
+  })
+
+  test(`${name}: a provider for all nodes of a Cluster goes before a password`, async () => {
+    const credentials = async () => ({ username: 'ada', password: 'fresh' })
+    const credentialsProvider = { type: 'async-credentials-provider', credentials }
+    const defaults = Object.freeze({ username: 'eve', password: 'stale', credentialsProvider })
+
+    const settings = settingsOf(createCluster({ rootNodes: [{ url: 'redis://one' }], defaults }))
+
+    assert.equal(settings.username, undefined)
+    assert.deepEqual(await settings.credentials(), await credentials())
+  })
+
+  test(`${name}: the port for all nodes of a Cluster counts where a node names none`, () => {
+    const rootNodes = [{ url: 'redis://one:7001' }, { socket: { host: 'two' } }]
+
+    const client = createCluster({ rootNodes, defaults: { socket: { port: 7000 } } })
+
+    const ports = settingsOf(client).cluster.addresses.map(({ port }) => port)
+    assert.deepEqual(ports, [7001, 7000])
+  })
+
+  test(`${name}: what a cluster client was given is read`, () => {
+    const rootNodes = [{ url: 'rediss://ada:pw@one:7000' }, { socket: { host: 'two' } }]
+    const nodeAddressMap = { 'there:6379': { host: 'two', port: 6379 } }
+    const { tls, cluster, ...settings } = settingsOf(createCluster({ rootNodes, nodeAddressMap }))
+
+    assert.deepEqual(settings, { db: 0, username: 'ada', password: 'pw' })
+    assert.deepEqual(cluster, { addresses: NODES, natMap: { 'there:6379': NODES[1] } })
+    assert.ok(tls)
+    const socket = { ...NODES[0], lookup() {} }
+    assert.match(refusal(createCluster({ rootNodes: [{ socket }] })), /`socket.lookup` cannot be/)
+  })
+}
+
+for (const name of ['redis-4', 'redis-client-4']) {
+  test(`${name}: a cluster client, which tells nothing, is refused with what to pass`, () => {
+    const client = require(name).createCluster({ rootNodes: [{ socket: NODES[0] }] })
+
+    assert.match(refusal(client), /keeps its settings to itself: pass \{ cluster: \[/)
+  })
+}

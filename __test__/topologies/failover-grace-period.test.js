@@ -1,0 +1,69 @@
+'use strict'
+
+// `failoverSettleTime` after a restart: who notices it, and who remembers.
+//
+// Known limits, too rare for docs/limitations.md:
+// - The grace period starts when the process notices the change, which may be at its next call. Calls that
+//   time out during it fail as in an outage, and the first waiter may lose its position.
+// - A restart is noticed only if the process had used that primary, and an interim demotion only on a new
+//   connection. Nothing is noticed through a single Cluster node.
+// - Managers with the same value share what was seen at an address. A Cluster failover is noticed only by a
+//   manager that knew the nodes, separately for each set of connection options.
+// - In a Cluster, a node that gains its first slot or loses its last also starts the grace period, and the
+//   first call for a moved slot can take 300 ms longer.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const distLock = require('../../index.js')
+const { startCluster } = require('../support/cluster.js')
+const { eventually } = require('../support/outcome.js')
+const { startRedis } = require('../support/redis.js')
+
+test('a server that was started again without its data settles', async (t) => {
+  const redis = await startRedis(t)
+  const locks = distLock(redis.url, { failoverSettleTime: 1400 })
+  await (await locks.acquire('a')).release()
+
+  const started = performance.now()
+  await redis.restart()
+  const lock = await locks.acquire('b')
+
+  assert.ok(performance.now() - started > 1400)
+  assert.equal(lock.state, 'held')
+})
+
+for (const [where, start] of Object.entries({
+  'a server': async (t) => {
+    const redis = await startRedis(t)
+    return { source: redis.url, name: 'a', restart: () => redis.restart() }
+  },
+  'a node of a Cluster': async (t) => {
+    const cluster = await startCluster(t)
+    const [node] = cluster.primaries
+    const [name] = await cluster.namesOn([node])
+    const restart = async () => {
+      await node.command('CLUSTER', 'SAVECONFIG')
+      await node.restart()
+      await eventually(async () => /state:ok/.test(await node.command('CLUSTER', 'INFO')), 'is up')
+    }
+    return { source: cluster.source, name, restart }
+  },
+})) {
+  test(`a manager for each job notices that ${where} was started again, and so do the next`, async (t) => {
+    const { source, name, restart } = await start(t)
+    const job = async (connectTimeout) => {
+      const locks = distLock(source, { failoverSettleTime: 60_000, connectTimeout })
+      try {
+        return await (await locks.acquire(name, { timeout: 0 })).release()
+      } finally {
+        await locks.close()
+      }
+    }
+    assert.equal(await job(3000), true)
+
+    await restart()
+
+    // With other options, they share nothing else.
+    for (const time of [1500, 1501]) await assert.rejects(job(time), { message: /took over/ })
+  })
+}

@@ -1,0 +1,171 @@
+'use strict'
+
+// What the Web Locks API leaves to others when a program ends, a thread is terminated, or a process is killed.
+
+const assert = require('node:assert/strict')
+const { beforeEach, test } = require('node:test')
+const distLock = require('../..')
+const { runChild } = require('../support/child.js')
+const { eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis } = require('../support/redis.js')
+const { LONG, requester } = require('../support/requester.js')
+
+const redis = sharedRedis()
+beforeEach(() => redis.command('FLUSHALL'))
+
+test('a process that is killed takes only its own share with it, when its ttl is over', async (t) => {
+  const locks = distLock(redis.url)
+  await locks.request('a', { mode: 'shared' }, async () => {
+    const killed = requester(t, redis.url, { mode: 'shared', ttl: 2000 })
+    await killed.heard('holds')
+    assert.equal((await locks.query()).held.length, 2)
+
+    await killed.kill('SIGKILL')
+
+    await eventually(async () => (await locks.query()).held.length === 1, 'one share')
+    const exclusive = await locks.request('a', { ifAvailable: true }, (lock) => lock)
+    assert.equal(exclusive, null)
+  })
+  assert.equal(await locks.request('a', { ifAvailable: true }, () => 'free'), 'free')
+})
+
+test('who waits for the last of several shares gets the lock although that one was killed', async (t) => {
+  const locks = distLock(redis.url)
+  const killed = requester(t, redis.url, { mode: 'shared', ttl: 2000 })
+  await killed.heard('holds')
+  const waiting = locks.request('a', () => 'served')
+
+  await killed.kill('SIGKILL')
+
+  assert.equal(await waiting, 'served')
+})
+
+test('a process that ends while a callback runs lets go of the lock', async (t) => {
+  const ends = {
+    exit: () => process.exit(),
+    error: () => {
+      throw new Error('of the program')
+    },
+    idle: () => {},
+  }
+  const locks = distLock(redis.url)
+  for (const [name, end] of Object.entries(ends)) {
+    const main = `({ distLock, source, ttl, say }) => {
+      distLock(source, { ttl }).request('a', () => {
+        say('holds')
+        setImmediate(${end})
+        return new Promise(() => {})
+      })
+    }`
+    const { said } = await runChild(t, { source: redis.url, ttl: LONG }, main)
+    assert.deepEqual(said, [['holds']])
+    assert.deepEqual((await locks.query()).held, [], name)
+  }
+})
+
+test('a process that ends leaves nothing to requests of its own that wait or are being granted', async (t) => {
+  const locks = distLock(redis.url)
+  for (const delay of [0, 0.3, 1, 3]) {
+    const data = { source: redis.url, ttl: LONG, delay }
+    const { said } = await runChild(t, data, ({ distLock, say, source, ttl, delay }) => {
+      const locks = distLock(source, { ttl })
+      locks.request('a', () => {
+        for (const name of ['a', ...'bcdefghijklmnopqrstuvwxyz']) locks.request(name, () => {})
+        say('holds')
+        setImmediate(() => {
+          for (const end = performance.now() + delay; performance.now() < end;);
+          process.exit()
+        })
+        return new Promise(() => {})
+      })
+    })
+
+    assert.deepEqual(said, [['holds']])
+    assert.deepEqual(await locks.query(), { held: [], pending: [] }, `${delay} ms`)
+  }
+})
+
+test('a thread that is terminated while a callback runs lets go of the lock', async (t) => {
+  const data = { source: redis.url, ttl: LONG }
+  const child = runChild(t, data, async ({ distLock, say, thread, source, ttl }) => {
+    const worker = thread({ source, ttl }, ({ distLock, say, source, ttl }) => {
+      distLock(source, { ttl }).request('a', () => {
+        say('holds')
+        return new Promise((resolve) => setTimeout(resolve, ttl))
+      })
+    })
+    await worker.heard('holds')
+    const next = distLock(source).request('a', () => say('next'))
+    await worker.terminate()
+    await next
+  })
+
+  const { said, errors } = await child
+  assert.deepEqual(said, [['next']], errors)
+})
+
+test('a thread waits for its release, also right after another has waited in vain', async (t) => {
+  const slow = await startProxy(t, redis)
+  const data = { source: slow.url, ttl: LONG }
+  const child = runChild(t, data, async ({ say, told, thread, source, ttl }) => {
+    const start = (name) =>
+      thread({ source, name, ttl }, ({ distLock, say, source, name, ttl }) => {
+        distLock(source, { ttl }).request(name, () => {
+          say('holds')
+          return new Promise((resolve) => setTimeout(resolve, ttl))
+        })
+      })
+    const workers = ['a', 'b'].map(start)
+    await Promise.all(workers.map((worker) => worker.heard('holds')))
+    say('ready')
+    await told('go')
+    await workers[0].terminate()
+    const began = performance.now()
+    await workers[1].terminate()
+    say('waited', performance.now() - began)
+  })
+  await child.heard('ready')
+  slow.mode = 'swallow replies'
+
+  child.tell('go')
+
+  const [, waited] = await child.heard('waited')
+  assert.ok(waited >= 100, `${waited} ms`)
+  await eventually(async () => (await redis.lockKeys()).length === 0, 'both are free')
+})
+
+test('a waiter that is killed holds up nobody, of either mode', async (t) => {
+  for (const mode of ['exclusive', 'shared']) {
+    const locks = distLock(redis.url)
+    let behind
+    await locks.request('a', async () => {
+      const killed = requester(t, redis.url, {})
+      await eventually(async () => (await locks.query()).pending.length === 1, 'it waits')
+      behind = locks.request('a', { mode }, () => mode)
+      await killed.kill('SIGKILL')
+    })
+
+    assert.equal(await behind, mode)
+  }
+})
+
+test('the lock of a process that is dead can be stolen', async (t) => {
+  const killed = requester(t, redis.url, {})
+  await killed.heard('holds')
+  await killed.kill('SIGKILL')
+
+  assert.equal(await distLock(redis.url).request('a', { steal: true }, () => 'stolen'), 'stolen')
+})
+
+test('a request that is robbed at once rejects, though nothing else keeps its process alive', async (t) => {
+  const { said } = await runChild(t, {}, async ({ distLock, say }) => {
+    const locks = distLock('memory:')
+    for (let round = 0; round < 5; round += 1) {
+      const robbed = () => (locks.forceRelease('young'), new Promise(() => {}))
+      say(await locks.request('young', robbed).catch(({ name }) => name))
+    }
+  })
+
+  assert.deepEqual(said.flat(), Array(5).fill('AbortError'))
+})

@@ -1,0 +1,175 @@
+'use strict'
+
+const { answer, mustBeCallback, refuse } = require('../operations/callback.js')
+const { Acquire, Extend, ForceRelease, Release } = require('../operations/calls.js')
+const { close } = require('./close.js')
+const { dispatchAcquire } = require('../operations/tracing.js')
+const { dispatch } = require('../operations/dispatch.js')
+const { limitError } = require('../operations/limits.js')
+const { Lock } = require('../operations/lock.js')
+const option = require('../config/options.js')
+const { Info, Read } = require('../operations/inspections.js')
+const { AcquireTogether, checkResources } = require('../operations/multi-lock.js')
+const { clientIdOf, query } = require('../web-locks/query.js')
+const { request } = require('../web-locks/request.js')
+
+/**
+ * What `distLock` returns: the public methods, with the arguments, validation and messages of version 2.
+ *
+ * @param {import('./manager.js').Manager} manager
+ */
+function locksOf(manager) {
+  return {
+    acquire(resource, owner, callback) {
+      if (typeof owner === 'function') {
+        callback = owner
+        owner = ''
+      }
+      if (isOptions(callback) && ACQUIRE_OPTIONS.some((name) => name in callback)) {
+        throw new TypeError(
+          'callback is not a function; options take the place of the owner: { owner, … }',
+        )
+      }
+      mustBeCallback(callback)
+      const isSeveral = Array.isArray(resource)
+      if (!isSeveral && !isText(resource)) return refuse(callback, new Error(NAME))
+
+      const own = isOptions(owner) ? owner : undefined
+      if (own) owner = own.owner === undefined ? '' : own.owner
+      else if (owner === undefined && callback === undefined) owner = ''
+      if (typeof owner !== 'string') return refuse(callback, new Error('owner must be a string'))
+      const tooLarge = limitError(manager, resource, owner)
+      if (tooLarge) return refuse(callback, tooLarge)
+
+      let request
+      try {
+        option.mustBeKnown('acquire', ACQUIRE_OPTIONS, own, manager)
+        request = manager.requestOf(own)
+        if (isSeveral) checkTogether(resource, own)
+      } catch (error) {
+        return refuse(callback, error)
+      }
+      const call = isSeveral
+        ? new AcquireTogether(manager, [...resource], owner, { ...request, inTurn: own?.inTurn })
+        : new Acquire(manager, resource, owner, request)
+      return dispatchAcquire(call, callback)
+    },
+
+    getAcquiredLock(resource, callback) {
+      mustBeCallback(callback)
+      if (!isText(resource)) return refuse(callback, new Error(NAME))
+      const tooLarge = limitError(manager, resource)
+      if (tooLarge) return refuse(callback, tooLarge)
+      return dispatch(new Read(manager, resource), callback)
+    },
+
+    releaseLock(resource, id, callback) {
+      mustBeCallback(callback)
+      if (!isText(resource)) return refuse(callback, new Error(NAME))
+      if (!isText(id)) return refuse(callback, new Error(ID))
+      const tooLarge = changeLimitError(manager, resource, id)
+      if (tooLarge) return refuse(callback, tooLarge)
+      return dispatch(new Release(manager, resource, id, Lock.asking(id)), callback)
+    },
+
+    extendLock(resource, id, milliseconds, callback) {
+      // As in version 2, a callback in place of `milliseconds` does not count as one.
+      if (typeof milliseconds === 'function') mustBeCallback(callback ?? null)
+      mustBeCallback(callback)
+      // The lock of a request may have the empty name.
+      const isNamed = isText(resource) || (resource === '' && Lock.asking(id) !== undefined)
+      if (!isNamed) return refuse(callback, new Error(NAME))
+      if (!isText(id)) return refuse(callback, new Error(ID))
+      if (!milliseconds || typeof milliseconds !== 'number') {
+        return refuse(callback, new Error('milliseconds is required and must be a number'))
+      }
+      const tooLarge = changeLimitError(manager, resource, id)
+      if (tooLarge) return refuse(callback, tooLarge)
+      return dispatch(new Extend(manager, resource, id, milliseconds, Lock.asking(id)), callback)
+    },
+
+    forceRelease(resource, callback) {
+      mustBeCallback(callback)
+      if (!isText(resource)) return refuse(callback, new Error(NAME))
+      const tooLarge = limitError(manager, resource)
+      if (tooLarge) return refuse(callback, tooLarge)
+      return dispatch(new ForceRelease(manager, resource), callback)
+    },
+
+    // Its declared length is 2, as on the web, although options may come between the two.
+    request(_name, _callback) {
+      return request(manager, arguments)
+    },
+
+    query() {
+      return query(manager)
+    },
+
+    get clientId() {
+      return clientIdOf(manager)
+    },
+
+    info(callback) {
+      mustBeCallback(callback)
+      const tooLarge = limitError(manager, '')
+      if (tooLarge) return refuse(callback, tooLarge)
+      return dispatch(new Info(manager, ''), callback)
+    },
+
+    stats() {
+      return manager.tellStats()
+    },
+
+    close(options, callback) {
+      if (typeof options === 'function') [options, callback] = [undefined, options]
+      // As a listener, it gets the name and the number of a signal.
+      return answer(close(manager, options), typeof callback === 'function' ? callback : undefined)
+    },
+
+    [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
+      return close(manager)
+    },
+  }
+}
+
+const ACQUIRE_OPTIONS = [
+  'owner',
+  'ttl',
+  'retryDelay',
+  'maxRetries',
+  'timeout',
+  'signal',
+  'autoExtend',
+  'maxHold',
+  'mode',
+  'permits',
+  'inTurn',
+]
+
+/** Shared locks and permits cannot be acquired in one step, only one after the other. */
+function checkTogether(resources, own) {
+  checkResources(resources)
+  const inTurn = own?.inTurn === undefined ? false : option.boolean('inTurn', own.inTurn)
+  if (!inTurn && option.sharing(own ?? {}) !== option.ALONE) {
+    throw new TypeError('Expected `mode` and `permits` for several resources only with `inTurn`')
+  }
+}
+
+/** A lock object can always release and extend itself, whatever its size and the manager's current prefix. */
+function changeLimitError(manager, resource, id) {
+  return Lock.asking(id) === undefined ? limitError(manager, resource, id, 'id') : undefined
+}
+
+const NAME = 'resourceName is required and must be a string'
+const ID = 'id is required and must be a string'
+
+function isText(value) {
+  return typeof value === 'string' && value !== ''
+}
+
+/** Only plain objects: lists, dates and the like are refused as owners, as in version 2. */
+function isOptions(value) {
+  return typeof value === 'object' && Object.prototype.toString.call(value) === '[object Object]'
+}
+
+module.exports = { locksOf }

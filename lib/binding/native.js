@@ -1,0 +1,145 @@
+'use strict'
+
+const { existsSync } = require('node:fs')
+const path = require('node:path')
+const manifest = require('../../package.json')
+const { PREBUILT, platformName } = require('./platform.js')
+
+const { version, optionalDependencies, peerDependencies } = manifest
+const platform = platformName()
+const failures = []
+
+/** The native addon: the file that this variable names, or else the one built here, or else the package for this platform. */
+const { NAPI_RS_NATIVE_LIBRARY_PATH: named } = process.env
+module.exports = named ? load(named) : (builtHere() ?? installed())
+if (!module.exports) throw explain()
+
+/** Each name is written out, for bundlers to find it, and in a `try`, for them to put up with those that are not there. */
+function builtHere() {
+  try {
+    switch (platform) {
+      case 'linux-x64-gnu':
+        return checked(require('../../dist-lock.linux-x64-gnu.node'))
+      case 'linux-arm64-gnu':
+        return checked(require('../../dist-lock.linux-arm64-gnu.node'))
+      case 'linux-x64-musl':
+        return checked(require('../../dist-lock.linux-x64-musl.node'))
+      case 'linux-arm64-musl':
+        return checked(require('../../dist-lock.linux-arm64-musl.node'))
+      case 'darwin-x64':
+        return checked(require('../../dist-lock.darwin-x64.node'))
+      case 'darwin-arm64':
+        return checked(require('../../dist-lock.darwin-arm64.node'))
+      case 'win32-x64-msvc':
+        return checked(require('../../dist-lock.win32-x64-msvc.node'))
+      case 'win32-arm64-msvc':
+        return checked(require('../../dist-lock.win32-arm64-msvc.node'))
+    }
+  } catch (error) {
+    failures.push(error)
+    return undefined
+  }
+  return load(`./dist-lock.${platform}.node`)
+}
+
+/** If the package is renamed, `scripts/tarballs.js` rewrites these names while packing. */
+function installed() {
+  try {
+    switch (platform) {
+      case 'linux-x64-gnu':
+        return checked(require('dist-lock-linux-x64-gnu'))
+      case 'linux-arm64-gnu':
+        return checked(require('dist-lock-linux-arm64-gnu'))
+      case 'linux-x64-musl':
+        return checked(require('dist-lock-linux-x64-musl'))
+      case 'linux-arm64-musl':
+        return checked(require('dist-lock-linux-arm64-musl'))
+      case 'darwin-x64':
+        return checked(require('dist-lock-darwin-x64'))
+      case 'darwin-arm64':
+        return checked(require('dist-lock-darwin-arm64'))
+      case 'win32-x64-msvc':
+        return checked(require('dist-lock-win32-x64-msvc'))
+      case 'win32-arm64-msvc':
+        return checked(require('dist-lock-win32-arm64-msvc'))
+    }
+  } catch (error) {
+    failures.push(error)
+  }
+  return undefined
+}
+
+/** @param {string} name   of a file, relative to that of `package.json`, or of a package */
+function load(name) {
+  try {
+    return checked(require(name.startsWith('.') ? path.join(__dirname, '../..', name) : name))
+  } catch (error) {
+    failures.push(error)
+    return undefined
+  }
+}
+
+/** An addon of another version would take our numbers for others. */
+function checked(addon) {
+  if (addon.VERSION === version) return addon
+  throw new Error(`The addon is of version ${addon.VERSION ?? 'unknown'}, dist-lock of ${version}`)
+}
+
+/** Says what is wrong, and how to get an addon. */
+function explain() {
+  const broken = failures.filter(({ code }) => named || code !== 'MODULE_NOT_FOUND')
+  const error = new Error(broken.length > 0 ? unloadable(broken) : missing())
+  error.code = broken.length > 0 ? 'ERR_DLOPEN_FAILED' : 'MODULE_NOT_FOUND'
+  error.cause = broken[0] ?? failures[0]
+  return error
+}
+
+function unloadable(broken) {
+  const reasons = broken.map(({ message }) => `  ${message.split('\n', 1)}`)
+  return `dist-lock could not load its native addon for ${platform} (Node ${process.version}):
+${reasons.join('\n')}
+- ${advice(broken[0])}`
+}
+
+function advice({ code, message }) {
+  if (code === 'ERR_DLOPEN_DISABLED') {
+    return 'Node needs --allow-addons beside --permission, and no --no-addons.'
+  }
+  if (named) return 'NAPI_RS_NATIVE_LIBRARY_PATH names it; without that, dist-lock takes its own.'
+  return /GLIBC_/.test(message)
+    ? 'It was built on a newer system: build it here, or with "npm run package", for glibc 2.17 or newer.'
+    : 'It may be from another machine, image or version: install dist-lock anew, here.'
+}
+
+function missing() {
+  const name = `${manifest.name}-${platform}`
+  if (!PREBUILT.includes(platform)) {
+    return `dist-lock has no prebuilt native addon for ${platform}, only for
+  ${PREBUILT.join(', ')}.
+- With Rust, "npm run build" in a clone of the repository makes one for this machine.`
+  }
+  const looked = `dist-lock found no native addon for ${platform}: neither its file dist-lock.${platform}.node,
+  nor the package ${name}.`
+  // A published version lists the packages, so they can be had by name.
+  if (optionalDependencies?.[name]) {
+    return `${looked}
+- It is an optional dependency: install without --no-optional and --omit=optional.
+- node_modules from another system (Alpine is musl, Debian is gnu) lacks it, and so may, by a fault
+  of npm, what is installed with a package-lock.json from there: delete both, and npm install here.
+- Or add it by name: npm install ${name}@${version}`
+  }
+  if (peerDependencies?.[name]) {
+    const tarball = `${name.replace(/^@(.+)\//, '$1-')}-${version}.tgz`
+    return `${looked}
+- Install the tarball ${tarball}, too: "npm run package ${platform}" makes it in a
+  clone of the repository, in dist/.`
+  }
+  return isClone()
+    ? `${looked}\n- "npm run build" makes it here, with Rust.`
+    : `${looked}\n- npm builds it with Rust, but not with --ignore-scripts: delete node_modules, and install without that.`
+}
+
+/** What is installed from git lacks the sources. */
+function isClone() {
+  return existsSync(path.join(__dirname, '../..', 'Cargo.toml'))
+}

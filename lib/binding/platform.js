@@ -1,0 +1,45 @@
+'use strict'
+
+const { readFileSync } = require('node:fs')
+const { napi } = require('../../package.json')
+
+const CPUS = { x86_64: 'x64', aarch64: 'arm64' }
+
+/** Platforms with a prebuilt addon; each has a package in `npm/<platform>/`. */
+const PREBUILT = napi.targets.map(platformOfTarget)
+
+/**
+ * Converts a Rust target to napi-rs's platform name.
+ *
+ * @param {string} target   such as `x86_64-unknown-linux-gnu`
+ * @returns {string} such as `linux-x64-gnu`
+ */
+function platformOfTarget(target) {
+  const [cpu, , os, abi] = target.split('-')
+  return [os === 'windows' ? 'win32' : os, CPUS[cpu] ?? cpu, abi].filter(Boolean).join('-')
+}
+
+/** This platform, as in the names of the addon's file and package: `linux-x64-gnu`. */
+function platformName() {
+  const { platform, arch } = process
+  if (platform === 'linux') return `linux-${arch}-${hasGlibc() ? 'gnu' : 'musl'}`
+  if (platform === 'win32') return `win32-${arch}-msvc`
+  return `${platform}-${arch}`
+}
+
+/** What this process has loaded decides, not what else is installed. */
+function hasGlibc() {
+  try {
+    return /\/libc(\.so\.6|-2\.\d+\.so)$/m.test(readFileSync('/proc/self/maps', 'latin1'))
+  } catch {
+    // Permissions of Node or Deno may forbid to read that. A report takes 20 ms, and more if it looks up the peers of sockets.
+    const { report } = process
+    const { excludeNetwork = false } = report
+    report.excludeNetwork = true
+    const { glibcVersionRuntime } = report.getReport().header
+    report.excludeNetwork = excludeNetwork
+    return Boolean(glibcVersionRuntime)
+  }
+}
+
+module.exports = { PREBUILT, platformName, platformOfTarget }

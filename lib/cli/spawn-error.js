@@ -1,0 +1,95 @@
+'use strict'
+
+const fs = require('node:fs')
+const path = require('node:path')
+const { getSystemErrorMap } = require('node:util')
+const { printable } = require('../format/sanitize.js')
+const exitCodes = require('./exit-codes.js')
+
+/** Finds the cause behind a code of the system, which may stand for several. */
+const CAUSES = {
+  ENOENT: missing,
+  EACCES: forbidden,
+  ENOEXEC: () =>
+    'a script must name its interpreter in its first line, such as #!/bin/sh, and a program be for this system',
+  E2BIG: () => 'pass its arguments in a file, or some at a time, as xargs does',
+}
+
+/**
+ * Says why a command could not be started.
+ *
+ * @param {string} file   as on the command line
+ * @param {NodeJS.ErrnoException} error
+ * @returns {{ exitCode: number, why: string }} what a shell would end with, and the cause
+ */
+function obstacle(file, { code, errno, message }) {
+  const [, words = message] = getSystemErrorMap().get(errno) ?? []
+  const [exitCode, what] =
+    code === 'ENOENT' ? [exitCodes.NOT_FOUND, 'command not found'] : [exitCodes.CANNOT_RUN, words]
+  const isWindows = process.platform === 'win32'
+  const cause = isWindows ? 'batch files, such as npm, run by cmd /c' : CAUSES[code]?.(file)
+  return { exitCode, why: cause ? `${what}: ${cause}` : what }
+}
+
+function missing(file) {
+  const found = find(file)
+  if (found === undefined) {
+    const advice = /[\s=]/.test(file) ? '; sh -c runs a whole line, and env sets variables' : ''
+    return (file.includes('/') ? 'there is no such file' : 'it is not in the PATH') + advice
+  }
+  const interpreter = interpreterOf(found)
+  if (interpreter === undefined) return 'it is for a system with another C library'
+  return interpreter.endsWith('\r')
+    ? 'the lines of this script end as on Windows, with a \\r that must go'
+    : `its first line (#!) names ${printable(interpreter)}, which is missing or cannot run`
+}
+
+function forbidden(file) {
+  const found = find(file)
+  if (found === undefined) {
+    return `this user may not search ${file.includes('/') ? 'its directory' : 'a directory in the PATH'}`
+  }
+  if (fs.existsSync(`${found}/`)) return 'it is a directory'
+  try {
+    fs.accessSync(found, fs.constants.X_OK)
+  } catch {
+    return 'this user may not execute it, which chmod +x changes'
+  }
+  const interpreter = interpreterOf(found)
+  return interpreter === undefined
+    ? 'its file system is mounted with noexec'
+    : `this user may not execute ${printable(interpreter)}, which its first line (#!) names`
+}
+
+/** The file that the system has tried to run: for a name without a slash, in the PATH. */
+function find(file) {
+  const { PATH = '/bin:/usr/bin' } = process.env
+  const folders = file.includes('/') ? [''] : PATH.split(':')
+  return folders.map((folder) => path.join(folder, file)).find((file) => fs.existsSync(file))
+}
+
+/** What a script names in its first line; `undefined` for a program. */
+function interpreterOf(file) {
+  const beginning = Buffer.alloc(256)
+  try {
+    const descriptor = fs.openSync(file)
+    fs.readSync(descriptor, beginning)
+    fs.closeSync(descriptor)
+  } catch {
+    // Programs can be executed without being readable.
+  }
+  return /^#![ \t]*([^ \t\n\0]+)/.exec(beginning.toString())?.[1]
+}
+
+/**
+ * The name of a command, for a message. If somebody has written a whole line as one word, or `PASSWORD=… command`, only
+ * its beginning is shown.
+ *
+ * @param {string} file
+ */
+function shownCommand(file) {
+  const [name] = /^(?:[a-z]:)?[^\s=:@]*/i.exec(file)
+  return printable(name === file ? name : `${name}…`)
+}
+
+module.exports = { obstacle, shownCommand }

@@ -1,0 +1,166 @@
+'use strict'
+
+const { HIDDEN, shownName } = require('../../format/redact.js')
+const { namesOf } = require('../names.js')
+const { DEFAULTS } = require('../options.js')
+const { isSet } = require('../settings.js')
+const { IGNORED, REFUSED } = require('./other-options.js')
+const redisOptions = require('./redis-options.js')
+
+const SETTINGS = [
+  ...['host', 'port', 'family', 'path', 'cluster', 'db'],
+  ...['username', 'password', 'credentials', 'tls', 'keyPrefix'],
+  ...['sentinels', 'name', 'sentinelUsername', 'sentinelPassword', 'sentinelTLS', 'natMap'],
+]
+const KNOWN = [...SETTINGS, ...redisOptions.NAMES]
+
+/** Names that clients have for our settings. */
+const OTHER_NAMES = {
+  auth_pass: 'password',
+  hostname: 'host',
+  pass: 'password',
+  nodeAddressMap: 'natMap',
+  prefix: 'keyPrefix',
+  sentinelRootNodes: 'sentinels',
+  startupNodes: 'cluster',
+  uri: 'url',
+  user: 'username',
+}
+
+/** What clients, wrappers and mocks can do, even if they hide their properties, and no settings can. */
+const METHODS = [
+  ...['sendCommand', 'send_command', 'eval', 'multi', 'del', 'publish'],
+  ...['connect', 'disconnect', 'quit', 'getClient'],
+]
+
+/** What is looked for even where it is inherited, or hidden by a Proxy. */
+const NAMES = [...KNOWN, ...METHODS, 'client', 'then']
+
+/** Settings, or the options of a client, in any object that is nothing else. */
+module.exports = {
+  is: () => true,
+
+  /** Each property is read once, because a getter need not return the same again. */
+  copy(input) {
+    const copy = {}
+    for (const name of namesOf(input)) copy[name] = undefined
+    for (const name of new Set([...Object.keys(copy), ...NAMES])) {
+      const value = input[name]
+      if (isSet(value)) copy[name] = value
+    }
+    return copy
+  },
+
+  refuse(input) {
+    if (METHODS.some((name) => typeof input[name] === 'function')) {
+      return 'got a client of another kind, or one that is wrapped: pass the client itself, a URL or settings'
+    }
+    if (typeof input.then === 'function') return 'got a promise, which has to be awaited first'
+    return (
+      refuseNames(input) ??
+      redisOptions.refuse(input) ??
+      refuseAddresses(input) ??
+      refuseValues(input)
+    )
+  },
+
+  read(input) {
+    const settings = {}
+    for (const name of KNOWN) settings[name] = input[name]
+    // As ioredis does.
+    if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
+    const translated = redisOptions.translate(settings)
+    mustAgree(settings.tls, translated)
+    return translated
+  },
+
+  prefix: (input) => input.keyPrefix ?? '',
+}
+
+function refuseNames(input) {
+  const names = Object.keys(input).filter((name) => !name.startsWith('_'))
+  if (names.length > 0 && !names.some(isTelling)) {
+    const some = names.map(shownName).filter((name) => name !== HIDDEN)
+    const which = some.length > 0 ? `, with the properties ${some.slice(0, 5).join(', ')}` : ''
+    return `got an object that is none of these${which}`
+  }
+  for (const name of names) {
+    const value = input[name]
+    if (!isSet(value) || KNOWN.includes(name)) continue
+    if (REFUSED.includes(name)) return `\`${name}\` cannot be reproduced: pass settings without it`
+    const instead = OTHER_NAMES[name]
+    if (instead) return `settings have no \`${name}\`: pass \`${instead}\``
+    if (Object.hasOwn(DEFAULTS, name) && !IGNORED.has(name)) {
+      return `\`${name}\` is an option of the manager: pass it in a second object`
+    }
+    // It may be a setting that is misspelt, and the lock would be on another server.
+    if (!IGNORED.has(name) && !isCode(value)) {
+      return `got an object with ${shownName(name)}, which is no setting; settings are ${SETTINGS.join(', ')}`
+    }
+  }
+  if (input.role === 'slave') return "`role: 'slave'`: locks are held on the primary"
+}
+
+/** Whether it makes an object look like settings. Anything may have a name. */
+function isTelling(name) {
+  return name !== 'name' && (KNOWN.includes(name) || Object.hasOwn(OTHER_NAMES, name))
+}
+
+/** Whether a property is part of how an object works, such as a logger. */
+function isCode(value) {
+  if (typeof value === 'function') return true
+  if (typeof value !== 'object' || Array.isArray(value)) return false
+  const prototype = Object.getPrototypeOf(value)
+  return prototype !== null && Object.getPrototypeOf(prototype) !== null
+}
+
+/** Whoever names an address like this does not mean localhost, as a node without a host does. */
+const OTHER_ADDRESSES = ['url', 'path', 'socket', 'sentinels', 'cluster', 'rootNodes']
+
+function isWithoutHost(node) {
+  return typeof node === 'object' && node !== null && !node.host && !node.href
+}
+
+function refuseAddresses(input) {
+  const isNamed = (name) => Boolean(input[name])
+  const addresses = ['host', 'path', 'sentinels', 'cluster', 'rootNodes'].filter(isNamed)
+  if (addresses.length > 1) return `settings have either ${addresses.map(quoted).join(' or ')}`
+  const nodes = Array.isArray(input.cluster) ? input.cluster.filter(isWithoutHost) : []
+  if (nodes.some(({ host }) => host === '')) {
+    return 'the `host` of a node in `cluster` is empty: is an environment variable missing?'
+  }
+  if (nodes.some((node) => OTHER_ADDRESSES.some((name) => name in node))) {
+    return 'each node of `cluster` needs a `host`, or is a URL itself'
+  }
+  if (addresses.length === 1 || isNamed('url') || input.socket?.host || input.socket?.path)
+    return undefined
+
+  const empty = ['host', 'url', 'path'].find((name) => name in input)
+  const hint = empty ? `; \`${empty}\` is empty: is an environment variable missing?` : ''
+  return `settings need a \`host\`, a \`path\`, \`sentinels\` or a \`cluster\`${hint}`
+}
+
+function refuseValues({ username, password, credentials, keyPrefix, tls }) {
+  if (typeof (keyPrefix ?? '') !== 'string') return '`keyPrefix` must be a string'
+  if (isSet(credentials) && [username, password].some((one) => isSet(one) && one !== false)) {
+    return 'settings have either `credentials` or `username` and `password`'
+  }
+  if (tls?.profile) return '`tls.profile` is known to ioredis only: pass the client, or `tls.ca`'
+  if (isSet(tls) && typeof tls !== 'boolean' && typeof tls !== 'object') {
+    return '`tls` must be true or an object of TLS options'
+  }
+}
+
+/** For ioredis, an address among the options of TLS takes precedence. */
+function mustAgree(tls, { host, port = 6379, path }) {
+  for (const [name, value] of Object.entries(host ? { host, port, path } : { host })) {
+    if (!tls?.[name] || `${tls[name]}` === `${value}`) continue
+    throw new TypeError(
+      `Expected one address in \`source\`; \`tls\` has another \`${name}\`: remove it, or pass it as \`${name}\``,
+    )
+  }
+}
+
+function quoted(name) {
+  return `\`${name}\``
+}

@@ -1,0 +1,263 @@
+'use strict'
+
+const { shown, shownName } = require('../format/redact.js')
+const { namesOf } = require('./names.js')
+const { tell } = require('../diagnostics/warnings.js')
+
+/** A manager's options and their defaults. */
+const DEFAULTS = {
+  ttl: 30000,
+  retryDelay: 50,
+  maxRetries: -1,
+  keyPrefix: 'lock:',
+  connectTimeout: 10000,
+  commandTimeout: 5000,
+  nodeTimeout: 500,
+  failoverSettleTime: 0,
+  minReplicas: 0,
+  replicaTimeout: 1000,
+  autoExtend: false,
+  maxHold: Infinity,
+}
+
+/** Version 2's options, which it wrote into the caller's object. */
+const WRITTEN_BACK = ['ttl', 'retryDelay', 'maxRetries', 'keyPrefix']
+
+/** The longest delay of a timer in Node, which turns anything longer into 1 ms. */
+const LONGEST_TIMER = 2 ** 31 - 1
+
+/** @param {any} options   the caller's object, in which missing values are filled in, as in version 2 */
+function withDefaults(options) {
+  options ||= {}
+  if (typeof options !== 'object' && typeof options !== 'function') {
+    throw new TypeError(`Expected \`options\` to be an object; got ${shown(options)}`)
+  }
+  // Its command `ttl` would be taken for that option.
+  if ('sendCommand' in options || 'send_command' in options) {
+    throw new TypeError(
+      'Expected `options` to be an object of options; got a client: pass several servers as a list, [a, b, c]',
+    )
+  }
+  // The defaults also apply to an object that takes none. Those of the package `config` would throw.
+  for (const name of Object.isExtensible(options) ? WRITTEN_BACK : []) {
+    if (options[name] === undefined) Reflect.set(options, name, DEFAULTS[name])
+  }
+  for (const name of namesOf(options)) if (!Object.hasOwn(DEFAULTS, name)) warnOf(name)
+  return options
+}
+
+/** The unknown options that were warned of. */
+const unknown = new Set()
+
+/** Not an error, because version 2 accepted any. */
+function warnOf(name) {
+  const quoted = shownName(name)
+  if (unknown.has(quoted)) return
+  unknown.add(quoted)
+  const advice = `They are ${Object.keys(DEFAULTS).join(', ')}. Others may belong to acquire.`
+  tell('DIST_LOCK_UNKNOWN_OPTION', `unknown manager option ${quoted} is ignored`, advice)
+}
+
+/**
+ * For calls that version 2 did not have. They also take an object of the manager's options, with what `distLock` has
+ * written into it.
+ */
+function mustBeKnown(call, names, options, manager) {
+  for (const name of namesOf(options)) {
+    if (names.includes(name) || manager?.hasWritten(name, options[name])) continue
+    const known = names.join(', ')
+    throw new TypeError(
+      `Expected the options of ${call} to be among ${known}; got ${shownName(name)}`,
+    )
+  }
+}
+
+/** The current value of an option: the object may change between two calls. */
+function current(options, name) {
+  const value = options[name]
+  return value === undefined ? DEFAULTS[name] : value
+}
+
+/** The value for one call: its own, the manager's, or the default. */
+function ofCall(own, manager, otherwise) {
+  if (own !== undefined) return own
+  return manager === undefined ? otherwise : manager
+}
+
+/** With less, a lock would be over by the time its holder may believe in it: clocks differ by that much. */
+const SHORTEST_TTL = 3
+
+/** A whole number of milliseconds; a string of digits is accepted. */
+function ttl(value) {
+  const number = typeof value === 'string' && value.trim() !== '' ? Number(value) : value
+  if (typeof number !== 'number' || Number.isNaN(number)) {
+    throw new TypeError(`Expected \`ttl\` to be a number of milliseconds; got ${shown(value)}`)
+  }
+  if (!Number.isSafeInteger(number) || number < SHORTEST_TTL) {
+    const limits = `from ${SHORTEST_TTL} to ${Number.MAX_SAFE_INTEGER}`
+    const advice = number === Infinity ? '; `autoExtend` renews a lock until it is released' : ''
+    throw new RangeError(
+      `Expected \`ttl\` to be an integer ${limits}; got ${shown(value)}${advice}`,
+    )
+  }
+  return number
+}
+
+/** Like `setTimeout`: anything that is not a number, below 1 or too large is 1 ms. */
+function retryDelay(value) {
+  const number = toNumber(value)
+  return number >= 1 && number <= LONGEST_TIMER ? Math.trunc(number) : 1
+}
+
+/** As in version 2: only the number −1 and Infinity mean no limit, and nonsense means one try. */
+function maxRetries(value) {
+  if (value === -1) return Infinity
+  const number = toNumber(value)
+  if (number === Infinity) return Infinity
+  return number >= 1 ? Math.min(Math.trunc(number), 2 ** 32 - 1) : 0
+}
+
+/** Milliseconds, 0 or more; `undefined` and Infinity mean no limit. */
+function timeout(value) {
+  if (value === undefined) return Infinity
+  return duration('timeout', value, 0)
+}
+
+/** How many may hold a lock at once, in the core's numbers: −1 for an exclusive lock, 0 for any number. */
+const [ALONE, SHARED] = [-1, 0]
+/** In place of such a number: take the lock from whoever has it. */
+const STEAL = -2
+
+/** Turns `mode` or `permits` into the core's number. */
+function sharing({ mode, permits }) {
+  if (mode !== undefined && mode !== 'exclusive' && mode !== 'shared') {
+    throw new TypeError(`Expected \`mode\` to be 'exclusive' or 'shared'; got ${shown(mode)}`)
+  }
+  if (permits === undefined) return mode === 'shared' ? SHARED : ALONE
+  if (typeof permits !== 'number' || !Number.isInteger(permits)) {
+    throw new TypeError(`Expected \`permits\` to be an integer; got ${shown(permits)}`)
+  }
+  if (permits < 1 || permits >= 2 ** 32) {
+    throw new RangeError(`Expected \`permits\` to be from 1 to 4294967295; got ${permits}`)
+  }
+  if (mode !== undefined) throw new TypeError('Expected `permits` or `mode`, not both')
+  return permits
+}
+
+function boolean(name, value) {
+  if (typeof value === 'boolean') return value
+  throw new TypeError(`Expected \`${name}\` to be a boolean; got ${shown(value)}`)
+}
+
+/** Milliseconds, 1 or more, or Infinity. */
+function maxHold(value) {
+  return duration('maxHold', value, 1)
+}
+
+/** Managers share a connection only if these options are equal. With the minimum of each. */
+const OF_CONNECTION = {
+  connectTimeout: 1,
+  commandTimeout: 1,
+  nodeTimeout: 1,
+  failoverSettleTime: 0,
+  minReplicas: 0,
+  replicaTimeout: 1,
+}
+
+function ofConnection(options) {
+  const all = {}
+  for (const name of Object.keys(OF_CONNECTION)) {
+    all[name] = name === 'minReplicas' ? minReplicas(options) : connectionOption(options, name)
+  }
+  return all
+}
+
+function minReplicas(options) {
+  const value = current(options, 'minReplicas')
+  if (typeof value !== 'number') {
+    throw new TypeError(`Expected \`minReplicas\` to be a number of replicas; got ${shown(value)}`)
+  }
+  if (Number.isInteger(value) && value >= 0 && value < 2 ** 31) return value
+  throw new RangeError(
+    `Expected \`minReplicas\` to be an integer of 0 or more; got ${shown(value)}`,
+  )
+}
+
+/**
+ * Whether `options` still are what `before` was made from. Every call asks this, so each option is written
+ * out: looking up a property by a variable takes a hundred times as long.
+ */
+function isSameConnection(options, before) {
+  return (
+    is(before.connectTimeout, options.connectTimeout, DEFAULTS.connectTimeout) &&
+    is(before.commandTimeout, options.commandTimeout, DEFAULTS.commandTimeout) &&
+    is(before.nodeTimeout, options.nodeTimeout, DEFAULTS.nodeTimeout) &&
+    is(before.failoverSettleTime, options.failoverSettleTime, DEFAULTS.failoverSettleTime) &&
+    is(before.minReplicas, options.minReplicas, DEFAULTS.minReplicas) &&
+    is(before.replicaTimeout, options.replicaTimeout, DEFAULTS.replicaTimeout)
+  )
+}
+
+function is(before, value, otherwise) {
+  return before === (value === undefined ? otherwise : value)
+}
+
+function connectionOption(options, name) {
+  const value = current(options, name)
+  const number = duration(name, value, OF_CONNECTION[name])
+  if (number <= LONGEST_TIMER) return number
+  throw new RangeError(`Expected \`${name}\` to be at most ${LONGEST_TIMER}; got ${shown(value)}`)
+}
+
+function duration(name, value, least) {
+  if (typeof value !== 'number' || Number.isNaN(value)) {
+    throw new TypeError(`Expected \`${name}\` to be a number of milliseconds; got ${shown(value)}`)
+  }
+  if (value < least) {
+    throw new RangeError(`Expected \`${name}\` to be ${least} or more; got ${shown(value)}`)
+  }
+  return value
+}
+
+/** Anything that can be listened to like an `AbortSignal`. */
+function signal(value) {
+  if (value === undefined) return undefined
+  const isSignal =
+    typeof value === 'object' &&
+    typeof value?.aborted === 'boolean' &&
+    typeof value.addEventListener === 'function' &&
+    typeof value.removeEventListener === 'function'
+  if (isSignal) return value
+  throw new TypeError(`Expected \`signal\` to be an AbortSignal; got ${shown(value)}`)
+}
+
+function toNumber(value) {
+  // Some values (symbols, objects whose conversion fails) throw here; they count as not a number.
+  try {
+    return Number(value)
+  } catch {
+    return NaN
+  }
+}
+
+module.exports = {
+  DEFAULTS,
+  ALONE,
+  LONGEST_TIMER,
+  SHORTEST_TTL,
+  STEAL,
+  boolean,
+  current,
+  isSameConnection,
+  maxHold,
+  maxRetries,
+  mustBeKnown,
+  ofCall,
+  ofConnection,
+  retryDelay,
+  sharing,
+  signal,
+  timeout,
+  ttl,
+  withDefaults,
+}

@@ -1,0 +1,254 @@
+'use strict'
+
+const net = require('node:net')
+const { unbracketed, unquoted } = require('./clients/url.js')
+const { loginAmong, servernameFor, startupNodes, warnOfIgnoredDatabase } = require('./cluster.js')
+const { Guarded, shown } = require('../format/redact.js')
+const { tlsSettings } = require('./tls.js')
+
+/**
+ * What a file of `clients/` reads: named as in ConnectionSettings, but with the client's own values.
+ *
+ * @typedef {object} Read
+ * @property {string} [memory]
+ * @property {string} [host]
+ * @property {number | string} [port]
+ * @property {number | string} [family]
+ * @property {string} [path]
+ * @property {number | string} [db]
+ * @property {number | string} [clientDb]   the database of a Cluster client, which locks do not follow
+ * @property {string} [username]
+ * @property {string | (() => unknown)} [password]
+ * @property {() => unknown} [credentials]
+ * @property {boolean | object} [tls]
+ * @property {unknown} [cluster]
+ * @property {{ host: string, port?: number | string, family?: number | string }[]} [sentinels]
+ * @property {string} [name]
+ * @property {string} [sentinelUsername]
+ * @property {string} [sentinelPassword]
+ * @property {boolean | object} [sentinelTLS]
+ * @property {Record<string, { host: string, port: number | string }> | Function} [natMap]
+ */
+
+/**
+ * Where and how to connect, as passed to Rust. Frozen; what is not set is absent.
+ *
+ * - `members`: the settings of independent servers, and nothing else
+ * - `memory`: the name of a store in this process, and nothing else
+ * - `host` and `port`, with `family` 4 or 6 if only that one may be used; or `path`, a unix socket; or
+ *   `sentinels`, which know where the primary is; or `cluster`, some of its nodes
+ * - `db`, always
+ * - `username` and `password`, or `credentials()`, which is called when connecting
+ * - `tls`, see `tls.js`
+ *
+ * @typedef {Guarded & { members?: ConnectionSettings[], memory?: string,
+ *   sentinels?: SentinelSettings, cluster?: ClusterSettings, host?: string,
+ *   port?: number, family?: 4 | 6, path?: string, db?: number, username?: string, password?: string,
+ *   credentials?: () => Credentials | Promise<Credentials>, tls?: import('./tls.js').TlsSettings }} ConnectionSettings
+ * @typedef {{ username?: string, password?: string }} Credentials
+ * @typedef {{ host: string, port: number, family?: 4 | 6 }} Address
+ * @typedef {Guarded & { addresses: Address[], name: string, username?: string, password?: string,
+ *   tls?: import('./tls.js').TlsSettings, natMap?: Record<string, Address> }} SentinelSettings
+ * @typedef {Guarded & { addresses: Address[], natMap?: Record<string, Address> }} ClusterSettings
+ */
+
+/**
+ * @param {Read} read
+ * @returns {ConnectionSettings}
+ */
+function connectionSettings(read) {
+  if (read.memory !== undefined) return new Guarded({ memory: read.memory })
+  if (isSet(read.cluster)) return clusterSettings(read)
+  return new Guarded({
+    ...(read.sentinels ? { sentinels: sentinels(read) } : server(read)),
+    db: database(read.db),
+    ...authentication(read),
+    ...encryption(read),
+  })
+}
+
+function server(read) {
+  return read.path ? { path: socketPath(textOf('path', read.path)) } : address(read)
+}
+
+function socketPath(path) {
+  mustBeGiven('path', path)
+  if (!/:\/\/|\?\w+=/.test(path)) return path
+  throw new TypeError('Expected `path` to be that of a unix socket; got a URL: pass it as `url`')
+}
+
+/** @returns {Address} */
+function address({ host, port, family }, defaultPort = 6379) {
+  const name = hostName(textOf('host', host) ?? '')
+  // An IP address has a family of its own. Node, too, ignores `family` then.
+  const kind = net.isIP(name) ? undefined : addressFamily(family)
+  return { host: name, port: portNumber(port, defaultPort), ...(kind && { family: kind }) }
+}
+
+/** These words are what a template makes of a variable that does not exist. */
+function mustBeGiven(setting, value) {
+  if (value !== 'undefined' && value !== 'null') return
+  throw new TypeError(
+    `Expected \`${setting}\` to name a server; got ${shown(value)}: is an environment variable missing?`,
+  )
+}
+
+/** A name or an address; not a whole URL, whose password would be looked up as a name, and shown. */
+function hostName(value) {
+  const name = unbracketed(unquoted(value))
+  mustBeGiven('host', name)
+  if (net.isIP(name) || /^[\p{L}\p{M}\p{N}_.-]+$/u.test(name)) return name
+  throw new TypeError(`${HOST}; got ${insteadOfHost(name)}`)
+}
+const HOST = 'Expected `host` to be the name or address of a server'
+
+function insteadOfHost(text) {
+  if (text.includes('://')) return 'a URL: pass it as `url`'
+  if (text.startsWith('/')) return 'a path: pass it as `path`'
+  if (/^[^:]+:\d+$/.test(text)) return 'a port with it: pass that as `port`'
+  return shown(text)
+}
+
+function portNumber(value, byDefault) {
+  const port = wholeNumber(value ?? byDefault)
+  if (port > 0 && port < 65536) return port
+  throw new TypeError(`Expected \`port\` to be an integer from 1 to 65535; got ${shown(value)}`)
+}
+
+/** @returns {SentinelSettings} */
+function sentinels(read) {
+  const { name, sentinelUsername, sentinelPassword, sentinelTLS, natMap } = read
+  if (!Array.isArray(read.sentinels) || !read.sentinels.every((one) => one?.host)) {
+    throw new TypeError('Expected `sentinels` to be a list such as [{ host, port }]')
+  }
+  if (read.sentinels.length === 0) throw new TypeError('Expected `sentinels` to name one at least')
+  if (typeof name !== 'string' || name === '' || name.includes('://')) {
+    throw new TypeError("Expected `name` to be the sentinels' name of the primary: mymaster")
+  }
+  const user = loginText('sentinelUsername', sentinelUsername) ?? ''
+  const password = loginText('sentinelPassword', sentinelPassword) ?? ''
+  return new Guarded({
+    addresses: read.sentinels.map((one) =>
+      address({ ...one, family: one.family ?? read.family }, 26379),
+    ),
+    name,
+    ...(user && { username: user }),
+    ...((user || password) && { password }),
+    ...(sentinelTLS && { tls: tlsSettings(sentinelTLS) }),
+    ...(isSet(natMap) && { natMap: addressMap(natMap) }),
+  })
+}
+
+/** All nodes have the same users and encryption, so what is set for one applies to all. */
+function clusterSettings(read) {
+  const nodes = startupNodes(read.cluster)
+  const ofAny = (name) => nodes.find((node) => isSet(node[name]))?.[name]
+  const addresses = nodes.map((node) => address({ ...node, family: node.family ?? read.family }))
+  let { natMap } = read
+  let tls = read.tls ?? ofAny('tls')
+  if (typeof natMap === 'function') {
+    const servername = servernameFor(natMap, addresses, tls)
+    tls = { ...tls, servername: tls.servername || servername }
+    natMap = undefined
+  }
+  const settings = new Guarded({
+    cluster: new Guarded({ addresses, ...(isSet(natMap) && { natMap: addressMap(natMap) }) }),
+    db: database(read.db),
+    ...authentication(loginAmong([read, ...nodes])),
+    ...encryption({ tls }),
+  })
+  if (!isSet(read.db)) warnOfIgnoredDatabase([read.clientDb, ...nodes.map((node) => node.db)])
+  return settings
+}
+
+/** @returns {Record<string, Address>} */
+function addressMap(natMap) {
+  const isMap = typeof natMap === 'object' && Object.values(natMap).every((to) => to?.host)
+  if (!isMap) {
+    throw new TypeError(
+      "Expected `natMap` to be an object such as { '10.0.0.1:6379': { host, port } }",
+    )
+  }
+  const entries = Object.entries(natMap).map(([from, to]) => [from, address(to)])
+  // Rust reads inherited names, too.
+  return Object.setPrototypeOf(Object.fromEntries(entries), null)
+}
+
+function addressFamily(value) {
+  if (!isSet(value) || value === 0 || value === '0') return undefined
+  if (value === 4 || value === '4' || value === 'IPv4') return 4
+  if (value === 6 || value === '6' || value === 'IPv6') return 6
+  throw new TypeError(`Expected \`family\` to be 0, 4 or 6; got ${shown(value)}`)
+}
+
+/** `NaN` for anything else. `Number` would make 1 of `true`, and 0 of an empty list. */
+function wholeNumber(value) {
+  const isNumber = ['number', 'bigint', 'string'].includes(typeof value)
+  const number = isNumber ? Number(value) : NaN
+  return Number.isInteger(number) ? number : NaN
+}
+
+function database(value) {
+  const isNone = !isSet(value) || value === '' || value === false
+  const db = isNone ? 0 : wholeNumber(value)
+  // Redis knows no larger ones, and Rust would take them for others.
+  if (db >= 0 && db < 2 ** 31) return db
+  throw new TypeError(`Expected \`db\` to be the number of a database; got ${shown(value)}`)
+}
+
+function authentication({ username, password, credentials }) {
+  if (typeof password === 'function') return { credentials: withPassword(username, password) }
+  if (isSet(credentials)) {
+    if (typeof credentials === 'function') return { credentials }
+    // A password in its place may be a number.
+    const got = typeof credentials === 'number' ? 'a number' : shown(credentials)
+    throw new TypeError(`Expected \`credentials\` to be a function; got ${got}`)
+  }
+  const user = loginText('username', username) ?? ''
+  const secret = loginText('password', password) ?? ''
+  // A user may have an empty password; without a user, that means no password.
+  if (user) return { username: user, password: secret }
+  return secret ? { password: secret } : {}
+}
+
+const askers = new WeakMap()
+
+/** Turns a function that returns a password into `credentials`: always the same, so that managers share a connection. */
+function withPassword(username, password) {
+  if (!askers.has(password)) askers.set(password, new Map())
+  const byUser = askers.get(password)
+  if (!byUser.has(username)) {
+    byUser.set(username, async () => ({ username, password: await password() }))
+  }
+  return byUser.get(username)
+}
+
+function encryption({ tls, path }) {
+  if (!tls) return {}
+  if (path) {
+    throw new TypeError(
+      'TLS over a unix socket is not supported: pass `host` and `port`, or `path` without `tls`',
+    )
+  }
+  return { tls: tlsSettings(tls) }
+}
+
+/** A setting that is a text, or not set. Rust must not get anything else: its error would show the value. */
+function textOf(name, value) {
+  if (!isSet(value)) return undefined
+  if (typeof value === 'string') return value
+  if (typeof value === 'number' && name !== 'host' && name !== 'path') return String(value)
+  throw new TypeError(`Expected \`${name}\` to be a string; got ${shown(value)}`)
+}
+
+/** A user or a password. To clients, `false` is none, as from `isGuarded && secret`. */
+function loginText(name, value) {
+  if (Buffer.isBuffer(value)) return String(value)
+  return value === false ? undefined : textOf(name, value)
+}
+
+function isSet(value) {
+  return value !== undefined && value !== null
+}
+
+module.exports = { connectionSettings, isSet, loginText }

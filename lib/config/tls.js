@@ -1,0 +1,128 @@
+'use strict'
+
+const tls = require('node:tls')
+const { Guarded, shown } = require('../format/redact.js')
+const { isSame } = require('./objects.js')
+const { authorities, defaultAuthorities } = require('./tls/ca.js')
+const { identity } = require('./tls/client-identity.js')
+const { judge } = require('./tls/server-identity.js')
+const { versions } = require('./tls/versions.js')
+
+/**
+ * The options of Node's `tls.connect` that Rust supports, each in one form; absent if not set.
+ *
+ * - `ca`: PEM texts of authorities; any of them may end a chain with `partialChain`
+ * - `defaultCa` and `platformCa`: whether those that Node and the platform trust by default count
+ * - `cert` and `key`: PEM texts, the key not encrypted
+ * - `servername`, `rejectUnauthorized`, `minVersion`, `maxVersion`
+ * - `judge`, for a `checkServerIdentity` of the caller's
+ *
+ * @typedef {Guarded & { ca?: string[], partialChain?: true, defaultCa?: number, platformCa?: boolean,
+ *   cert?: string, key?: string, servername?: string, rejectUnauthorized: boolean,
+ *   minVersion?: 'TLSv1.3', maxVersion?: 'TLSv1.2', judge?: import('./tls/server-identity.js').Judge }} TlsSettings
+ */
+
+/** Options that affect whom we trust or how we encrypt, but cannot be passed on: refused rather than ignored. */
+const REFUSED = {
+  ALPNProtocols: 'pass none, Redis speaks one protocol',
+  ALPNCallback: 'pass none, Redis speaks one protocol',
+  ciphers: 'pass `minVersion`: with TLSv1.3 all are strong',
+  clientCertEngine: 'pass `cert` and `key` as PEM',
+  crl: 'pass `ca` without the revoked authority',
+  ecdhCurve: 'pass no curves',
+  localAddress: 'pass no local address',
+  localPort: 'pass no local port',
+  lookup: 'pass the address as `host` and the name in its certificate as `servername`',
+  privateKeyEngine: 'pass `cert` and `key` as PEM',
+  pskCallback: 'pass `cert` and `key`',
+  secureContext: 'pass what it was made from: `ca`, `cert` and `key`',
+  sigalgs: 'pass no signature algorithms',
+  socket: 'pass `host` and `port`',
+}
+
+/** Values that mean to Node what it does anyway. */
+const DEFAULTS = {
+  ciphers: [tls.DEFAULT_CIPHERS, ''],
+  ecdhCurve: ['auto'],
+  localAddress: [''],
+  localPort: [0],
+}
+
+/** The identities in options that have been read: a client certificate takes milliseconds. */
+const identities = new WeakMap()
+
+/**
+ * @param {true | object} options `true`, or the options of `tls.connect`; unknown ones are ignored, as
+ *   in Node
+ * @returns {TlsSettings}
+ */
+function tlsSettings(options) {
+  // Like ioredis and node_redis: anything truthy means TLS, and only an object has options.
+  return settingsOf(typeof options === 'object' ? currentOptions(options) : {})
+}
+
+const copies = new WeakMap()
+
+/**
+ * The options as they are now, in the same object while none changes: programs replace a certificate in the object, or in
+ * a list in it, that they have passed before.
+ */
+function currentOptions(options) {
+  if (typeof options !== 'object') return options
+  const before = copies.get(options)
+  const now = { ...options }
+  for (const name of Object.keys(now)) {
+    const list = now[name]
+    if (Array.isArray(list)) now[name] = isSame(before?.[name], list) ? before[name] : [...list]
+  }
+  if (isSame(before, now)) return before
+  copies.set(options, now).set(now, now)
+  return now
+}
+
+function settingsOf(given) {
+  // As in Node: only what is absent has a default, so `rejectUnauthorized: undefined` rejects.
+  const options = {
+    rejectUnauthorized: process.env.NODE_TLS_REJECT_UNAUTHORIZED !== '0',
+    ...given,
+  }
+  // An empty list says nothing, except that of `ca`, with which Node trusts nobody.
+  for (const [name, value] of Object.entries(options)) {
+    if (name !== 'ca' && Array.isArray(value) && value.length === 0) options[name] = undefined
+  }
+  refuse(options)
+  const { ca, pfx, servername } = options
+  // Of a `pfx`, nobody said that the certificates beside ours are authorities.
+  const allowPartialTrustChain = options.allowPartialTrustChain ?? !pfx
+  const isChecked = options.rejectUnauthorized !== false
+  const named = ca && isChecked ? authorities(ca) : []
+  if (!identities.has(given)) identities.set(given, identity(options))
+  const { cert, key, authorities: others } = identities.get(given)
+  const trusted = isChecked ? [...named, ...others] : []
+  return new Guarded({
+    ...(trusted.length > 0 && { ca: trusted }),
+    ...(trusted.length > 0 && allowPartialTrustChain && { partialChain: true }),
+    ...(isChecked && !ca && defaultAuthorities()),
+    ...(cert && { cert, key }),
+    ...(servername && { servername: hostName(servername) }),
+    ...(isChecked && judge(options.checkServerIdentity, trusted)),
+    rejectUnauthorized: isChecked,
+    ...versions(options),
+  })
+}
+
+function hostName(value) {
+  if (typeof value === 'string') return value
+  throw new TypeError(`Expected the TLS option \`servername\` to be a string; got ${shown(value)}`)
+}
+
+function refuse(options) {
+  for (const name of Object.keys(REFUSED)) {
+    const value = options[name]
+    if (value === undefined || value === null || value === false) continue
+    if (DEFAULTS[name]?.includes(value)) continue
+    throw new TypeError(`The TLS option \`${name}\` is not supported: ${REFUSED[name]}`)
+  }
+}
+
+module.exports = { currentOptions, tlsSettings }

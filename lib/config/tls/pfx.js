@@ -1,0 +1,95 @@
+'use strict'
+
+const { createPrivateKey, X509Certificate } = require('node:crypto')
+const { createSecureContext } = require('node:tls')
+const { decrypt } = require('./decrypt.js')
+const { elements, octets, SEQUENCE } = require('./der.js')
+
+/** How the file names what is in it. */
+const DATA = '2a864886f70d010701'
+const KEY = '2a864886f70d010c0a0101'
+const ENCRYPTED_KEY = '2a864886f70d010c0a0102'
+const CERTIFICATE = '2a864886f70d010c0a0103'
+
+/**
+ * Reads a PKCS #12 file: a key, its certificate, and others. Node can use one, but does not say what is in it.
+ *
+ * @param {Buffer | string | { buf: Buffer | string, passphrase?: string }} value
+ * @param {string} [passphraseOfAll]
+ * @returns {import('./client-identity.js').Parts}
+ */
+function readPfx(value, passphraseOfAll) {
+  const passphrase = value?.passphrase || passphraseOfAll || ''
+  let pfx
+  try {
+    pfx = Buffer.from(value?.buf ?? value)
+    // Tells whether the passphrase is right, and the file as it was made.
+    createSecureContext({ pfx, ...(passphrase && { passphrase }) })
+    return identityIn(pfx, passphrase)
+  } catch (error) {
+    throw new TypeError(`The TLS option \`pfx\` cannot be used: ${whyNot(error, passphrase)}`)
+  }
+}
+
+/** In words of our own: those of OpenSSL might repeat what it was given. */
+function whyNot({ message }, passphrase) {
+  if (/unsupported/i.test(message)) {
+    return 'its encryption is not supported; export it again, with AES'
+  }
+  if (/mac verify/i.test(message)) {
+    return passphrase ? '`passphrase` is not its passphrase' : 'pass its passphrase as `passphrase`'
+  }
+  return 'it is no PKCS #12 file with a key and its certificate'
+}
+
+function identityIn(pfx, passphrase) {
+  const bags = partsOf(pfx).flatMap((part) => bagsIn(part, passphrase))
+  const key = bags.map((bag) => keyIn(bag, passphrase)).find(Boolean)
+  const certificates = bags.map(certificateIn).filter(Boolean)
+  const own = certificates.find((certificate) => certificate.checkPrivateKey(key))
+  return { own, others: certificates.filter((certificate) => certificate !== own), key }
+}
+
+function partsOf(pfx) {
+  const [file] = elements(pfx)
+  const [, safe] = elements(file.content)
+  const [all] = elements(dataOf(safe))
+  return elements(all.content)
+}
+
+/** What a part holds that is not encrypted. */
+function dataOf({ content }) {
+  const [, data] = elements(content)
+  return octets(elements(data.content)[0])
+}
+
+function bagsIn(part, passphrase) {
+  const [kind, value] = elements(part.content)
+  const isPlain = kind.content.toString('hex') === DATA
+  const [bags] = elements(isPlain ? dataOf(part) : decrypted(value, passphrase))
+  return elements(bags.content).map((bag) => {
+    const [name, content] = elements(bag.content)
+    return { name: name.content.toString('hex'), content: content.content }
+  })
+}
+
+function decrypted(value, passphrase) {
+  const [encrypted] = elements(value.content)
+  const [, content] = elements(encrypted.content)
+  const [, algorithm, secret] = elements(content.content)
+  return decrypt(algorithm, octets(secret), passphrase)
+}
+
+function keyIn({ name, content }, passphrase) {
+  if (name !== KEY && name !== ENCRYPTED_KEY) return undefined
+  const secret = name === ENCRYPTED_KEY && { passphrase }
+  return createPrivateKey({ key: content, format: 'der', type: 'pkcs8', ...secret })
+}
+
+function certificateIn({ name, content }) {
+  if (name !== CERTIFICATE) return undefined
+  const [, der] = elements(elements(content).find(({ tag }) => tag === SEQUENCE).content)
+  return new X509Certificate(octets(elements(der.content)[0]))
+}
+
+module.exports = { readPfx }

@@ -1,0 +1,61 @@
+'use strict'
+
+const option = require('../config/options.js')
+const { shown } = require('../format/redact.js')
+
+const OPTIONS = ['mode', 'ifAvailable', 'steal', 'signal']
+const OURS = ['permits', 'owner', 'ttl', 'retryDelay', 'timeout', 'maxHold']
+
+/**
+ * The options of a request: the web's are converted and checked as the specification says, ours as in
+ * `acquire`.
+ *
+ * @param {import('../api/manager.js').Manager} manager
+ * @param {any} options
+ */
+function requestOptions(manager, options) {
+  if (options === undefined || options === null) options = {}
+  if (typeof options !== 'object' && typeof options !== 'function') {
+    throw new TypeError(`Expected \`options\` to be an object; got ${typeof options}`)
+  }
+  // Read in this order, as the web does.
+  const ifAvailable = !!options.ifAvailable
+  const givenMode = options.mode
+  const mode = modeOf(givenMode)
+  const signal = option.signal(options.signal)
+  const steal = !!options.steal
+  option.mustBeKnown('request', [...OPTIONS, ...OURS], options, manager)
+  const { permits, owner = '', ttl, retryDelay, timeout, maxHold } = options
+  if (typeof owner !== 'string') {
+    throw new TypeError(`Expected \`owner\` to be a string; got ${shown(owner)}`)
+  }
+
+  if (steal && ifAvailable) throw notSupported('`steal` and `ifAvailable` exclude each other')
+  if (steal && mode !== 'exclusive') throw notSupported("`steal` takes `mode: 'exclusive'`")
+  if (signal && (steal || ifAvailable)) {
+    throw notSupported('`signal` is for requests that may have to wait')
+  }
+  const isLimited = permits !== undefined
+  if (isLimited && (steal || givenMode !== undefined)) {
+    throw notSupported(`\`${steal ? 'steal' : 'mode'}\` and \`permits\` exclude each other`)
+  }
+  const maxRetries = ifAvailable ? 0 : -1
+  const ours = { ttl, retryDelay, maxRetries, timeout, autoExtend: true, maxHold, signal }
+  const asked = manager.requestOf({ ...ours, permits, mode: isLimited ? undefined : mode })
+  const request = steal ? { ...asked, sharing: option.STEAL } : asked
+  // With permits, the lock is shared, but with so many only.
+  return { mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, request }
+}
+
+function modeOf(mode) {
+  if (mode === undefined) return 'exclusive'
+  const text = `${mode}`
+  if (text === 'exclusive' || text === 'shared') return text
+  throw new TypeError(`Expected \`mode\` to be 'exclusive' or 'shared'; got ${shown(text)}`)
+}
+
+function notSupported(message) {
+  return new DOMException(message, 'NotSupportedError')
+}
+
+module.exports = { notSupported, requestOptions }

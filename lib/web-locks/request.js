@@ -1,0 +1,149 @@
+'use strict'
+
+const { reasonOf } = require('../operations/abort.js')
+const { Acquire, Release } = require('../operations/calls.js')
+const { performance } = require('../runtime/clock.js')
+const { dispatchAcquire } = require('../operations/tracing.js')
+const { carryOut } = require('../operations/dispatch.js')
+const engine = require('../binding/engine.js')
+const { closed } = require('../errors.js')
+const { shown } = require('../format/redact.js')
+const { limitError } = require('../operations/limits.js')
+const { Lock } = require('../operations/lock.js')
+const { OPERATIONS } = require('../binding/submission-queue.js')
+const { printable } = require('../format/sanitize.js')
+const { End } = require('./loss-monitor.js')
+const { WebLock } = require('./lock.js')
+const { encode } = require('./name.js')
+const { notSupported, requestOptions } = require('./options.js')
+
+/**
+ * `locks.request` of the Web Locks API: holds a lock while the callback runs, and returns its result.
+ *
+ * @param {import('../api/manager.js').Manager} manager
+ * @param {ArrayLike<any>} args   name[, options], callback
+ */
+async function request(manager, args) {
+  if (args.length < 2) throw new TypeError('Expected a name and a callback')
+  if (Array.isArray(args[0])) throw new TypeError('Expected one name; `acquire` takes several')
+  const name = `${args[0]}`
+  const callback = args.length > 2 ? args[2] : args[1]
+  if (typeof callback !== 'function') {
+    throw new TypeError(`Expected the callback to be a function; got ${shown(callback)}`)
+  }
+  const options = args.length > 2 ? args[1] : undefined
+  const { mode, permits, ifAvailable, owner, request } = requestOptions(manager, options)
+  const resource = resourceOf(manager, name, owner)
+  if (name.startsWith('-')) throw notSupported("a name must not start with '-'")
+  const { signal } = request
+  if (signal?.aborted) throw reasonOf(signal)
+
+  const call = new AcquireForRequest(manager, resource, owner, request)
+  const entry = { name, mode, permits, ifAvailable, owner, call, lock: undefined, end: undefined }
+  manager.requests.add(entry)
+  try {
+    const lock = await dispatchAcquire(call)
+    // Its signal, `close` and the client count until the callback is called, even if they cross the grant.
+    if (lock) engine.finish(call)
+    if (call.isCancelled) throw call.reason
+    if (lock !== false) {
+      entry.lock = lock
+      const work = () => hold(manager, entry, callback)
+      return await Lock.whereIs(lock).locker.during(lock.id, work)
+    }
+    if (!ifAvailable) throw new DOMException(`'${printable(name)}' is still taken`, 'TimeoutError')
+  } finally {
+    if (entry.lock) Lock.forget(entry.lock)
+    manager.requests.delete(entry)
+    manager.letGo()
+  }
+  return await callback(null)
+}
+
+/** The name as written in Redis. Throws a `RangeError` if it exceeds a limit before or after it is encoded. */
+function resourceOf(manager, name, owner) {
+  const tooLarge = limitError(manager, name, owner)
+  if (tooLarge) throw tooLarge
+  const resource = encode(name)
+  const tooLargeEncoded = resource !== name && limitError(manager, resource, owner)
+  if (tooLargeEncoded) throw tooLargeEncoded
+  return resource
+}
+
+/** Its lock is held until the callback ends, even if the lock object is garbage-collected before. */
+class AcquireForRequest extends Acquire {
+  /** It joins the queue with its first step. */
+  operation = OPERATIONS.REQUEST
+  isRequest = true
+  asked = performance.now()
+
+  /** The request has to learn of its lock even if a listener aborts it. */
+  publish(lock) {
+    this.resolve(lock)
+    super.publish(lock)
+  }
+}
+
+/** Runs the callback while holding the lock; rejects as soon as the lock is lost. */
+async function hold(manager, entry, callback) {
+  const { name, mode, lock } = entry
+  const end = (entry.end = new End(name, lock))
+  let work
+  try {
+    work = callback(WebLock.of(name, mode, lock, end))
+  } catch (error) {
+    work = rejected(error)
+  }
+  // Anything else is no promise, so the work is done.
+  if (typeof work === 'object' || typeof work === 'function') {
+    work = resolved(work)
+    await end.or((done) => {
+      const ended = () => done()
+      work.then(ended, ended)
+    })
+  }
+  const how = end.look()
+  if (how === 'released' && manager.isClosed) throw closed(name, 'the manager')
+  if (how !== undefined) throw aborted(end.loss)
+
+  end.isReleasing = true
+  // Does not wait for the release if the lock's time runs out first.
+  const wasOurs = await end.or((done) => release(manager, lock, done))
+  end.isPast = true
+  if (wasOurs !== false) return await work
+  // A release by `close` shows in the lock's state only once it has been sent.
+  if (manager.released) throw closed(name, 'the manager')
+  end.tellGone()
+  throw aborted(end.loss)
+}
+
+/** Reads `then` only once; it may throw. */
+async function resolved(work) {
+  return work
+}
+
+/** Not `Promise.reject`: where that is replaced, as by zone.js, it is taken for unhandled before it is awaited. */
+async function rejected(error) {
+  throw error
+}
+
+/**
+ * Releases the lock even if the manager was closed since. Calls `done` with `false` if it was already lost. A release
+ * that fails is no error: it is retried as that of any lock, or else the lock ends with its `ttl`.
+ */
+function release(manager, lock, done) {
+  const call = new Release(manager, lock.resource, lock.id, lock)
+  call.resolve = done
+  call.reject = () => done(Lock.howEnded(lock) !== 'gone')
+  call.aim()
+  carryOut(call)
+}
+
+/** The web's error for a stolen lock. Ours can be lost in other ways, too. */
+function aborted(cause) {
+  const error = new DOMException('The lock was stolen or lost', 'AbortError')
+  Object.defineProperty(error, 'cause', { value: cause, configurable: true, writable: true })
+  return error
+}
+
+module.exports = { request }

@@ -1,0 +1,91 @@
+import type * as index from '../index'
+
+/**
+ * The error of a call that failed, usually because Redis is unreachable or refused it. A busy lock
+ * never causes a `LockError`.
+ *
+ * @example
+ * ```js
+ * try {
+ *   await locks.acquire('invoice:42')
+ * } catch (error) {
+ *   if (error instanceof LockError && error.code === 'ERR_LOCK_UNREACHABLE') {
+ *     console.error('Redis is down', error.cause)
+ *   } else throw error
+ * }
+ * ```
+ */
+export interface LockError extends Error {
+  name: 'LockError' | 'LockLostError'
+
+  /** The kind of failure. Codes are stable across versions; messages are not. */
+  code: LockErrorCode
+
+  /** The name or names that the call was for, if any. */
+  resource?: string | string[]
+
+  /** With `ERR_LOCK_REDIS`: the Redis error code, such as `NOAUTH`, `READONLY` or `OOM`. */
+  redisCode?: string
+
+  /** With `ERR_LOCK_NOT_REPLICATED`: how many replicas were required. */
+  wanted?: number
+
+  /** With `ERR_LOCK_NOT_REPLICATED`: how many replicas acknowledged; 0 if unknown. */
+  got?: number
+
+  /** The underlying error, if any. */
+  cause?: unknown
+}
+
+/**
+ * - `ERR_LOCK_UNREACHABLE`: no connection within `connectTimeout` or `timeout`, or the server's
+ *   certificate is invalid.
+ * - `ERR_LOCK_UNKNOWN`: the request was sent but no reply arrived. An acquire is rolled back once
+ *   Redis responds again.
+ * - `ERR_LOCK_REDIS`: Redis replied with an error; see `redisCode`.
+ * - `ERR_LOCK_NOT_REPLICATED`: fewer than `minReplicas` replicas acknowledged. A new lock is
+ *   released; an extension does not count.
+ * - `ERR_LOCK_UNSUPPORTED`: the server lacks a required command, or the feature is unavailable in
+ *   polling mode.
+ * - `ERR_LOCK_CROSS_SLOT`: the names of an atomic multi-lock are in different hash slots.
+ * - `ERR_LOCK_PERMITS`: other callers use this lock with a different `permits` value.
+ * - `ERR_LOCK_CLOSED`: the application closed the manager, or the client that it was created from.
+ * - `ERR_LOCK_LOST`: a held lock expired or was revoked; see {@link LockLostError}.
+ */
+export type LockErrorCode =
+  | 'ERR_LOCK_UNREACHABLE'
+  | 'ERR_LOCK_UNKNOWN'
+  | 'ERR_LOCK_REDIS'
+  | 'ERR_LOCK_NOT_REPLICATED'
+  | 'ERR_LOCK_UNSUPPORTED'
+  | 'ERR_LOCK_CROSS_SLOT'
+  | 'ERR_LOCK_PERMITS'
+  | 'ERR_LOCK_CLOSED'
+  | 'ERR_LOCK_LOST'
+
+/** The abort reason of `lock.signal`: the lock expired or was revoked. */
+export interface LockLostError extends index.LockError {
+  name: 'LockLostError'
+  code: 'ERR_LOCK_LOST'
+  resource: string
+}
+
+export interface LockErrorClass {
+  new (
+    message: string,
+    details: {
+      code: LockErrorCode
+      resource?: string | string[]
+      redisCode?: string
+      wanted?: number
+      got?: number
+      cause?: unknown
+    },
+  ): index.LockError
+  readonly prototype: index.LockError
+}
+
+export interface LockLostErrorClass {
+  new (resource: string, reason: 'gone' | 'over'): index.LockLostError
+  readonly prototype: index.LockLostError
+}

@@ -1,0 +1,154 @@
+import type * as index from '../index'
+
+/**
+ * Manager options. The object is read on every call, so later changes take effect. As in version 2,
+ * the defaults of `ttl`, `retryDelay`, `maxRetries` and `keyPrefix` are written into it.
+ */
+export interface Options {
+  /**
+   * Time until the lock expires unless renewed or extended. An integer of at least 3.
+   * @default 30000
+   */
+  ttl?: number
+
+  /**
+   * Interval between attempts in polling mode, or while version 2 holds the lock.
+   * @default 50
+   */
+  retryDelay?: number
+
+  /**
+   * Ends the wait after `maxRetries` × `retryDelay`. 0 tries once; -1 has no limit.
+   * @default -1
+   */
+  maxRetries?: number
+
+  /**
+   * Prefix of lock keys, placed after the client's own prefix. Only managers with the same prefixes
+   * exclude each other.
+   * @default 'lock:'
+   */
+  keyPrefix?: string
+
+  /**
+   * How long a call tolerates having no connection before it rejects.
+   * @default 10000
+   */
+  connectTimeout?: number
+
+  /**
+   * How long a command waits for its reply before it counts as lost.
+   * @default 5000
+   */
+  commandTimeout?: number
+
+  /**
+   * Redlock only: how long to wait for one server, connecting included. At most a fifth of `ttl`
+   * when acquiring.
+   * @default 500
+   */
+  nodeTimeout?: number
+
+  /**
+   * Grace period without new grants after this process detects a failover or restart. Set it to
+   * your longest `ttl`.
+   * @default 0
+   */
+  failoverSettleTime?: number
+
+  /**
+   * How many replicas must acknowledge each grant and extension (`WAIT`).
+   * @default 0
+   */
+  minReplicas?: number
+
+  /**
+   * How long to wait for `minReplicas`. With Redlock, at most half of `nodeTimeout`.
+   * @default 1000
+   */
+  replicaTimeout?: number
+
+  /**
+   * Renews the lock at every third of its `ttl` until it is released. `request` always does.
+   * @default false
+   */
+  autoExtend?: boolean
+
+  /**
+   * Limits the total time for which renewal keeps a lock. The lock is lost afterwards.
+   * @default Infinity
+   */
+  maxHold?: number
+}
+
+/** Options of `acquire`. Those that the manager also has default to the manager's values. */
+export interface AcquireOptions extends Pick<
+  index.Options,
+  'ttl' | 'retryDelay' | 'maxRetries' | 'autoExtend' | 'maxHold'
+> {
+  /**
+   * A label for the holder, shown by `query` and the command line.
+   * @default ''
+   */
+  owner?: string
+
+  /**
+   * `'shared'` admits any number of shared holders, but no exclusive one.
+   * @default 'exclusive'
+   */
+  mode?: 'exclusive' | 'shared'
+
+  /**
+   * Makes the lock a semaphore for this many holders. All callers must pass the same number. Cannot
+   * be combined with `mode`.
+   * @default none
+   */
+  permits?: number
+
+  /**
+   * How long to wait for the lock, also during an outage. 0 makes one attempt, limited only by
+   * `connectTimeout` and `commandTimeout`.
+   * @default Infinity
+   */
+  timeout?: number
+
+  /**
+   * Cancels the wait; the call rejects with the signal's reason. For a time limit, prefer
+   * `timeout`.
+   * @default none
+   */
+  signal?: index.Signal
+}
+
+/** Options of `acquire` with a list of names. */
+export interface TogetherOptions extends index.AcquireOptions {
+  /**
+   * Acquires a list of names sequentially, in sorted order. Required to combine a list with `mode`
+   * or `permits`.
+   * @default false
+   */
+  inTurn?: boolean
+}
+
+/** Options of `close`. */
+export interface CloseOptions {
+  /**
+   * Also releases every lock that this manager still holds.
+   * @default false
+   */
+  release?: boolean
+}
+
+/** The part of `AbortSignal` that dist-lock uses. */
+export interface Signal {
+  readonly aborted: boolean
+  readonly reason?: any
+  addEventListener(type: 'abort', listener: () => void): void
+  removeEventListener(type: 'abort', listener: () => void): void
+}
+
+/**
+ * Allows `undefined` for any option, also under `exactOptionalPropertyTypes`. The interfaces omit
+ * it so that `Required<Options>` works.
+ */
+export type Given<T> = { [Name in keyof T]: T[Name] | undefined }

@@ -1,0 +1,173 @@
+import type * as index from '../index'
+import type { Given } from './options'
+
+/** The W3C Web Locks API, across all processes that use the same Redis. */
+export interface WebLocks {
+  /**
+   * Acquires a lock, renews it while `callback` runs, and releases it when the callback's promise
+   * settles. Resolves with the callback's result. The callback receives a {@link WebLock}. A name
+   * refers to the same lock as in `acquire`.
+   *
+   * Rejects with:
+   *
+   * - whatever the callback throws;
+   * - a `TimeoutError` if the lock is still busy after `timeout`;
+   * - an `AbortError` as soon as the lock is lost, even though the callback may still be running;
+   * - the reason of `signal`, if it aborts before the grant;
+   * - a {@link index.LockError} if Redis fails. A failed release is not reported.
+   *
+   * @example
+   * ```js
+   * const total = await locks.request('report', { timeout: 5000 }, (lock) =>
+   *   makeReport({ signal: lock.signal }),
+   * )
+   * ```
+   */
+  request<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T>>
+  request<T>(
+    name: string,
+    options: Given<RequestOptions & { ifAvailable?: false }>,
+    callback: (lock: WebLock) => T,
+  ): Promise<Awaited<T>>
+  request<T>(
+    name: string,
+    options: Given<RequestOptions>,
+    callback: (lock: WebLock | null) => T,
+  ): Promise<Awaited<T>>
+
+  /**
+   * Lists the holders and waiters of all locks under this manager's `keyPrefix`, across all
+   * processes. Resolves with `{ held, pending }`. It scans the database, so use it for diagnostics
+   * and keep it off hot paths.
+   */
+  query(): Promise<LockSnapshot>
+
+  /** Identifies this manager's entries in `query()`. Not guaranteed to be unique. */
+  readonly clientId: string
+}
+
+/** Options of `request`. */
+export interface RequestOptions {
+  /**
+   * `'shared'` admits any number of shared holders, but no exclusive one.
+   * @default 'exclusive'
+   */
+  mode?: 'exclusive' | 'shared'
+
+  /**
+   * Makes the lock a semaphore for this many holders. All callers must pass the same number. Cannot
+   * be combined with `mode` or `steal`.
+   * @default none
+   */
+  permits?: number
+
+  /**
+   * Does not wait: the callback receives `null` if the lock is busy. Cannot be combined with
+   * `signal`.
+   * @default false
+   */
+  ifAvailable?: boolean
+
+  /**
+   * Revokes the lock, like `forceRelease`, and takes it ahead of all waiters. Cannot be combined
+   * with `signal`, `ifAvailable`, `permits` or shared mode.
+   * @default false
+   */
+  steal?: boolean
+
+  /**
+   * Cancels the wait. It has no effect once the callback has started.
+   * @default none
+   */
+  signal?: index.Signal
+
+  /**
+   * A label for the holder, shown by `query` and the command line.
+   * @default ''
+   */
+  owner?: string
+
+  /** Milliseconds until the lock expires if renewal stops. Defaults to the manager's `ttl`. */
+  ttl?: number
+
+  /** Milliseconds between attempts in polling mode. Defaults to the manager's `retryDelay`. */
+  retryDelay?: number
+
+  /**
+   * Milliseconds to wait for a busy lock before rejecting with a `TimeoutError`.
+   * @default Infinity
+   */
+  timeout?: number
+
+  /** Milliseconds for which renewal keeps the lock at most. Defaults to the manager's `maxHold`. */
+  maxHold?: number
+}
+
+/**
+ * The lock that a `request` callback receives. It has no `release()`: return from the callback
+ * instead.
+ */
+export interface WebLock {
+  /** The name of the lock. */
+  readonly name: string
+  /** `exclusive` or `shared`. A semaphore permit counts as `shared`. */
+  readonly mode: 'exclusive' | 'shared'
+
+  /** As on {@link index.Lock}. */
+  readonly fencingToken: number | undefined
+
+  /** As on {@link index.Lock}. */
+  readonly remaining: number
+
+  /** As on {@link index.Lock}. */
+  readonly state: index.Lock['state']
+
+  /**
+   * As on {@link index.Lock}, but also aborts if anyone releases the lock while the callback runs.
+   */
+  readonly signal: index.LossSignal
+
+  /** As on {@link index.Lock}. */
+  extend(milliseconds: number): Promise<boolean>
+}
+
+/** The result of `query()`. */
+export interface LockSnapshot {
+  held: HeldLock[]
+  pending: PendingLock[]
+}
+
+/** A holder or a waiter. */
+export interface LockInfo {
+  /** The name of the lock. */
+  name: string
+  /** `exclusive` or `shared`. */
+  mode: 'exclusive' | 'shared'
+
+  /** The caller's `locks.clientId`. */
+  clientId: string
+
+  /** The `owner` option, or `(damaged)` if another program overwrote the entry. */
+  owner: string
+
+  /** The capacity of a semaphore. */
+  permits?: number
+}
+
+/** An entry of `held`. */
+export interface HeldLock extends LockInfo {
+  /** The holder's token, if it has one. */
+  fencingToken?: number
+
+  /** Milliseconds until the holder's lock expires, if known. */
+  remaining?: number
+}
+
+/** An entry of `pending`. */
+export interface PendingLock extends LockInfo {
+  /** The waiter's queue position, from 1. */
+  position: number
+
+  /** Milliseconds that the waiter has spent waiting. */
+  age: number
+}
