@@ -6,6 +6,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const Redis = require('ioredis-5')
 const distLock = require('../..')
+const option = require('../../lib/config/options.js')
 
 const locks = distLock('memory:')
 
@@ -74,4 +75,15 @@ test('options that throw when they are written to, as those of the package confi
   const lock = await distLock('memory:', options).acquire('configured')
 
   assert.equal(lock.ttl, 5000)
+})
+
+test('a manager whose option of the connection was changed is told from what it was, whichever it is', () => {
+  const before = option.ofConnection({})
+  assert.equal(option.isSameConnection({}, before), true)
+
+  for (const [name, value] of Object.entries(before)) {
+    assert.equal(option.isSameConnection({ [name]: value }, before), true, name)
+    assert.equal(option.isSameConnection({ [name]: value + 1 }, before), false, name)
+    assert.equal(option.isSameConnection({}, { ...before, [name]: value + 1 }), false, name)
+  }
 })

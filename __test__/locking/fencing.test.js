@@ -13,6 +13,8 @@ const { clientKinds } = require('../support/clients.js')
 const { runChild } = require('../support/child.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
+const { startOddRedis } = require('../support/patched-redis.js')
+const { queued } = require('../support/queue.js')
 
 const users = { classic: 'on >secret ~lock:* &* +@all' }
 
@@ -216,4 +218,23 @@ test('fencingToken is no property of its own', async () => {
   assert.ok('fencingToken' in lock)
   assert.ok(!Object.keys(lock).includes('fencingToken'))
   assert.ok(!JSON.stringify(lock).includes(String(lock.fencingToken)))
+})
+
+// A Redis that has kept its data, and whose clock has begun anew: its time has fewer digits than the last token.
+
+const IN_2000 = `return command == 'TIME' and { '946684800', '0' } or call(command, ...)`
+
+test('tokens grow, of a lock that is free and of one that is handed on', async (t) => {
+  const redis = await startRedis(t)
+  const { url } = await startOddRedis(t, redis, IN_2000)
+  const locks = distLock(url)
+  const before = await distLock(redis.url).acquire('before')
+
+  const free = await locks.acquire('a')
+  const waiting = locks.acquire('a')
+  await queued(redis, 1)
+  await free.release()
+
+  assert.ok(free.fencingToken > before.fencingToken)
+  assert.ok((await waiting).fencingToken > free.fencingToken)
 })

@@ -2,7 +2,7 @@
 
 const { reasonIn } = require('../errors.js')
 const { shown } = require('../format/redact.js')
-const { loginText } = require('../config/settings.js')
+const { loginText } = require('../format/coerce.js')
 
 /**
  * Functions that Rust asks when it connects, by their numbers: for credentials, or about a certificate. They live as

@@ -1,7 +1,7 @@
 'use strict'
 
 const { shown, shownName } = require('../format/redact.js')
-const { namesOf } = require('./names.js')
+const { namesOf } = require('./objects.js')
 const { tell } = require('../diagnostics/warnings.js')
 
 /** A manager's options and their defaults. */

@@ -3,6 +3,7 @@
 const net = require('node:net')
 const { unbracketed, unquoted } = require('./clients/url.js')
 const { loginAmong, servernameFor, startupNodes, warnOfIgnoredDatabase } = require('./cluster.js')
+const { loginText, textOf } = require('../format/coerce.js')
 const { Guarded, shown } = require('../format/redact.js')
 const { tlsSettings } = require('./tls.js')
 
@@ -233,22 +234,8 @@ function encryption({ tls, path }) {
   return { tls: tlsSettings(tls) }
 }
 
-/** A setting that is a text, or not set. Rust must not get anything else: its error would show the value. */
-function textOf(name, value) {
-  if (!isSet(value)) return undefined
-  if (typeof value === 'string') return value
-  if (typeof value === 'number' && name !== 'host' && name !== 'path') return String(value)
-  throw new TypeError(`Expected \`${name}\` to be a string; got ${shown(value)}`)
-}
-
-/** A user or a password. To clients, `false` is none, as from `isGuarded && secret`. */
-function loginText(name, value) {
-  if (Buffer.isBuffer(value)) return String(value)
-  return value === false ? undefined : textOf(name, value)
-}
-
 function isSet(value) {
   return value !== undefined && value !== null
 }
 
-module.exports = { connectionSettings, isSet, loginText }
+module.exports = { connectionSettings, isSet }
