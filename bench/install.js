@@ -2,7 +2,7 @@
 
 const path = require('node:path')
 const { installPackages } = require('../scripts/packages.js')
-const { fail, quietly } = require('../scripts/progress.js')
+const { fail, runQuietly } = require('../scripts/progress.js')
 
 /** Installs the other libraries, as listed in this directory's package-lock.json. */
 function installContenders() {
@@ -12,7 +12,7 @@ function installContenders() {
 /** Builds `bare/`, unless that has been done. */
 function buildBare() {
   const target = path.join(__dirname, '..', 'target', 'bare')
-  const done = quietly('cargo', [
+  const done = runQuietly('cargo', [
     ...['build', '--release', '--locked'],
     ...['--manifest-path', path.join(__dirname, 'bare', 'Cargo.toml'), '--target-dir', target],
   ])

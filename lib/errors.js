@@ -1,6 +1,6 @@
 'use strict'
 
-const { printable } = require('./format/sanitize.js')
+const { sanitize } = require('./format/sanitize.js')
 
 /**
  * Says why a call has no answer. A lock that somebody else holds is an answer, never an error. `code` is
@@ -57,12 +57,12 @@ Object.defineProperty(LockLostError.prototype, 'name', {
  * of the underlying error, if there is one.
  */
 function failure(resource, [wanted, got], code, message, detail, reason) {
-  const cause = reason === undefined ? undefined : new Error(printable(reason))
+  const cause = reason === undefined ? undefined : new Error(sanitize(reason))
   if (detail !== undefined) cause.code = detail
   const redisCode = code === 'ERR_LOCK_REDIS' ? detail : undefined
   const replicas = code === 'ERR_LOCK_NOT_REPLICATED' ? { wanted, got } : {}
   const advice = code === 'ERR_LOCK_UNSUPPORTED' && NO_SCRIPTS.test(message) ? MAYBE_SENTINEL : ''
-  return new LockError(printable(message) + advice, {
+  return new LockError(sanitize(message) + advice, {
     code,
     resource,
     redisCode,
@@ -82,7 +82,7 @@ function closed(resource, what) {
 }
 
 /** What a function of the program has thrown, as a text. It may be anything, even what cannot become one. */
-function reasonIn(thrown) {
+function messageOf(thrown) {
   try {
     return String(thrown?.message ?? thrown)
   } catch {
@@ -90,4 +90,4 @@ function reasonIn(thrown) {
   }
 }
 
-module.exports = { LockError, LockLostError, closed, failure, reasonIn }
+module.exports = { LockError, LockLostError, closed, failure, messageOf }

@@ -6,7 +6,7 @@ const path = require('node:path')
 const { platformName } = require('../lib/binding/platform.js')
 const { napi } = require('../package.json')
 const { portableBuild } = require('./cross.js')
-const { say } = require('./progress.js')
+const { log } = require('./progress.js')
 const { findRust, buildLibrary } = require('./rust.js')
 
 const ROOT = path.join(__dirname, '..')
@@ -32,7 +32,7 @@ async function buildAddon(way, { platform = platformName(), reuseAny = false } =
   findRust()
   const command = way === 'portable' ? portableBuild(platform) : ['cargo', 'rustc']
   if (way !== 'debug') command.push('--release')
-  say(`building its native addon${way === 'debug' ? '' : ', which takes minutes the first time'}…`)
+  log(`building its native addon${way === 'debug' ? '' : ', which takes minutes the first time'}…`)
   const started = Date.now()
   // Cargo goes by the times.
   fs.utimesSync(path.join(ROOT, 'src/lib.rs'), new Date(), new Date())
@@ -42,7 +42,7 @@ async function buildAddon(way, { platform = platformName(), reuseAny = false } =
   fs.copyFileSync(library, `${addon}.new`)
   fs.renameSync(`${addon}.new`, addon)
   fs.writeFileSync(recordOf(addon), JSON.stringify({ way, sources, addon: hash([addon]) }))
-  say(`built in ${Math.round((Date.now() - started) / 1000)} s`)
+  log(`built in ${Math.round((Date.now() - started) / 1000)} s`)
   return addon
 }
 

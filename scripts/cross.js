@@ -6,7 +6,7 @@ const path = require('node:path')
 const { platformName, platformOfTarget } = require('../lib/binding/platform.js')
 const { napi } = require('../package.json')
 const { isOnPath } = require('./programs.js')
-const { say, fail, quietly } = require('./progress.js')
+const { log, fail, runQuietly } = require('./progress.js')
 
 /** The oldest glibc that Rust supports; Amazon Linux 2 has 2.26, RHEL 8 has 2.28. */
 const GLIBC = '2.17'
@@ -29,7 +29,7 @@ function portableBuild(platform) {
   // Zig has the C libraries of all Linux platforms, and of glibc also the old versions.
   if (!hasZig()) {
     if (!isHere) fail(`the addon for ${platform} takes zig: pip install cargo-zigbuild`)
-    say('without zig (pip install cargo-zigbuild), it will need a C library as new as the one here')
+    log('without zig (pip install cargo-zigbuild), it will need a C library as new as the one here')
     return ['cargo', 'rustc']
   }
   const target = targetOf(platform)
@@ -45,10 +45,10 @@ function hasZig() {
   if (isOnPath('cargo-zigbuild')) return true
 
   if (!fs.existsSync(ZIG)) {
-    say('installing the cross-compiler zig with pip…')
+    log('installing the cross-compiler zig with pip…')
     const packages = ['cargo-zigbuild==0.24.1', 'ziglang==0.17.1']
     const options = ['--quiet', '--no-deps', '--only-binary=:all:', '--target', `${ZIG}.new`]
-    if (!quietly('python3', ['-m', 'pip', 'install', ...options, ...packages])) return false
+    if (!runQuietly('python3', ['-m', 'pip', 'install', ...options, ...packages])) return false
     fs.renameSync(`${ZIG}.new`, ZIG)
   }
   process.env.PATH += path.delimiter + path.join(ZIG, 'bin')
@@ -78,8 +78,8 @@ function addStandardLibrary(target) {
   if (!isOnPath('rustup')) {
     fail(`Rust lacks its standard library for ${target}: install Rust from https://rustup.rs`)
   }
-  say(`adding Rust's standard library for ${target}…`)
-  if (!quietly('rustup', ['target', 'add', target])) {
+  log(`adding Rust's standard library for ${target}…`)
+  if (!runQuietly('rustup', ['target', 'add', target])) {
     fail(`Rust lacks its standard library for ${target}: rustup target add ${target}`)
   }
 }

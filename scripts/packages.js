@@ -2,7 +2,7 @@
 
 const fs = require('node:fs')
 const path = require('node:path')
-const { say, fail, npm } = require('./progress.js')
+const { log, fail, npm } = require('./progress.js')
 
 const ROOT = path.join(__dirname, '..')
 
@@ -10,7 +10,7 @@ const ROOT = path.join(__dirname, '..')
 function installPackages(directory = ROOT) {
   if (isInstalled(directory)) return
 
-  say('installing npm packages…')
+  log('installing npm packages…')
   // `npm ci` refuses a lock file without versions for the optional packages of other platforms.
   const install = directory === ROOT ? ['ci'] : ['install', '--no-save']
   const done = npm(

@@ -3,7 +3,7 @@
 const { spawnSync } = require('node:child_process')
 const { accessSync, constants } = require('node:fs')
 const path = require('node:path')
-const { say, fail, quietly } = require('./progress.js')
+const { log, fail, runQuietly } = require('./progress.js')
 
 /** Installs the programs that the tests need if they are missing, or ends the script. */
 function installPrograms() {
@@ -28,7 +28,7 @@ function aptInstall(packages) {
   const admin = isOnPath('apt-get') && administrator()
   if (!admin) return false
 
-  say(`installing ${packages.join(' and ')} with apt-get…`)
+  log(`installing ${packages.join(' and ')} with apt-get…`)
   const aptGet = (...args) => run([...admin, 'env', ...QUIET, 'apt-get', ...args])
   // If the update fails, the old package lists may still be good enough.
   aptGet('update')
@@ -51,7 +51,7 @@ function administrator() {
 }
 
 function run([command, ...args]) {
-  return quietly(command, args)
+  return runQuietly(command, args)
 }
 
 function isOnPath(program) {

@@ -6,7 +6,7 @@ const { writeFileSync } = require('node:fs')
 /** npm shows nothing of what it runs for a dependency, but leaves it the terminal. */
 const isHidden = process.env.npm_lifecycle_event === 'prepare' && !process.stdout.isTTY
 
-function say(line) {
+function log(line) {
   if (!isHidden || !toTerminal(line)) console.log(`dist-lock: ${line}`)
 }
 
@@ -32,7 +32,7 @@ function fail(line) {
  *
  * @returns {boolean} whether it succeeded
  */
-function quietly(command, args, options = {}) {
+function runQuietly(command, args, options = {}) {
   const { status, error, output } = spawnSync(command, args, {
     stdio: ['ignore', 'pipe', 'pipe'],
     maxBuffer: Infinity,
@@ -47,9 +47,9 @@ function quietly(command, args, options = {}) {
 /** Runs npm: the one that started this script, if there is one. */
 function npm(...args) {
   const program = process.env.npm_execpath ?? ''
-  if (program.endsWith('npm-cli.js')) return quietly(process.execPath, [program, ...args])
+  if (program.endsWith('npm-cli.js')) return runQuietly(process.execPath, [program, ...args])
   // On Windows npm is a batch file, which only a shell can run.
-  return quietly('npm', args, { shell: process.platform === 'win32' })
+  return runQuietly('npm', args, { shell: process.platform === 'win32' })
 }
 
-module.exports = { say, fail, quietly, npm }
+module.exports = { log, fail, runQuietly, npm }

@@ -11,7 +11,7 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { PREBUILT } = require('../lib/binding/platform.js')
 const { name: MAIN, version } = require('../package.json')
-const { say, fail } = require('./progress.js')
+const { log, fail } = require('./progress.js')
 const { addonName, tarballName } = require('./tarballs.js')
 
 const DIST = path.join(__dirname, '..', 'dist')
@@ -26,7 +26,7 @@ function main(options) {
   }
 
   for (const name of names) {
-    if (isPublished(name, options)) say(`skipping ${name}@${version}: already in the registry`)
+    if (isPublished(name, options)) log(`skipping ${name}@${version}: already in the registry`)
     else publish(name, options)
   }
 }

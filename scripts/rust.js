@@ -6,7 +6,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { createInterface } = require('node:readline')
 const { isOnPath } = require('./programs.js')
-const { say, fail } = require('./progress.js')
+const { log, fail } = require('./progress.js')
 
 const ROOT = path.join(__dirname, '..')
 /** Ends the script if Rust is missing or too old. */
@@ -75,7 +75,7 @@ function reporter() {
     if (all) told ??= done / all
     if (done / all > told + 1 / 3) {
       told = done / all
-      say(`${done} of ${all} parts are built`)
+      log(`${done} of ${all} parts are built`)
     }
     // What cargo does itself is told in verbs that end in column 12.
     else if (!/^ *[A-Z][a-z]+(?<=^.{12}) /.test(line)) console.error(line)

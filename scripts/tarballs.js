@@ -10,7 +10,7 @@ const { PREBUILT, platformName } = require('../lib/binding/platform.js')
 const manifest = require('../package.json')
 const { buildAddon } = require('./addon.js')
 const { LICENSES } = require('./licenses.js')
-const { say, fail, npm } = require('./progress.js')
+const { log, fail, npm } = require('./progress.js')
 
 const ROOT = path.join(__dirname, '..')
 
@@ -119,7 +119,7 @@ async function main(args) {
     const addon = await buildAddon('portable', { platform })
     tarballs.push(packAddon(directory, platform, addon))
   }
-  say(`made ${tarballs.map((file) => path.relative('', file)).join(' and ')}`)
+  log(`made ${tarballs.map((file) => path.relative('', file)).join(' and ')}`)
 }
 
 if (require.main === module) main(process.argv.slice(2))

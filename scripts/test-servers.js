@@ -13,7 +13,7 @@ const { spawnSync } = require('node:child_process')
 const { existsSync } = require('node:fs')
 const path = require('node:path')
 const { isOnPath } = require('./programs.js')
-const { fail, quietly, say } = require('./progress.js')
+const { fail, runQuietly, log } = require('./progress.js')
 
 const ROOT = path.join(__dirname, '..')
 
@@ -56,10 +56,10 @@ function install(name) {
   if (existsSync(file) && versionOf(file).startsWith(`${major}.`)) return file
 
   if (!isOnPath('micromamba')) fail(`micromamba not found: it is needed to install ${program}`)
-  say(`installing ${program} ${major} with micromamba…`)
+  log(`installing ${program} ${major} with micromamba…`)
   const channel = ['--override-channels', '--channel', 'conda-forge']
   const args = ['create', '--yes', '--prefix', prefix, ...channel, `${program}=${major}`]
-  if (!quietly('micromamba', args)) fail(`could not install ${program} ${major}`)
+  if (!runQuietly('micromamba', args)) fail(`could not install ${program} ${major}`)
   return file
 }
 
@@ -75,7 +75,7 @@ function versionOf(file) {
  */
 function passesOn(name) {
   const file = install(name)
-  say(`testing with ${name} ${versionOf(file)}`)
+  log(`testing with ${name} ${versionOf(file)}`)
   const flags = ['--test', '--test-concurrency=4', '--test-timeout=180000', '--test-reporter=spec']
   const { status } = spawnSync(process.execPath, ['scripts/plain-node.js', ...flags, ...TESTS], {
     cwd: ROOT,

@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../..')
 const { duration } = require('../../lib/cli/duration.js')
-const { cliHere } = require('../support/cli.js')
+const { cliInProcess } = require('../support/cli.js')
 
 const URL = ['--url', 'memory:cli-arguments']
 const locks = distLock('memory:cli-arguments')
@@ -15,16 +15,16 @@ const NAMES = ['-x', '-', '--json', '-1', 'plain']
 
 for (const name of NAMES) {
   test(`a lock may have the name ${name}`, async () => {
-    const run = await cliHere(['run', ...URL, '--', name, '--', 'sh', '-c', 'exit 3'])
+    const run = await cliInProcess(['run', ...URL, '--', name, '--', 'sh', '-c', 'exit 3'])
     assert.deepEqual(run, { code: 3, stdout: '', stderr: '' })
 
     await locks.acquire(name, 'ada')
-    const taken = await cliHere(['run', '--wait', '0', ...URL, '--', name, '--', 'true'])
+    const taken = await cliInProcess(['run', '--wait', '0', ...URL, '--', name, '--', 'true'])
     const [shown, listed] = [
-      await cliHere(['show', '--json', ...URL, '--', name]),
-      await cliHere(['ls', '--json', ...URL, '--', name]),
+      await cliInProcess(['show', '--json', ...URL, '--', name]),
+      await cliInProcess(['ls', '--json', ...URL, '--', name]),
     ]
-    const released = await cliHere(['release', ...URL, '--', name])
+    const released = await cliInProcess(['release', ...URL, '--', name])
 
     assert.equal(taken.code, 75)
     assert.equal(JSON.parse(shown.stdout).held[0].owner, 'ada')
@@ -43,7 +43,7 @@ test('a name that begins with a dash may stand behind -- without another one', a
     'a',
   ]
 
-  const { code, stderr } = await cliHere(['run', ...URL, '--', '-x', ...command])
+  const { code, stderr } = await cliInProcess(['run', ...URL, '--', '-x', ...command])
 
   assert.deepEqual([code, stderr], [0, ''])
 })
@@ -53,7 +53,7 @@ test('behind the command nothing is an argument of ours', async () => {
 
   for (const name of [['a'], ['--', 'a']]) {
     const command = ['sh', '-c', script, 'sh', '--', '--wait', '--']
-    const { code, stderr } = await cliHere(['run', ...URL, ...name, '--', ...command])
+    const { code, stderr } = await cliInProcess(['run', ...URL, ...name, '--', ...command])
     assert.deepEqual([code, stderr], [0, ''])
   }
 })
@@ -66,17 +66,17 @@ test('options may stand before the command, between names and behind them', asyn
     ['--json', 'show', 'a', ...URL],
     ['show', '--url=memory:cli-arguments', 'a', '--json'],
   ]) {
-    const { code, stdout } = await cliHere(args)
+    const { code, stdout } = await cliInProcess(args)
     assert.deepEqual([code, JSON.parse(stdout).held[0].owner], [0, 'ada'])
   }
-  const run = await cliHere(['--wait', '0', ...URL, 'run', 'a', '--', 'true'])
+  const run = await cliInProcess(['--wait', '0', ...URL, 'run', 'a', '--', 'true'])
   assert.equal(run.code, 75)
-  const help = await cliHere([...URL, '--help'])
-  assert.deepEqual(help, await cliHere(['help']))
+  const help = await cliInProcess([...URL, '--help'])
+  assert.deepEqual(help, await cliInProcess(['help']))
 })
 
 test('of an option that is given twice, the last one counts', async () => {
-  const { code, stderr } = await cliHere([
+  const { code, stderr } = await cliInProcess([
     'run',
     '--ttl',
     '1',
@@ -110,7 +110,7 @@ for (const [args, expected] of [
   [['run', 'redis://a', 'b', '--', 'true'], /; got .* and b; a URL goes /],
 ]) {
   test(`${args.join(' ')} is a mistake that is explained`, async () => {
-    const { code, stdout, stderr } = await cliHere(args)
+    const { code, stdout, stderr } = await cliInProcess(args)
 
     assert.deepEqual([code, stdout], [64, ''])
     const [message, advice] = stderr.split('\n')
@@ -163,7 +163,7 @@ test('an option that takes a number says which, and what it got', async () => {
     for (const given of ['5x', '']) {
       const args = [command, ...URL, option, given, ...(behind[command] ?? [])]
 
-      const { code, stderr } = await cliHere(args)
+      const { code, stderr } = await cliInProcess(args)
 
       assert.equal(code, 64)
       const expected = `Expected ${option} to be a number .*${meant}; got '${given}'\n`
@@ -173,13 +173,13 @@ test('an option that takes a number says which, and what it got', async () => {
 })
 
 test('the help for help lists the commands', async () => {
-  const [about, all] = [await cliHere(['help', 'help']), await cliHere(['help'])]
+  const [about, all] = [await cliInProcess(['help', 'help']), await cliInProcess(['help'])]
 
   assert.deepEqual([about.code, about.stdout], [0, all.stdout])
 })
 
 test('the -h of a command before which -- was forgotten is no call for help', async () => {
-  const { code, stderr } = await cliHere(['run', ...URL, 'job', 'df', '-h'])
+  const { code, stderr } = await cliInProcess(['run', ...URL, 'job', 'df', '-h'])
 
   assert.equal(code, 64)
   assert.match(stderr, /Expected a command behind --/)

@@ -13,10 +13,10 @@ const { execFile } = require('node:child_process')
 const { once } = require('node:events')
 const { test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
-const { advice } = require('../../lib/cli/hints.js')
+const { hintFor } = require('../../lib/cli/hints.js')
 const { address, connect } = require('../../lib/cli/connection.js')
 const { certificates } = require('../support/certificates.js')
-const { cli, cliHere } = require('../support/cli.js')
+const { cli, cliInProcess } = require('../support/cli.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -122,8 +122,8 @@ test('the password of one user is not sent for another', async (t) => {
   const { url } = await startRedis(t, { password: 'hunter2' })
   const env = { DIST_LOCK_USERNAME: 'default', DIST_LOCK_PASSWORD: 'hunter2' }
 
-  const own = await cliHere(['ls', '--url', url], env)
-  const other = await cliHere(['ls', '--url', url.replace('//', '//bob@')], env)
+  const own = await cliInProcess(['ls', '--url', url], env)
+  const other = await cliInProcess(['ls', '--url', url.replace('//', '//bob@')], env)
 
   assert.equal(own.code, 0)
   assert.equal(other.code, 69)
@@ -133,8 +133,8 @@ test('the password of one user is not sent for another', async (t) => {
 test('quotes around a password are sent, since they may belong to it, and are said if it is wrong', async (t) => {
   const { url } = await startRedis(t, { password: '"hunter2"' })
 
-  const right = await cliHere(['ls', '--url', url], { DIST_LOCK_PASSWORD: '"hunter2"\n' })
-  const wrong = await cliHere(['ls', '--url', url], { DIST_LOCK_PASSWORD: "'hunter2'" })
+  const right = await cliInProcess(['ls', '--url', url], { DIST_LOCK_PASSWORD: '"hunter2"\n' })
+  const wrong = await cliInProcess(['ls', '--url', url], { DIST_LOCK_PASSWORD: "'hunter2'" })
 
   assert.equal(right.code, 0)
   assert.equal(wrong.code, 69)
@@ -144,19 +144,19 @@ test('quotes around a password are sent, since they may belong to it, and are sa
 test('a URL that is wrong is named by where it comes from', async () => {
   const env = { DIST_LOCK_URL: 'localhost:6379' }
 
-  const variable = await cliHere(['ls'], env)
-  const option = await cliHere(['ls', '--url', 'localhost:6379'], env)
+  const variable = await cliInProcess(['ls'], env)
+  const option = await cliInProcess(['ls', '--url', 'localhost:6379'], env)
 
   assert.match(variable.stderr, /^dist-lock: Expected DIST_LOCK_URL to be like .* as in redis:/)
   assert.match(option.stderr, /^dist-lock: Expected --url to be like .* as in redis:/)
-  const database = await cliHere(['ls'], { REDIS_URL: 'redis://a/x' })
+  const database = await cliInProcess(['ls'], { REDIS_URL: 'redis://a/x' })
   assert.match(database.stderr, /^dist-lock: Expected in REDIS_URL `db` to be /)
 })
 
 test('options that do not go together are a mistake, before anything runs', async () => {
   const args = ['run', '--url', 'memory:', '--min-replicas', '1', 'a', '--', 'true']
 
-  const { code, stderr } = await cliHere(args)
+  const { code, stderr } = await cliInProcess(args)
 
   assert.equal(code, 64)
   assert.match(stderr, /^dist-lock: --min-replicas needs a Redis with replicas/)
@@ -166,7 +166,7 @@ test('a user without rights for a lock learns which it takes', async (t) => {
   const { url } = await startRedis(t, { users: { ada: 'on >hunter2 ~* &* +ping' } })
   const env = { DIST_LOCK_USERNAME: 'ada', DIST_LOCK_PASSWORD: 'hunter2' }
 
-  const { code, stderr } = await cliHere(['show', '--url', url, '--prefix', 'app:', 'a'], env)
+  const { code, stderr } = await cliInProcess(['show', '--url', url, '--prefix', 'app:', 'a'], env)
 
   assert.equal(code, 69)
   assert.match(stderr, /NOPERM.*\nIts user needs ~app:\* ~dist-lock:\* .* \+hmget /)
@@ -175,8 +175,8 @@ test('a user without rights for a lock learns which it takes', async (t) => {
 test('who cannot reach the default server is told that it is the default', () => {
   const error = { code: 'ERR_LOCK_UNREACHABLE' }
 
-  assert.match(advice(error, {}), /^This is the default, as there is no --url, and neither /)
-  assert.equal(advice(error, { url: ['redis://a'] }), undefined)
+  assert.match(hintFor(error, {}), /^This is the default, as there is no --url, and neither /)
+  assert.equal(hintFor(error, { url: ['redis://a'] }), undefined)
 })
 
 test('a server that wants a client certificate gets it from files', async (t) => {

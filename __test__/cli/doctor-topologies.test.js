@@ -8,7 +8,7 @@
 
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')
-const { cli, cliHere } = require('../support/cli.js')
+const { cli, cliInProcess } = require('../support/cli.js')
 const { startCluster } = require('../support/cluster.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -56,7 +56,7 @@ test('primaries that are unsafe in different ways are all named', async (t) => {
   }
   const url = `redis+cluster://${addressOf(nodes[0])}`
 
-  const { stdout } = await cliHere(['doctor', '--samples', '1', '--url', url])
+  const { stdout } = await cliInProcess(['doctor', '--samples', '1', '--url', url])
 
   for (const node of nodes.slice(0, 2))
     assert.ok(stdout.includes(`${addressOf(node)}: when memory`))
@@ -86,7 +86,7 @@ test('a primary that hangs is a problem, and the others are examined', async (t)
 
 test('each node of a Cluster that is taken for a single server is said to be one', async () => {
   for (const { url } of Array(8).fill(nodes).flat()) {
-    const { code, stderr } = await cliHere(['doctor', '--url', url])
+    const { code, stderr } = await cliInProcess(['doctor', '--url', url])
 
     assert.equal(code, 69)
     assert.match(stderr, /this server is a node of a Redis Cluster: .*redis\+cluster:/)
@@ -96,7 +96,7 @@ test('each node of a Cluster that is taken for a single server is said to be one
 test('servers that do not go together are refused, as by run', async () => {
   const urls = 'memory:a memory:b memory:b'
 
-  const { code, stderr } = await cliHere(['doctor', '--samples', '1', '--url', urls])
+  const { code, stderr } = await cliInProcess(['doctor', '--samples', '1', '--url', urls])
 
   assert.equal(code, 64)
   assert.match(stderr, /Expected independent servers in --url; got .* twice/)

@@ -10,7 +10,7 @@ const distLock = require('../..')
 const { version } = require('../../package.json')
 const { commands } = require('../../lib/cli/main.js')
 const { check } = require('../../lib/cli/doctor/checks.js')
-const { RIGHTS } = require('../../lib/cli/acl.js')
+const { ACL_RULES } = require('../../lib/cli/acl.js')
 const exitCodes = require('../../lib/cli/exit-codes.js')
 const { cli } = require('../support/cli.js')
 const { startGateway } = require('../support/gateway.js')
@@ -117,7 +117,7 @@ test('the rights that doctor names are those that are documented', () => {
 
   const others = ['on', '>password', '~lock:*', 'resetchannels', '-@all']
   const wanted = documented.split(' ').filter((word) => !others.includes(word))
-  assert.deepEqual(RIGHTS.split(' '), wanted)
+  assert.deepEqual(ACL_RULES.split(' '), wanted)
 })
 
 test('without Redis doctor says so, with 69', async (t) => {
@@ -215,7 +215,7 @@ test('why there is no queue decides what is advised: a user has nothing to do wi
   ]
 
   for (const reason of rights) {
-    assert.equal(advised(reason, {}).advice, `Allow the user what the queue takes: ${RIGHTS}`)
+    assert.equal(advised(reason, {}).advice, `Allow the user what the queue takes: ${ACL_RULES}`)
     // Which does not know rights for channels.
     assert.doesNotMatch(advised(reason, { redis_version: '6.0.20' }).advice, /&/)
   }

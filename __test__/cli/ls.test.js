@@ -11,7 +11,7 @@ const { before, beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { promisify } = require('node:util')
 const distLock = require('../..')
-const { changes } = require('../../lib/cli/diff.js')
+const { diffSnapshots } = require('../../lib/cli/diff.js')
 const { matches } = require('../../lib/cli/pattern.js')
 const { cli, cliOnTerminal, hasTerminals } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
@@ -216,7 +216,7 @@ test('run shares a lock with --shared, and with --permits as many run as there a
   const shared = [run('--shared', 'a'), run('--shared', 'a')]
   const some = [run('--permits', '2', 'b'), run('--permits', '2', 'b')]
   const all = [...shared, ...some]
-  await Promise.all(all.map((running) => running.said('runs')))
+  await Promise.all(all.map((running) => running.waitForOutput('runs')))
 
   const outcomes = await Promise.all([run('a'), run('--permits', '2', 'b')])
 
@@ -232,14 +232,14 @@ test('watch tells what happens as it happens, a line of JSON each', async (t) =>
   const watching = ask(t, 'watch', '--json', '--interval', '20ms', 'a*')
   await locks.acquire('another')
   await locks.acquire('beside')
-  await watching.said('another')
+  await watching.waitForOutput('another')
   const lock = await locks.acquire('a', 'ada')
-  await watching.said(/"held","name":"a"/)
+  await watching.waitForOutput(/"held","name":"a"/)
   const waiting = locks.acquire('a', 'bob')
-  await watching.said(/"waiting","name":"a","waiting":1/)
+  await watching.waitForOutput(/"waiting","name":"a","waiting":1/)
   await lock.release()
-  await watching.said(/"freed","name":"a","owner":"ada"/)
-  await watching.said(/"held","name":"a","owner":"bob"/)
+  await watching.waitForOutput(/"freed","name":"a","owner":"ada"/)
+  await watching.waitForOutput(/"held","name":"a","owner":"bob"/)
 
   watching.child.kill('SIGINT')
   const { code, stdout, stderr } = await watching
@@ -262,10 +262,10 @@ test('changes are told once, and a hand-off is the end of one hold and the begin
 
   const withoutTokens = (owner) => ({ held: [lock(owner)], pending: [] })
 
-  assert.deepEqual(changes(one, one), [])
-  assert.equal(changes(withoutTokens('ada'), withoutTokens('bob')).length, 2)
+  assert.deepEqual(diffSnapshots(one, one), [])
+  assert.equal(diffSnapshots(withoutTokens('ada'), withoutTokens('bob')).length, 2)
   assert.deepEqual(
-    changes(one, two).map(({ event, owner, waiting }) => [event, owner ?? waiting]),
+    diffSnapshots(one, two).map(({ event, owner, waiting }) => [event, owner ?? waiting]),
     [
       ['freed', 'ada'],
       ['held', 'bob'],
@@ -315,7 +315,7 @@ test('after an outage, watch looks as often as before', async (t) => {
   const others = distLock(server.url)
   const watching = ask(t, 'watch', '--url', server.url, '--interval', '20ms')
   await others.acquire('before')
-  await watching.said('before')
+  await watching.waitForOutput('before')
 
   const outage = 3000
   await server.pause()
@@ -323,7 +323,7 @@ test('after an outage, watch looks as often as before', async (t) => {
   server.resume()
   await others.acquire('after')
   const began = performance.now()
-  await watching.said('after')
+  await watching.waitForOutput('after')
 
   assert.ok(performance.now() - began < outage / 2)
 })

@@ -18,16 +18,16 @@ const fs = require('node:fs')
 const { test } = require('node:test')
 const { setImmediate: turn } = require('node:timers/promises')
 const { Child } = require('../../lib/cli/child.js')
-const { Family } = require('../../lib/cli/process-tree.js')
+const { ProcessTree } = require('../../lib/cli/process-tree.js')
 const { eventually } = require('../support/outcome.js')
 
 /** Starts a shell that ends as the process does that it has started, and returns it with its family. */
 async function startFamily(t) {
   const child = spawn('sh', ['-c', `sh -c 'echo runs; exec sleep 30' & wait $!`])
-  const family = new Family(child.pid, false)
+  const family = new ProcessTree(child.pid, false)
   t.after(() => {
     t.mock.restoreAll()
-    new Family(child.pid, false).signal('SIGKILL')
+    new ProcessTree(child.pid, false).signal('SIGKILL')
   })
   await once(child.stdout, 'data')
   // Looks who is there.
@@ -60,13 +60,13 @@ test('a process gets signals though its first thread has ended', async (t) => {
     return fields.join(' ')
   })
 
-  new Family(child.pid, false).signal('SIGTERM')
+  new ProcessTree(child.pid, false).signal('SIGTERM')
 
   assert.deepEqual(await once(child, 'exit'), [null, 'SIGTERM'])
 })
 
 test('a command that is stopped for two reasons is asked once', async (t) => {
-  const signal = t.mock.method(Family.prototype, 'signal')
+  const signal = t.mock.method(ProcessTree.prototype, 'signal')
   const child = new Child(['sleep', '30'], process.env)
 
   child.stop(30000)
@@ -92,12 +92,12 @@ test('a process that has got the id of one that has ended does not count', async
 
 test('what belongs to another user is known to get no signals', async (t) => {
   const { family } = await startFamily(t)
-  assert.ok(family.isInReach())
+  assert.ok(family.canSignal())
   t.mock.method(process, 'kill', () => {
     throw Object.assign(new Error('kill EPERM'), { code: 'EPERM' })
   })
 
-  assert.ok(!family.isInReach())
+  assert.ok(!family.canSignal())
   assert.ok(family.hasSurvivors())
 })
 
@@ -122,10 +122,10 @@ test('a command that cannot be started can be stopped, as when its lock is lost 
 })
 
 test('what was just starting when the command was killed is killed, too', async (t) => {
-  const signal = t.mock.method(Family.prototype, 'signal', () => {})
+  const signal = t.mock.method(ProcessTree.prototype, 'signal', () => {})
   const kills = () => signal.mock.calls.filter((call) => call.arguments[0] === 'SIGKILL').length
   let looks = 0
-  t.mock.method(Family.prototype, 'hasSurvivors', () => kills() < 2 && ++looks < 50)
+  t.mock.method(ProcessTree.prototype, 'hasSurvivors', () => kills() < 2 && ++looks < 50)
   const child = new Child(['true'], process.env)
 
   child.stop(0)
@@ -138,7 +138,7 @@ test('without a terminal, what has left the process group and lost its parent is
   if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
   const script = `timeout 10 sh -c 'echo runs; exec sleep 10'; exit`
   const child = spawn('sh', ['-c', script], { detached: true })
-  const family = new Family(child.pid, true)
+  const family = new ProcessTree(child.pid, true)
   await once(child.stdout, 'data')
 
   child.kill()

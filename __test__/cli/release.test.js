@@ -9,7 +9,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../..')
-const { cli, cliHere } = require('../support/cli.js')
+const { cli, cliInProcess } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
@@ -18,7 +18,8 @@ test('of many who held a lock, some are named, and with --json all', async () =>
   const locks = distLock('memory:cli-release')
   const owners = ['a', 'b', 'c', 'd', 'e', 'f', 'g']
   for (const owner of owners) await locks.acquire('shop', { owner, mode: 'shared' })
-  const release = (...args) => cliHere(['release', '--url', 'memory:cli-release', ...args, 'shop'])
+  const release = (...args) =>
+    cliInProcess(['release', '--url', 'memory:cli-release', ...args, 'shop'])
 
   const refused = await release('--json', '--token', '1')
   const released = await release()
@@ -36,7 +37,7 @@ test('a user who may not subscribe frees all holders, too', async (t) => {
   const locks = distLock(redis.url)
   for (const owner of ['a', 'b']) await locks.acquire('shop', { owner, mode: 'shared' })
 
-  const { stdout } = await cliHere(['release', '--url', redis.url, 'shop'])
+  const { stdout } = await cliInProcess(['release', '--url', redis.url, 'shop'])
 
   assert.equal(stdout, 'released shop, which a, b held\n')
   assert.deepEqual(await redis.lockKeys(), [])
@@ -45,7 +46,8 @@ test('a user who may not subscribe frees all holders, too', async (t) => {
 test('without a queue, it is not said that nobody holds a lock that cannot be seen', async (t) => {
   const servers = await Promise.all([startRedis(t), startRedis(t)])
   for (const server of servers) await server.command('SET', 'lock:a', 'text')
-  const ask = (command) => cliHere([command, '--url', servers.map(({ url }) => url).join(' '), 'a'])
+  const ask = (command) =>
+    cliInProcess([command, '--url', servers.map(({ url }) => url).join(' '), 'a'])
 
   assert.match((await ask('show')).stdout, /^No holder was found\.$/m)
   assert.equal((await ask('release')).stdout, 'found no holder of a\n')
@@ -55,7 +57,7 @@ test('a lock that has no owner is released without naming one', async (t) => {
   const redis = await startRedis(t)
   await redis.command('SET', 'lock:a', 'text')
 
-  const { stdout } = await cliHere(['release', '--url', redis.url, 'a'])
+  const { stdout } = await cliInProcess(['release', '--url', redis.url, 'a'])
 
   assert.equal(stdout, 'released a\n')
 })
@@ -66,7 +68,7 @@ test('of independent servers, one that is slower than the majority is told, too'
   const proxy = await startProxy(t, far)
 
   const releasing = cli(t, ['release', '--url', `${first.url} ${second.url} ${proxy.url}`, 'a'])
-  proxy.delay.reply = releasing.said('released a')
+  proxy.delay.reply = releasing.waitForOutput('released a')
 
   assert.equal((await releasing).code, 0)
   await eventually(async () => (await far.command('EXISTS', 'lock:a')) === 0, 'it is told')
@@ -89,7 +91,14 @@ test('a token that cannot be seen is not said to be another', async (t) => {
   const redis = await startRedis(t)
   await redis.command('HSET', 'lock:old', 'id', 'x')
 
-  const { code, stdout } = await cliHere(['release', '--url', redis.url, '--token', '1', 'old'])
+  const { code, stdout } = await cliInProcess([
+    'release',
+    '--url',
+    redis.url,
+    '--token',
+    '1',
+    'old',
+  ])
 
   assert.deepEqual([code, stdout], [1, 'held, but no token can be seen\n'])
 })

@@ -23,11 +23,11 @@ const [CTRL_S, CTRL_Q] = ['\x13', '\x11']
 async function endCutOff(t, ...args) {
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--verbose', '--url', proxy.url, ...args, '--', ...WORK])
-  await running.said('works')
+  await running.waitForOutput('works')
   proxy.refuse()
   proxy.hangUp()
   running.child.stdin.end('end\n')
-  await running.said('the command ended with 3')
+  await running.waitForOutput('the command ended with 3')
   return { proxy, running }
 }
 
@@ -45,7 +45,7 @@ test('a lock that expires while its release is held up does not count as lost', 
 test('nor does one that is taken away in the last second of --min-hold', async (t) => {
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
-  await running.said('works')
+  await running.waitForOutput('works')
   const id = await redis.command('HGET', 'lock:short', 'id')
   // Redis is asked about the lock as soon as the command has ended.
   const asked = new Promise((resolve) =>
@@ -61,7 +61,7 @@ test('nor does one that is taken away in the last second of --min-hold', async (
 
 test('a lock that was gone before the last second of --min-hold was lost', async (t) => {
   const running = cli(t, ['run', '--url', redis.url, '--min-hold', '1s', 'gone', '--', ...WORK])
-  await running.said('works')
+  await running.waitForOutput('works')
 
   await redis.command('DEL', 'lock:gone')
   running.child.stdin.end('end\n')
@@ -85,7 +85,7 @@ test('on a terminal, what has lost its parent is stopped with the command', asyn
     JOB: '(sh -c "$WORKER" &); echo left; exec sleep 30',
     WORKER: "trap 'echo got TERM; exit' TERM; echo works; sleep 30 & wait",
   })
-  await Promise.all([running.said('works'), running.said('left')])
+  await Promise.all([running.waitForOutput('works'), running.waitForOutput('left')])
 
   await distLock(redis.url).forceRelease('orphan')
 
@@ -103,7 +103,7 @@ test('when its terminal is closed, even as it changes its size, it ends with the
   fs.writeFileSync(preload, 'process.stderr')
   const env = { DIST_LOCK_URL: redis.url, NODE_OPTIONS: `--require ${preload}`, FILE, JOB }
   const running = shellOnTerminal(t, script, env)
-  await running.said('works')
+  await running.waitForOutput('works')
 
   running.child.kill('SIGKILL')
 
@@ -117,7 +117,7 @@ for (const minHold of ['0', '2s']) {
     if (!hasTerminals) return t.skip('there is no script(1) here')
     const options = ['--verbose', '--url', redis.url, '--ttl', '1s', '--min-hold', minHold]
     const running = cliOnTerminal(t, ['run', ...options, 'stalled', '--', ...WORK])
-    await running.said('works')
+    await running.waitForOutput('works')
 
     running.child.stdin.write(`${CTRL_S}end\n`)
 
@@ -137,7 +137,7 @@ test('--min-hold keeps the lock though a renewal arrives after its extension', a
   const options = ['--ttl', '6s', '--min-hold', '1h']
   const running = cli(t, ['run', '--url', proxy.url, ...options, 'crossed', '--', ...WORK])
   const isKept = async () => (await redis.command('PTTL', 'lock:crossed')) > 3_000_000
-  await running.said('works')
+  await running.waitForOutput('works')
   for await (const [bytes] of on(proxy, 'request')) if (bytes.includes('\r\n6000\r\n')) break
   proxy.hangUp()
 
@@ -154,7 +154,7 @@ test('no renewal follows the extension for a --min-hold below the ttl, and sets 
   const proxy = await startProxy(t, redis)
   const options = ['--ttl', '6s', '--min-hold', '5999ms']
   const running = cli(t, ['run', '--url', proxy.url, ...options, 'last', '--', ...WORK])
-  await running.said('works')
+  await running.waitForOutput('works')
   let sent = ''
   proxy.on('request', (bytes) => {
     // The answer to the extension comes after the next renewal was due.
@@ -177,7 +177,7 @@ test('a listener that NODE_OPTIONS adds does not end it before its command', asy
   const work = ['sh', '-c', 'trap "exit 3" TERM; echo works; read end']
   const env = { NODE_OPTIONS: `--require ${JSON.stringify(file)}` }
   const running = cli(t, ['run', '--url', redis.url, 'preload', '--', ...work], env)
-  await running.said('works')
+  await running.waitForOutput('works')
 
   running.child.kill('SIGTERM')
 

@@ -64,7 +64,7 @@ for (const signal of ['TERM', 'INT', 'HUP', 'QUIT', 'USR1', 'USR2', 'ALRM']) {
   test(`SIG${signal} is passed on, and the lock held until the command has ended`, async (t) => {
     const work = `trap 'echo got ${signal}; exit 7' ${signal}; echo runs; ${LOOP}`
     const running = run(t, ['a', '--', 'sh', '-c', work])
-    await running.said('runs')
+    await running.waitForOutput('runs')
 
     running.child.kill(`SIG${signal}`)
 
@@ -91,10 +91,10 @@ test('a command that has been stopped ends with a signal, too, and frees the loc
 test('after a signal, the lock is held until all that the command has started has ended', async (t) => {
   // The outer shell ends at once.
   const running = run(t, ['a', '--', 'sh', '-c', `sh -c "$SLOW"; true`], { SLOW })
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   running.child.kill('SIGTERM')
-  await running.said('got TERM')
+  await running.waitForOutput('got TERM')
 
   const { code } = await endsBeforeTheNext(running, 'a')
   assert.equal(code, 143)
@@ -103,7 +103,7 @@ test('after a signal, the lock is held until all that the command has started ha
 test('if somebody else kills the command, the lock is held until what it had started has ended', async (t) => {
   const script = 'exec 3<&0; sh -c "echo runs; read end <&3" & kill -KILL $$'
   const running = run(t, ['a', '--', 'sh', '-c', script])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   const { code } = await endsBeforeTheNext(running, 'a')
   assert.equal(code, 137)
@@ -121,10 +121,10 @@ test('what has left the process group of the command gets the signal, too, and k
   // As timeout(1) and setsid(1) do.
   const args = ['a', '--', process.execPath, '-e', starter('detached: true')]
   const running = run(t, args, { WORK: SLOW })
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   running.child.kill('SIGTERM')
-  await running.said('got TERM')
+  await running.waitForOutput('got TERM')
 
   const { code } = await endsBeforeTheNext(running, 'a')
   assert.equal(code, 143)
@@ -136,7 +136,7 @@ test('a process that has ended, but that nobody waits for, does not keep the loc
   const parent = `sleep 30 >&- 2>&- & exec setsid sh -c 'echo runs; exec sleep 20 >&- 2>&-'`
   const script = `(sh -c "$PARENT" &); ${LOOP}`
   const running = run(t, ['a', '--', 'sh', '-c', script], { PARENT: parent })
-  await running.said('runs')
+  await running.waitForOutput('runs')
   const started = performance.now()
 
   running.child.kill('SIGTERM')
@@ -160,17 +160,17 @@ for (const [where, pipeline] of [
     })
     let beats = 0
     running.child.stdout.on('data', () => (beats += 1))
-    await running.said('beat')
+    await running.waitForOutput('beat')
 
     running.child.stdin.write('\x1a')
-    await running.said('stopped')
+    await running.waitForOutput('stopped')
     const next = await locks.acquire('a')
 
     const before = beats
     await sleep(300)
     assert.equal(beats, before)
     running.child.stdin.write('go on\n')
-    await running.said('the command is stopped')
+    await running.waitForOutput('the command is stopped')
     await running
     await next.release()
   })
@@ -193,10 +193,10 @@ test('a signal after the command has ended ends the wait for a Redis that says n
   const server = await startRedis(t)
   const work = ['sh', '-c', 'echo runs; read end; exit 3']
   const running = run(t, ['--verbose', 'a', '--', ...work], { DIST_LOCK_URL: server.url })
-  await running.said('runs')
+  await running.waitForOutput('runs')
   await server.pause()
   running.child.stdin.end('end\n')
-  await running.said('the command ended with 3')
+  await running.waitForOutput('the command ended with 3')
 
   running.child.kill('SIGTERM')
 
@@ -212,7 +212,7 @@ test('a signal after the command has ended ends the wait for a Redis that says n
 test('a signal that ends the command ends the wait for a Redis that says nothing, too', async (t) => {
   const server = await startRedis(t)
   const running = run(t, ['--verbose', 'a', '--', 'sh', '-c', WORK], { DIST_LOCK_URL: server.url })
-  await running.said('runs')
+  await running.waitForOutput('runs')
   await server.pause()
 
   running.child.kill('SIGTERM')
@@ -226,9 +226,9 @@ test('after a signal that only asks for a reload, it waits for a slow Redis as e
   const server = await startRedis(t)
   const work = ['sh', '-c', `trap 'echo got HUP; read end; exit 0' HUP; echo runs; ${LOOP}`]
   const running = run(t, ['--verbose', 'a', '--', ...work], { DIST_LOCK_URL: server.url })
-  await running.said('runs')
+  await running.waitForOutput('runs')
   running.child.kill('SIGHUP')
-  await running.said('got HUP')
+  await running.waitForOutput('got HUP')
 
   await server.command('CLIENT', 'PAUSE', 1500)
   running.child.stdin.end('end\n')
@@ -247,7 +247,7 @@ test('a signal while it ends does not hide how the command has ended', async (t)
 
 test('a command whose lock was deleted is asked to end, with an exit code of its own', async (t) => {
   const running = run(t, ['--ttl', '600ms', 'a', '--', 'sh', '-c', WORK])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await redis.command('DEL', 'lock:a')
 
@@ -260,10 +260,10 @@ test('a command whose lock was deleted is asked to end, with an exit code of its
 test('a command that goes on after a signal keeps the lock; once that is lost, it is killed', async (t) => {
   const args = ['--ttl', '2s', '--kill-after', '1s', 'a', '--', 'sh', '-c', STUBBORN]
   const running = run(t, args)
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   running.child.kill('SIGTERM')
-  await running.said('got TERM')
+  await running.waitForOutput('got TERM')
   assert.ok(!(await isFree('a')))
   await redis.command('FLUSHALL')
 
@@ -280,7 +280,7 @@ test('when the lock is lost, what the command has started ends with it', async (
   const beat = LOOP.replace('do ', `do echo beat >> ${file}; `)
   const inner = `echo runs; ${beat}`
   const running = run(t, ['--ttl', '600ms', 'a', '--', 'sh', '-c', `sh -c '${inner}'; true`])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await redis.command('DEL', 'lock:a')
   const [code] = await once(running.child, 'exit')
@@ -296,11 +296,11 @@ test('what outlives a command that was stopped is killed, and only then it ends'
   const stubborn = `(trap '' TERM; echo runs; ${LOOP}; echo survived) & wait`
   const args = ['--ttl', '600ms', '--kill-after', '500ms', 'a', '--', 'sh', '-c', stubborn]
   const running = run(t, args)
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   const started = performance.now()
   await redis.command('DEL', 'lock:a')
-  await running.said('the command is stopped')
+  await running.waitForOutput('the command is stopped')
 
   // Its output ends with all that write to it.
   const { code, stdout } = await running
@@ -313,7 +313,7 @@ test('a command that Redis was away from for too long is stopped, without a netw
   const server = await startRedis(t)
   const args = ['--ttl', '400ms', '--url', server.url, 'a', '--', 'sh', '-c', WORK]
   const running = cli(t, ['run', ...args])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await server.stop()
 
@@ -324,7 +324,7 @@ test('a command that Redis was away from for too long is stopped, without a netw
 
 test('a command that holds the lock for longer than --max-hold is stopped, and holds it until it ends', async (t) => {
   const running = run(t, ['--max-hold', '1s', 'a', '--', 'sh', '-c', SLOW])
-  await running.said('got TERM')
+  await running.waitForOutput('got TERM')
 
   const { code, stderr } = await endsBeforeTheNext(running, 'a')
 
@@ -335,7 +335,7 @@ test('a command that holds the lock for longer than --max-hold is stopped, and h
 test('a command whose lock was lost is not also stopped for holding it too long', async (t) => {
   const times = ['--ttl', '1s', '--max-hold', '3s', '--kill-after', '3s']
   const running = run(t, [...times, 'a', '--', 'sh', '-c', STUBBORN])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await redis.command('DEL', 'lock:a')
 
@@ -348,7 +348,7 @@ test('on a terminal, too, a lost lock ends all that the command has started', as
   if (!hasTerminals) return t.skip('there is no script(1) here')
   const args = ['run', '--ttl', '600ms', 'a', '--', 'sh', '-c', 'sh -c "$WORK"; true']
   const running = cliOnTerminal(t, args, { DIST_LOCK_URL: redis.url, WORK })
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await redis.command('DEL', 'lock:a')
 
@@ -362,12 +362,12 @@ test('on a terminal, after Ctrl-C, the lock is held until what the command had s
   const args = ['run', 'a', '--', process.execPath, '-e', starter()]
   const env = { DIST_LOCK_URL: redis.url, WORK: SLOW.replaceAll('TERM', 'INT') }
   const running = cliOnTerminal(t, args, env)
-  await running.said('runs')
+  await running.waitForOutput('runs')
   // What was started just before the key may be missed.
   await sleep(3000)
 
   running.child.stdin.write('\x03')
-  await running.said('got INT')
+  await running.waitForOutput('got INT')
 
   const { code } = await endsBeforeTheNext(running, 'a')
   assert.equal(code, 130)
@@ -380,10 +380,10 @@ test('on a terminal, Ctrl-C reaches what has left the process group of the comma
     DIST_LOCK_URL: redis.url,
     WORK: WORK.replaceAll('TERM', 'INT'),
   })
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   running.child.stdin.write('\x03')
 
-  await running.said('got INT')
+  await running.waitForOutput('got INT')
   assert.equal((await running).code, 0)
 })

@@ -24,7 +24,7 @@ async function paused(t, name, program, then) {
     DIST_LOCK_URL: redis.url,
     WORK: `(${program})(); console.log('runs')`,
   })
-  await running.said('runs')
+  await running.waitForOutput('runs')
   running.child.stdin.write('\x1a')
   return { running }
 }
@@ -41,7 +41,7 @@ test('a command that takes its time to stop goes on after fg', { skip }, async (
 
   const { running } = await paused(t, 'slow', slow, 'fg; echo ended with $?')
 
-  await running.said('ended with 0')
+  await running.waitForOutput('ended with 0')
   assert.equal(await redis.command('EXISTS', 'lock:slow'), 0)
 })
 
@@ -80,7 +80,7 @@ test(
   { skip },
   async (t) => {
     const { running } = await paused(t, 'tidy', tidy, 'echo ended with $?')
-    await running.said('ignored')
+    await running.waitForOutput('ignored')
 
     running.child.stdin.write('\x03')
 

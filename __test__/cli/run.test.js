@@ -18,7 +18,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
-const { cli, cliHere } = require('../support/cli.js')
+const { cli, cliInProcess } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
@@ -37,7 +37,7 @@ const isFree = async (name) => (await redis.command('EXISTS', `lock:${name}`)) =
 
 test('the command runs while the lock is held, and its exit code is passed on', async (t) => {
   const running = run(t, ['--owner', 'ada', 'a', '--', 'sh', '-c', 'echo runs; read end; exit 3'])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   assert.equal((await locks.getAcquiredLock('a')).owner, 'ada')
   running.child.stdin.end('end\n')
@@ -98,7 +98,7 @@ test('who waits for longer than a second is told for whom', async (t) => {
   const lock = await locks.acquire('a', 'ada')
 
   const waiting = run(t, ['a', '--', 'echo', 'runs'])
-  await waiting.said('waits for ada')
+  await waiting.waitForOutput('waits for ada')
   await lock.release()
 
   const { code, stdout, stderr } = await waiting
@@ -109,7 +109,7 @@ test('who waits for a key of another program is told so', async (t) => {
   await redis.command('SET', 'lock:a', 'of redlock', 'PX', 60_000)
 
   const waiting = run(t, ['a', '--', 'true'])
-  await waiting.said('waits for a key that another program has written')
+  await waiting.waitForOutput('waits for a key that another program has written')
   await redis.command('DEL', 'lock:a')
 
   assert.equal((await waiting).code, 0)
@@ -129,7 +129,7 @@ test('a run that needs replicas says that it waits for another of the same owner
   await locks.acquire('a', 'ada')
 
   const waiting = run(t, ['--owner', 'ada', '--min-replicas', '1', 'a', '--', 'true'])
-  await waiting.said('waits for')
+  await waiting.waitForOutput('waits for')
   waiting.child.kill('SIGTERM')
 
   assert.match((await waiting).stderr, /^dist-lock: a: waits for ada\n/)
@@ -175,12 +175,12 @@ test('the lock is renewed for as long as the command runs', async (t) => {
     // The last look must be answered before the command ends, and the lock with it.
     'echo runs; sleep 3; echo done; sleep 1',
   ])
-  await running.said('runs')
+  await running.waitForOutput('runs')
   const holder = (await locks.getAcquiredLock('a')).id
 
   const seen = new Set()
   const looking = setInterval(async () => seen.add((await locks.getAcquiredLock('a'))?.id), 20)
-  await running.said('done')
+  await running.waitForOutput('done')
   clearInterval(looking)
 
   assert.deepEqual([...seen], [holder])
@@ -231,7 +231,7 @@ test('a command that is killed gives 128 and the number of the signal', async (t
 
 test('a command that ended after its lock was gone is not passed off as guarded', async (t) => {
   const running = run(t, ['a', '--', 'sh', '-c', 'echo runs; read end'])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await redis.command('DEL', 'lock:a')
   running.child.stdin.end('end\n')
@@ -259,7 +259,7 @@ test('a lock that cannot be released does not make the command a failure', async
     'echo runs; read end',
   ]
   const running = cli(t, ['run', ...args])
-  await running.said('runs')
+  await running.waitForOutput('runs')
 
   await server.stop()
   running.child.stdin.end('end\n')
@@ -330,7 +330,7 @@ test('of several servers a majority is enough, and one that is gone does not mat
   const holding = cli(t, ['run', 'a', '--', 'sh', '-c', 'echo runs; read end'], {
     DIST_LOCK_URL: url,
   })
-  await holding.said('runs')
+  await holding.waitForOutput('runs')
   await servers[0].stop()
 
   const urls = servers.flatMap((server) => ['--url', server.url])
@@ -358,7 +358,7 @@ test('with --json each event is a line of JSON on stderr', async (t) => {
 })
 
 test('with --verbose the command is named before it starts, not among what it says', async () => {
-  const { stderr } = await cliHere(['run', '--verbose', '--url', 'memory:', 'a', '--', 'true'])
+  const { stderr } = await cliInProcess(['run', '--verbose', '--url', 'memory:', 'a', '--', 'true'])
 
   const said = stderr.replace(/\d+ ms/, 'some ms').replaceAll('dist-lock: a: ', '')
   const lines = ['acquired after some ms; runs true', 'the command ended with 0', 'released', '']
@@ -368,7 +368,7 @@ test('with --verbose the command is named before it starts, not among what it sa
 test('a lock that excludes nobody, as a variable for examples says memory:, is told', async () => {
   const args = ['run', 'a', '--', 'sh', '-c', 'exit 3']
 
-  const { code, stderr } = await cliHere(args, { REDIS_URL: 'memory:' })
+  const { code, stderr } = await cliInProcess(args, { REDIS_URL: 'memory:' })
 
   assert.equal(code, 3)
   assert.match(stderr, /^dist-lock: a: this lock excludes nobody: .*\n$/)
@@ -390,7 +390,7 @@ test('what is wrong in the arguments is said, with 64, and nothing runs', async 
   }
   const outcomes = []
   for (const [name, args] of Object.entries(wrong)) {
-    outcomes.push([name, await cliHere(['run', ...args], { DIST_LOCK_URL: redis.url })])
+    outcomes.push([name, await cliInProcess(['run', ...args], { DIST_LOCK_URL: redis.url })])
   }
 
   for (const [name, { code, stderr }] of outcomes) {

@@ -4,8 +4,13 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
-const { printable, printableJson } = require('../../lib/format/sanitize.js')
-const { TRICKS, isHonest, isSafe, texts } = require('../support/unsafe-strings.js')
+const { sanitize, sanitizedJson } = require('../../lib/format/sanitize.js')
+const {
+  UNSAFE_STRINGS,
+  isSafeInJson,
+  isSafe,
+  randomStrings,
+} = require('../support/unsafe-strings.js')
 
 test('texts that hide nothing are shown as they are', () => {
   const names = [
@@ -23,36 +28,36 @@ test('texts that hide nothing are shown as they are', () => {
   ]
 
   for (const name of names) {
-    assert.equal(printable(name), name)
-    assert.equal(printableJson(name), `"${name}"`)
+    assert.equal(sanitize(name), name)
+    assert.equal(sanitizedJson(name), `"${name}"`)
   }
 })
 
 test('each trick is replaced in a text, and escaped in JSON', () => {
-  for (const [trick, text] of Object.entries(TRICKS)) {
+  for (const [trick, text] of Object.entries(UNSAFE_STRINGS)) {
     assert.ok(!isSafe(text), `${trick} is none`)
 
-    const shown = printable(`web${text}1`)
+    const shown = sanitize(`web${text}1`)
 
     assert.ok(isSafe(shown), `${trick}: ${JSON.stringify(shown)}`)
     assert.match(shown, /^web.*�.*1$/u, trick)
-    const json = printableJson({ text }, 2)
-    assert.ok(isHonest(json.replaceAll('\n', '')), `${trick}: ${json}`)
+    const json = sanitizedJson({ text }, 2)
+    assert.ok(isSafeInJson(json.replaceAll('\n', '')), `${trick}: ${json}`)
     assert.deepEqual(JSON.parse(json), { text })
   }
 })
 
 test('any mixture of letters and tricks becomes one safe line, and comes back from JSON', () => {
-  for (const text of texts(2000)) {
-    assert.ok(isSafe(printable(text)), JSON.stringify(text))
-    const json = printableJson([text])
-    assert.ok(isHonest(json), json)
+  for (const text of randomStrings(2000)) {
+    assert.ok(isSafe(sanitize(text)), JSON.stringify(text))
+    const json = sanitizedJson([text])
+    assert.ok(isSafeInJson(json), json)
     assert.deepEqual(JSON.parse(json), [text])
   }
 })
 
 test('of a long text, its beginning and its end are shown', () => {
-  const shown = printable(`first${'🔒'.repeat(1e6)}last`, 100)
+  const shown = sanitize(`first${'🔒'.repeat(1e6)}last`, 100)
 
   assert.match(shown, /^first🔒+…🔒+last$/u)
   assert.ok(shown.length <= 100 && shown.length > 90, shown.length)

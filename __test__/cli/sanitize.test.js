@@ -7,20 +7,20 @@ const { once } = require('node:events')
 const net = require('node:net')
 const { test } = require('node:test')
 const distLock = require('../..')
-const { tell } = require('../../lib/diagnostics/warnings.js')
-const { cli, cliHere } = require('../support/cli.js')
+const { warn } = require('../../lib/diagnostics/warnings.js')
+const { cli, cliInProcess } = require('../support/cli.js')
 const { startRedis } = require('../support/redis.js')
-const { TRICKS, isHonest, texts } = require('../support/unsafe-strings.js')
+const { UNSAFE_STRINGS, isSafeInJson, randomStrings } = require('../support/unsafe-strings.js')
 
 /** Checks the lines of an output, of which so many may be there. */
 function check(output, most, about) {
   const lines = output.split('\n')
   assert.ok(lines.length <= most + 1, `${lines.length} lines: ${about}`)
-  for (const line of lines) assert.ok(isHonest(line), `${JSON.stringify(line)}: ${about}`)
+  for (const line of lines) assert.ok(isSafeInJson(line), `${JSON.stringify(line)}: ${about}`)
 }
 
 /** Names that stay different in Redis, which knows no halves of characters. */
-const names = [...new Set(Object.values(TRICKS).concat(texts(150)))]
+const names = [...new Set(Object.values(UNSAFE_STRINGS).concat(randomStrings(150)))]
   .map((text, number) => `${text}${number}`)
   .filter((text) => text.isWellFormed?.() ?? Buffer.from(text).toString() === text)
 
@@ -28,7 +28,7 @@ test('ls, watch, show and release show names and owners safely, and JSON has the
   const { url } = await startRedis(t)
   const locks = distLock(url)
   await Promise.all(names.map((name) => locks.acquire(name, { owner: name, ttl: 600_000 })))
-  const ask = (...args) => cliHere([args[0], '--url', url, ...args.slice(1)])
+  const ask = (...args) => cliInProcess([args[0], '--url', url, ...args.slice(1)])
 
   const table = await ask('ls')
   const log = await ask('watch', '--count', '1')
@@ -59,13 +59,13 @@ test('ls, watch, show and release show names and owners safely, and JSON has the
 
 test('run shows safely for whom it waits, and what it runs', async (t) => {
   const { url } = await startRedis(t)
-  const name = Object.values(TRICKS)
+  const name = Object.values(UNSAFE_STRINGS)
     .filter((text) => !text.includes('\0') && Buffer.from(text).toString() === text)
     .join('.')
   const lock = await distLock(url).acquire(name, { owner: name, ttl: 600_000 })
 
   const waiting = cli(t, ['run', '--url', url, '--verbose', name, '--', 'true', name])
-  await waiting.said('waits for')
+  await waiting.waitForOutput('waits for')
   await lock.release()
 
   const { code, stderr } = await waiting
@@ -74,14 +74,20 @@ test('run shows safely for whom it waits, and what it runs', async (t) => {
 })
 
 test('doctor shows safely where it has looked', async () => {
-  const { code, stdout } = await cliHere(['doctor', '--samples', '1', '--url', 'memory:\x1b[31m'])
+  const { code, stdout } = await cliInProcess([
+    'doctor',
+    '--samples',
+    '1',
+    '--url',
+    'memory:\x1b[31m',
+  ])
 
   assert.equal(code, 0)
   assert.match(stdout, /^memory:�\[31m\n/)
 })
 
 test('errors show safely what the server answers', async (t) => {
-  const answer = Object.values(TRICKS).filter((text) => !/[\r\n]/.test(text))
+  const answer = Object.values(UNSAFE_STRINGS).filter((text) => !/[\r\n]/.test(text))
   const server = net.createServer((socket) => {
     socket.unref().on('error', () => {})
     // One for each command.
@@ -98,10 +104,10 @@ test('errors show safely what the server answers', async (t) => {
   const error = await distLock(url)
     .acquire('a')
     .catch((error) => error)
-  const { code, stderr } = await cliHere(['ls', '--url', url])
+  const { code, stderr } = await cliInProcess(['ls', '--url', url])
 
   assert.equal(error.redisCode, 'ERR')
-  assert.ok(isHonest(error.message) && isHonest(error.cause.message), error.message)
+  assert.ok(isSafeInJson(error.message) && isSafeInJson(error.cause.message), error.message)
   assert.equal(code, 69, stderr)
   check(stderr, 2, 'ls')
 })
@@ -109,7 +115,7 @@ test('errors show safely what the server answers', async (t) => {
 test('warnings show safely whatever they are about', async () => {
   const warned = once(process, 'warning')
 
-  tell('DIST_LOCK_TEST', names.join(' '), 'nothing to do')
+  warn('DIST_LOCK_TEST', names.join(' '), 'nothing to do')
 
-  assert.ok(isHonest((await warned)[0].message))
+  assert.ok(isSafeInJson((await warned)[0].message))
 })

@@ -5,8 +5,8 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { commands } = require('../../lib/cli/main.js')
-const { Chance } = require('../faults/random.js')
-const { cliHere } = require('../support/cli.js')
+const { Random } = require('../faults/random.js')
+const { cliInProcess } = require('../support/cli.js')
 const { freePort, startRedis } = require('../support/redis.js')
 
 const ROUNDS = 500
@@ -38,7 +38,7 @@ function misplaced(chance, port) {
 }
 
 test('a password that is put anywhere is not shown when something is wrong', async () => {
-  const chance = new Chance(1)
+  const chance = new Random(1)
   const port = await freePort()
   const variables = ['URL', 'PREFIX', 'USERNAME', 'PASSWORD'].map((name) => `DIST_LOCK_${name}`)
   for (let round = 0; round < ROUNDS; round++) {
@@ -64,7 +64,7 @@ test('a password that is put anywhere is not shown when something is wrong', asy
       ...['--connect-timeout=1ms', ...chance.oneOf([[], ['--json']]), 'a', '--', 'true'],
     ]
 
-    const { code, stdout, stderr } = await cliHere(args, env)
+    const { code, stdout, stderr } = await cliInProcess(args, env)
 
     const seen = JSON.stringify({ args, env, code, stdout, stderr })
     assert.ok(!(stdout + stderr).toLowerCase().includes(PART), seen)
@@ -93,7 +93,7 @@ test('the password that is in use is not shown by any command, whether it is rig
   ]
   for (const [env, url] of given) {
     for (const [name, ...args] of all) {
-      const { stdout, stderr } = await cliHere([name, '--url', url, ...args], env)
+      const { stdout, stderr } = await cliInProcess([name, '--url', url, ...args], env)
 
       assert.ok(!(stdout + stderr).includes(PART), `${name}: ${stdout}${stderr}`)
     }

@@ -8,14 +8,14 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, test } = require('node:test')
 const distLock = require('../..')
-const { obstacle } = require('../../lib/cli/spawn-error.js')
-const { cliHere } = require('../support/cli.js')
+const { explainSpawnError } = require('../../lib/cli/spawn-error.js')
+const { cliInProcess } = require('../support/cli.js')
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-obstacle-'))
 after(() => fs.rmSync(directory, { recursive: true, force: true }))
 
 const run = (...command) =>
-  cliHere(['run', '--url', 'memory:', 'a', '--', ...command], {
+  cliInProcess(['run', '--url', 'memory:', 'a', '--', ...command], {
     PATH: [process.env.PATH, directory].join(path.delimiter),
   })
 
@@ -79,18 +79,18 @@ test('a script without a first line that names its interpreter runs, as in a she
 })
 
 test('where the system does not run such a script, as in Alpine, that is named as the cause', () => {
-  const { exitCode, why } = obstacle(script('exit 3\n'), { code: 'ENOEXEC' })
+  const { exitCode, why } = explainSpawnError(script('exit 3\n'), { code: 'ENOEXEC' })
 
   assert.equal(exitCode, 126)
   assert.match(why, /a script must name its interpreter in its first line, such as #!\/bin\/sh/)
 })
 
 test('a program that is there and yet not found is said to be for another C library', () => {
-  assert.match(obstacle(process.execPath, { code: 'ENOENT' }).why, /another C library$/)
+  assert.match(explainSpawnError(process.execPath, { code: 'ENOENT' }).why, /another C library$/)
 })
 
 test('a directory that this user may not search is named as the cause', () => {
-  const why = (file) => obstacle(file, { code: 'EACCES' }).why
+  const why = (file) => explainSpawnError(file, { code: 'EACCES' }).why
 
   assert.match(why('no-such-command-here'), /may not search a directory in the PATH$/)
   assert.match(why('/no/such/command'), /may not search its directory$/)
@@ -99,7 +99,7 @@ test('a directory that this user may not search is named as the cause', () => {
 test('a command that could not run does not keep its lock, which another host may need', async () => {
   const args = ['run', '--url', 'memory:obstacle', '--min-hold', '1h']
 
-  const { code } = await cliHere([...args, 'a', '--', 'no-such-command-here'])
+  const { code } = await cliInProcess([...args, 'a', '--', 'no-such-command-here'])
 
   assert.equal(code, 127)
   assert.equal(await distLock('memory:obstacle').getAcquiredLock('a'), null)
@@ -117,7 +117,7 @@ test('on Windows, batch files are named as the cause', (t) => {
   t.after(() => Object.defineProperty(process, 'platform', { value: platform }))
   Object.defineProperty(process, 'platform', { value: 'win32' })
 
-  assert.deepEqual(obstacle('npm', { code: 'ENOENT' }), {
+  assert.deepEqual(explainSpawnError('npm', { code: 'ENOENT' }), {
     exitCode: 127,
     why: 'command not found: batch files, such as npm, run by cmd /c',
   })

@@ -99,13 +99,13 @@ test('the table follows the size of the terminal, and comes back after Ctrl-Z', 
   const press = (key) => running.child.stdin.write(key)
 
   const device = once(running.child.stdout, 'data').then(([text]) => /^\S+/.exec(text)[0])
-  await running.said('and 11 more')
+  await running.waitForOutput('and 11 more')
   execFileSync('sh', ['-c', `stty rows 9 cols 50 <${await device}`])
-  await running.said('and 26 more')
+  await running.waitForOutput('and 26 more')
   press('\x1a')
-  await running.said(/\x1b\[\?25h[^\x1b]*stopped/)
+  await running.waitForOutput(/\x1b\[\?25h[^\x1b]*stopped/)
   press('\n')
-  await running.said(/stopped[^]*\x1b\[\?25l[^]*and 26 more/)
+  await running.waitForOutput(/stopped[^]*\x1b\[\?25l[^]*and 26 more/)
   press('\x03')
 
   const { stdout } = await running
@@ -117,7 +117,7 @@ test('the cursor is there again after SIGTERM and SIGHUP', async (t) => {
   if (!hasTerminals) return t.skip('there is no script(1) here')
   for (const signal of ['TERM', 'HUP']) {
     const running = terminal(t, `$WATCH & read key; kill -${signal} $!; wait $!; echo "code $?"`)
-    await running.said('invoice-export')
+    await running.waitForOutput('invoice-export')
     running.child.stdin.write('\n')
 
     assert.match((await running).stdout, /\x1b\[\?25h[^\x1b]*code 0/)
@@ -143,13 +143,13 @@ test('the table is marked as stale while Redis is down, and no longer once it is
   const server = await startRedis(t)
   await distLock(server.url).acquire('before')
   const running = terminal(t, `$WATCH --interval 50ms --connect-timeout 1m --url ${server.url}`)
-  await running.said('before')
+  await running.waitForOutput('before')
 
   await server.stop()
-  await running.said('stale')
+  await running.waitForOutput('stale')
   await server.start()
   await distLock(server.url).acquire('after')
-  await running.said('after')
+  await running.waitForOutput('after')
   running.child.stdin.write('\x03')
 
   assert.doesNotMatch(picture((await running).stdout).join('\n'), /stale/)
@@ -159,12 +159,12 @@ test('without a terminal, a Redis that hangs is reported on stderr, and so is it
   const server = await startRedis(t)
   await distLock(server.url).acquire('before')
   const running = cli(t, ['watch', '--json', '--interval', '50ms', '--url', server.url])
-  await running.said('before')
+  await running.waitForOutput('before')
 
   await server.pause()
-  await running.said('"stale"')
+  await running.waitForOutput('"stale"')
   server.resume()
-  await running.said('"resumed"')
+  await running.waitForOutput('"resumed"')
   running.child.kill('SIGINT')
 
   const { stdout, stderr } = await running

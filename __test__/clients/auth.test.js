@@ -7,7 +7,7 @@ const { test } = require('node:test')
 const distLock = require('../..')
 const { toSource } = require('../../lib/config/source.js')
 const { clientKinds } = require('../support/clients.js')
-const { compare } = require('../support/compare-session.js')
+const { compareSession } = require('../support/compare-session.js')
 const { sharedRedis } = require('../support/redis.js')
 
 const ALL = '~* &* +@all'
@@ -19,7 +19,7 @@ const guarded = sharedRedis({ password: 'pw' })
 async function assertSame(client, kind) {
   client.on('error', () => {})
   await kind.ready(client)
-  const { theirs, ours } = await compare(client, kind)
+  const { theirs, ours } = await compareSession(client, kind)
   assert.deepEqual(ours, theirs)
   assert.equal(await (await distLock(client).acquire(kind.name)).release(), true)
   return theirs.user

@@ -18,7 +18,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { clientKinds } = require('../support/clients.js')
-const { called, eventually } = require('../support/outcome.js')
+const { fromCallback, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
@@ -60,7 +60,7 @@ for (const [what, change] of Object.entries(CHANGES)) {
     assert.equal(await lock.extend(60000), true)
     // A renewal may cross it, and then it is set once more.
     await eventually(async () => (await redis.command('PTTL', 'lock:a')) > 50000, 'extended')
-    assert.equal(await called((done) => lock.release(done)), true)
+    assert.equal(await fromCallback((done) => lock.release(done)), true)
     assert.equal(await isFree(), true)
     await (await distLock(redis.url).acquire('a')).release()
     assert.deepEqual([lock.state, signal.aborted], ['released', false])

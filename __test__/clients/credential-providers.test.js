@@ -76,19 +76,23 @@ const ASKED = {
 for (const [what, settings] of Object.entries(ASKED)) {
   test(`a lock is renewed while the event loop is blocked, though the program is asked for ${what} of each connection`, async (t) => {
     const server = await startRedis(t, { tls: true, users: { ada: 'on >secret ~* &* +@all' } })
-    const { said } = await runChild(t, settings(server), async ({ distLock, say, ...given }) => {
-      const { port, credentials, tls } = given
-      const asked = credentials
-        ? { credentials: () => credentials }
-        : { tls: { ...tls, checkServerIdentity() {} } }
-      const locks = distLock({ host: '127.0.0.1', port, ...asked })
-      const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
-      const end = performance.now() + 1500
-      while (performance.now() < end);
-      say(lock.remaining > 0, await lock.release())
-    })
+    const { messages } = await runChild(
+      t,
+      settings(server),
+      async ({ distLock, send, ...given }) => {
+        const { port, credentials, tls } = given
+        const asked = credentials
+          ? { credentials: () => credentials }
+          : { tls: { ...tls, checkServerIdentity() {} } }
+        const locks = distLock({ host: '127.0.0.1', port, ...asked })
+        const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
+        const end = performance.now() + 1500
+        while (performance.now() < end);
+        send(lock.remaining > 0, await lock.release())
+      },
+    )
 
-    assert.deepEqual(said, [[true, true]])
+    assert.deepEqual(messages, [[true, true]])
   })
 }
 
@@ -285,8 +289,8 @@ test('a credentials function may itself take a lock', async () => {
 })
 
 test('a credentials function is called in the thread that gave it', async (t) => {
-  const program = async ({ thread, say, port }) => {
-    const start = async ({ distLock, say, port }) => {
+  const program = async ({ thread, send, port }) => {
+    const start = async ({ distLock, send, port }) => {
       const { threadId } = require('node:worker_threads')
       let calledIn
       const credentials = () => {
@@ -295,39 +299,39 @@ test('a credentials function is called in the thread that gave it', async (t) =>
       }
       const locks = distLock({ host: '127.0.0.1', port, credentials })
       await locks.getAcquiredLock('a')
-      say('asked in', calledIn === threadId)
+      send('asked in', calledIn === threadId)
     }
     const workers = [1, 2, 3].map(() => thread({ port }, start))
-    for (const worker of workers) say(...(await worker.heard('asked in')))
+    for (const worker of workers) send(...(await worker.waitFor('asked in')))
   }
 
-  const { said, code } = await runChild(t, { port: redis.port }, program)
+  const { messages, code } = await runChild(t, { port: redis.port }, program)
 
   assert.equal(threadId, 0)
-  assert.deepEqual([said, code], [Array(3).fill(['asked in', true]), 0])
+  assert.deepEqual([messages, code], [Array(3).fill(['asked in', true]), 0])
 })
 
 test('a worker terminated while its credentials function is asked does not crash the process', async (t) => {
-  const program = async ({ distLock, thread, say, port }) => {
+  const program = async ({ distLock, thread, send, port }) => {
     for (let round = 0; round < 10; round++) {
-      const worker = thread({ port }, ({ distLock, say, port }) => {
+      const worker = thread({ port }, ({ distLock, send, port }) => {
         const credentials = () => {
-          say('asked')
+          send('asked')
           return new Promise(() => {})
         }
         distLock({ host: '127.0.0.1', port, credentials }).acquire('a')
       })
-      await worker.heard('asked')
+      await worker.waitFor('asked')
       await worker.terminate()
     }
     const password = () => 'default'
     const locks = distLock({ host: '127.0.0.1', port, password })
-    say('works', await locks.getAcquiredLock('a'))
+    send('works', await locks.getAcquiredLock('a'))
   }
 
-  const { said, code, signal } = await runChild(t, { port: redis.port }, program)
+  const { messages, code, signal } = await runChild(t, { port: redis.port }, program)
 
-  assert.deepEqual([said, code, signal], [[['works', null]], 0, null])
+  assert.deepEqual([messages, code, signal], [[['works', null]], 0, null])
 })
 
 test('a credentials function lives as long as a manager or a lock that needs it', async (t) => {
@@ -335,26 +339,26 @@ test('a credentials function lives as long as a manager or a lock that needs it'
   const child = runChild(
     t,
     { port: proxy.port },
-    async ({ distLock, say, port }) => {
+    async ({ distLock, send, port }) => {
       const acquire = () => {
         const credentials = () => ({ username: 'ada', password: 'secret' })
         return distLock({ host: '127.0.0.1', port, credentials }).acquire('lives')
       }
       const lock = await acquire()
-      say('acquired')
+      send('acquired')
       for (let turn = 0; turn < 20; turn++) {
         global.gc()
         await new Promise((resolve) => setTimeout(resolve, 10))
       }
-      say('released', await lock.release())
+      send('released', await lock.release())
     },
     ['--expose-gc'],
   )
-  await child.heard('acquired')
+  await child.waitFor('acquired')
 
   proxy.hangUp()
 
-  assert.deepEqual(await child.heard('released'), ['released', true])
+  assert.deepEqual(await child.waitFor('released'), ['released', true])
 })
 
 test('an extension among many calls needs no new connection, which could not open during the work behind it', async () => {

@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { inspect } = require('node:util')
 const { test } = require('node:test')
 const { toSource } = require('../../lib/config/source.js')
-const { Chance } = require('../faults/random.js')
+const { Random } = require('../faults/random.js')
 
 const ROUNDS = 5000
 
@@ -77,7 +77,7 @@ function serversOf({ members, memory, path, host, cluster, sentinels }) {
 }
 
 test('no server is made up, whatever the settings are', () => {
-  const chance = new Chance(1)
+  const chance = new Random(1)
   let accepted = 0
   for (let round = 0; round < ROUNDS; round++) {
     const made = settings(chance)

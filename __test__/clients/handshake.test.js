@@ -7,7 +7,7 @@ const { once } = require('node:events')
 const { test } = require('node:test')
 const { toSource } = require('../../lib/config/source.js')
 const { clientKinds } = require('../support/clients.js')
-const { compare } = require('../support/compare-session.js')
+const { compareSession } = require('../support/compare-session.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
@@ -99,7 +99,7 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
     await client.auth('eve', 'another')
     await client.auth('ada', 'secret')
 
-    const { theirs, ours } = await compare(client, kind)
+    const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual([ours, ours.user], [theirs, 'ada'])
   })
 }

@@ -7,7 +7,7 @@ const { once } = require('node:events')
 const { describe, test } = require('node:test')
 const { toSource } = require('../../lib/config/source.js')
 const { clientKinds } = require('../support/clients.js')
-const { compare } = require('../support/compare-session.js')
+const { compareSession } = require('../support/compare-session.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
@@ -115,14 +115,14 @@ for (const kind of clientKinds) {
 
         await go(client, kind)
 
-        const { theirs, ours, id } = await compare(client, kind)
+        const { theirs, ours, id } = await compareSession(client, kind)
         assert.deepEqual(ours, theirs)
         // Some believe what was refused, and cannot connect again.
         if (/refused|fails/.test(way)) return
         const again = new Promise((resolve) => client.once('ready', resolve))
         await redis.command('CLIENT', 'KILL', 'ID', id)
         await again
-        const later = await compare(client, kind)
+        const later = await compareSession(client, kind)
         assert.deepEqual(later.ours, later.theirs, 'once it has reconnected')
       })
     }
@@ -141,7 +141,7 @@ for (const kind of clientKinds.filter(({ name }) => !/^redis-(client|0|1)/.test(
     duplicate.on('error', () => {})
     await kind.ready(duplicate)
 
-    const { theirs, ours } = await compare(duplicate, kind)
+    const { theirs, ours } = await compareSession(duplicate, kind)
     assert.deepEqual(ours, theirs)
   })
 }
@@ -176,7 +176,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[456]/.test(name))) 
 
     assert.equal(await failed, 'it has failed')
     await again
-    const { theirs, ours } = await compare(client, kind)
+    const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual([ours, ours.db], [theirs, 4])
   })
 }
@@ -192,7 +192,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
 
       await client.reset()
 
-      const { theirs, ours } = await compare(client, kind)
+      const { theirs, ours } = await compareSession(client, kind)
       assert.deepEqual(ours, theirs)
     }
   })
@@ -208,7 +208,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     ]) {
       await Promise.all(calls())
 
-      const { theirs, ours } = await compare(client, kind)
+      const { theirs, ours } = await compareSession(client, kind)
       assert.deepEqual(ours, theirs)
     }
   })
@@ -223,7 +223,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     await redis.command('CLIENT', 'KILL', 'ID', await client.clientId())
     await isBack
 
-    const { theirs, ours } = await compare(client, kind)
+    const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual(ours, theirs)
   })
 
@@ -240,7 +240,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
 
     await client.connect()
 
-    const { theirs, ours } = await compare(client, kind)
+    const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual(ours, theirs)
   })
 
@@ -266,7 +266,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
 
     await new Promise((resolve) => client.legacy().multi().sendCommand('SELECT', 5).exec(resolve))
 
-    const { theirs, ours } = await compare(client, kind)
+    const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual(ours, theirs)
     assert.equal(ours.db, 5)
   })
@@ -281,7 +281,7 @@ for (const kind of clientKinds.filter(({ name }) => /^io(redis-[4-6]|valkey)/.te
 
     await Promise.all([tell(client, kind, 'SELECT', '5'), kind.ready(client)])
 
-    const { theirs, ours } = await compare(client, kind)
+    const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual([ours, ours.db], [theirs, 5])
   })
 }
@@ -315,7 +315,7 @@ test('redis-4: what it is told in its legacy mode is followed', async (t) => {
 
   for (const way of ways) {
     await new Promise(way)
-    const { theirs, ours } = await compare(client, told)
+    const { theirs, ours } = await compareSession(client, told)
     assert.deepEqual(ours, theirs)
   }
 })

@@ -8,7 +8,7 @@ const net = require('node:net')
 const { inspect } = require('node:util')
 const { test } = require('node:test')
 const distLock = require('../../index.js')
-const { shown } = require('../../lib/format/redact.js')
+const { describeValue } = require('../../lib/format/redact.js')
 const { toSource } = require('../../lib/config/source.js')
 const { allClientKinds } = require('../support/clients.js')
 
@@ -260,7 +260,11 @@ for (const [setting, value, message] of [
   ['host', 5, 'Expected `host` to be a string; got 5'],
   ['username', {}, 'Expected `username` to be a string; got an object'],
   ['password', ['hush'], 'Expected `password` to be a string; got an array'],
-  ['credentials', 'hush', `Expected \`credentials\` to be a function; got ${shown('hush')}`],
+  [
+    'credentials',
+    'hush',
+    `Expected \`credentials\` to be a function; got ${describeValue('hush')}`,
+  ],
 ]) {
   test(`the setting ${setting} is refused as ${inspect(value)}`, () => {
     assert.throws(() => toSource({ host: 'h', [setting]: value }), { name: 'TypeError', message })

@@ -3,7 +3,7 @@
 // Version 2's commands for users with few rights.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions } = require('../support/both-versions.js')
+const { callAsync, bothVersions } = require('../support/both-versions.js')
 
 /** What version 2 sends, and what a client needs to connect. */
 const COMMANDS = '+eval +exists +hmset +pexpire +hget +del +hmget +info +ping +client +select'
@@ -30,13 +30,13 @@ for (const [index, who] of Object.keys(users).entries()) {
   each(
     `${who} can use all four methods`,
     async ({ locks, redis }) => {
-      const { id } = await ask(locks.acquire, 'a', 'me')
+      const { id } = await callAsync(locks.acquire, 'a', 'me')
 
       assert.equal(await redis.command('HGET', 'lock:a', 'id'), id)
-      assert.equal((await ask(locks.getAcquiredLock, 'a')).owner, 'me')
-      assert.equal(await ask(locks.extendLock, 'a', id, 5000), true)
-      assert.equal(await ask(locks.releaseLock, 'a', id), true)
-      assert.equal(await ask(locks.getAcquiredLock, 'a'), null)
+      assert.equal((await callAsync(locks.getAcquiredLock, 'a')).owner, 'me')
+      assert.equal(await callAsync(locks.extendLock, 'a', id, 5000), true)
+      assert.equal(await callAsync(locks.releaseLock, 'a', id), true)
+      assert.equal(await callAsync(locks.getAcquiredLock, 'a'), null)
     },
     options,
   )
@@ -45,13 +45,13 @@ for (const [index, who] of Object.keys(users).entries()) {
     `${who} gets a lock that was waited for`,
     async ({ locks, distLock, client, open }) => {
       const others = distLock(open())
-      const lock = await ask(others.acquire, 'a')
-      const waiting = [ask(locks.acquire, 'a'), ask(distLock(client).acquire, 'a')]
-      assert.equal(await ask(distLock(client, { maxRetries: 1 }).acquire, 'a'), false)
+      const lock = await callAsync(others.acquire, 'a')
+      const waiting = [callAsync(locks.acquire, 'a'), callAsync(distLock(client).acquire, 'a')]
+      assert.equal(await callAsync(distLock(client, { maxRetries: 1 }).acquire, 'a'), false)
 
-      await ask(lock.release)
+      await callAsync(lock.release)
       const first = await Promise.race(waiting)
-      await ask(first.release)
+      await callAsync(first.release)
       const [one, other] = await Promise.all(waiting)
 
       assert.notEqual(one.id, other.id)
@@ -62,9 +62,9 @@ for (const [index, who] of Object.keys(users).entries()) {
   each(
     `${who} gets a lock whose holder died`,
     async ({ locks, distLock, open }) => {
-      await ask(distLock(open(), { ttl: 150 }).acquire, 'a')
+      await callAsync(distLock(open(), { ttl: 150 }).acquire, 'a')
 
-      assert.equal((await ask(locks.acquire, 'a')).key, 'lock:a')
+      assert.equal((await callAsync(locks.acquire, 'a')).key, 'lock:a')
     },
     options,
   )

@@ -3,7 +3,7 @@
 // In which order version 2 called back.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions, seen } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
 
 const { differs, each, same } = bothVersions()
 
@@ -11,7 +11,7 @@ each('of acquires in one tick the first one gets the lock', async ({ distLock, c
   const locks = distLock(client, { maxRetries: 0 })
 
   const owners = ['first', 'second', 'third', 'fourth', 'fifth']
-  const got = await Promise.all(owners.map((owner) => ask(locks.acquire, 'a', owner)))
+  const got = await Promise.all(owners.map((owner) => callAsync(locks.acquire, 'a', owner)))
 
   assert.deepEqual(
     got.map((lock) => lock && lock.owner),
@@ -27,7 +27,7 @@ each('over two managers, too, the first acquire gets the lock', async ({ distLoc
 
   for (let round = 0; round < 10; round++) {
     const name = `round ${round}`
-    const got = await Promise.all([ask(other.acquire, name), ask(one.acquire, name)])
+    const got = await Promise.all([callAsync(other.acquire, name), callAsync(one.acquire, name)])
 
     assert.equal(got[0].acquiredOnAttempt, 1)
     assert.equal(got[1], false)
@@ -38,12 +38,15 @@ each('a lock released in the same tick can be acquired', async ({ distLock, clie
   const locks = distLock(client, { maxRetries: 0 })
 
   for (let round = 0; round < 10; round++) {
-    const lock = await ask(locks.acquire, 'a')
-    const [released, next] = await Promise.all([ask(lock.release), ask(locks.acquire, 'a')])
+    const lock = await callAsync(locks.acquire, 'a')
+    const [released, next] = await Promise.all([
+      callAsync(lock.release),
+      callAsync(locks.acquire, 'a'),
+    ])
 
     assert.equal(released, true)
     assert.notEqual(next, false)
-    await ask(next.release)
+    await callAsync(next.release)
   }
 })
 
@@ -52,12 +55,15 @@ each('over two managers, too, a lock released in the same tick can be acquired',
   const [one, other] = [distLock(client), distLock(client, { maxRetries: 0 })]
 
   for (let round = 0; round < 10; round++) {
-    const lock = await ask(one.acquire, 'a')
-    const [released, next] = await Promise.all([ask(lock.release), ask(other.acquire, 'a')])
+    const lock = await callAsync(one.acquire, 'a')
+    const [released, next] = await Promise.all([
+      callAsync(lock.release),
+      callAsync(other.acquire, 'a'),
+    ])
 
     assert.equal(released, true)
     assert.notEqual(next, false)
-    await ask(next.release)
+    await callAsync(next.release)
   }
 })
 
@@ -65,40 +71,40 @@ each('an acquire is refused only for what came before it', async ({ locks, distL
   const impatient = distLock(client, { maxRetries: 0 })
 
   for (let round = 0; round < 20; round++) {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
     const [early, released, late] = await Promise.all([
-      ask(impatient.acquire, 'a', 'early'),
-      ask(lock.release),
-      ask(impatient.acquire, 'a', 'late'),
+      callAsync(impatient.acquire, 'a', 'early'),
+      callAsync(lock.release),
+      callAsync(impatient.acquire, 'a', 'late'),
     ])
 
     assert.equal(early, false)
     assert.equal(released, true)
     assert.equal(late.owner, 'late')
-    await ask(late.release)
+    await callAsync(late.release)
   }
 })
 
 same('a lock can be looked up in the tick of its acquire', async ({ locks }) =>
   Promise.all([
-    seen((callback) => locks.getAcquiredLock('a', callback)),
-    seen((callback) => locks.acquire('a', 'me', callback)),
-    seen((callback) => locks.getAcquiredLock('a', callback)),
+    recordCall((callback) => locks.getAcquiredLock('a', callback)),
+    recordCall((callback) => locks.acquire('a', 'me', callback)),
+    recordCall((callback) => locks.getAcquiredLock('a', callback)),
   ]),
 )
 
 same('calls of one tick on a held lock see each other in order', async ({ locks }) => {
-  const { id } = await ask(locks.acquire, 'a', 'old')
+  const { id } = await callAsync(locks.acquire, 'a', 'old')
 
   return Promise.all([
-    seen((callback) => locks.getAcquiredLock('a', callback)),
-    seen((callback) => locks.extendLock('a', id, 5000, callback)),
-    seen((callback) => locks.releaseLock('a', id, callback)),
-    seen((callback) => locks.releaseLock('a', id, callback)),
-    seen((callback) => locks.getAcquiredLock('a', callback)),
-    seen((callback) => locks.acquire('a', 'new', callback)),
-    seen((callback) => locks.getAcquiredLock('a', callback)),
-    seen((callback) => locks.extendLock('a', id, 5000, callback)),
+    recordCall((callback) => locks.getAcquiredLock('a', callback)),
+    recordCall((callback) => locks.extendLock('a', id, 5000, callback)),
+    recordCall((callback) => locks.releaseLock('a', id, callback)),
+    recordCall((callback) => locks.releaseLock('a', id, callback)),
+    recordCall((callback) => locks.getAcquiredLock('a', callback)),
+    recordCall((callback) => locks.acquire('a', 'new', callback)),
+    recordCall((callback) => locks.getAcquiredLock('a', callback)),
+    recordCall((callback) => locks.extendLock('a', id, 5000, callback)),
   ])
 })
 
@@ -106,7 +112,7 @@ same(
   'callbacks of one tick come in the order of their calls',
   async ({ locks, distLock, client }) => {
     const impatient = distLock(client, { maxRetries: 0 })
-    const { id } = await ask(locks.acquire, 'a')
+    const { id } = await callAsync(locks.acquire, 'a')
     const order = []
     const next = (name) => new Promise((resolve) => (next[name] = () => resolve(order.push(name))))
 
@@ -137,7 +143,7 @@ each('the client sees a lock in its callback', async ({ locks, client, kind }) =
 })
 
 each('the client sees an extension in its callback', async ({ distLock, client, kind }) => {
-  const lock = await ask(distLock(client, { ttl: 20000 }).acquire, 'a')
+  const lock = await callAsync(distLock(client, { ttl: 20000 }).acquire, 'a')
 
   const pttl = await new Promise((resolve, reject) => {
     lock.extend(90000, (error) => {
@@ -150,7 +156,7 @@ each('the client sees an extension in its callback', async ({ distLock, client, 
 })
 
 each('the client sees a release in its callback', async ({ locks, client, kind }) => {
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
 
   const exists = await new Promise((resolve, reject) => {
     lock.release((error) => {
@@ -174,12 +180,12 @@ async function hangUp({ client, kind, redis }) {
 
 each('who gets the lock next sees what was written before its release', async (world) => {
   const { locks, distLock, client, kind, open, redis } = world
-  const lock = await ask(locks.acquire, 'a')
-  const next = ask(distLock(open(), { retryDelay: 5 }).acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
+  const next = callAsync(distLock(open(), { retryDelay: 5 }).acquire, 'a')
   await hangUp(world)
 
   kind.command(client, 'set', 'written', 'before').catch(() => {})
-  const released = ask(lock.release)
+  const released = callAsync(lock.release)
   await next
 
   assert.equal(await redis.command('GET', 'written'), 'before')
@@ -187,11 +193,11 @@ each('who gets the lock next sees what was written before its release', async (w
 })
 
 each('a client may quit right after a release that waits for what it keeps', async (world) => {
-  const lock = await ask(world.locks.acquire, 'a')
+  const lock = await callAsync(world.locks.acquire, 'a')
   await hangUp(world)
 
   world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
-  const released = ask(lock.release)
+  const released = callAsync(lock.release)
   world.client.quit()
 
   assert.equal(await released, true)
@@ -199,12 +205,12 @@ each('a client may quit right after a release that waits for what it keeps', asy
 })
 
 differs('a release does not wait for a command of the client that blocks', async (world) => {
-  const lock = await ask(world.locks.acquire, 'a')
+  const lock = await callAsync(world.locks.acquire, 'a')
   await hangUp(world)
   world.kind.command(world.client, 'blpop', 'jobs', '0').catch(() => {})
   const started = performance.now()
 
-  assert.equal(await ask(lock.release), true)
+  assert.equal(await callAsync(lock.release), true)
 
   assert.ok(performance.now() - started < 5000)
 })
@@ -214,7 +220,7 @@ differs('who gets the lock after a request sees what was written in it', async (
   let next
 
   await locks.request('a', async () => {
-    next = ask(distLock(open()).acquire, 'a')
+    next = callAsync(distLock(open()).acquire, 'a')
     await hangUp(world)
     kind.command(client, 'set', 'written', 'before').catch(() => {})
   })
@@ -226,12 +232,12 @@ differs('who gets the lock after a request sees what was written in it', async (
 differs(
   'a release that waits for what the client keeps ends with the client',
   async (world) => {
-    const lock = await ask(world.locks.acquire, 'a')
+    const lock = await callAsync(world.locks.acquire, 'a')
     await hangUp(world)
     world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
     const started = performance.now()
 
-    const released = ask(lock.release)
+    const released = callAsync(lock.release)
     for (const close of Object.values(world.kind.closers)) close(world.client)
 
     await released.then(null, () => {})
@@ -243,12 +249,12 @@ differs(
 each(
   'an extension leaves before synchronous work that follows it',
   async ({ distLock, client }) => {
-    const lock = await ask(distLock(client, { ttl: 1000 }).acquire, 'a')
+    const lock = await callAsync(distLock(client, { ttl: 1000 }).acquire, 'a')
 
-    const extended = ask(lock.extend, 60000)
+    const extended = callAsync(lock.extend, 60000)
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
     await extended
 
-    assert.equal((await ask(distLock(client).getAcquiredLock, 'a'))?.id, lock.id)
+    assert.equal((await callAsync(distLock(client).getAcquiredLock, 'a'))?.id, lock.id)
   },
 )

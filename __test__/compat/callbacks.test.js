@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { AsyncLocalStorage } = require('node:async_hooks')
-const { ask, bothVersions, seen } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
 const { test } = require('node:test')
 const { runProgram } = require('../support/program.js')
 const { sharedRedis } = require('../support/redis.js')
@@ -13,62 +13,62 @@ const { VERSIONS } = require('../support/versions.js')
 const { each, same, differs } = bothVersions()
 
 same('acquire calls back with null and a lock', async ({ locks }) =>
-  seen((callback) => locks.acquire('a', 'me', callback)),
+  recordCall((callback) => locks.acquire('a', 'me', callback)),
 )
 
 same(
   'acquire of a taken lock calls back with null and false',
   async ({ locks, distLock, client }) => {
-    await ask(locks.acquire, 'a')
+    await callAsync(locks.acquire, 'a')
 
-    return seen((callback) => distLock(client, { maxRetries: 0 }).acquire('a', callback))
+    return recordCall((callback) => distLock(client, { maxRetries: 0 }).acquire('a', callback))
   },
 )
 
 same('getAcquiredLock calls back with null and a lock', async ({ locks }) => {
-  await ask(locks.acquire, 'a', 'me')
+  await callAsync(locks.acquire, 'a', 'me')
 
-  return seen((callback) => locks.getAcquiredLock('a', callback))
+  return recordCall((callback) => locks.getAcquiredLock('a', callback))
 })
 
 same('getAcquiredLock of a free resource calls back with null and null', async ({ locks }) =>
-  seen((callback) => locks.getAcquiredLock('a', callback)),
+  recordCall((callback) => locks.getAcquiredLock('a', callback)),
 )
 
 same('releaseLock calls back with null and true', async ({ locks }) => {
-  const { id } = await ask(locks.acquire, 'a')
+  const { id } = await callAsync(locks.acquire, 'a')
 
-  return seen((callback) => locks.releaseLock('a', id, callback))
+  return recordCall((callback) => locks.releaseLock('a', id, callback))
 })
 
 same('extendLock calls back with null and true', async ({ locks }) => {
-  const { id } = await ask(locks.acquire, 'a')
+  const { id } = await callAsync(locks.acquire, 'a')
 
-  return seen((callback) => locks.extendLock('a', id, 1000, callback))
+  return recordCall((callback) => locks.extendLock('a', id, 1000, callback))
 })
 
 same(
   'releaseLock and extendLock call back with null and false for another id',
   async ({ locks }) => {
-    const { id } = await ask(locks.acquire, 'a')
+    const { id } = await callAsync(locks.acquire, 'a')
 
     return [
-      await seen((callback) => locks.releaseLock('a', `${id}x`, callback)),
-      await seen((callback) => locks.extendLock('a', `${id}x`, 1000, callback)),
-      await seen((callback) => locks.releaseLock('free', id, callback)),
-      await seen((callback) => locks.extendLock('free', id, 1000, callback)),
+      await recordCall((callback) => locks.releaseLock('a', `${id}x`, callback)),
+      await recordCall((callback) => locks.extendLock('a', `${id}x`, 1000, callback)),
+      await recordCall((callback) => locks.releaseLock('free', id, callback)),
+      await recordCall((callback) => locks.extendLock('free', id, 1000, callback)),
     ]
   },
 )
 
 same("a lock's release and extend call back like the manager's", async ({ locks }) => {
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
 
   return [
-    await seen((callback) => lock.extend(1000, callback)),
-    await seen((callback) => lock.release(callback)),
-    await seen((callback) => lock.release(callback)),
-    await seen((callback) => lock.extend(1000, callback)),
+    await recordCall((callback) => lock.extend(1000, callback)),
+    await recordCall((callback) => lock.release(callback)),
+    await recordCall((callback) => lock.release(callback)),
+    await recordCall((callback) => lock.extend(1000, callback)),
   ]
 })
 
@@ -76,16 +76,16 @@ same('an error of Redis is the only argument', async ({ locks, redis }) => {
   await redis.command('SET', 'lock:a', 'no hash')
 
   return [
-    await seen((callback) => locks.getAcquiredLock('a', callback)),
-    await seen((callback) => locks.releaseLock('a', 'id', callback)),
-    await seen((callback) => locks.extendLock('a', 'id', 1000, callback)),
+    await recordCall((callback) => locks.getAcquiredLock('a', callback)),
+    await recordCall((callback) => locks.releaseLock('a', 'id', callback)),
+    await recordCall((callback) => locks.extendLock('a', 'id', 1000, callback)),
   ]
 })
 
 same('an error of Redis is the only argument of an acquire', async ({ locks, redis }) => {
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
   try {
-    return await seen((callback) => locks.acquire('a', callback))
+    return await recordCall((callback) => locks.acquire('a', callback))
   } finally {
     await redis.command('CONFIG', 'SET', 'maxmemory', '0')
   }
@@ -94,7 +94,7 @@ same('an error of Redis is the only argument of an acquire', async ({ locks, red
 each('a callback is called exactly once, however many calls there are', async ({ locks }) => {
   const calls = await Promise.all(
     Array.from({ length: 300 }, (_, index) =>
-      seen((callback) => locks.acquire(`a${index}`, callback)),
+      recordCall((callback) => locks.acquire(`a${index}`, callback)),
     ),
   )
 
@@ -154,12 +154,12 @@ async function both(t, main) {
 }
 
 test('what a callback throws is an uncaughtException with that very value', async (t) => {
-  const outcomes = await both(t, ({ locks, client, say }) => {
+  const outcomes = await both(t, ({ locks, client, send }) => {
     const values = [new Error('thrown'), 'a text', { an: 'object' }, null, undefined, 0]
     let turn = 0
-    process.on('unhandledRejection', () => say('unhandledRejection'))
+    process.on('unhandledRejection', () => send('unhandledRejection'))
     process.on('uncaughtException', (error, origin) => {
-      say('uncaughtException', origin, error === values[turn++])
+      send('uncaughtException', origin, error === values[turn++])
       next()
     })
     next()
@@ -172,17 +172,17 @@ test('what a callback throws is an uncaughtException with that very value', asyn
     }
   })
 
-  for (const { said, code } of outcomes) {
-    assert.deepEqual(said, Array(6).fill(['uncaughtException', 'uncaughtException', true]))
+  for (const { messages, code } of outcomes) {
+    assert.deepEqual(messages, Array(6).fill(['uncaughtException', 'uncaughtException', true]))
     assert.equal(code, 0)
   }
 })
 
 test('it is so for each of the methods, and for errors of Redis', async (t) => {
-  const outcomes = await both(t, ({ locks, client, say }) => {
+  const outcomes = await both(t, ({ locks, client, send }) => {
     const thrown = new Error('thrown')
     process.on('uncaughtException', (error) => {
-      say(error === thrown)
+      send(error === thrown)
       steps.shift()?.()
     })
     const fail = () => {
@@ -200,17 +200,17 @@ test('it is so for each of the methods, and for errors of Redis', async (t) => {
     locks.acquire('a', fail)
   })
 
-  for (const { said, code } of outcomes) {
-    assert.deepEqual(said, Array(7).fill([true]))
+  for (const { messages, code } of outcomes) {
+    assert.deepEqual(messages, Array(7).fill([true]))
     assert.equal(code, 0)
   }
 })
 
 test('what a callback throws goes to the domain in which the call was made', async (t) => {
-  const outcomes = await both(t, ({ locks, client, say }) => {
+  const outcomes = await both(t, ({ locks, client, send }) => {
     const domain = require('node:domain').create()
     domain.on('error', (error) => {
-      say('domain', error.message)
+      send('domain', error.message)
       client.quit()
     })
     domain.run(() => {
@@ -220,8 +220,8 @@ test('what a callback throws goes to the domain in which the call was made', asy
     })
   })
 
-  for (const { said, code, errors } of outcomes) {
-    assert.deepEqual(said, [['domain', 'thrown']], errors)
+  for (const { messages, code, errors } of outcomes) {
+    assert.deepEqual(messages, [['domain', 'thrown']], errors)
     assert.equal(code, 0)
   }
 })
@@ -231,7 +231,7 @@ test('after a callback that threw the others still come, each once and in order'
   await redis.command('FLUSHALL')
   const options = { version: 'version 3', kind: 'redis-3.1', port: redis.port }
 
-  const { said, code } = await runProgram(t, options, ({ locks, client, say }) => {
+  const { messages, code } = await runProgram(t, options, ({ locks, client, send }) => {
     const came = []
     const thrown = []
     process.on('uncaughtException', (error) => {
@@ -248,14 +248,14 @@ test('after a callback that threw the others still come, each once and in order'
 
     function sayAtTheEnd() {
       if (came.length < 30 || thrown.length < 10 || client.closing) return
-      say(came, thrown)
+      send(came, thrown)
       client.quit()
     }
   })
 
   const all = Array.from({ length: 30 }, (_, index) => index)
   const thrown = all.filter((index) => index % 3 === 0).map(String)
-  assert.deepEqual(said, [[all, thrown]])
+  assert.deepEqual(messages, [[all, thrown]])
   assert.equal(code, 0)
 })
 

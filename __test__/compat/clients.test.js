@@ -3,7 +3,7 @@
 // What version 2 had from its client. All of them: clients/*.test.js.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions, tell } = require('../support/both-versions.js')
+const { callAsync, bothVersions, normalize } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions()
 
@@ -23,13 +23,13 @@ async function places(redis, name) {
 same(
   'the prefix of the client is part of the key and not of lock.key',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a', 'me')
-    const found = await ask(locks.getAcquiredLock, 'a')
+    const lock = await callAsync(locks.acquire, 'a', 'me')
+    const found = await callAsync(locks.getAcquiredLock, 'a')
 
     assert.equal(lock.key, 'lock:a')
     assert.equal(await redis.command('HGET', 'app:lock:a', 'id'), lock.id)
-    const told = [tell(lock), tell(found), await places(redis, 'a')]
-    return [...told, await ask(found.extend, 1000), await ask(found.release)]
+    const told = [normalize(lock), normalize(found), await places(redis, 'a')]
+    return [...told, await callAsync(found.extend, 1000), await callAsync(found.release)]
   },
   { kinds: ['redis-3.1', 'ioredis-5'], settings: { prefix: 'app:' } },
 )
@@ -37,11 +37,11 @@ same(
 same(
   'locks are in the database of the options',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
     const where = await places(redis, 'a')
     assert.deepEqual(where, { 3: ['lock:a'] })
-    return [where, await ask(lock.release)]
+    return [where, await callAsync(lock.release)]
   },
   { kinds: ['redis-3.1', 'ioredis-5'], settings: { db: 3 } },
 )
@@ -53,7 +53,7 @@ same(
     await kind.ready(client)
     await kind.select(client, 3)
 
-    await ask(distLock(client).acquire, 'a')
+    await callAsync(distLock(client).acquire, 'a')
 
     assert.deepEqual(await places(redis, 'a'), { 3: ['lock:a'] })
   },
@@ -64,7 +64,7 @@ same('locks are in the database that is selected in the same tick', async (world
   const client = open()
 
   const selected = kind.select(client, 3)
-  await ask(distLock(client).acquire, 'a')
+  await callAsync(distLock(client).acquire, 'a')
   await selected
 
   assert.deepEqual(await places(redis, 'a'), { 3: ['lock:a'] })
@@ -72,12 +72,12 @@ same('locks are in the database that is selected in the same tick', async (world
 
 same('locks are in the database that is selected later', async (world) => {
   const { locks, client, kind, redis } = world
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
 
   await kind.select(client, 3)
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
   kind.select(client, 5).catch(() => {})
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
 
   assert.deepEqual(await places(redis, 'a'), { 0: ['lock:a'], 3: ['lock:a'], 5: ['lock:a'] })
 })
@@ -86,17 +86,17 @@ differs(
   'a lock is released where it was made, though its client has left that database',
   async (world) => {
     const { locks, client, kind, redis } = world
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
     await kind.select(client, 3)
 
-    assert.equal(await ask(lock.release), true)
+    assert.equal(await callAsync(lock.release), true)
     assert.deepEqual(await places(redis, 'a'), {})
   },
 )
 
 each('a client that was not connected yet gives locks', async ({ locks }) => {
-  assert.equal((await ask(locks.acquire, 'a')).key, 'lock:a')
+  assert.equal((await callAsync(locks.acquire, 'a')).key, 'lock:a')
 })
 
 each('many managers on one client cost no warning', async ({ t, distLock, client }) => {
@@ -106,7 +106,9 @@ each('many managers on one client cost no warning', async ({ t, distLock, client
   t.after(() => process.off('warning', listener))
 
   const managers = Array.from({ length: 9 }, () => distLock(client))
-  const got = await Promise.all(managers.map((locks, index) => ask(locks.acquire, `a${index}`)))
+  const got = await Promise.all(
+    managers.map((locks, index) => callAsync(locks.acquire, `a${index}`)),
+  )
 
   assert.equal(new Set(got.map(({ id }) => id)).size, 9)
   assert.deepEqual(warnings, [])

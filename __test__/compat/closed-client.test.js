@@ -3,7 +3,7 @@
 // Calls after and while the program closes its client.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions, seen } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
 
 const { each, differs } = bothVersions()
 
@@ -13,17 +13,17 @@ for (const closer of CLOSERS) {
   each(
     `after ${closer}() every call tells its callback of an error, soon and once`,
     async ({ locks, client, kind }) => {
-      const lock = await ask(locks.acquire, 'a')
+      const lock = await callAsync(locks.acquire, 'a')
       kind.closers[closer](client)
 
       const started = performance.now()
       const calls = [
-        await seen((callback) => locks.acquire('b', callback)),
-        await seen((callback) => locks.getAcquiredLock('a', callback)),
-        await seen((callback) => locks.releaseLock('a', lock.id, callback)),
-        await seen((callback) => locks.extendLock('a', lock.id, 1000, callback)),
-        await seen((callback) => lock.release(callback)),
-        await seen((callback) => lock.extend(1000, callback)),
+        await recordCall((callback) => locks.acquire('b', callback)),
+        await recordCall((callback) => locks.getAcquiredLock('a', callback)),
+        await recordCall((callback) => locks.releaseLock('a', lock.id, callback)),
+        await recordCall((callback) => locks.extendLock('a', lock.id, 1000, callback)),
+        await recordCall((callback) => lock.release(callback)),
+        await recordCall((callback) => lock.extend(1000, callback)),
       ]
 
       assert.ok(performance.now() - started < 5000)
@@ -42,7 +42,7 @@ for (const closer of CLOSERS) {
   differs(
     `after ${closer}() every call fails with ERR_LOCK_CLOSED`,
     async ({ locks, client, kind }) => {
-      const lock = await ask(locks.acquire, 'a')
+      const lock = await callAsync(locks.acquire, 'a')
 
       kind.closers[closer](client)
 
@@ -52,12 +52,12 @@ for (const closer of CLOSERS) {
       await assert.rejects(locks.releaseLock('a', lock.id), closed)
       await assert.rejects(locks.extendLock('a', lock.id, 1000), closed)
       await assert.rejects(lock.release(), closed)
-      await assert.rejects(ask(lock.extend, 1000), closed)
+      await assert.rejects(callAsync(lock.extend, 1000), closed)
     },
   )
 
   differs(`nothing is done in Redis after ${closer}()`, async ({ locks, client, kind, redis }) => {
-    await ask(locks.acquire, 'a')
+    await callAsync(locks.acquire, 'a')
     kind.closers[closer](client)
 
     await assert.rejects(locks.acquire('b'))
@@ -66,9 +66,9 @@ for (const closer of CLOSERS) {
   })
 
   differs(`${closer}() ends those who wait for a lock`, async ({ locks, client, kind }) => {
-    const { id } = await ask(locks.acquire, 'a')
-    const waiting = [1, 2, 3].map(() => ask(locks.acquire, 'a'))
-    await ask(locks.extendLock, 'a', id, 30000)
+    const { id } = await callAsync(locks.acquire, 'a')
+    const waiting = [1, 2, 3].map(() => callAsync(locks.acquire, 'a'))
+    await callAsync(locks.extendLock, 'a', id, 30000)
 
     kind.closers[closer](client)
 
@@ -80,15 +80,15 @@ for (const closer of CLOSERS) {
   differs(
     `${closer}() ends calls that Redis does not answer`,
     async ({ locks, client, kind, redis }) => {
-      const { id } = await ask(locks.acquire, 'a')
-      const other = await ask(locks.acquire, 'c')
+      const { id } = await callAsync(locks.acquire, 'a')
+      const other = await callAsync(locks.acquire, 'c')
       await redis.pause()
       try {
         const pending = [
-          ask(locks.acquire, 'b'),
-          ask(locks.getAcquiredLock, 'a'),
-          ask(locks.releaseLock, 'a', id),
-          ask(locks.extendLock, 'c', other.id, 1000),
+          callAsync(locks.acquire, 'b'),
+          callAsync(locks.getAcquiredLock, 'a'),
+          callAsync(locks.releaseLock, 'a', id),
+          callAsync(locks.extendLock, 'c', other.id, 1000),
         ]
         // A client that asks Redis to let it go is not answered either.
         kind.closers[closer](client)?.catch?.(() => {})
@@ -106,13 +106,13 @@ for (const closer of CLOSERS) {
 
 differs('a waiter that was ended by quit() holds nothing later', async (world) => {
   const { locks, client, redis, distLock, open } = world
-  const lock = await ask(distLock(open()).acquire, 'a')
-  const waiting = ask(locks.acquire, 'a')
-  await ask(locks.getAcquiredLock, 'a')
+  const lock = await callAsync(distLock(open()).acquire, 'a')
+  const waiting = callAsync(locks.acquire, 'a')
+  await callAsync(locks.getAcquiredLock, 'a')
 
   client.quit()
   await assert.rejects(waiting)
-  await ask(lock.release)
+  await callAsync(lock.release)
 
   assert.deepEqual(await redis.command('KEYS', 'lock:*'), [])
 })
@@ -121,11 +121,11 @@ differs(
   'other managers go on when one client is closed',
   async ({ locks, distLock, client, open }) => {
     const others = distLock(open())
-    await Promise.all([ask(locks.acquire, 'a'), ask(others.acquire, 'b')])
+    await Promise.all([callAsync(locks.acquire, 'a'), callAsync(others.acquire, 'b')])
 
     client.quit()
     await assert.rejects(locks.getAcquiredLock('b'))
 
-    assert.equal((await ask(others.getAcquiredLock, 'b')).key, 'lock:b')
+    assert.equal((await callAsync(others.getAcquiredLock, 'b')).key, 'lock:b')
   },
 )

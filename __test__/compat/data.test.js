@@ -3,13 +3,13 @@
 // What lies under a key, and the names of keys.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions, seen } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
 const { distLocks } = require('../support/versions.js')
 
 const { each, same, differs } = bothVersions()
 
 each('the key holds a hash with id, then owner, for the ttl', async ({ locks, redis }) => {
-  const { id } = await ask(locks.acquire, 'a', 'me')
+  const { id } = await callAsync(locks.acquire, 'a', 'me')
 
   assert.equal(await redis.command('TYPE', 'lock:a'), 'hash')
   const fields = await redis.command('HGETALL', 'lock:a')
@@ -19,8 +19,8 @@ each('the key holds a hash with id, then owner, for the ttl', async ({ locks, re
 })
 
 each('a released lock leaves no key of its own', async ({ locks, redis }) => {
-  const lock = await ask(locks.acquire, 'a')
-  await ask(lock.release)
+  const lock = await callAsync(locks.acquire, 'a')
+  await callAsync(lock.release)
 
   assert.deepEqual(await redis.lockKeys(), [])
 })
@@ -28,12 +28,12 @@ each('a released lock leaves no key of its own', async ({ locks, redis }) => {
 differs(
   'other keys are named dist-lock:… and expire',
   async ({ locks, distLock, client, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
-    const waiting = ask(distLock(client, { retryDelay: 5 }).acquire, 'a')
-    await ask(distLock(client, { maxRetries: 5, retryDelay: 5 }).acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
+    const waiting = callAsync(distLock(client, { retryDelay: 5 }).acquire, 'a')
+    await callAsync(distLock(client, { maxRetries: 5, retryDelay: 5 }).acquire, 'a')
     await checkKeys()
 
-    await ask(lock.release)
+    await callAsync(lock.release)
     await waiting
     await checkKeys()
 
@@ -54,16 +54,16 @@ for (const [ours, theirs] of [
     `${theirs} excludes, reads, extends and releases what it holds`,
     async ({ locks, client, redis }) => {
       const others = distLocks[theirs](client, { maxRetries: 0 })
-      const { id } = await ask(locks.acquire, 'a', 'me')
+      const { id } = await callAsync(locks.acquire, 'a', 'me')
 
-      assert.equal(await ask(others.acquire, 'a'), false)
-      const found = await ask(others.getAcquiredLock, 'a')
+      assert.equal(await callAsync(others.acquire, 'a'), false)
+      const found = await callAsync(others.getAcquiredLock, 'a')
       assert.deepEqual([found.key, found.id, found.owner], ['lock:a', id, 'me'])
-      assert.equal(await ask(found.extend, 90000), true)
+      assert.equal(await callAsync(found.extend, 90000), true)
       assert.ok((await redis.command('PTTL', 'lock:a')) > 60000)
-      assert.equal(await ask(found.release), true)
+      assert.equal(await callAsync(found.release), true)
 
-      assert.equal(await ask(locks.releaseLock, 'a', id), false)
+      assert.equal(await callAsync(locks.releaseLock, 'a', id), false)
     },
     { versions: [ours] },
   )
@@ -77,10 +77,10 @@ same(
     const locks = distLock(client, { maxRetries: 1, retryDelay: 1 })
 
     const calls = [
-      await seen((callback) => locks.acquire('a', callback)),
-      await seen((callback) => locks.getAcquiredLock('a', callback)),
-      await seen((callback) => locks.releaseLock('a', 'id', callback)),
-      await seen((callback) => locks.extendLock('a', 'id', 1000, callback)),
+      await recordCall((callback) => locks.acquire('a', callback)),
+      await recordCall((callback) => locks.getAcquiredLock('a', callback)),
+      await recordCall((callback) => locks.releaseLock('a', 'id', callback)),
+      await recordCall((callback) => locks.extendLock('a', 'id', 1000, callback)),
     ]
 
     const wrongType = ['refused by Redis: WRONGTYPE']
@@ -97,26 +97,26 @@ same('a hash without id is taken, but held by nobody', async ({ distLock, client
   const locks = distLock(client, { maxRetries: 0 })
 
   return [
-    await ask(locks.acquire, 'a'),
-    await ask(locks.getAcquiredLock, 'a'),
-    await ask(locks.releaseLock, 'a', 'id'),
-    await ask(locks.extendLock, 'a', 'id', 1000),
+    await callAsync(locks.acquire, 'a'),
+    await callAsync(locks.getAcquiredLock, 'a'),
+    await callAsync(locks.releaseLock, 'a', 'id'),
+    await callAsync(locks.extendLock, 'a', 'id', 1000),
   ]
 })
 
 same('a hash without owner has the owner null', async ({ locks, redis }) => {
   await redis.command('HSET', 'lock:a', 'id', 'mine')
 
-  const call = await seen((callback) => locks.getAcquiredLock('a', callback))
+  const call = await recordCall((callback) => locks.getAcquiredLock('a', callback))
 
   assert.deepEqual(call.calls[0].args[1].aLock[2], ['owner', null])
-  return [call, await ask(locks.releaseLock, 'a', 'mine')]
+  return [call, await callAsync(locks.releaseLock, 'a', 'mine')]
 })
 
 same('a hash with empty fields and others beside them is read', async ({ locks, redis }) => {
   await redis.command('HSET', 'lock:a', 'x', 'y', 'owner', '', 'id', '', 'fence', '7')
 
-  return seen((callback) => locks.getAcquiredLock('a', callback))
+  return recordCall((callback) => locks.getAcquiredLock('a', callback))
 })
 
 const BYTES = {
@@ -139,10 +139,10 @@ for (const [what, bytes] of Object.entries(BYTES)) {
     const value = Buffer.from(bytes)
     await redis.command('HSET', 'lock:a', 'id', value, 'owner', value)
 
-    const found = await ask(locks.getAcquiredLock, 'a')
+    const found = await callAsync(locks.getAcquiredLock, 'a')
 
     assert.equal(found.owner, value.toString())
-    return [found.id, found.owner, await ask(found.release)]
+    return [found.id, found.owner, await callAsync(found.release)]
   })
 }
 
@@ -162,46 +162,46 @@ const NAMES = {
 
 for (const [what, name] of Object.entries(NAMES)) {
   same(`a name ${what} makes the same key, and is unlocked again`, async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, name, name)
+    const lock = await callAsync(locks.acquire, name, name)
 
     // On its way the key is UTF-8, whatever the name.
     assert.deepEqual(await redis.lockKeys(), [`lock:${Buffer.from(name)}`])
-    const found = await ask(locks.getAcquiredLock, name)
+    const found = await callAsync(locks.getAcquiredLock, name)
     assert.equal(found.id, lock.id)
     const seen = [lock.key, lock.owner, found.key, found.owner]
-    return [...seen, await ask(found.extend, 1000), await ask(found.release)]
+    return [...seen, await callAsync(found.extend, 1000), await callAsync(found.release)]
   })
 
   each(
     `a name ${what} is locked for version 3 too`,
     async ({ locks, client }) => {
       const others = distLocks['version 3'](client, { maxRetries: 0 })
-      await ask(locks.acquire, name)
+      await callAsync(locks.acquire, name)
 
-      assert.equal(await ask(others.acquire, name), false)
+      assert.equal(await callAsync(others.acquire, name), false)
     },
     { versions: ['version 2'], kinds: ['redis-3.1'] },
   )
 }
 
 same('a lone surrogate locks the same key as U+FFFD', async ({ locks, distLock, client }) => {
-  await ask(locks.acquire, 'a\ud800')
+  await callAsync(locks.acquire, 'a\ud800')
 
-  return ask(distLock(client, { maxRetries: 0 }).acquire, 'a\ufffd')
+  return callAsync(distLock(client, { maxRetries: 0 }).acquire, 'a\ufffd')
 })
 
 each('an owner of 1 MB is kept', async ({ locks }) => {
   const owner = 'ö'.repeat(512 * 1024)
-  await ask(locks.acquire, 'a', owner)
+  await callAsync(locks.acquire, 'a', owner)
 
-  assert.equal((await ask(locks.getAcquiredLock, 'a')).owner, owner)
+  assert.equal((await callAsync(locks.getAcquiredLock, 'a')).owner, owner)
 })
 
 each('the texts of many answers at once are kept apart', async ({ locks }) => {
   const owners = Array.from({ length: 200 }, (_, index) => '🔒é'.repeat(index % 7) + index)
-  await Promise.all(owners.map((owner) => ask(locks.acquire, owner, owner)))
+  await Promise.all(owners.map((owner) => callAsync(locks.acquire, owner, owner)))
 
-  const found = await Promise.all(owners.map((owner) => ask(locks.getAcquiredLock, owner)))
+  const found = await Promise.all(owners.map((owner) => callAsync(locks.getAcquiredLock, owner)))
 
   assert.deepEqual(
     found.map(({ owner }) => owner),

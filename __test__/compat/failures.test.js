@@ -3,7 +3,7 @@
 // What of version 2's data in Redis survives trouble.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions, seen, tell } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall, normalize } = require('../support/both-versions.js')
 const { startRedis } = require('../support/redis.js')
 
 const { each, same, differs } = bothVersions()
@@ -12,20 +12,20 @@ const ONE = { kinds: ['redis-3.1'] }
 
 /** The four methods, one after the other. */
 async function lockAndUnlock(locks, name) {
-  const { id } = await ask(locks.acquire, name, 'me')
-  const found = await ask(locks.getAcquiredLock, name)
-  const extended = await ask(locks.extendLock, name, id, 5000)
-  const released = await ask(locks.releaseLock, name, id)
+  const { id } = await callAsync(locks.acquire, name, 'me')
+  const found = await callAsync(locks.getAcquiredLock, name)
+  const extended = await callAsync(locks.extendLock, name, id, 5000)
+  const released = await callAsync(locks.releaseLock, name, id)
   assert.deepEqual([found.id, extended, released], [id, true, true])
 }
 
 /** An acquire that has been told once that the lock is taken. */
 async function startWaiting({ locks, redis }) {
   await redis.command('HSET', 'lock:a', 'id', 'other', 'owner', 'other')
-  const waiting = ask(locks.acquire, 'a')
+  const waiting = callAsync(locks.acquire, 'a')
   waiting.catch(() => {}) // Whoever awaits it is told.
   // Answered after the first try, which left before it.
-  await ask(locks.getAcquiredLock, 'b')
+  await callAsync(locks.getAcquiredLock, 'b')
   return { waiting }
 }
 
@@ -34,11 +34,11 @@ each('it survives SCRIPT FLUSH', async ({ locks, redis }) => {
   await redis.command('SCRIPT', 'FLUSH')
   await lockAndUnlock(locks, 'a')
 
-  const { id } = await ask(locks.acquire, 'a')
+  const { id } = await callAsync(locks.acquire, 'a')
   await redis.command('SCRIPT', 'FLUSH')
-  assert.equal(await ask(locks.extendLock, 'a', id, 5000), true)
+  assert.equal(await callAsync(locks.extendLock, 'a', id, 5000), true)
   await redis.command('SCRIPT', 'FLUSH')
-  assert.equal(await ask(locks.releaseLock, 'a', id), true)
+  assert.equal(await callAsync(locks.releaseLock, 'a', id), true)
 })
 
 each('a waiter survives SCRIPT FLUSH', async (world) => {
@@ -51,15 +51,15 @@ each('a waiter survives SCRIPT FLUSH', async (world) => {
 })
 
 each('out of memory only acquire fails: the rest still works', async ({ locks, redis }) => {
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
   try {
-    const call = await seen((callback) => locks.acquire('b', callback))
+    const call = await recordCall((callback) => locks.acquire('b', callback))
     assert.deepEqual(call.calls[0].args, ['refused by Redis: OOM'])
 
-    assert.equal((await ask(locks.getAcquiredLock, 'a')).id, lock.id)
-    assert.equal(await ask(lock.extend, 5000), true)
-    assert.equal(await ask(lock.release), true)
+    assert.equal((await callAsync(locks.getAcquiredLock, 'a')).id, lock.id)
+    assert.equal(await callAsync(lock.extend, 5000), true)
+    assert.equal(await callAsync(lock.release), true)
   } finally {
     await redis.command('CONFIG', 'SET', 'maxmemory', '0')
   }
@@ -68,16 +68,16 @@ each('out of memory only acquire fails: the rest still works', async ({ locks, r
 
 each('out of memory release and extend work beside an acquire that fails', async (world) => {
   const { locks, redis } = world
-  const [first, second] = [await ask(locks.acquire, 'a'), await ask(locks.acquire, 'b')]
+  const [first, second] = [await callAsync(locks.acquire, 'a'), await callAsync(locks.acquire, 'b')]
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
   try {
     const [acquired, ...others] = await Promise.allSettled([
-      ask(locks.acquire, 'c'),
-      ask(first.extend, 5000),
-      ask(second.release),
+      callAsync(locks.acquire, 'c'),
+      callAsync(first.extend, 5000),
+      callAsync(second.release),
     ])
 
-    assert.equal(tell(acquired.reason), 'refused by Redis: OOM')
+    assert.equal(normalize(acquired.reason), 'refused by Redis: OOM')
     assert.deepEqual(
       others.map(({ value }) => value),
       [true, true],
@@ -90,10 +90,10 @@ each('out of memory release and extend work beside an acquire that fails', async
 
 each('out of memory an acquire of a taken lock is still answered false', async (world) => {
   const { locks, distLock, client, redis } = world
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
   try {
-    assert.equal(await ask(distLock(client, { maxRetries: 0 }).acquire, 'a'), false)
+    assert.equal(await callAsync(distLock(client, { maxRetries: 0 }).acquire, 'a'), false)
   } finally {
     await redis.command('CONFIG', 'SET', 'maxmemory', '0')
   }
@@ -103,15 +103,15 @@ same(
   'what a replica that is read-only refuses is an error',
   async ({ t, locks, redis, distLock, open }) => {
     const replica = await startRedis(t, { replicaOf: redis })
-    const { id } = await ask(locks.acquire, 'a', 'me')
+    const { id } = await callAsync(locks.acquire, 'a', 'me')
     await replicated(replica, 'lock:a')
     const reading = distLock(open({ port: replica.port }), { maxRetries: 0 })
 
     const calls = [
-      await seen((callback) => reading.acquire('b', callback)),
-      await seen((callback) => reading.getAcquiredLock('a', callback)),
-      await seen((callback) => reading.releaseLock('a', id, callback)),
-      await seen((callback) => reading.extendLock('a', id, 1000, callback)),
+      await recordCall((callback) => reading.acquire('b', callback)),
+      await recordCall((callback) => reading.getAcquiredLock('a', callback)),
+      await recordCall((callback) => reading.releaseLock('a', id, callback)),
+      await recordCall((callback) => reading.extendLock('a', id, 1000, callback)),
     ]
 
     const refused = ['refused by Redis: READONLY']
@@ -134,14 +134,14 @@ async function replicated(replica, key) {
 each(
   'calls during CLIENT PAUSE are answered after it',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
     await redis.command('CLIENT', 'PAUSE', '100')
 
     const [extended, other, found, released] = await Promise.all([
-      ask(lock.extend, 5000),
-      ask(locks.acquire, 'b'),
-      ask(locks.getAcquiredLock, 'a'),
-      ask(lock.release),
+      callAsync(lock.extend, 5000),
+      callAsync(locks.acquire, 'b'),
+      callAsync(locks.getAcquiredLock, 'a'),
+      callAsync(lock.release),
     ])
 
     assert.equal(extended, true)
@@ -197,14 +197,14 @@ differs(
 differs(
   'calls under way when the connection is killed are answered',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
     for (let round = 0; round < 10; round++) {
       const [, extended, acquired, found] = await Promise.all([
         redis.command('CLIENT', 'KILL', 'TYPE', 'normal'),
-        ask(lock.extend, 30000),
-        ask(locks.acquire, `b${round}`),
-        ask(locks.getAcquiredLock, 'a'),
+        callAsync(lock.extend, 30000),
+        callAsync(locks.acquire, `b${round}`),
+        callAsync(locks.getAcquiredLock, 'a'),
       ])
 
       assert.equal(extended, true)
@@ -219,13 +219,13 @@ differs(
   'calls made while the server restarts are answered by the new one',
   async (world) => {
     const { locks, redis } = world
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
     await redis.stop()
 
     const pending = Promise.all([
-      ask(locks.acquire, 'a'),
-      ask(lock.extend, 1000),
-      ask(locks.getAcquiredLock, 'b'),
+      callAsync(locks.acquire, 'a'),
+      callAsync(lock.extend, 1000),
+      callAsync(locks.getAcquiredLock, 'b'),
     ])
     await redis.start()
 

@@ -45,27 +45,27 @@ function endedWell(outcome) {
 const CLOSERS = ['quit', 'end']
 
 test('a process stays alive while its client is open, though nothing is pending', async (t) => {
-  const outcomes = await runAll(t, ({ locks, name, say }) => {
+  const outcomes = await runAll(t, ({ locks, name, send }) => {
     locks.acquire(name, (error, lock) => {
       lock.release(() => {
         // Comes only where something else keeps the process alive.
-        setTimeout(() => process.exit(say('alive')), 200).unref()
+        setTimeout(() => process.exit(send('alive')), 200).unref()
       })
     })
   })
 
-  for (const { said } of outcomes) assert.deepEqual(said, [['alive']])
+  for (const { messages } of outcomes) assert.deepEqual(messages, [['alive']])
 })
 
 test('a process stays alive while it waits for a lock', async (t) => {
-  const outcomes = await runAll(t, ({ locks, name, say }) => {
+  const outcomes = await runAll(t, ({ locks, name, send }) => {
     locks.acquire(name, () => {
-      locks.acquire(name, () => say('impossible'))
-      setTimeout(() => process.exit(say('alive')), 200).unref()
+      locks.acquire(name, () => send('impossible'))
+      setTimeout(() => process.exit(send('alive')), 200).unref()
     })
   })
 
-  for (const { said } of outcomes) assert.deepEqual(said, [['alive']])
+  for (const { messages } of outcomes) assert.deepEqual(messages, [['alive']])
 })
 
 test('a process ends after its client was closed, with a lock held', async (t) => {
@@ -98,10 +98,10 @@ test('a process ends after its client was closed, with a lock waited for', async
 test('who waits for a lock when the client is closed is told so, once', async (t) => {
   const outcomes = await runAll(
     t,
-    ({ locks, close, name, say }) => {
+    ({ locks, close, name, send }) => {
       locks.acquire(name, () => {
-        locks.acquire(name, (...args) => say(args.length, args[0].code))
-        locks.acquire(name).catch((error) => say('promise', error.code))
+        locks.acquire(name, (...args) => send(args.length, args[0].code))
+        locks.acquire(name).catch((error) => send('promise', error.code))
         setTimeout(() => close(), 20)
       })
     },
@@ -110,7 +110,7 @@ test('who waits for a lock when the client is closed is told so, once', async (t
 
   for (const outcome of outcomes) {
     endedWell(outcome)
-    assert.deepEqual(outcome.said.slice().sort(), [
+    assert.deepEqual(outcome.messages.slice().sort(), [
       [1, 'ERR_LOCK_CLOSED'],
       ['promise', 'ERR_LOCK_CLOSED'],
     ])
@@ -118,16 +118,16 @@ test('who waits for a lock when the client is closed is told so, once', async (t
 })
 
 test('a release and a quit in one tick still release', async (t) => {
-  const outcomes = await runAll(t, ({ locks, client, name, say }) => {
+  const outcomes = await runAll(t, ({ locks, client, name, send }) => {
     locks.acquire(name, (error, lock) => {
-      lock.release((...args) => say(...args))
+      lock.release((...args) => send(...args))
       client.quit()
     })
   })
 
   for (const outcome of outcomes) {
     endedWell(outcome)
-    assert.deepEqual(outcome.said, [[null, true]])
+    assert.deepEqual(outcome.messages, [[null, true]])
     assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0)
   }
 })
@@ -155,24 +155,24 @@ test('a release and a quit in the first tick, before any connection, still relea
     await redis.command('HSET', `lock:resource ${index}`, 'id', 'left over', 'owner', '')
   }
 
-  const outcomes = await runAll(t, ({ locks, client, name, say }) => {
-    locks.releaseLock(name, 'left over', (...args) => say(...args))
+  const outcomes = await runAll(t, ({ locks, client, name, send }) => {
+    locks.releaseLock(name, 'left over', (...args) => send(...args))
     client.quit()
   })
 
   for (const outcome of outcomes) {
     assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0, outcome.kind)
     endedWell(outcome)
-    assert.deepEqual(outcome.said, [[null, true]])
+    assert.deepEqual(outcome.messages, [[null, true]])
   }
 })
 
 test('an acquire and a quit in one tick end once, with the lock or without one', async (t) => {
   const outcomes = await runAll(
     t,
-    ({ locks, client, name, say }) => {
+    ({ locks, client, name, send }) => {
       locks.getAcquiredLock(name, () => {
-        locks.acquire(name, (error, lock) => say(error ? error.code : lock.id))
+        locks.acquire(name, (error, lock) => send(error ? error.code : lock.id))
         client.quit()
       })
     },
@@ -182,20 +182,20 @@ test('an acquire and a quit in one tick end once, with the lock or without one',
   for (const outcome of outcomes) {
     endedWell(outcome)
     const holder = await redis.command('HGET', `lock:${outcome.name}`, 'id')
-    assert.deepEqual(outcome.said, [[holder ?? 'ERR_LOCK_CLOSED']])
+    assert.deepEqual(outcome.messages, [[holder ?? 'ERR_LOCK_CLOSED']])
   }
 })
 
 test('process.exit() ends a process at once, whatever is pending', async (t) => {
-  const outcomes = await runAll(t, ({ locks, name, say }) => {
+  const outcomes = await runAll(t, ({ locks, name, send }) => {
     locks.acquire(name, () => {
-      for (let index = 0; index < 100; index++) locks.acquire(name, () => say('impossible'))
+      for (let index = 0; index < 100; index++) locks.acquire(name, () => send('impossible'))
       setTimeout(() => process.exit(7), 20)
     })
   })
 
-  for (const { said, code, signal } of outcomes)
-    assert.deepEqual([said, code, signal], [[], 7, null])
+  for (const { messages, code, signal } of outcomes)
+    assert.deepEqual([messages, code, signal], [[], 7, null])
 })
 
 test('a lock that a listener of the end releases is free, whenever the listener was added', async (t) => {
@@ -216,12 +216,12 @@ test('a lock that a listener of the end releases is free, whenever the listener 
 test('a release right before the end or in it frees the lock, though the client still keeps commands', async (t) => {
   const outcomes = await runAll(
     t,
-    ({ locks, client, name, say }) => {
+    ({ locks, client, name, send }) => {
       locks.acquire(['before', 'after'].map((when) => `${name} ${when}`)).then(({ locks }) => {
         client.once('reconnecting', () => {
           client.set('written', 'never', () => {})
-          locks[0].release(() => say('impossible'))
-          process.on('exit', () => locks[1].release(() => say('impossible')))
+          locks[0].release(() => send('impossible'))
+          process.on('exit', () => locks[1].release(() => send('impossible')))
           process.exit()
         })
         client.stream.destroy()
@@ -232,7 +232,7 @@ test('a release right before the end or in it frees the lock, though the client 
 
   for (const outcome of outcomes) {
     endedWell(outcome)
-    assert.deepEqual(outcome.said, [])
+    assert.deepEqual(outcome.messages, [])
     const isFree = async () => (await redis.command('KEYS', `lock:${outcome.name} *`)).length === 0
     await eventually(isFree, outcome.kind)
   }
@@ -266,15 +266,15 @@ test('process.exit() in a callback leaves no lock that no callback got', async (
 test('a program without an error listener survives that there is no server', async (t) => {
   const outcomes = await runAll(
     t,
-    ({ locks, client, say }) => {
+    ({ locks, client, send }) => {
       locks.getAcquiredLock('a', () => {})
-      client.on('reconnecting', () => process.exit(say('survived')))
+      client.on('reconnecting', () => process.exit(send('survived')))
     },
     { port: await freePort() },
   )
 
-  for (const { said, errors } of outcomes) {
-    assert.deepEqual(said, [['survived']])
+  for (const { messages, errors } of outcomes) {
+    assert.deepEqual(messages, [['survived']])
     assert.equal(errors, '')
   }
 })
@@ -282,16 +282,16 @@ test('a program without an error listener survives that there is no server', asy
 test('without a client a process ends when no call is pending, with a lock held', async (t) => {
   const options = { version: 'version 3', kind: 'redis-3.1', port: redis.port, url: redis.url }
 
-  const outcome = await runProgram(t, options, async ({ client, distLock, url, say }) => {
+  const outcome = await runProgram(t, options, async ({ client, distLock, url, send }) => {
     client.end(true)
     // On a slow machine, so short a ttl is warned of.
     process.removeAllListeners('warning')
     const locks = distLock(url)
     const lock = await locks.acquire('without a client', { ttl: 300 })
     const waited = await locks.acquire('without a client')
-    say(lock.id !== waited.id)
+    send(lock.id !== waited.id)
   })
 
   endedWell(outcome)
-  assert.deepEqual(outcome.said, [[true]])
+  assert.deepEqual(outcome.messages, [[true]])
 })

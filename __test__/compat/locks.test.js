@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
-const { ask, bothVersions, ID } = require('../support/both-versions.js')
+const { callAsync, bothVersions, ID } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions()
 
@@ -19,18 +19,18 @@ function shape(object) {
 }
 
 each('a lock has its properties in order', async ({ locks }) => {
-  assert.deepEqual(Object.keys(await ask(locks.acquire, 'a')), FIELDS)
+  assert.deepEqual(Object.keys(await callAsync(locks.acquire, 'a')), FIELDS)
 })
 
 each('a lock that was looked up has the first five', async ({ locks }) => {
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
 
-  assert.deepEqual(Object.keys(await ask(locks.getAcquiredLock, 'a')), FIELDS.slice(0, 5))
+  assert.deepEqual(Object.keys(await callAsync(locks.getAcquiredLock, 'a')), FIELDS.slice(0, 5))
 })
 
 each('a lock is a plain object with plain, writable properties', async ({ locks }) => {
-  const acquired = await ask(locks.acquire, 'a')
-  const found = await ask(locks.getAcquiredLock, 'a')
+  const acquired = await callAsync(locks.acquire, 'a')
+  const found = await callAsync(locks.getAcquiredLock, 'a')
 
   for (const lock of [acquired, found]) {
     assert.equal(lock.constructor, Object)
@@ -44,8 +44,8 @@ each('a lock is a plain object with plain, writable properties', async ({ locks 
 })
 
 same('locks are made alike', async ({ locks }) => {
-  const acquired = await ask(locks.acquire, 'a', 'me')
-  const found = await ask(locks.getAcquiredLock, 'a')
+  const acquired = await callAsync(locks.acquire, 'a', 'me')
+  const found = await callAsync(locks.getAcquiredLock, 'a')
 
   const json = (lock) => JSON.stringify({ ...lock, id: '', acquireDelay: 0 })
   const enumerable = (lock) => shape({ ...lock, id: '' })
@@ -54,24 +54,25 @@ same('locks are made alike', async ({ locks }) => {
 
 each('an id is c and 24 characters of [a-z0-9], and each is new', async ({ locks }) => {
   const ids = new Set()
-  for (let index = 0; index < 200; index++) ids.add((await ask(locks.acquire, `a${index}`)).id)
+  for (let index = 0; index < 200; index++)
+    ids.add((await callAsync(locks.acquire, `a${index}`)).id)
 
   assert.equal(ids.size, 200)
   for (const id of ids) assert.match(id, ID)
 })
 
 each('a lock that was free is acquired on attempt 1', async ({ locks }) => {
-  assert.equal((await ask(locks.acquire, 'a')).acquiredOnAttempt, 1)
+  assert.equal((await callAsync(locks.acquire, 'a')).acquiredOnAttempt, 1)
 })
 
 each('a lock that was taken is acquired on a later attempt', async ({ distLock, client }) => {
   const patient = distLock(client, { retryDelay: 10 })
-  const lock = await ask(patient.acquire, 'a')
+  const lock = await callAsync(patient.acquire, 'a')
 
-  const waiting = ask(patient.acquire, 'a')
+  const waiting = callAsync(patient.acquire, 'a')
   // Answered after the first try.
-  await ask(patient.getAcquiredLock, 'a')
-  await ask(lock.release)
+  await callAsync(patient.getAcquiredLock, 'a')
+  await callAsync(lock.release)
   const { acquiredOnAttempt } = await waiting
 
   assert.ok(acquiredOnAttempt > 1, `${acquiredOnAttempt}`)
@@ -79,12 +80,12 @@ each('a lock that was taken is acquired on a later attempt', async ({ distLock, 
 
 differs('acquireDelay is the time it took, in whole milliseconds', async (world) => {
   const { locks } = world
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
 
   const started = performance.now()
-  const waiting = ask(locks.acquire, 'a')
+  const waiting = callAsync(locks.acquire, 'a')
   await sleep(100)
-  await ask(lock.release)
+  await callAsync(lock.release)
   const { acquireDelay } = await waiting
   const took = performance.now() - started
 
@@ -93,41 +94,41 @@ differs('acquireDelay is the time it took, in whole milliseconds', async (world)
 })
 
 each('changing the fields of a lock changes nothing', async ({ locks, redis }) => {
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
   Object.assign(lock, { key: 'lock:b', id: 'other', owner: 'other' })
 
-  assert.equal(await ask(lock.extend, 5000), true)
-  assert.equal(await ask(lock.release), true)
+  assert.equal(await callAsync(lock.extend, 5000), true)
+  assert.equal(await callAsync(lock.release), true)
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
 each(
   'changing the fields of a lock that was looked up changes nothing',
   async ({ locks, redis }) => {
-    await ask(locks.acquire, 'a')
-    const lock = await ask(locks.getAcquiredLock, 'a')
+    await callAsync(locks.acquire, 'a')
+    const lock = await callAsync(locks.getAcquiredLock, 'a')
     Object.assign(lock, { key: 'lock:b', id: 'other', owner: 'other' })
 
-    assert.equal(await ask(lock.extend, 5000), true)
-    assert.equal(await ask(lock.release), true)
+    assert.equal(await callAsync(lock.extend, 5000), true)
+    assert.equal(await callAsync(lock.release), true)
     assert.deepEqual(await redis.lockKeys(), [])
   },
 )
 
 each('release and extend work when they are taken off the lock', async ({ locks }) => {
-  const { release, extend } = await ask(locks.acquire, 'a')
-  assert.equal(await ask(extend, 5000), true)
-  assert.equal(await ask(release), true)
+  const { release, extend } = await callAsync(locks.acquire, 'a')
+  assert.equal(await callAsync(extend, 5000), true)
+  assert.equal(await callAsync(release), true)
 
-  await ask(locks.acquire, 'a')
-  const found = await ask(locks.getAcquiredLock, 'a')
-  assert.equal(await ask(found.extend, 5000), true)
-  assert.equal(await ask(found.release), true)
+  await callAsync(locks.acquire, 'a')
+  const found = await callAsync(locks.getAcquiredLock, 'a')
+  assert.equal(await callAsync(found.extend, 5000), true)
+  assert.equal(await callAsync(found.release), true)
 })
 
 each("a lock's methods go through the manager's as they are then", async ({ locks }) => {
-  const acquired = await ask(locks.acquire, 'a')
-  const found = await ask(locks.getAcquiredLock, 'a')
+  const acquired = await callAsync(locks.acquire, 'a')
+  const found = await callAsync(locks.getAcquiredLock, 'a')
   const calls = []
   locks.releaseLock = function (...args) {
     calls.push(['release', this === locks, ...args])
@@ -151,25 +152,25 @@ each("a lock's methods go through the manager's as they are then", async ({ lock
 })
 
 each('a stub that is taken away again is not seen any more', async ({ locks }) => {
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
   const { releaseLock } = locks
   locks.releaseLock = (name, id, callback) => callback(new Error('stubbed'))
-  await assert.rejects(ask(lock.release), { message: 'stubbed' })
+  await assert.rejects(callAsync(lock.release), { message: 'stubbed' })
 
   locks.releaseLock = releaseLock
 
-  assert.equal(await ask(lock.release), true)
+  assert.equal(await callAsync(lock.release), true)
 })
 
 differs('without a callback release() and extend() return promises', async ({ locks }) => {
-  const acquired = await ask(locks.acquire, 'a')
+  const acquired = await callAsync(locks.acquire, 'a')
   assert.equal(await acquired.extend(1000), true)
   assert.equal(await acquired.release(), true)
   assert.equal(await acquired.release(), false)
   assert.equal(await acquired.extend(1000), false)
 
-  await ask(locks.acquire, 'a')
-  const found = await ask(locks.getAcquiredLock, 'a')
+  await callAsync(locks.acquire, 'a')
+  const found = await callAsync(locks.getAcquiredLock, 'a')
   assert.equal(await found.extend(1000), true)
   assert.equal(await found.release(), true)
 })

@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { inspect } = require('node:util')
-const { ask, bothVersions, seen } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions({
   users: { classic: 'on >secret ~lock:* &* +@all' },
@@ -41,11 +41,11 @@ for (const [maxRetries, expected] of TRIES) {
   each(
     `without a queue maxRetries ${inspect(maxRetries)} is ${expected} ${expected === 1 ? 'try' : 'tries'}`,
     async ({ locks, distLock, client, redis }) => {
-      await ask(locks.acquire, 'a')
+      await callAsync(locks.acquire, 'a')
       const impatient = distLock(client, { maxRetries, retryDelay: 5 })
 
       const asked = await tries(redis, 'lock:a', async () => {
-        assert.equal(await ask(impatient.acquire, 'a'), false)
+        assert.equal(await callAsync(impatient.acquire, 'a'), false)
       })
 
       assert.equal(asked, expected)
@@ -56,13 +56,13 @@ for (const [maxRetries, expected] of TRIES) {
   each(
     `maxRetries ${inspect(maxRetries)} ends with the time of ${expected} ${expected === 1 ? 'try' : 'tries'}`,
     async ({ locks, distLock, client }) => {
-      await ask(locks.acquire, 'a')
+      await callAsync(locks.acquire, 'a')
       // Whoever waits for one that is not to be made waits for long.
       const retryDelay = expected === 1 ? 20000 : 40
       const impatient = distLock(client, { maxRetries, retryDelay })
 
       const started = performance.now()
-      assert.equal(await ask(impatient.acquire, 'a'), false)
+      assert.equal(await callAsync(impatient.acquire, 'a'), false)
       const took = performance.now() - started
 
       // Timers may be some milliseconds early.
@@ -76,12 +76,12 @@ for (const [maxRetries, expected] of TRIES) {
 each(
   'without a queue maxRetries is as many tries each time, however short the delay',
   async ({ locks, distLock, client, redis }) => {
-    await ask(locks.acquire, 'a')
+    await callAsync(locks.acquire, 'a')
     const impatient = distLock(client, { maxRetries: 3, retryDelay: 1 })
 
     const asked = await tries(redis, 'lock:a', async () => {
       for (let call = 0; call < 150; call++) {
-        assert.equal(await ask(impatient.acquire, 'a'), false)
+        assert.equal(await callAsync(impatient.acquire, 'a'), false)
       }
     })
 
@@ -94,12 +94,12 @@ for (const maxRetries of [-1, Infinity, undefined]) {
   each(
     `maxRetries ${maxRetries} never ends`,
     async ({ locks, distLock, client }) => {
-      const lock = await ask(locks.acquire, 'a')
+      const lock = await callAsync(locks.acquire, 'a')
       const patient = distLock(client, { maxRetries, retryDelay: 1 })
 
-      const waiting = ask(patient.acquire, 'a')
+      const waiting = callAsync(patient.acquire, 'a')
       const first = await Promise.race([waiting, sleep(200, 'still waiting')])
-      await ask(lock.release)
+      await callAsync(lock.release)
 
       assert.equal(first, 'still waiting')
       assert.equal((await waiting).key, 'lock:a')
@@ -112,11 +112,11 @@ for (const retryDelay of [0, null, NaN, -5, '5', 'abc', 0.5, undefined]) {
   each(
     `without a queue retryDelay ${inspect(retryDelay)} is taken`,
     async ({ locks, distLock, client, redis }) => {
-      await ask(locks.acquire, 'a')
+      await callAsync(locks.acquire, 'a')
       const impatient = distLock(client, { maxRetries: 3, retryDelay })
 
       const asked = await tries(redis, 'lock:a', async () => {
-        assert.equal(await ask(impatient.acquire, 'a'), false)
+        assert.equal(await callAsync(impatient.acquire, 'a'), false)
       })
 
       assert.equal(asked, 4)
@@ -127,11 +127,11 @@ for (const retryDelay of [0, null, NaN, -5, '5', 'abc', 0.5, undefined]) {
   each(
     `retryDelay ${inspect(retryDelay)} is a short one`,
     async ({ locks, distLock, client }) => {
-      await ask(locks.acquire, 'a')
+      await callAsync(locks.acquire, 'a')
       const impatient = distLock(client, { maxRetries: 3, retryDelay })
 
       const started = performance.now()
-      assert.equal(await ask(impatient.acquire, 'a'), false)
+      assert.equal(await callAsync(impatient.acquire, 'a'), false)
 
       const took = performance.now() - started
       assert.ok(took < 10000, `${took} ms`)
@@ -148,11 +148,11 @@ for (const retryDelay of [60, '60']) {
     each(
       `${where}between two tries are at least ${inspect(retryDelay)} ms`,
       async ({ locks, distLock, client }) => {
-        await ask(locks.acquire, 'a')
+        await callAsync(locks.acquire, 'a')
         const impatient = distLock(client, { maxRetries: 3, retryDelay })
 
         const started = performance.now()
-        await ask(impatient.acquire, 'a')
+        await callAsync(impatient.acquire, 'a')
 
         // Timers may be some milliseconds early.
         assert.ok(performance.now() - started > 3 * 55)
@@ -166,7 +166,7 @@ for (const ttl of ['4000', 4000]) {
   each(
     `ttl ${inspect(ttl)} is 4000 ms`,
     async ({ distLock, client, redis }) => {
-      await ask(distLock(client, { ttl }).acquire, 'a')
+      await callAsync(distLock(client, { ttl }).acquire, 'a')
 
       const pttl = await redis.command('PTTL', 'lock:a')
       assert.ok(pttl <= 4000 && pttl > 0, `pttl ${pttl}`)
@@ -188,12 +188,12 @@ for (const [type, values] of [
       async ({ distLock, client, redis }) => {
         const locks = distLock(client, { ttl })
 
-        const call = await seen((callback) => locks.acquire('a', callback))
+        const call = await recordCall((callback) => locks.acquire('a', callback))
         await assert.rejects(locks.acquire('a'), { name: type })
 
         assert.match(call.calls[0].args[0], /^(Range|Type)Error: Expected `ttl` to be /)
         assert.equal(call.calls[0].args.length, 1)
-        assert.equal(await ask(locks.getAcquiredLock, 'a'), null)
+        assert.equal(await callAsync(locks.getAcquiredLock, 'a'), null)
         assert.deepEqual(await redis.lockKeys(), [])
       },
       ONE,
@@ -204,9 +204,9 @@ for (const [type, values] of [
 same(
   'extend(-1) deletes the lock and answers true',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
-    const call = await seen((callback) => lock.extend(-1, callback))
+    const call = await recordCall((callback) => lock.extend(-1, callback))
 
     assert.equal(call.calls[0].args[1], true)
     return [call, await redis.command('EXISTS', 'lock:a')]
@@ -218,8 +218,8 @@ for (const milliseconds of [1, 2]) {
   same(
     `extending by ${milliseconds} ms answers true`,
     async ({ locks }) => {
-      const lock = await ask(locks.acquire, 'a')
-      return seen((callback) => lock.extend(milliseconds, callback))
+      const lock = await callAsync(locks.acquire, 'a')
+      return recordCall((callback) => lock.extend(milliseconds, callback))
     },
     ONE,
   )
@@ -231,9 +231,9 @@ for (const milliseconds of [...EXTENSIONS, 9.2e18, 1e19, 1e300]) {
   same(
     `extending by ${milliseconds} does what it did`,
     async ({ locks, redis }) => {
-      const lock = await ask(locks.acquire, 'a')
+      const lock = await callAsync(locks.acquire, 'a')
 
-      const call = await seen((callback) => lock.extend(milliseconds, callback))
+      const call = await recordCall((callback) => lock.extend(milliseconds, callback))
 
       const pttl = await redis.command('PTTL', 'lock:a')
       return [call, pttl > 0 ? Math.round(pttl / 30000) : pttl]
@@ -245,13 +245,13 @@ for (const milliseconds of [...EXTENSIONS, 9.2e18, 1e19, 1e300]) {
 each(
   'extending by a fraction is an error of Redis, and the lock stays as it was',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
-    const call = await seen((callback) => lock.extend(1.5, callback))
+    const call = await recordCall((callback) => lock.extend(1.5, callback))
 
     assert.deepEqual(call.calls[0].args, ['refused by Redis: value is not an integer'])
     assert.ok((await redis.command('PTTL', 'lock:a')) > 10000)
-    assert.equal(await ask(lock.release), true)
+    assert.equal(await callAsync(lock.release), true)
   },
   ONE,
 )
@@ -259,11 +259,11 @@ each(
 each(
   'extending sets the time that is left, and does not add to it',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
-    await ask(lock.extend, 5000)
+    await callAsync(lock.extend, 5000)
     const shorter = await redis.command('PTTL', 'lock:a')
-    await ask(lock.extend, 90000)
+    await callAsync(lock.extend, 90000)
     const longer = await redis.command('PTTL', 'lock:a')
 
     assert.ok(shorter <= 5000, `${shorter}`)

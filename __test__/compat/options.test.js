@@ -3,7 +3,7 @@
 // The options of version 2, as it took them.
 
 const assert = require('node:assert/strict')
-const { ask, bothVersions, tell } = require('../support/both-versions.js')
+const { callAsync, bothVersions, normalize } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions()
 
@@ -36,14 +36,14 @@ for (const [what, options] of FILLED) {
 
 for (const nothing of [undefined, null, false, 0, '']) {
   each(`${JSON.stringify(nothing)} as options means the defaults`, async ({ distLock, client }) => {
-    const lock = await ask(distLock(client, nothing).acquire, 'a')
+    const lock = await callAsync(distLock(client, nothing).acquire, 'a')
 
     assert.equal(lock.key, 'lock:a')
   })
 }
 
 each('the defaults are a ttl of 30000 and the prefix lock:', async ({ locks, redis }) => {
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
 
   const pttl = await redis.command('PTTL', 'lock:a')
   assert.ok(pttl > 20000 && pttl <= 30000, `pttl ${pttl}`)
@@ -53,10 +53,10 @@ each('a ttl that is changed later counts from the next call on', async (world) =
   const { distLock, client, redis } = world
   const options = { ttl: 1000 }
   const locks = distLock(client, options)
-  await ask(locks.acquire, 'a')
+  await callAsync(locks.acquire, 'a')
 
   options.ttl = 90000
-  await ask(locks.acquire, 'b')
+  await callAsync(locks.acquire, 'b')
 
   assert.ok((await redis.command('PTTL', 'lock:a')) <= 1000)
   assert.ok((await redis.command('PTTL', 'lock:b')) > 60000)
@@ -66,15 +66,15 @@ each('a keyPrefix that is changed later counts from the next call on', async (wo
   const { distLock, client, redis } = world
   const options = {}
   const locks = distLock(client, options)
-  const first = await ask(locks.acquire, 'a')
+  const first = await callAsync(locks.acquire, 'a')
 
   options.keyPrefix = 'other:'
-  const second = await ask(locks.acquire, 'a')
+  const second = await callAsync(locks.acquire, 'a')
 
   assert.deepEqual([first.key, second.key], ['lock:a', 'other:a'])
   assert.deepEqual((await redis.command('KEYS', '*:a')).sort(), ['lock:a', 'other:a'])
-  assert.equal((await ask(locks.getAcquiredLock, 'a')).id, second.id)
-  assert.equal(await ask(locks.releaseLock, 'a', first.id), false)
+  assert.equal((await callAsync(locks.getAcquiredLock, 'a')).id, second.id)
+  assert.equal(await callAsync(locks.releaseLock, 'a', first.id), false)
 })
 
 each(
@@ -83,13 +83,13 @@ each(
     const { distLock, client } = world
     const options = { maxRetries: -1, retryDelay: 100000 }
     const locks = distLock(client, options)
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
     options.maxRetries = 0
-    assert.equal(await ask(locks.acquire, 'a'), false)
+    assert.equal(await callAsync(locks.acquire, 'a'), false)
     options.maxRetries = -1
     options.retryDelay = 1
-    const [next] = await Promise.all([ask(locks.acquire, 'a'), ask(lock.release)])
+    const [next] = await Promise.all([callAsync(locks.acquire, 'a'), callAsync(lock.release)])
 
     assert.notEqual(next, false)
   },
@@ -100,10 +100,10 @@ each('frozen options work', async ({ distLock, client, redis }) => {
 
   const locks = distLock(client, Object.freeze(options))
 
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
   assert.equal(lock.key, 'frozen:a')
   assert.ok((await redis.command('PTTL', 'frozen:a')) <= 5000)
-  assert.equal(await ask(locks.acquire, 'a'), false)
+  assert.equal(await callAsync(locks.acquire, 'a'), false)
 })
 
 differs('frozen options without some are completed by the defaults', async (world) => {
@@ -111,16 +111,16 @@ differs('frozen options without some are completed by the defaults', async (worl
 
   const locks = distLock(client, Object.freeze({ maxRetries: 0 }))
 
-  const lock = await ask(locks.acquire, 'a')
+  const lock = await callAsync(locks.acquire, 'a')
   assert.equal(lock.key, 'lock:a')
   assert.ok((await redis.command('PTTL', 'lock:a')) > 20000)
-  assert.equal(await ask(locks.acquire, 'a'), false)
+  assert.equal(await callAsync(locks.acquire, 'a'), false)
 })
 
 each('inherited options work', async ({ distLock, client, redis }) => {
   const locks = distLock(client, Object.create({ keyPrefix: 'inherited:', ttl: 90000 }))
 
-  assert.equal((await ask(locks.acquire, 'a')).key, 'inherited:a')
+  assert.equal((await callAsync(locks.acquire, 'a')).key, 'inherited:a')
   assert.ok((await redis.command('PTTL', 'inherited:a')) > 60000)
 })
 
@@ -133,8 +133,8 @@ each('options that are getters are asked at each call', async ({ distLock, clien
   }
   const locks = distLock(client, new Settings())
 
-  const first = Number.parseInt((await ask(locks.acquire, 'a')).key)
-  const second = Number.parseInt((await ask(locks.acquire, 'a')).key)
+  const first = Number.parseInt((await callAsync(locks.acquire, 'a')).key)
+  const second = Number.parseInt((await callAsync(locks.acquire, 'a')).key)
 
   assert.ok(second > first)
 })
@@ -142,16 +142,16 @@ each('options that are getters are asked at each call', async ({ distLock, clien
 each('a manager can be made with new', async ({ distLock, client }) => {
   const locks = new distLock(client, { keyPrefix: 'new:' })
 
-  assert.equal((await ask(locks.acquire, 'a')).key, 'new:a')
+  assert.equal((await callAsync(locks.acquire, 'a')).key, 'new:a')
 })
 
 each('the methods work when they are taken off the manager', async ({ locks }) => {
   const { acquire, getAcquiredLock, releaseLock, extendLock } = locks
 
-  const { id } = await ask(acquire, 'a')
-  assert.equal((await ask(getAcquiredLock, 'a')).id, id)
-  assert.equal(await ask(extendLock, 'a', id, 5000), true)
-  assert.equal(await ask(releaseLock, 'a', id), true)
+  const { id } = await callAsync(acquire, 'a')
+  assert.equal((await callAsync(getAcquiredLock, 'a')).id, id)
+  assert.equal(await callAsync(extendLock, 'a', id, 5000), true)
+  assert.equal(await callAsync(releaseLock, 'a', id), true)
 })
 
 same('a manager has the four methods first', async ({ locks }) =>
@@ -167,11 +167,11 @@ for (const keyPrefix of PREFIXES) {
     const { distLock, client, redis } = world
     const locks = distLock(client, { keyPrefix, maxRetries: 0 })
 
-    const lock = await ask(locks.acquire, 'name')
-    const found = await ask(locks.getAcquiredLock, 'name')
+    const lock = await callAsync(locks.acquire, 'name')
+    const found = await callAsync(locks.getAcquiredLock, 'name')
 
     assert.equal(found.id, lock.id)
-    return [tell(lock), tell(found), (await redis.command('KEYS', '*name')).sort()]
+    return [normalize(lock), normalize(found), (await redis.command('KEYS', '*name')).sort()]
   })
 }
 

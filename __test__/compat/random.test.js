@@ -2,7 +2,7 @@
 
 // Calls in any order, alone and many in one tick: what they answer is what they answered.
 
-const { ask, bothVersions, tell } = require('../support/both-versions.js')
+const { callAsync, bothVersions, normalize } = require('../support/both-versions.js')
 
 const { same } = bothVersions()
 
@@ -34,25 +34,26 @@ for (const seed of [1, 2, 3, 4]) {
             held[random() < 0.7 ? last[name] : Math.floor(random() * held.length)] ?? 'nobody'
           const what = random()
           if (what < 0.35 && names.delete(name)) return acquire(name)
-          if (what < 0.6) return ask(locks.releaseLock, name, id)
-          if (what < 0.75) return ask(locks.extendLock, name, id, one([50000, 90000, -1, 0.5]))
-          return ask(locks.getAcquiredLock, name)
+          if (what < 0.6) return callAsync(locks.releaseLock, name, id)
+          if (what < 0.75)
+            return callAsync(locks.extendLock, name, id, one([50000, 90000, -1, 0.5]))
+          return callAsync(locks.getAcquiredLock, name)
         }
       }
       return history
 
       async function acquire(name) {
         const at = held.push(`not acquired ${held.length}`) - 1
-        const lock = await ask(locks.acquire, name, `owner ${at}`)
+        const lock = await callAsync(locks.acquire, name, `owner ${at}`)
         if (lock) held[(last[name] = at)] = lock.id
         return lock
       }
 
       /** What there is, with ids by their numbers, as they differ from run to run. */
       function told({ value, reason }) {
-        if (reason) return tell(reason)
+        if (reason) return normalize(reason)
         if (!value) return value
-        return value === true ? true : { ...tell(value), holds: held.indexOf(value.id) }
+        return value === true ? true : { ...normalize(value), holds: held.indexOf(value.id) }
       }
 
       async function stored() {

@@ -43,49 +43,49 @@ for (const [holder, other] of [
   test(`a process of ${other} reads and releases what one of ${holder} holds`, async (t) => {
     await redis.command('FLUSHALL')
     const options = { kind: 'redis-3.1', port: redis.port }
-    const holding = runProgram(t, { ...options, version: holder }, ({ locks, client, say }) => {
+    const holding = runProgram(t, { ...options, version: holder }, ({ locks, client, send }) => {
       locks.acquire('a', 'the holder', (error, lock) => {
-        say('held', lock.id)
-        client.blpop('released', 0, () => lock.release((...args) => client.quit(say(...args))))
+        send('held', lock.id)
+        client.blpop('released', 0, () => lock.release((...args) => client.quit(send(...args))))
       })
     })
-    await holding.heard('held')
+    await holding.waitFor('held')
 
-    const { said } = await runProgram(t, { ...options, version: other }, (here) => {
-      const { locks, client, say } = here
+    const { messages } = await runProgram(t, { ...options, version: other }, (here) => {
+      const { locks, client, send } = here
       locks.getAcquiredLock('a', (error, lock) => {
-        say('found', lock.id, lock.owner)
+        send('found', lock.id, lock.owner)
         lock.release((error, released) => {
-          say('released', released)
+          send('released', released)
           client.rpush('released', 'a', () => client.quit())
         })
       })
     })
 
     const ended = await holding
-    const [, id] = ended.said[0]
-    assert.deepEqual(said, [
+    const [, id] = ended.messages[0]
+    assert.deepEqual(messages, [
       ['found', id, 'the holder'],
       ['released', true],
     ])
-    assert.deepEqual(ended.said[1], [null, false])
+    assert.deepEqual(ended.messages[1], [null, false])
   })
 
   test(`a process of ${other} gets what one of ${holder} releases`, async (t) => {
     await redis.command('FLUSHALL')
     const options = { kind: 'redis-3.1', port: redis.port }
-    const holding = runProgram(t, { ...options, version: holder }, ({ locks, client, say }) => {
+    const holding = runProgram(t, { ...options, version: holder }, ({ locks, client, send }) => {
       locks.acquire('a', (error, lock) => {
-        say('held')
-        client.blpop('waiting', 0, () => lock.release((...args) => client.quit(say(...args))))
+        send('held')
+        client.blpop('waiting', 0, () => lock.release((...args) => client.quit(send(...args))))
       })
     })
-    await holding.heard('held')
+    await holding.waitFor('held')
 
-    const { said } = await runProgram(t, { ...options, version: other }, (here) => {
-      const { locks, client, open, say } = here
+    const { messages } = await runProgram(t, { ...options, version: other }, (here) => {
+      const { locks, client, open, send } = here
       locks.acquire('a', (error, lock) => {
-        say(lock.key, lock.acquiredOnAttempt > 1)
+        send(lock.key, lock.acquiredOnAttempt > 1)
         client.quit()
       })
       // Answered after the first try.
@@ -95,8 +95,8 @@ for (const [holder, other] of [
       })
     })
 
-    assert.deepEqual(said, [['lock:a', true]])
-    assert.deepEqual((await holding).said[1], [null, true])
+    assert.deepEqual(messages, [['lock:a', true]])
+    assert.deepEqual((await holding).messages[1], [null, true])
   })
 }
 
@@ -107,22 +107,22 @@ async function contend(t, versions) {
     const options = { version, kind: 'redis-3.1', port: redis.port }
     return runProgram(t, options, countUnderLock)
   })
-  await Promise.all(programs.map((program) => program.heard('ready')))
+  await Promise.all(programs.map((program) => program.waitFor('ready')))
   await redis.command('RPUSH', 'start', ...versions)
   await sleep(TIME)
   await redis.command('SET', 'stop', 'now')
 
   const outcomes = await Promise.all(programs)
-  return outcomes.map(({ said, errors }, index) => {
+  return outcomes.map(({ messages, errors }, index) => {
     assert.equal(errors, '')
-    return { version: versions[index], turns: said.find(([word]) => word === 'turns')[1] }
+    return { version: versions[index], turns: messages.find(([word]) => word === 'turns')[1] }
   })
 }
 
 /** Reads a counter and writes one more, which only a lock makes safe; without a pause. */
-function countUnderLock({ locks, client, say }) {
+function countUnderLock({ locks, client, send }) {
   let turns = 0
-  say('ready')
+  send('ready')
   client.blpop('start', 0, next)
 
   function next(error) {
@@ -143,7 +143,7 @@ function countUnderLock({ locks, client, say }) {
 
   function finish(lock) {
     lock.release(() => {
-      say('turns', turns)
+      send('turns', turns)
       client.quit()
     })
   }

@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { inspect } = require('node:util')
-const { ask, bothVersions, seen, tell } = require('../support/both-versions.js')
+const { callAsync, bothVersions, recordCall, normalize } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions()
 // What is refused never reaches a client.
@@ -31,13 +31,13 @@ for (const name of noNames) {
     `the name ${shown} is refused by every method`,
     async ({ locks }) => {
       const calls = [
-        await seen((callback) => locks.getAcquiredLock(name, callback)),
-        await seen((callback) => locks.releaseLock(name, 'id', callback)),
-        await seen((callback) => locks.extendLock(name, 'id', 1000, callback)),
+        await recordCall((callback) => locks.getAcquiredLock(name, callback)),
+        await recordCall((callback) => locks.releaseLock(name, 'id', callback)),
+        await recordCall((callback) => locks.extendLock(name, 'id', 1000, callback)),
       ]
       // Version 3 takes the locks of all names in a list.
       if (!Array.isArray(name)) {
-        calls.push(await seen((callback) => locks.acquire(name, 'owner', callback)))
+        calls.push(await recordCall((callback) => locks.acquire(name, 'owner', callback)))
       }
 
       assert.deepEqual(calls, Array(calls.length).fill(refused(NAME)))
@@ -49,8 +49,8 @@ for (const name of noNames) {
     `the id ${shown} is refused`,
     async ({ locks }) => {
       const calls = [
-        await seen((callback) => locks.releaseLock('a', name, callback)),
-        await seen((callback) => locks.extendLock('a', name, 1000, callback)),
+        await recordCall((callback) => locks.releaseLock('a', name, callback)),
+        await recordCall((callback) => locks.extendLock('a', name, 1000, callback)),
       ]
 
       assert.deepEqual(calls, Array(2).fill(refused(ID)))
@@ -63,7 +63,7 @@ differs(
   'acquire(name, callback) tells the callback of a bad name',
   async ({ locks }) => {
     for (const name of ['', 7, undefined, new String('a')]) {
-      assert.deepEqual(await seen((callback) => locks.acquire(name, callback)), refused(NAME))
+      assert.deepEqual(await recordCall((callback) => locks.acquire(name, callback)), refused(NAME))
     }
   },
   ONE,
@@ -73,7 +73,7 @@ for (const owner of [undefined, null, 0, 7, NaN, true, false, 10n, Symbol('o'), 
   each(
     `the owner ${inspect(owner)} is refused`,
     async ({ locks }) => {
-      const call = await seen((callback) => locks.acquire('a', owner, callback))
+      const call = await recordCall((callback) => locks.acquire('a', owner, callback))
 
       assert.deepEqual(call, refused(OWNER))
     },
@@ -85,7 +85,7 @@ for (const owner of [new String('o'), new Date(0), /o/, new Map(), new Error('o'
   each(
     `the owner ${inspect(owner, { breakLength: Infinity }).split('\n')[0]} is refused`,
     async ({ locks }) => {
-      const call = await seen((callback) => locks.acquire('a', owner, callback))
+      const call = await recordCall((callback) => locks.acquire('a', owner, callback))
 
       assert.deepEqual(call, refused(OWNER))
     },
@@ -96,12 +96,12 @@ for (const owner of [new String('o'), new Date(0), /o/, new Map(), new Error('o'
 differs(
   'a plain object in place of the owner is the options of the call',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a', { owner: 'me', ttl: 90000 })
+    const lock = await callAsync(locks.acquire, 'a', { owner: 'me', ttl: 90000 })
 
     assert.equal(lock.owner, 'me')
     assert.ok((await redis.command('PTTL', 'lock:a')) > 60000)
-    assert.equal((await ask(locks.acquire, 'b', {})).owner, '')
-    assert.equal((await ask(locks.acquire, 'c', Object.create(null))).owner, '')
+    assert.equal((await callAsync(locks.acquire, 'b', {})).owner, '')
+    assert.equal((await callAsync(locks.acquire, 'c', Object.create(null))).owner, '')
   },
   ONE,
 )
@@ -123,12 +123,12 @@ for (const milliseconds of [
   each(
     `extending by ${inspect(milliseconds)} is refused`,
     async ({ locks }) => {
-      const lock = await ask(locks.acquire, 'a')
+      const lock = await callAsync(locks.acquire, 'a')
 
-      const onManager = await seen((callback) =>
+      const onManager = await recordCall((callback) =>
         locks.extendLock('a', lock.id, milliseconds, callback),
       )
-      const onLock = await seen((callback) => lock.extend(milliseconds, callback))
+      const onLock = await recordCall((callback) => lock.extend(milliseconds, callback))
 
       assert.deepEqual(onManager, refused(MILLISECONDS))
       assert.deepEqual(onLock, { ...refused(MILLISECONDS), returned: undefined })
@@ -141,11 +141,11 @@ each(
   'the name is looked at before the id, and the id before the milliseconds',
   async ({ locks }) => {
     const calls = [
-      await seen((callback) => locks.extendLock('', '', 0, callback)),
-      await seen((callback) => locks.releaseLock('', '', callback)),
-      await seen((callback) => locks.acquire('', 7, callback)),
-      await seen((callback) => locks.extendLock('a', '', 0, callback)),
-      await seen((callback) => locks.extendLock('a', 'id', 0, callback)),
+      await recordCall((callback) => locks.extendLock('', '', 0, callback)),
+      await recordCall((callback) => locks.releaseLock('', '', callback)),
+      await recordCall((callback) => locks.acquire('', 7, callback)),
+      await recordCall((callback) => locks.extendLock('a', '', 0, callback)),
+      await recordCall((callback) => locks.extendLock('a', 'id', 0, callback)),
     ]
 
     assert.deepEqual(calls, [NAME, NAME, NAME, ID, MILLISECONDS].map(refused))
@@ -156,7 +156,7 @@ each(
 each(
   'nothing that is refused reaches Redis',
   async ({ locks, client, kind, redis }) => {
-    await ask(locks.getAcquiredLock, 'a')
+    await callAsync(locks.getAcquiredLock, 'a')
     await kind.command(client, 'ping')
     const monitor = await redis.monitor()
 
@@ -165,7 +165,7 @@ each(
     locks.getAcquiredLock('', () => {})
     locks.releaseLock('a', '', () => {})
     locks.extendLock('a', 'id', 0, () => {})
-    await ask(locks.getAcquiredLock, 'the end')
+    await callAsync(locks.getAcquiredLock, 'the end')
 
     const lines = await monitor.lines()
     const asked = lines.filter((line) => line.includes('lock:') && !line.includes(' lua]'))
@@ -182,7 +182,7 @@ each(
     const callback = () => {
       throw thrown
     }
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
 
     for (const call of [
       () => locks.acquire('', 'owner', callback),
@@ -203,7 +203,7 @@ each(
   async ({ locks }) => {
     let other = 0
 
-    const call = await seen((callback) => locks.acquire('a', callback, () => other++))
+    const call = await recordCall((callback) => locks.acquire('a', callback, () => other++))
 
     assert.equal(call.calls[0].args[1].aLock.find(([name]) => name === 'owner')[1], '')
     assert.equal(other, 0)
@@ -214,7 +214,7 @@ each(
 same(
   'a callback that is no function is a TypeError where a bad argument comes with it',
   async ({ locks }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
     const threw = []
     for (const callback of [null, 5, 'callback', {}, true]) {
       for (const call of [
@@ -237,7 +237,7 @@ same(
 differs(
   'a callback that is no function is a TypeError at once',
   async ({ locks, redis }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
     for (const callback of [null, 5, 'callback', {}, true]) {
       for (const call of [
         () => locks.acquire('b', 'owner', callback),
@@ -251,7 +251,7 @@ differs(
       }
     }
 
-    await ask(locks.getAcquiredLock, 'a')
+    await callAsync(locks.getAcquiredLock, 'a')
     assert.deepEqual(await redis.lockKeys(), ['lock:a'])
   },
   ONE,
@@ -260,7 +260,7 @@ differs(
 each(
   'lock.extend(callback) is a TypeError',
   async ({ locks }) => {
-    const lock = await ask(locks.acquire, 'a')
+    const lock = await callAsync(locks.acquire, 'a')
     const callback = () => assert.fail('called')
 
     assert.equal(
@@ -290,6 +290,6 @@ function thrownBy(call) {
   try {
     call()
   } catch (error) {
-    return tell(error)
+    return normalize(error)
   }
 }

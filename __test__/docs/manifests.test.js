@@ -46,7 +46,7 @@ test('the crate has the version of the main package', () => {
 
 test('the loader and the release workflow cover each of napi.targets', () => {
   assert.deepEqual(
-    captures('lib/binding/native.js', /require\('\.\.\/dist-lock\.(.+)\.node'/g),
+    captures('lib/binding/native.js', /require\('\.\.\/\.\.\/dist-lock\.(.+)\.node'/g),
     PREBUILT,
   )
   assert.deepEqual(captures('lib/binding/native.js', /require\('dist-lock-(.+)'/g), PREBUILT)

@@ -60,12 +60,12 @@ test('a connection that falls silent right after it opened is given up, however 
     if (bytes.includes('lock:first')) proxy.mode = 'swallow replies'
   })
 
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url, { commandTimeout: 500, connectTimeout: 1000 })
-    await locks.getAcquiredLock('first').catch((error) => say('failed', error.code))
+    await locks.getAcquiredLock('first').catch((error) => send('failed', error.code))
   })
 
-  assert.equal((await child.heard('failed'))[1], 'ERR_LOCK_UNKNOWN')
+  assert.equal((await child.waitFor('failed'))[1], 'ERR_LOCK_UNKNOWN')
 })
 
 test('a silent connection is given up even if a test has replaced the timers', async (t) => {
@@ -74,24 +74,24 @@ test('a silent connection is given up even if a test has replaced the timers', a
     if (bytes.includes('lock:silent')) proxy.mode = 'swallow replies'
   })
 
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     for (const name of ['setTimeout', 'setInterval', 'setImmediate']) {
       globalThis[name] = () => ({ unref() {} })
     }
     const locks = distLock(url, { commandTimeout: 500, connectTimeout: 1000 })
-    await locks.getAcquiredLock('silent').catch((error) => say('failed', error.code))
+    await locks.getAcquiredLock('silent').catch((error) => send('failed', error.code))
   })
 
-  assert.equal((await child.heard('failed'))[1], 'ERR_LOCK_UNKNOWN')
+  assert.equal((await child.waitFor('failed'))[1], 'ERR_LOCK_UNKNOWN')
 })
 
 test('a waiter that was notified of its grant detects that its confirmation was lost', async (t) => {
   const proxy = await startProxy(t, redis)
   const held = await distLock(redis.url).acquire('handed')
-  const ran = runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
+  const ran = runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url)
     await locks.request('before', () => {})
-    await locks.request('handed', () => say('granted'))
+    await locks.request('handed', () => send('granted'))
   })
   // At the first heartbeat, the connection has been idle for a second.
   for await (const [chunk] of on(proxy, 'request')) if (chunk.includes('\nbeat\r')) break
@@ -104,7 +104,7 @@ test('a waiter that was notified of its grant detects that its confirmation was 
 
   await held.release()
 
-  assert.deepEqual((await ran).said, [['granted']])
+  assert.deepEqual((await ran).messages, [['granted']])
 })
 
 test('operations in flight are retried when the server closes the connection', async (t) => {
@@ -146,30 +146,30 @@ test('an abort of an acquire that is under way ends it at once and gives the loc
 
 test('a worker that ends with an acquire under way leaves no lock behind', async (t) => {
   const proxy = await startProxy(t, redis)
-  const child = runChild(t, { url: proxy.url }, async ({ thread, say, told, url }) => {
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ thread, send, waitFor, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('before')
       require('node:worker_threads').parentPort.on('message', () => locks.acquire('terminated'))
-      say('connected')
+      send('connected')
     })
-    await worker.heard('connected')
-    say('connected')
-    await told('acquire')
+    await worker.waitFor('connected')
+    send('connected')
+    await waitFor('acquire')
     worker.postMessage('acquire')
-    await told('terminate')
+    await waitFor('terminate')
     await worker.terminate()
-    say('terminated')
-    await told('end')
+    send('terminated')
+    await waitFor('end')
   })
-  await child.heard('connected')
+  await child.waitFor('connected')
   proxy.mode = 'swallow replies'
-  child.tell('acquire')
+  child.send('acquire')
   await once(proxy, 'reply')
   proxy.mode = 'pass'
   assert.equal(await isFree('terminated'), false)
-  child.tell('terminate')
-  await child.heard('terminated')
+  child.send('terminate')
+  await child.waitFor('terminated')
 
   await eventually(() => isFree('terminated'), 'released')
 })

@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const engine = require('../../lib/binding/engine.js')
 const { USAGE } = require('../../lib/cli/exit-codes.js')
-const { cliHere } = require('../support/cli.js')
+const { cliInProcess } = require('../support/cli.js')
 const { managerFor } = require('../support/manager.js')
 const { sharedRedis } = require('../support/redis.js')
 
@@ -108,7 +108,7 @@ test('the command line reports input over the limit as a usage error', async () 
     ['watch', '--count', '1', '--prefix', TOO_LARGE],
     ['doctor', '--prefix', TOO_LARGE],
   ]) {
-    const { code, stderr } = await cliHere([command, '--url', 'memory:', ...args])
+    const { code, stderr } = await cliInProcess([command, '--url', 'memory:', ...args])
 
     assert.equal(code, USAGE, command)
     assert.match(stderr, /^dist-lock: .{0,200}4 MiB/)

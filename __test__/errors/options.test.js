@@ -78,7 +78,7 @@ test('options that throw when they are written to, as those of the package confi
 })
 
 test('a manager whose option of the connection was changed is told from what it was, whichever it is', () => {
-  const before = option.ofConnection({})
+  const before = option.connectionOptions({})
   assert.equal(option.isSameConnection({}, before), true)
 
   for (const [name, value] of Object.entries(before)) {

@@ -12,7 +12,7 @@ const CALLERS = 100
 const SECOND = 1000
 
 /** Has 100 callers wait for a server, and says what a second of that cost the process, in milliseconds. */
-async function waitingCallers({ distLock, say, url, sameResource, callers, second, options }) {
+async function waitingCallers({ distLock, send, url, sameResource, callers, second, options }) {
   const locks = distLock(url, { connectTimeout: 60000, ...options })
   for (let at = 0; at < callers; at++) {
     locks.acquire(sameResource ? 'a' : `a${at}`).catch(() => {})
@@ -23,12 +23,12 @@ async function waitingCallers({ distLock, say, url, sameResource, callers, secon
 
   const before = process.cpuUsage()
   const started = performance.now()
-  say('measuring')
+  send('measuring')
   await new Promise((resolve) => setTimeout(resolve, second))
   const { user, system } = process.cpuUsage(before)
   // It may have been longer.
   const seconds = (performance.now() - started) / second
-  say('measured', (user + system) / 1000 / seconds)
+  send('measured', (user + system) / 1000 / seconds)
   process.exit()
 }
 
@@ -62,10 +62,10 @@ describe('while a server is away', { concurrency: true }, () => {
         const data = { url, sameResource, callers: CALLERS, second: SECOND, options }
 
         const child = runChild(t, data, waitingCallers)
-        await child.heard('measuring')
+        await child.waitFor('measuring')
         const before = proxy?.connections
         const started = performance.now()
-        const [, milliseconds] = await child.heard('measured')
+        const [, milliseconds] = await child.waitFor('measured')
         const seconds = Math.max(1, (performance.now() - started) / SECOND)
         const { code, errors } = await child
 
@@ -82,20 +82,20 @@ describe('while a server is away', { concurrency: true }, () => {
 
 test('a burst of calls after an outage shares one connection', async (t) => {
   const proxy = await startProxy(t, await startRedis(t))
-  const program = async ({ distLock, say, told, url }) => {
+  const program = async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     await locks.getAcquiredLock('before')
-    say('connected')
-    await told('over')
+    send('connected')
+    await waitFor('over')
     const calls = Array.from({ length: 500 }, (_, at) => locks.getAcquiredLock(`a${at}`))
-    say('locks', (await Promise.all(calls)).length)
+    send('locks', (await Promise.all(calls)).length)
   }
 
   const child = runChild(t, { url: proxy.url }, program)
-  await child.heard('connected')
+  await child.waitFor('connected')
   proxy.hangUp()
-  child.tell('over')
-  const [, locks] = await child.heard('locks')
+  child.send('over')
+  const [, locks] = await child.waitFor('locks')
 
   assert.equal(locks, 500)
   assert.equal(proxy.connections, 2)

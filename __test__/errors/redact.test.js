@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../..')
-const { shown, shownName } = require('../../lib/format/redact.js')
+const { describeValue, describeName } = require('../../lib/format/redact.js')
 const { startRedis } = require('../support/redis.js')
 
 const HIDDEN = 'a string (not shown: it may be a secret)'
@@ -20,14 +20,14 @@ for (const [value, expected] of [
   [() => 's3cret', 'a function'],
 ]) {
   test(`a message does not quote ${String(value)}, which may be a secret`, () => {
-    assert.equal(shown(value), expected)
+    assert.equal(describeValue(value), expected)
   })
 }
 
 test('a message quotes what cannot be a secret, so that people find their mistake', () => {
   const values = [70000, -1, null, undefined, true, '', 'x', '70000', '10 min', 'undefined']
 
-  assert.deepEqual(values.map(shown), [
+  assert.deepEqual(values.map(describeValue), [
     '70000',
     '-1',
     'null',
@@ -42,8 +42,8 @@ test('a message quotes what cannot be a secret, so that people find their mistak
 })
 
 test('a message quotes the name of an unknown property, unless it is no name', () => {
-  assert.equal(shownName('retries'), '`retries`')
-  assert.equal(shownName('s3cret@localhost'), '(not shown)')
+  assert.equal(describeName('retries'), '`retries`')
+  assert.equal(describeName('s3cret@localhost'), '(not shown)')
 })
 
 test('a server that repeats the beginning of a long password does not make an error show it', async (t) => {

@@ -9,7 +9,13 @@ const { describe, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
 const { runChild } = require('../support/child.js')
-const { CALLS, NOISE, assertLockError, eventually, failure } = require('../support/outcome.js')
+const {
+  CALLS,
+  TIMING_SLACK,
+  assertLockError,
+  eventually,
+  failure,
+} = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { freePort, startRedis } = require('../support/redis.js')
 
@@ -236,7 +242,7 @@ test('connectTimeout is the whole time without a connection, also where connecti
   const proxy = await startProxy(t, await startRedis(t))
   proxy.mode = 'blackhole'
   // Twice that would be too late, noise included.
-  const connectTimeout = NOISE + 100
+  const connectTimeout = TIMING_SLACK + 100
   const locks = distLock(proxy.url, { connectTimeout })
 
   const error = await failure(locks.acquire('a'), connectTimeout)
@@ -286,7 +292,7 @@ test('answers that came while the process stood still count', async (t) => {
   const child = runChild(
     t,
     { url: proxy.url, limit },
-    async ({ distLock, say, told, url, limit }) => {
+    async ({ distLock, send, waitFor, url, limit }) => {
       const locks = distLock(url, { connectTimeout: limit, commandTimeout: limit })
       // So many that the tokio thread asks for them.
       const acquireAll = (name) => {
@@ -294,15 +300,15 @@ test('answers that came while the process stood still count', async (t) => {
         return Promise.all(names.map((name) => locks.acquire(name, { maxRetries: 0 })))
       }
       await acquireAll('before')
-      say('ready')
-      await told('go')
-      say('all', (await acquireAll('then')).every(Boolean))
+      send('ready')
+      await waitFor('go')
+      send('all', (await acquireAll('then')).every(Boolean))
     },
   )
-  await child.heard('ready')
+  await child.waitFor('ready')
   let arrive
   proxy.delay.reply = new Promise((resolve) => (arrive = resolve))
-  child.tell('go')
+  child.send('go')
   await once(proxy, 'reply')
 
   await child.kill('SIGSTOP')
@@ -310,5 +316,5 @@ test('answers that came while the process stood still count', async (t) => {
   await sleep(2 * limit)
   await child.kill('SIGCONT')
 
-  assert.deepEqual(await child.heard('all'), ['all', true])
+  assert.deepEqual(await child.waitFor('all'), ['all', true])
 })

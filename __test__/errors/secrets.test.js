@@ -9,12 +9,12 @@ const distLock = require('../..')
 const { DEFAULTS } = require('../../lib/config/options.js')
 const { toSource } = require('../../lib/config/source.js')
 const { certificates } = require('../support/certificates.js')
-const { Chance } = require('../faults/random.js')
+const { Random } = require('../faults/random.js')
 const { sharedRedis } = require('../support/redis.js')
-const { outputOf, secrets, shows } = require('../support/secrets.js')
+const { outputOf, secrets, leaksSecret } = require('../support/secrets.js')
 
 const SECRETS = secrets(1)
-const chance = new Chance(1)
+const chance = new Random(1)
 const LIMITS = { connectTimeout: 300, commandTimeout: 300 }
 
 const redis = sharedRedis({ password: 'another' })
@@ -28,7 +28,7 @@ diagnostics.subscribe('dist-lock:connection', note)
 afterEach(() => {
   assert.ok(outputs.length > 0, 'nothing went wrong')
   for (const secret of SECRETS) {
-    const output = outputs.find((output) => shows(output, secret))
+    const output = outputs.find((output) => leaksSecret(output, secret))
     assert.equal(output, undefined, `this shows ${JSON.stringify(secret.text)}`)
   }
   outputs = []

@@ -150,19 +150,19 @@ test('an emitWarning that throws keeps no call from its answer', async (t) => {
     args: ['--maxmemory', '1gb', '--maxmemory-policy', 'allkeys-lru'],
   })
 
-  const { said } = await runChild(t, { url }, async ({ distLock, say, url }) => {
+  const { messages } = await runChild(t, { url }, async ({ distLock, send, url }) => {
     process.emitWarning = (message) => {
       throw new Error(message)
     }
-    process.on('uncaughtException', () => say('thrown'))
+    process.on('uncaughtException', () => send('thrown'))
     const locks = distLock(url)
     // The warning comes between the answers, and all wait for this thread together.
     const calls = Array.from({ length: 100 }, (_, number) => locks.acquire(`${number}`))
     await new Promise(process.nextTick)
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300)
     await Promise.all(calls)
-    say('answered')
+    send('answered')
   })
 
-  assert.deepEqual(said.flat().sort(), ['answered', 'thrown'])
+  assert.deepEqual(messages.flat().sort(), ['answered', 'thrown'])
 })

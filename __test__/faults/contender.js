@@ -5,12 +5,12 @@
 
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
-const { Chance } = require('./random.js')
+const { Random } = require('./random.js')
 const { now } = require('./clock.js')
 
 const { source, options, names, workers, seed, ttl, longHolds } = JSON.parse(process.argv[2])
 const locks = distLock(source, options)
-const chance = new Chance(seed)
+const chance = new Random(seed)
 let isStopping = false
 let nextCall = 0
 

@@ -19,7 +19,7 @@ class Contenders {
 
   /**
    * @param {import('./history.js').History} history   where what they say goes
-   * @param {import('./random.js').Chance} chance
+   * @param {import('./random.js').Random} chance
    * @param {object} data   for `contender.js`
    */
   constructor(history, chance, data) {

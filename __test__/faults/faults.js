@@ -7,7 +7,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
  *
  * @typedef {object} Scene
  * @property {import('./topologies.js').Topology} topology
- * @property {import('./random.js').Chance} chance
+ * @property {import('./random.js').Random} chance
  * @property {import('./contenders.js').Contenders} contenders
  *
  * @type {Record<string, (scene: Scene) => Promise<unknown>>}

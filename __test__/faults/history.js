@@ -6,7 +6,7 @@ const { now } = require('./clock.js')
 const EARLY = 200
 
 /** What any time may be longer by on a loaded machine, in milliseconds. */
-const NOISE = 2500
+const TIMING_SLACK = 2500
 
 /**
  * What several processes said of one run, and whether that is as promised.
@@ -74,7 +74,7 @@ class History {
   }
 
   /** How much was heard until now. */
-  get heard() {
+  get checkpoint() {
     return { calls: this.calls.length, holds: this.holds.length }
   }
 
@@ -121,13 +121,13 @@ class History {
   late() {
     return this.calls.filter(({ process, at, ended, limit }) => {
       if (limit === undefined) return false
-      return ended - at - this.#pausedWithin(process, at, ended) > limit + NOISE
+      return ended - at - this.#pausedWithin(process, at, ended) > limit + TIMING_SLACK
     })
   }
 
   /**
    * How long after `moment` each of these names was granted to somebody who asked for it, at the most. With what was
-   * `heard` by then, this takes no time in which the proxies of a trial would stand still.
+   * `checkpoint` by then, this takes no time in which the proxies of a trial would stand still.
    */
   recovery(names, moment, heard = { calls: 0, holds: 0 }) {
     const grants = this.#holdsFrom(heard.holds).filter(({ from }) => from > moment)
@@ -162,4 +162,4 @@ class History {
   }
 }
 
-module.exports = { History, NOISE }
+module.exports = { History, TIMING_SLACK }

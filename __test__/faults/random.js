@@ -1,7 +1,7 @@
 'use strict'
 
 /** Random choices that a seed repeats (mulberry32). */
-class Chance {
+class Random {
   #state
 
   constructor(seed) {
@@ -30,8 +30,8 @@ class Chance {
 
   /** A stream of its own. */
   fork() {
-    return new Chance(Math.floor(this.next() * 2 ** 32))
+    return new Random(Math.floor(this.next() * 2 ** 32))
   }
 }
 
-module.exports = { Chance }
+module.exports = { Random }

@@ -9,7 +9,7 @@ const { readdirSync } = require('node:fs')
 const { parseArgs } = require('node:util')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
-const { Chance } = require('./random.js')
+const { Random } = require('./random.js')
 const { topologies } = require('./topologies.js')
 
 const { values } = parseArgs({
@@ -101,7 +101,7 @@ async function main() {
   const ends = []
   const t = { after: (end) => ends.push(end) }
   const topology = await topologies[values.topology](t)
-  const chance = new Chance(1)
+  const chance = new Random(1)
   const counts = { grants: 0, lost: 0, failures: 0 }
   const end = performance.now() + Number(values.minutes) * 60_000
 

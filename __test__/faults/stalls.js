@@ -14,7 +14,7 @@ const path = require('node:path')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { parseArgs } = require('node:util')
 const { NODE_SUITES, testFiles } = require('../support/suites.js')
-const { Chance } = require('./random.js')
+const { Random } = require('./random.js')
 
 const TESTS = path.join(__dirname, '..')
 /** Milliseconds between two stalls, and how long one is, at the most. */
@@ -113,7 +113,7 @@ async function main() {
   console.log(`seed ${values.seed}`)
   const left = files.entries()
   const runSome = async () => {
-    for (const [at, file] of left) await run(file, new Chance(Number(values.seed) + at))
+    for (const [at, file] of left) await run(file, new Random(Number(values.seed) + at))
   }
   await Promise.all(Array.from({ length: Number(values['at-once']) }, runSome))
 }

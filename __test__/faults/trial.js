@@ -1,11 +1,11 @@
 'use strict'
 
 const { setTimeout: sleep } = require('node:timers/promises')
-const { Chance } = require('./random.js')
+const { Random } = require('./random.js')
 const { now } = require('./clock.js')
 const { Contenders } = require('./contenders.js')
 const { faultsOf } = require('./faults.js')
-const { History, NOISE } = require('./history.js')
+const { History, TIMING_SLACK } = require('./history.js')
 const { topologies } = require('./topologies.js')
 
 const OPTIONS = { connectTimeout: 6000, commandTimeout: 1000, nodeTimeout: 250 }
@@ -30,7 +30,7 @@ const LONGEST_BEGINNING = 60_000
  */
 async function trial(t, plan) {
   const { topology: name, seconds, seed, processes = 4, ttl = 1500, longHolds = 0.005 } = plan
-  const chance = new Chance(seed)
+  const chance = new Random(seed)
   const topology = await topologies[name](t)
   const history = new History(plan.log)
   const { source, names } = topology
@@ -42,11 +42,11 @@ async function trial(t, plan) {
   await begun(history, contenders)
 
   // Once servers are back, a lock of who has died ends with its ttl, and a beat finds that out.
-  const limit = 2 * ttl + BEAT + OPTIONS.commandTimeout + NOISE
+  const limit = 2 * ttl + BEAT + OPTIONS.commandTimeout + TIMING_SLACK
   const recover = async () => {
     // As long as there is no primary, or sentinels are about to replace it, nobody can be served.
     await topology.whole?.()
-    const [healed, heard] = [now(), history.heard]
+    const [healed, heard] = [now(), history.checkpoint]
     const recovery = () => history.recovery(names, healed, heard)
     while (recovery() === Infinity && now() < healed + limit) await sleep(50)
     history.note('recovered', { after: recovery() })
@@ -56,7 +56,7 @@ async function trial(t, plan) {
   const scene = { topology, contenders, history, chance, seconds, only: plan.only, recover }
   const { faults, recovery } = await breakThings(scene)
   history.note('stop')
-  const stuck = await contenders.stop(2 * ttl + OPTIONS.connectTimeout + 2 * NOISE)
+  const stuck = await contenders.stop(2 * ttl + OPTIONS.connectTimeout + 2 * TIMING_SLACK)
   await sleep(2 * ttl)
 
   const overlaps = history.overlaps()

@@ -17,7 +17,7 @@ async function connections() {
 }
 
 /** Makes managers, uses each and drops it; says by how much memory has grown meanwhile. */
-async function makeAndDrop({ distLock, say, kind, count, url, port }) {
+async function makeAndDrop({ distLock, send, kind, count, url, port }) {
   const Redis = require('ioredis-5')
   const client = new Redis({ port, host: '127.0.0.1', db: 1 })
   const listeners = () =>
@@ -58,8 +58,8 @@ async function makeAndDrop({ distLock, say, kind, count, url, port }) {
   await make(3000, 3000 + count)
   const after = { ...process.memoryUsage(), listeners: listeners() }
 
-  say('grown', native(after) - native(before), after.heapUsed - before.heapUsed)
-  say('listeners', after.listeners - before.listeners)
+  send('grown', native(after) - native(before), after.heapUsed - before.heapUsed)
+  send('listeners', after.listeners - before.listeners)
   client.disconnect()
   // Alive, so that nothing but the end of the managers closes their connections.
   const alive = setInterval(() => global.gc(), 50)
@@ -77,8 +77,8 @@ for (const [kind, count] of Object.entries({
   test(`${count} managers from a ${kind} leave no memory, listeners or connections`, async (t) => {
     const data = { kind, count, url: redis.url, port: redis.port }
     const child = runChild(t, data, makeAndDrop, ['--expose-gc'])
-    const [, outside, heap] = await child.heard('grown')
-    const [, listeners] = await child.heard('listeners')
+    const [, outside, heap] = await child.waitFor('grown')
+    const [, listeners] = await child.waitFor('listeners')
 
     assert.ok(heap < 2e6, `the heap has grown by ${heap} bytes`)
     assert.ok(outside < 10e6, `memory outside of the heap has grown by ${outside} bytes`)
@@ -88,7 +88,7 @@ for (const [kind, count] of Object.entries({
 }
 
 test('managers with different settings close their connections when they are dropped', async (t) => {
-  const program = async ({ distLock, say, url }) => {
+  const program = async ({ distLock, send, url }) => {
     for (let batch = 0; batch < 10; batch++) {
       const uses = Array.from({ length: 15 }, async (_, db) => {
         const locks = distLock(`${url}/${db}`, { commandTimeout: 1000 + batch })
@@ -98,18 +98,18 @@ test('managers with different settings close their connections when they are dro
       global.gc()
       await new Promise((resolve) => setTimeout(resolve, 20))
     }
-    say('dropped')
+    send('dropped')
     setInterval(() => global.gc(), 50)
   }
   const child = runChild(t, { url: redis.url }, program, ['--expose-gc'])
   // More than `maxclients`, if they were kept.
-  await child.heard('dropped')
+  await child.waitFor('dropped')
 
   await eventually(async () => (await connections()) === 0, 'the connections are closed')
 })
 
 test('a client that was closed leaves no memory while other calls wait', async (t) => {
-  const program = async ({ distLock, say, until, port }) => {
+  const program = async ({ distLock, send, until, port }) => {
     const Redis = require('ioredis-5')
     const others = distLock('memory:')
     await others.acquire('taken')
@@ -125,17 +125,17 @@ test('a client that was closed leaves no memory while other calls wait', async (
     const client = await useOne()
 
     await until(() => global.gc() ?? client.deref() === undefined)
-    say('collected')
+    send('collected')
     process.exit()
   }
 
-  const { said } = await runChild(t, { port: redis.port }, program, ['--expose-gc'])
+  const { messages } = await runChild(t, { port: redis.port }, program, ['--expose-gc'])
 
-  assert.deepEqual(said, [['collected']])
+  assert.deepEqual(messages, [['collected']])
 })
 
 test('of the locks that were lost with an earlier password only their number is kept', async (t) => {
-  const program = async ({ distLock, say, until, port }) => {
+  const program = async ({ distLock, send, until, port }) => {
     const Redis = require('ioredis-5')
     const { Lock } = require('./lib/operations/lock.js')
     const client = new Redis({ port, host: '127.0.0.1' })
@@ -151,32 +151,32 @@ test('of the locks that were lost with an earlier password only their number is 
     await locks.getAcquiredLock('lost')
 
     await until(() => global.gc() ?? locker.deref() === undefined)
-    say('lost', locks.stats().lost, locks.stats().lost)
+    send('lost', locks.stats().lost, locks.stats().lost)
     client.disconnect()
   }
 
-  const { said } = await runChild(t, { port: redis.port }, program, ['--expose-gc'])
+  const { messages } = await runChild(t, { port: redis.port }, program, ['--expose-gc'])
 
-  assert.deepEqual(said, [['lost', 1, 1]])
+  assert.deepEqual(messages, [['lost', 1, 1]])
 })
 
 test('a manager that is dropped while a lock of it is held can still release it', async (t) => {
-  const program = async ({ distLock, say, url }) => {
+  const program = async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('dropped')
     for (let turn = 0; turn < 10; turn++) {
       global.gc()
       await new Promise(setImmediate)
     }
-    say('released', await lock.release())
+    send('released', await lock.release())
   }
 
-  const { said } = await runChild(t, { url: redis.url }, program, ['--expose-gc'])
+  const { messages } = await runChild(t, { url: redis.url }, program, ['--expose-gc'])
 
-  assert.deepEqual(said, [['released', true]])
+  assert.deepEqual(messages, [['released', true]])
 })
 
 test('30,000 calls that fail, are aborted or run out of time leave no memory', async (t) => {
-  const program = async ({ distLock, say }) => {
+  const program = async ({ distLock, send }) => {
     const native = ({ rss, heapTotal }) => rss - heapTotal
     const locks = distLock('memory:')
     await locks.acquire('taken')
@@ -199,21 +199,21 @@ test('30,000 calls that fail, are aborted or run out of time leave no memory', a
     const before = process.memoryUsage()
     await fail(30000)
     const after = process.memoryUsage()
-    say('grown', native(after) - native(before), after.heapUsed - before.heapUsed)
+    send('grown', native(after) - native(before), after.heapUsed - before.heapUsed)
   }
   // Or the heap would take memory that it had reserved before.
   const flags = ['--expose-gc', '--max-semi-space-size=1']
-  const { said, errors } = await runChild(t, {}, program, flags)
+  const { messages, errors } = await runChild(t, {}, program, flags)
 
   assert.equal(errors, '')
-  const [[, outside, heap]] = said
+  const [[, outside, heap]] = messages
   assert.ok(heap < 2e6, `the heap has grown by ${heap} bytes`)
   // The ids of callers that gave up are remembered for a minute: 100 bytes each. A call itself takes many times that.
   assert.ok(outside < 10e6, `memory outside of the heap has grown by ${outside} bytes`)
 })
 
 test('what a test runner loads into a context of its own is collected with that', async (t) => {
-  const program = async ({ distLock, say, until }) => {
+  const program = async ({ distLock, send, until }) => {
     const fs = require('node:fs')
     const { createRequire } = require('node:module')
     const vm = require('node:vm')
@@ -245,14 +245,14 @@ test('what a test runner loads into a context of its own is collected with that'
     const asInJest = await load('other', Object.assign(Object.create(process), { _events: {} }))
 
     await until(() => global.gc() ?? (asInVitest.deref() ?? asInJest.deref()) === undefined)
-    say('collected')
-    say('acquired', (await next).key)
+    send('collected')
+    send('acquired', (await next).key)
     process.exit()
   }
 
-  const { said, errors } = await runChild(t, {}, program, ['--expose-gc'])
+  const { messages, errors } = await runChild(t, {}, program, ['--expose-gc'])
 
-  assert.deepEqual(said, [['collected'], ['acquired', 'lock:left']], errors)
+  assert.deepEqual(messages, [['collected'], ['acquired', 'lock:left']], errors)
 })
 
 test('a client that changes its database again and again does not make its manager grow', async (t) => {
@@ -276,7 +276,7 @@ test('a client that changes its database again and again does not make its manag
 })
 
 test('nor does a manager keep anything of connections that it has left', async (t) => {
-  const main = async ({ distLock, say }) => {
+  const main = async ({ distLock, send }) => {
     const options = {}
     const locks = distLock('memory:', options)
     const heapAfter = async (changes) => {
@@ -292,11 +292,11 @@ test('nor does a manager keep anything of connections that it has left', async (
       return process.memoryUsage().heapUsed
     }
     const before = await heapAfter(2000)
-    say(((await heapAfter(5000)) - before) / 5000)
+    send(((await heapAfter(5000)) - before) / 5000)
     await locks.close()
   }
 
-  const { said, errors } = await runChild(t, {}, main, ['--expose-gc'])
+  const { messages, errors } = await runChild(t, {}, main, ['--expose-gc'])
 
-  assert.ok(said[0][0] < 100, `${said} bytes for each ${errors}`)
+  assert.ok(messages[0][0] < 100, `${messages} bytes for each ${errors}`)
 })

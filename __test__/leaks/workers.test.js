@@ -9,17 +9,17 @@ const { runChild } = require('../support/child.js')
 
 /** Has a worker try to acquire what the main thread holds; whether it could. */
 async function acquiredInThread(t, mine, its) {
-  const program = async ({ distLock, thread, say, mine, its }) => {
+  const program = async ({ distLock, thread, send, mine, its }) => {
     const lock = await distLock(mine).acquire('a')
-    const worker = thread({ its }, async ({ distLock, say, its }) => {
-      say('acquired', Boolean(await distLock(its).acquire('a', { timeout: 1000 })))
+    const worker = thread({ its }, async ({ distLock, send, its }) => {
+      send('acquired', Boolean(await distLock(its).acquire('a', { timeout: 1000 })))
     })
-    const [, acquired] = await worker.heard('acquired')
-    say('acquired', acquired, await lock.release())
+    const [, acquired] = await worker.waitFor('acquired')
+    send('acquired', acquired, await lock.release())
   }
-  const { said, code, errors } = await runChild(t, { mine, its }, program)
+  const { messages, code, errors } = await runChild(t, { mine, its }, program)
   assert.equal(code, 0, errors)
-  const [, acquired, released] = said[0]
+  const [, acquired, released] = messages[0]
   assert.equal(released, true)
   return acquired
 }
@@ -36,89 +36,89 @@ test('memory: stores of different names know nothing of each other', async (t) =
 })
 
 test('memory: is not shared by two processes', async (t) => {
-  const program = async ({ distLock, say }) => {
-    say('acquired', Boolean(await distLock('memory:').acquire('a', { timeout: 1000 })))
+  const program = async ({ distLock, send }) => {
+    send('acquired', Boolean(await distLock('memory:').acquire('a', { timeout: 1000 })))
   }
   const lock = await distLock('memory:').acquire('a')
 
-  const { said } = await runChild(t, {}, program)
+  const { messages } = await runChild(t, {}, program)
 
-  assert.deepEqual(said, [['acquired', true]])
+  assert.deepEqual(messages, [['acquired', true]])
   assert.equal(await lock.release(), true)
 })
 
 test('a lock released by one thread is acquired by a waiter of another', async (t) => {
-  const program = async ({ distLock, thread, say }) => {
+  const program = async ({ distLock, thread, send }) => {
     const lock = await distLock('memory:').acquire('a')
-    const worker = thread({}, async ({ distLock, say }) => {
+    const worker = thread({}, async ({ distLock, send }) => {
       const waiting = distLock('memory:').acquire('a')
-      say('waits')
-      say('acquired', Boolean(await waiting))
+      send('waits')
+      send('acquired', Boolean(await waiting))
     })
-    await worker.heard('waits')
+    await worker.waitFor('waits')
     await lock.release()
-    say(...(await worker.heard('acquired')))
+    send(...(await worker.waitFor('acquired')))
   }
 
-  const { said, code } = await runChild(t, {}, program)
+  const { messages, code } = await runChild(t, {}, program)
 
-  assert.deepEqual([said, code], [[['acquired', true]], 0])
+  assert.deepEqual([messages, code], [[['acquired', true]], 0])
 })
 
 test('a lock in memory: can be released in another thread by its id', async (t) => {
-  const program = async ({ distLock, thread, say }) => {
+  const program = async ({ distLock, thread, send }) => {
     const lock = await distLock('memory:').acquire('a')
-    const worker = thread({ id: lock.id }, async ({ distLock, say, id }) => {
-      say('released', await distLock('memory:').releaseLock('a', id))
+    const worker = thread({ id: lock.id }, async ({ distLock, send, id }) => {
+      send('released', await distLock('memory:').releaseLock('a', id))
     })
-    say(...(await worker.heard('released')), await lock.release())
+    send(...(await worker.waitFor('released')), await lock.release())
   }
 
-  const { said } = await runChild(t, {}, program)
+  const { messages } = await runChild(t, {}, program)
 
-  assert.deepEqual(said, [['released', true, false]])
+  assert.deepEqual(messages, [['released', true, false]])
 })
 
 test('a waiter for memory: whose thread is terminated never keeps the lock', async (t) => {
-  const program = async ({ distLock, thread, say, until }) => {
+  const program = async ({ distLock, thread, send, until }) => {
     const locks = distLock('memory:')
     for (let round = 0; round < 5; round++) {
       const lock = await locks.acquire('a', { timeout: 5000 })
-      const worker = thread({}, ({ distLock, say }) => {
+      const worker = thread({}, ({ distLock, send }) => {
         for (let at = 0; at < 50; at++) distLock('memory:').acquire('a')
-        say('waits')
+        send('waits')
       })
-      await worker.heard('waits')
+      await worker.waitFor('waits')
       const released = lock.release()
       await worker.terminate()
       await released
       await until(async () => !(await locks.getAcquiredLock('a')), 'free')
     }
-    say('free')
+    send('free')
   }
 
-  const { said, code, signal } = await runChild(t, {}, program)
+  const { messages, code, signal } = await runChild(t, {}, program)
 
-  assert.deepEqual([said, code, signal], [[['free']], 0, null])
+  assert.deepEqual([messages, code, signal], [[['free']], 0, null])
 })
 
 test('a lock in memory: outlives the thread that took it, up to its ttl', async (t) => {
-  const program = async ({ distLock, thread, say }) => {
-    const worker = thread({}, async ({ distLock, say }) => {
+  const program = async ({ distLock, thread, send }) => {
+    const worker = thread({}, async ({ distLock, send }) => {
       await distLock('memory:').acquire('a', { ttl: 4000 })
-      say('acquired')
+      send('acquired')
     })
-    await worker.heard('acquired')
+    await worker.waitFor('acquired')
     await worker.terminate()
 
     const locks = distLock('memory:')
-    say('at once', Boolean(await locks.acquire('a', { timeout: 1000 })))
-    say('later', Boolean(await locks.acquire('a', { timeout: 20000 })))
+    send('at once', Boolean(await locks.acquire('a', { timeout: 1000 })))
+    send('later', Boolean(await locks.acquire('a', { timeout: 20000 })))
   }
 
-  const { said } = await runChild(t, {}, program)
+  const { messages } = await runChild(t, {}, program)
 
-  assert.deepEqual(said, [
+  assert.deepEqual(messages, [
     ['at once', false],
     ['later', true],
   ])

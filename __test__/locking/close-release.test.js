@@ -8,7 +8,7 @@ const { beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { clientKinds } = require('../support/clients.js')
-const { called, eventually } = require('../support/outcome.js')
+const { fromCallback, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 const { subscribe, unsubscribe } = require('node:diagnostics_channel')
@@ -51,7 +51,7 @@ test('after close({ release: true }), its holders may release a lock as always',
   await locks.close({ release: true })
 
   assert.equal(await lock.release(), false)
-  assert.equal(await called((callback) => lock.release(callback)), false)
+  assert.equal(await fromCallback((callback) => lock.release(callback)), false)
   await lock[Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]()
 })
 

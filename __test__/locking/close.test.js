@@ -9,7 +9,7 @@ const { beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { clientKinds } = require('../support/clients.js')
 const { runChild } = require('../support/child.js')
-const { NOISE, called, eventually } = require('../support/outcome.js')
+const { TIMING_SLACK, fromCallback, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -62,7 +62,7 @@ test('close() tells who waits for Redis that the manager was closed', async (t) 
   await locks.close()
 
   await assert.rejects(waiting, CLOSED)
-  assert.ok(performance.now() - started < NOISE)
+  assert.ok(performance.now() - started < TIMING_SLACK)
 })
 
 test('who is told that the manager was closed leaves nothing behind', async () => {
@@ -254,43 +254,47 @@ test('close() closes the connections once nobody uses them', async (t) => {
 })
 
 test('a process that closes on SIGTERM frees its locks, and ends', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url, { autoExtend: true })
     const timer = setInterval(() => {}, 1000)
     process.once('SIGTERM', async () => {
       await locks.close({ release: true })
       clearInterval(timer)
-      say('closed')
+      send('closed')
     })
     await locks.acquire('a')
     await distLock(url).acquire('b')
-    locks.acquire('b').catch((error) => say('waiting', error.code))
-    say('holds')
+    locks.acquire('b').catch((error) => send('waiting', error.code))
+    send('holds')
   })
-  await child.heard('holds')
+  await child.waitFor('holds')
   const waiting = distLock(redis.url).acquire('a')
 
   await child.kill('SIGTERM')
 
   assert.equal(await (await waiting).release(), true)
-  const { code, signal, said, errors } = await child
+  const { code, signal, messages, errors } = await child
   assert.deepEqual([code, signal, errors], [0, null, ''])
-  assert.deepEqual(said.sort(), [['closed'], ['holds'], ['waiting', 'ERR_LOCK_CLOSED']])
+  assert.deepEqual(messages.sort(), [['closed'], ['holds'], ['waiting', 'ERR_LOCK_CLOSED']])
 })
 
 test('a program that closes its locks when nothing is left to do ends', async (t) => {
-  const { code, said } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
-    const locks = distLock(url)
-    let calls = 0
-    process.on('beforeExit', () => {
-      if (++calls > 9) process.exit(1)
-      locks.close({ release: true })
-    })
-    await locks.acquire('a')
-    say('holds')
-  })
+  const { code, messages } = await runChild(
+    t,
+    { url: redis.url },
+    async ({ distLock, send, url }) => {
+      const locks = distLock(url)
+      let calls = 0
+      process.on('beforeExit', () => {
+        if (++calls > 9) process.exit(1)
+        locks.close({ release: true })
+      })
+      await locks.acquire('a')
+      send('holds')
+    },
+  )
 
-  assert.deepEqual([code, said], [0, [['holds']]])
+  assert.deepEqual([code, messages], [0, [['holds']]])
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
@@ -323,13 +327,13 @@ test('close calls back when it is done, with and without options', async () => {
     const locks = distLock(redis.url)
     await locks.acquire('a')
 
-    assert.equal(await called((callback) => locks.close(...options, callback)), undefined)
+    assert.equal(await fromCallback((callback) => locks.close(...options, callback)), undefined)
 
     await assert.rejects(locks.acquire('b'), CLOSED)
     assert.equal(await isFree(), options.length > 0)
   }
   await assert.rejects(
-    called((callback) => distLock(redis.url).close({ relese: true }, callback)),
+    fromCallback((callback) => distLock(redis.url).close({ relese: true }, callback)),
     TypeError,
   )
 })

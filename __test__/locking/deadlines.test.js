@@ -7,7 +7,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { before, beforeEach, test } = require('node:test')
 const { inspect } = require('node:util')
 const distLock = require('../..')
-const { NOISE } = require('../support/outcome.js')
+const { TIMING_SLACK } = require('../support/outcome.js')
 const { sharedRedis } = require('../support/redis.js')
 const { time } = require('../support/queue.js')
 
@@ -59,7 +59,7 @@ test('an acquire with a timeout answers false when it is over, not before', asyn
 
   const took = await time(waiting)
   assert.equal(await waiting, false)
-  assert.ok(took > 690 && took < 700 + NOISE, `${took} ms`)
+  assert.ok(took > 690 && took < 700 + TIMING_SLACK, `${took} ms`)
 })
 
 test('a timeout ends on time between two tries that are far apart', async () => {
@@ -67,7 +67,7 @@ test('a timeout ends on time between two tries that are far apart', async () => 
 
   const waiting = locks.acquire('a', { timeout: 700, retryDelay: 60000 })
 
-  assert.ok((await time(waiting)) < 700 + NOISE)
+  assert.ok((await time(waiting)) < 700 + TIMING_SLACK)
   assert.equal(await waiting, false)
 })
 

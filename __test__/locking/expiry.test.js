@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
 const distLock = require('../..')
-const { startOddRedis } = require('../support/patched-redis.js')
+const { startPatchedRedis } = require('../support/patched-redis.js')
 const { sharedRedis } = require('../support/redis.js')
 const { queued } = require('../support/queue.js')
 
@@ -21,7 +21,7 @@ const STANDS_STILL = `
   return call(command, ...)`
 
 async function slowLocks(t) {
-  const { url } = await startOddRedis(t, redis, STANDS_STILL)
+  const { url } = await startPatchedRedis(t, redis, STANDS_STILL)
   const locks = distLock(url)
   t.after(() => locks.close())
   return locks

@@ -5,7 +5,7 @@
 
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
-const { Chance } = require('../faults/random.js')
+const { Random } = require('../faults/random.js')
 const { Contenders } = require('../faults/contenders.js')
 const { History } = require('../faults/history.js')
 const { trial, violations } = require('../faults/trial.js')
@@ -73,7 +73,7 @@ describe('of what processes say it is found', () => {
   })
 
   test('that all of them died, and of what', async () => {
-    const contenders = new Contenders(new History(), new Chance(1), { source: 'x', options: {} })
+    const contenders = new Contenders(new History(), new Random(1), { source: 'x', options: {} })
     contenders.start()
     assert.doesNotThrow(() => contenders.assertAlive())
 

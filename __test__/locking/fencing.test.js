@@ -13,7 +13,7 @@ const { clientKinds } = require('../support/clients.js')
 const { runChild } = require('../support/child.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
-const { startOddRedis } = require('../support/patched-redis.js')
+const { startPatchedRedis } = require('../support/patched-redis.js')
 const { queued } = require('../support/queue.js')
 
 const users = { classic: 'on >secret ~lock:* &* +@all' }
@@ -106,12 +106,12 @@ test('tokens grow with those who are handed the lock, in one process and over tw
 test('tokens grow from process to process', async (t) => {
   const tokens = [await token()]
   for (let turn = 0; turn < 2; turn++) {
-    const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+    const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
       const lock = await distLock(url).acquire('a')
-      say('token', lock.fencingToken)
+      send('token', lock.fencingToken)
       await lock.release()
     })
-    const [, theirs] = await child.heard('token')
+    const [, theirs] = await child.waitFor('token')
     await child
     tokens.push(theirs, await token())
   }
@@ -226,7 +226,7 @@ const IN_2000 = `return command == 'TIME' and { '946684800', '0' } or call(comma
 
 test('tokens grow, of a lock that is free and of one that is handed on', async (t) => {
   const redis = await startRedis(t)
-  const { url } = await startOddRedis(t, redis, IN_2000)
+  const { url } = await startPatchedRedis(t, redis, IN_2000)
   const locks = distLock(url)
   const before = await distLock(redis.url).acquire('before')
 

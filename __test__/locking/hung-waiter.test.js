@@ -14,7 +14,7 @@ const redis = sharedRedis()
 /** Starts a process with three calls that wait for `name`. Its event loop then hangs until it is told anything. */
 async function startHungWaiters(t, name, method, options) {
   const data = { url: redis.url, name, method, options }
-  const child = runChild(t, data, async ({ distLock, say, until, url, name, method, options }) => {
+  const child = runChild(t, data, async ({ distLock, send, until, url, name, method, options }) => {
     // Far longer than the test may take, so that only a withdrawal frees the lock.
     const locks = distLock(url, { ttl: 600_000 })
     const use = async () => {
@@ -26,12 +26,12 @@ async function startHungWaiters(t, name, method, options) {
     // A multi-lock has one call in the queue at a time.
     const count = method === 'several' ? 1 : 3
     await until(async () => (await locks.query()).pending.length >= count)
-    say('hangs')
+    send('hangs')
     require('node:fs').readSync(0, Buffer.alloc(1))
-    say('results', await results)
+    send('results', await results)
   })
-  await child.heard('hangs')
-  return { resume: () => (child.tell('resume'), child.heard('results')) }
+  await child.waitFor('hangs')
+  return { resume: () => (child.send('resume'), child.waitFor('results')) }
 }
 
 for (const [kind, method, options] of [
@@ -70,26 +70,30 @@ test('a withdrawn call keeps its deadline', async (t) => {
 })
 
 test('a drained grant is not withdrawn while an earlier callback blocks the event loop', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
-    const locks = distLock(url)
-    const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
-    const writer = await locks.acquire('drained')
-    const readers = [3000, 0].map(async (ms) => {
-      return await new Promise((resolve) =>
-        locks.acquire('drained', { mode: 'shared' }, (_, lock) => (block(ms), resolve(lock))),
-      )
-    })
-    await locks.query()
-    writer.release()
-    // Both grants are posted before the next drain.
-    process.nextTick(block, 500)
+  const { messages, errors } = await runChild(
+    t,
+    { url: redis.url },
+    async ({ distLock, send, url }) => {
+      const locks = distLock(url)
+      const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
+      const writer = await locks.acquire('drained')
+      const readers = [3000, 0].map(async (ms) => {
+        return await new Promise((resolve) =>
+          locks.acquire('drained', { mode: 'shared' }, (_, lock) => (block(ms), resolve(lock))),
+        )
+      })
+      await locks.query()
+      writer.release()
+      // Both grants are posted before the next drain.
+      process.nextTick(block, 500)
 
-    for (const lock of await Promise.all(readers))
-      say(lock.acquireDelay < 3000, await lock.release())
-  })
+      for (const lock of await Promise.all(readers))
+        send(lock.acquireDelay < 3000, await lock.release())
+    },
+  )
 
   assert.equal(errors, '')
-  assert.deepEqual(said, [
+  assert.deepEqual(messages, [
     [true, true],
     [true, true],
   ])

@@ -225,7 +225,7 @@ test('right after the event loop was blocked beyond the lease a lock says that i
 })
 
 test('a lock whose time was over while the machine slept is lost, however many others there were since', async (t) => {
-  const { said } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const { messages } = await runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     // Node's clock stands still in that time, and that of the leases does not.
     const { performance } = require('node:perf_hooks')
     const began = performance.now()
@@ -234,10 +234,10 @@ test('a lock whose time was over while the machine slept is lost, however many o
     const [lock, other] = [await locks.acquire('a', { ttl: 1000 }), await locks.acquire('b')]
     await new Promise((resolve) => setTimeout(resolve, 2100))
     for (let count = 0; count < 200; count++) await locks.acquire(`later ${count}`)
-    say(lock.state, lock.signal.aborted, other.state)
+    send(lock.state, lock.signal.aborted, other.state)
   })
 
-  assert.deepEqual(said, [['lost', true, 'held']])
+  assert.deepEqual(messages, [['lost', true, 'held']])
 })
 
 test('who hears of an extension when the lock is over again is told that it is over', async () => {
@@ -317,11 +317,11 @@ test('who is handed a lock in time and hears of it when both their times are ove
 test('who comes too late for a lock gets it though others give up all the time', async (t) => {
   const proxy = await startProxy(t, redis)
   await locks.acquire('taken')
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, told, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     await locks.acquire('taken', { timeout: 500 })
-    say('connected')
-    await told('slow')
+    send('connected')
+    await waitFor('slow')
     const others = setInterval(() => {
       const controller = new AbortController()
       locks.acquire('taken', { signal: controller.signal }).catch(() => {})
@@ -334,15 +334,15 @@ test('who comes too late for a lock gets it though others give up all the time',
     setTimeout(process.exit, 10_000)
     await Promise.all(asked)
     clearInterval(others)
-    say('granted')
+    send('granted')
   })
-  await child.heard('connected')
+  await child.waitFor('connected')
 
   // There is always something to undo that was not answered yet.
   proxy.delay.reply = 100
-  child.tell('slow')
+  child.send('slow')
 
-  await child.heard('granted')
+  await child.waitFor('granted')
 })
 
 test('who comes too late for a lock again and again gets none that is lost', async () => {

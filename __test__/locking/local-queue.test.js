@@ -163,67 +163,67 @@ test('a lock that nobody has is not taken because it was granted to a call that 
 })
 
 test('a thread that is busy holds up nobody in another thread', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
-    const { distLock, thread, say, url } = here
+  const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, send, url } = here
     const done = new Int32Array(new SharedArrayBuffer(4))
-    const worker = thread({ url, done }, async ({ distLock, say, url, done }) => {
+    const worker = thread({ url, done }, async ({ distLock, send, url, done }) => {
       distLock(url).acquire('busy', { ttl: 1000 })
       await new Promise(process.nextTick)
       await new Promise(setImmediate)
-      say('computes')
+      send('computes')
       // The end is for the case that nobody is left to stop it.
       const end = Date.now() + 30000
       while (Atomics.load(done, 0) === 0 && Date.now() < end);
     })
-    await worker.heard('computes')
+    await worker.waitFor('computes')
     const locks = distLock(url)
     // Now this thread's calls take a place in the queue.
     await locks.request('before', () => {})
 
-    say('has it', Boolean(await locks.acquire('busy')))
+    send('has it', Boolean(await locks.acquire('busy')))
 
     Atomics.store(done, 0, 1)
     process.exit()
   })
 
-  assert.deepEqual({ said, errors }, { said: [['has it', true]], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['has it', true]], errors: '' })
 })
 
 test('a thread that waits for another synchronously does not keep that from an answer', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
-    const { distLock, thread, say, url } = here
+  const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, send, url } = here
     const locks = distLock(url)
     await (await locks.acquire('first')).release()
     const state = new Int32Array(new SharedArrayBuffer(8))
-    const worker = thread({ url, state }, async ({ distLock, say, url, state }) => {
-      say('ready')
+    const worker = thread({ url, state }, async ({ distLock, send, url, state }) => {
+      send('ready')
       Atomics.wait(state, 0, 0)
       await distLock(url).acquire('sync', { mode: 'shared', timeout: 0 })
       Atomics.store(state, 1, 1)
       Atomics.notify(state, 1)
     })
-    await worker.heard('ready')
+    await worker.waitFor('ready')
     locks.acquire('sync', { ttl: 1000 })
     await new Promise(process.nextTick)
     Atomics.store(state, 0, 1)
     Atomics.notify(state, 0)
 
-    say('answered', Atomics.wait(state, 1, 0, 20000) !== 'timed-out')
+    send('answered', Atomics.wait(state, 1, 0, 20000) !== 'timed-out')
 
     process.exit()
   })
 
-  assert.deepEqual({ said, errors }, { said: [['answered', true]], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['answered', true]], errors: '' })
 })
 
 test('a thread does not wait for what another one that is busy has asked about the same locks', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
-    const { distLock, thread, say, url } = here
+  const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, send, url } = here
     const state = new Int32Array(new SharedArrayBuffer(8))
-    const worker = thread({ url, state }, async ({ distLock, say, url, state }) => {
+    const worker = thread({ url, state }, async ({ distLock, send, url, state }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('before')
-      say('ready')
+      send('ready')
       Atomics.wait(state, 0, 0)
       // So many go over the connection that all threads share.
       const many = (call) => Promise.all(Array.from({ length: 9 }, call))
@@ -235,7 +235,7 @@ test('a thread does not wait for what another one that is busy has asked about t
       Atomics.store(state, 1, 1)
       Atomics.notify(state, 1)
     })
-    await worker.heard('ready')
+    await worker.waitFor('ready')
     const locks = distLock(url)
     const [lock, another] = [
       await locks.acquire('released'),
@@ -249,27 +249,27 @@ test('a thread does not wait for what another one that is busy has asked about t
     Atomics.store(state, 0, 1)
     Atomics.notify(state, 0)
 
-    say('answered', Atomics.wait(state, 1, 0, 10000) !== 'timed-out')
+    send('answered', Atomics.wait(state, 1, 0, 10000) !== 'timed-out')
 
     process.exit()
   })
 
-  assert.deepEqual({ said, errors }, { said: [['answered', true]], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['answered', true]], errors: '' })
 })
 
 test('a thread does not wait for a lock that another one has given up and is busy since', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
-    const { distLock, thread, say, url } = here
+  const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, send, url } = here
     const state = new Int32Array(new SharedArrayBuffer(8))
-    const worker = thread({ url, state }, async ({ distLock, say, url, state }) => {
+    const worker = thread({ url, state }, async ({ distLock, send, url, state }) => {
       const locks = distLock(url)
-      say('ready')
+      send('ready')
       Atomics.wait(state, 0, 0)
       const lock = await locks.acquire('given up', { timeout: 0 })
       Atomics.store(state, 1, lock ? 1 : 2)
       Atomics.notify(state, 1)
     })
-    await worker.heard('ready')
+    await worker.waitFor('ready')
     const locks = distLock(url)
     await locks.getAcquiredLock('before')
     const controller = new AbortController()
@@ -280,27 +280,27 @@ test('a thread does not wait for a lock that another one has given up and is bus
     Atomics.notify(state, 0)
 
     Atomics.wait(state, 1, 0, 10000)
-    say(['no answer', 'acquired', 'taken'][state[1]])
+    send(['no answer', 'acquired', 'taken'][state[1]])
 
     process.exit()
   })
 
-  assert.deepEqual({ said, errors }, { said: [['acquired']], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['acquired']], errors: '' })
 })
 
 test('a lock is free at once though the thread that releases it is busy and has to connect anew', async (t) => {
-  const holder = runChild(t, { url: redis.url }, async ({ distLock, say, told, url }) => {
+  const holder = runChild(t, { url: redis.url }, async ({ distLock, send, waitFor, url }) => {
     const lock = await distLock(url).acquire('released', { ttl: 60000 })
-    say('holds')
-    await told('release')
+    send('holds')
+    await waitFor('release')
     lock.release()
     await new Promise(process.nextTick)
     for (;;);
   })
-  await holder.heard('holds')
+  await holder.waitFor('holds')
   await redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
 
-  holder.tell('release')
+  holder.send('release')
 
   assert.ok(await distLock(redis.url).acquire('released', { timeout: 5000 }))
 })
@@ -308,29 +308,29 @@ test('a lock is free at once though the thread that releases it is busy and has 
 test('a caller that gives up while its thread is busy leaves no lock behind', async (t) => {
   const proxy = await startProxy(t, redis)
   const hears = hearingOf(proxy, 'given up')
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, told, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     await (await locks.acquire('before')).release()
-    say('ready')
-    await told('ask')
+    send('ready')
+    await waitFor('ask')
     locks.acquire('given up', { ttl: 60000, timeout: 300 })
     // It is sent by then.
     await new Promise(process.nextTick)
     await new Promise(process.nextTick)
     for (;;);
   })
-  await child.heard('ready')
+  await child.waitFor('ready')
 
   proxy.mode = 'swallow replies'
-  child.tell('ask')
+  child.send('ask')
   await hears(2)
 
   assert.ok(await distLock(redis.url).acquire('given up', { timeout: 5000 }))
 })
 
 test('a second thread does not wait for an answer that the first is too busy to read', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async (here) => {
-    const { distLock, thread, say, url } = here
+  const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
+    const { distLock, thread, send, url } = here
     const locks = distLock(url)
     await locks.getAcquiredLock('before')
     const state = new Int32Array(new SharedArrayBuffer(4))
@@ -344,14 +344,14 @@ test('a second thread does not wait for an answer that the first is too busy to 
       Atomics.notify(state, 0)
     })
 
-    say('answered', Atomics.wait(state, 0, 0, 20000) !== 'timed-out')
-    say('released', await (await acquired).release())
+    send('answered', Atomics.wait(state, 0, 0, 20000) !== 'timed-out')
+    send('released', await (await acquired).release())
   })
 
   assert.deepEqual(
-    { said, errors },
+    { messages, errors },
     {
-      said: [
+      messages: [
         ['answered', true],
         ['released', true],
       ],
@@ -362,39 +362,43 @@ test('a second thread does not wait for an answer that the first is too busy to 
 
 test('a thread that releases a lock, asks for it again and is busy since keeps nobody from it', async (t) => {
   const other = distLock(redis.url)
-  const child = runChild(t, { url: redis.url }, async ({ distLock, thread, say, told, url }) => {
-    const mine = distLock(url)
-    await mine.getAcquiredLock('before')
-    const go = new Int32Array(new SharedArrayBuffer(4))
-    const worker = thread({ url, go }, async ({ distLock, say, url, go }) => {
-      const locks = distLock(url)
-      const lock = await locks.acquire('turns')
-      say('holds')
-      Atomics.wait(go, 0, 0)
-      lock.release()
-      locks.acquire('turns', { ttl: 500 })
-      await new Promise(process.nextTick)
-      for (;;);
-    })
-    await worker.heard('holds')
-    say('holds')
-    await told('again')
-    Atomics.store(go, 0, 1)
-    Atomics.notify(go, 0)
-    await told('ask')
-    say('has it', Boolean(await mine.acquire('turns', { timeout: 10000 })))
-    process.exit()
-  })
-  await child.heard('holds')
+  const child = runChild(
+    t,
+    { url: redis.url },
+    async ({ distLock, thread, send, waitFor, url }) => {
+      const mine = distLock(url)
+      await mine.getAcquiredLock('before')
+      const go = new Int32Array(new SharedArrayBuffer(4))
+      const worker = thread({ url, go }, async ({ distLock, send, url, go }) => {
+        const locks = distLock(url)
+        const lock = await locks.acquire('turns')
+        send('holds')
+        Atomics.wait(go, 0, 0)
+        lock.release()
+        locks.acquire('turns', { ttl: 500 })
+        await new Promise(process.nextTick)
+        for (;;);
+      })
+      await worker.waitFor('holds')
+      send('holds')
+      await waitFor('again')
+      Atomics.store(go, 0, 1)
+      Atomics.notify(go, 0)
+      await waitFor('ask')
+      send('has it', Boolean(await mine.acquire('turns', { timeout: 10000 })))
+      process.exit()
+    },
+  )
+  await child.waitFor('holds')
   const waiting = other.acquire('turns')
   await queued(redis, 1, 'turns')
-  child.tell('again')
+  child.send('again')
   const lock = await waiting
   // By then, somebody has noticed that the thread is busy.
   await sleep(200)
   await lock.release()
 
-  child.tell('ask')
+  child.send('ask')
 
-  assert.deepEqual(await child.heard('has it'), ['has it', true])
+  assert.deepEqual(await child.waitFor('has it'), ['has it', true])
 })

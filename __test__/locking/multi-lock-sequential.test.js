@@ -8,7 +8,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
 const { managerFor } = require('../support/manager.js')
-const { NOISE, eventually, failure } = require('../support/outcome.js')
+const { TIMING_SLACK, eventually, failure } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -183,7 +183,7 @@ test('one after the other, a timeout and an abort end the call though Redis hang
   controller.abort(new Error('enough'))
 
   assert.match((await failure(aborted, 0)).message, /enough/)
-  assert.equal(await Promise.race([late, sleep(1000 + NOISE, 'late')]), false)
+  assert.equal(await Promise.race([late, sleep(1000 + TIMING_SLACK, 'late')]), false)
   server.resume()
   await Promise.all([locks.close(), other.close()])
 })
@@ -213,13 +213,13 @@ test('one after the other, nothing is held if the manager is closed just before 
 })
 
 test('what the callback of an acquire in turn throws is an uncaught exception', async (t) => {
-  const { said } = await runChild(t, {}, ({ distLock, say }) => {
+  const { messages } = await runChild(t, {}, ({ distLock, send }) => {
     const thrown = new Error('of the program')
-    process.on('uncaughtException', (error, origin) => say(origin, error === thrown))
+    process.on('uncaughtException', (error, origin) => send(origin, error === thrown))
     distLock('memory:').acquire(['a', 'b'], { inTurn: true }, () => {
       throw thrown
     })
   })
 
-  assert.deepEqual(said, [['uncaughtException', true]])
+  assert.deepEqual(messages, [['uncaughtException', true]])
 })

@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
 const { runChild } = require('../support/child.js')
 const { managerFor } = require('../support/manager.js')
-const { called, eventually } = require('../support/outcome.js')
+const { fromCallback, eventually } = require('../support/outcome.js')
 const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
@@ -38,20 +38,20 @@ test('their release and extend work when they are taken off them, as those of on
 })
 
 test('there may be more of them than a function takes arguments', async (t) => {
-  const { said } = await runChild(
+  const { messages } = await runChild(
     t,
     {},
-    async ({ distLock, say }) => {
+    async ({ distLock, send }) => {
       const names = Array.from({ length: 40_000 }, (_, number) => `${number}`)
       const all = await distLock('memory:').acquire(names, { ttl: 600_000 })
-      say(all.state, all.acquiredOnAttempt, all.remaining > 0, all.fencingToken > 0)
-      say(await all.release())
+      send(all.state, all.acquiredOnAttempt, all.remaining > 0, all.fencingToken > 0)
+      send(await all.release())
     },
     // With a stack as small as this, a function takes fewer.
     ['--stack-size=200'],
   )
 
-  assert.deepEqual(said, [['held', 1, true, true], [true]])
+  assert.deepEqual(messages, [['held', 1, true, true], [true]])
 })
 
 for (const inTurn of [false, true]) {
@@ -153,14 +153,14 @@ test('right after the event loop was blocked, their signal says that they are lo
 
 test('they are released and extended with a callback, too', async (t) => {
   const locks = manager(t)
-  const both = await called((callback) => locks.acquire(['a', 'b'], callback))
+  const both = await fromCallback((callback) => locks.acquire(['a', 'b'], callback))
 
-  assert.equal(await called((callback) => both.extend(5000, callback)), true)
+  assert.equal(await fromCallback((callback) => both.extend(5000, callback)), true)
   assert.ok(both.remaining < 5000)
-  assert.equal(await called((callback) => both.release(callback)), true)
-  assert.equal(await called((callback) => both.release(callback)), false)
+  assert.equal(await fromCallback((callback) => both.release(callback)), true)
+  assert.equal(await fromCallback((callback) => both.release(callback)), false)
   await assert.rejects(
-    called((callback) => both.extend('1', callback)),
+    fromCallback((callback) => both.extend('1', callback)),
     /must be a number/,
   )
   assert.throws(() => both.release(null), TypeError)

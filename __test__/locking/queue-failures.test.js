@@ -8,24 +8,31 @@ const { beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
-const { NOISE, eventually } = require('../support/outcome.js')
+const { TIMING_SLACK, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
-const { another, numbers, queueOf, queued, takeTurn, time } = require('../support/queue.js')
+const {
+  separateManager,
+  range,
+  queueKey,
+  queued,
+  recordAndRelease,
+  time,
+} = require('../support/queue.js')
 
 /** What a waiter that was granted the lock without hearing of it costs the others, and a beat. */
 const OFFER = 2000
 const BEAT = 1000
-const QUEUE = queueOf('a')
+const QUEUE = queueKey('a')
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
 /** Waits for a lock that its parent holds. */
-async function waiter({ distLock, say, told, url }) {
+async function waiter({ distLock, send, waitFor, url }) {
   const lock = await distLock(url).acquire('a')
-  say('got', await lock.release())
-  await told('end')
+  send('got', await lock.release())
+  await waitFor('end')
   process.exit()
 }
 
@@ -63,29 +70,33 @@ test('a waiter whose process is stopped costs the others one offer, and waits on
   await child.kill('SIGCONT')
   await queued(redis, 1)
 
-  assert.ok(took < OFFER + BEAT + NOISE, `${took} ms`)
+  assert.ok(took < OFFER + BEAT + TIMING_SLACK, `${took} ms`)
   const { id, release } = await waiting
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), id, 'the stopped process took it back')
   assert.equal(await release(), true)
-  assert.deepEqual(await child.heard('got'), ['got', true])
-  child.tell('end')
+  assert.deepEqual(await child.waitFor('got'), ['got', true])
+  child.send('end')
 })
 
 test('a holder whose process was killed is followed at the end of its ttl', async (t) => {
   const ttl = 3000
-  const child = runChild(t, { url: redis.url, ttl }, async ({ distLock, say, told, url, ttl }) => {
-    const lock = await distLock(url, { ttl }).acquire('a')
-    say('holds', lock.id)
-    await told('never')
-  })
-  await child.heard('holds')
+  const child = runChild(
+    t,
+    { url: redis.url, ttl },
+    async ({ distLock, send, waitFor, url, ttl }) => {
+      const lock = await distLock(url, { ttl }).acquire('a')
+      send('holds', lock.id)
+      await waitFor('never')
+    },
+  )
+  await child.waitFor('holds')
   const waiting = distLock(redis.url).acquire('a')
   await queued(redis, 1)
 
   await child.kill('SIGKILL')
 
   const took = await time(waiting)
-  assert.ok(took < ttl + BEAT + NOISE, `${took} ms`)
+  assert.ok(took < ttl + BEAT + TIMING_SLACK, `${took} ms`)
   assert.equal(await (await waiting).release(), true)
 })
 
@@ -116,17 +127,17 @@ const TROUBLES = {
 
 for (const [what, happens] of Object.entries(TROUBLES)) {
   test(`a wait goes on over ${what}, and ends with the lock`, async () => {
-    const held = await another(redis).acquire('a')
+    const held = await separateManager(redis).acquire('a')
     const locks = distLock(redis.url)
     const order = []
-    const turns = numbers(3).map((index) => takeTurn(order, index, locks.acquire('a')))
+    const turns = range(3).map((index) => recordAndRelease(order, index, locks.acquire('a')))
     await queued(redis, 3)
 
     await happens(held)
 
     const took = await time(Promise.all(turns))
-    assert.ok(took < OFFER + BEAT + 2 * NOISE, `${took} ms`)
-    assert.deepEqual(order, numbers(3))
+    assert.ok(took < OFFER + BEAT + 2 * TIMING_SLACK, `${took} ms`)
+    assert.deepEqual(order, range(3))
     assert.deepEqual(await redis.lockKeys(), [])
   })
 }
@@ -135,7 +146,7 @@ test('a wait goes on over a restart of an empty Redis, and ends with the lock', 
   const server = await startRedis(t)
   const locks = distLock(server.url)
   await locks.acquire('a', { ttl: 60000 })
-  const waiting = numbers(3).map(() => locks.acquire('a'))
+  const waiting = range(3).map(() => locks.acquire('a'))
   await queued(server, 3)
 
   await server.restart()
@@ -146,7 +157,7 @@ test('a wait goes on over a restart of an empty Redis, and ends with the lock', 
 
 test('a server that is full refuses the grant and not the release, and the wait goes on', async () => {
   const holder = await distLock(redis.url).acquire('a')
-  const locks = another(redis)
+  const locks = separateManager(redis)
   const waiting = locks.acquire('a')
   await queued(redis, 1)
 
@@ -174,7 +185,7 @@ for (const [what, [refuse, allow]] of Object.entries({
   test(`a wait goes on while the server ${what} and so refuses to write`, async (t) => {
     const server = await startRedis(t)
     const holder = await distLock(server.url).acquire('a')
-    const waiting = another(server).acquire('a')
+    const waiting = separateManager(server).acquire('a')
     await queued(server, 1)
 
     await refuse(server)
@@ -189,7 +200,7 @@ for (const [what, [refuse, allow]] of Object.entries({
 test('a wait goes on though the queue is gone and the server refuses to write a new one', async (t) => {
   const server = await startRedis(t)
   const holder = await distLock(server.url).acquire('a', { ttl: 60000 })
-  const waiting = another(server).acquire('a')
+  const waiting = separateManager(server).acquire('a')
   await queued(server, 1)
 
   const lines = await server.connect()
@@ -207,7 +218,7 @@ test('a wait goes on though the queue is gone and the server refuses to write a 
 })
 
 test('a waiter has the lock as soon as it is free though the last token was lost, and the clock set back', async () => {
-  for (const manager of [distLock(redis.url), another(redis)]) {
+  for (const manager of [distLock(redis.url), separateManager(redis)]) {
     // What an hour ahead leaves behind.
     await redis.command('SET', 'dist-lock:fence', (Date.now() + 3600_000) * 1000)
     const holder = await distLock(redis.url).acquire('a', { ttl: 60000 })
@@ -235,14 +246,14 @@ test('a waiter whose connection fell silent has the lock soon after it is free',
   await holder.release()
 
   const took = await time(waiting)
-  assert.ok(took < 2 * BEAT + NOISE, `${took} ms`)
+  assert.ok(took < 2 * BEAT + TIMING_SLACK, `${took} ms`)
 })
 
 test('a server that is slow for a moment is not slowed down by connections', async (t) => {
   const server = await startRedis(t)
   const proxy = await startProxy(t, server)
   const [holder, waiter] = [distLock(server.url), distLock(proxy.url)]
-  const held = await Promise.all(numbers(100).map((number) => holder.acquire(`${number}`)))
+  const held = await Promise.all(range(100).map((number) => holder.acquire(`${number}`)))
   const waiting = held.map((lock) => waiter.acquire(lock.resource))
   await sleep(2 * BEAT)
   const before = proxy.connections

@@ -18,16 +18,23 @@ const { runChild } = require('../support/child.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
-const { another, numbers, queueOf, queued, takeTurn, time } = require('../support/queue.js')
+const {
+  separateManager,
+  range,
+  queueKey,
+  queued,
+  recordAndRelease,
+  time,
+} = require('../support/queue.js')
 
-const QUEUE = queueOf('a')
+const QUEUE = queueKey('a')
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
 test('a release hands the lock on, however long the retryDelay', async () => {
   const held = await distLock(redis.url).acquire('a')
-  const waiting = another(redis, { retryDelay: 600000 }).acquire('a')
+  const waiting = separateManager(redis, { retryDelay: 600000 }).acquire('a')
   await queued(redis, 1)
 
   assert.equal(await held.release(), true)
@@ -38,7 +45,7 @@ test('a release hands the lock on, however long the retryDelay', async () => {
 
 test('a lock that was handed on has its full ttl soon', async () => {
   const held = await distLock(redis.url).acquire('a')
-  const waiting = another(redis, { ttl: 60000 }).acquire('a')
+  const waiting = separateManager(redis, { ttl: 60000 }).acquire('a')
   await queued(redis, 1)
 
   await held.release()
@@ -52,40 +59,40 @@ test('waiters of one process get the lock in order of arrival', async () => {
   const locks = distLock(redis.url)
   const held = await locks.acquire('a')
   const order = []
-  const turns = numbers(20).map((index) => takeTurn(order, index, locks.acquire('a')))
+  const turns = range(20).map((index) => recordAndRelease(order, index, locks.acquire('a')))
   await queued(redis, 20)
 
   await held.release()
   await Promise.all(turns)
 
-  assert.deepEqual(order, numbers(20))
+  assert.deepEqual(order, range(20))
 })
 
 test('waiters of several processes get the lock in order of arrival', async (t) => {
   const held = await distLock(redis.url).acquire('a')
-  const program = async ({ distLock, say, told, url }) => {
+  const program = async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     for (let turn = 0; turn < 3; turn++) {
-      await told(`wait ${turn}`)
+      await waitFor(`wait ${turn}`)
       locks.acquire('a').then(async (lock) => {
         // The clock of the machine, the same for all.
-        say(`got ${turn}`, process.hrtime.bigint().toString())
+        send(`got ${turn}`, process.hrtime.bigint().toString())
         await lock.release()
       })
     }
-    await told('end')
+    await waitFor('end')
     process.exit()
   }
-  const children = numbers(3).map(() => runChild(t, { url: redis.url }, program))
-  for (const index of numbers(9)) {
-    children[index % 3].tell(`wait ${Math.floor(index / 3)}`)
+  const children = range(3).map(() => runChild(t, { url: redis.url }, program))
+  for (const index of range(9)) {
+    children[index % 3].send(`wait ${Math.floor(index / 3)}`)
     await queued(redis, index + 1)
   }
 
   await held.release()
   const times = []
-  for (const index of numbers(9)) {
-    const [, time] = await children[index % 3].heard(`got ${Math.floor(index / 3)}`)
+  for (const index of range(9)) {
+    const [, time] = await children[index % 3].waitFor(`got ${Math.floor(index / 3)}`)
     times.push(BigInt(time))
   }
 
@@ -93,7 +100,7 @@ test('waiters of several processes get the lock in order of arrival', async (t) 
     times,
     times.slice().sort((a, b) => (a < b ? -1 : 1)),
   )
-  for (const child of children) child.tell('end')
+  for (const child of children) child.send('end')
 })
 
 test('an outage does not change the order of those who wait', async (t) => {
@@ -101,7 +108,7 @@ test('an outage does not change the order of those who wait', async (t) => {
   const locks = distLock(proxy.url)
   const held = await distLock(redis.url).acquire('a')
   const order = []
-  const turns = numbers(10).map((index) => takeTurn(order, index, locks.acquire('a')))
+  const turns = range(10).map((index) => recordAndRelease(order, index, locks.acquire('a')))
   await queued(redis, 10)
 
   proxy.mode = 'hang up'
@@ -112,7 +119,7 @@ test('an outage does not change the order of those who wait', async (t) => {
   await held.release()
   await Promise.all(turns)
 
-  assert.deepEqual(order, numbers(10))
+  assert.deepEqual(order, range(10))
 })
 
 test('an outage before they are in the queue does not change the order of one process', async (t) => {
@@ -120,7 +127,7 @@ test('an outage before they are in the queue does not change the order of one pr
   const locks = distLock(proxy.url)
   const held = await distLock(redis.url).acquire('a')
   const order = []
-  const turns = numbers(10).map((index) => takeTurn(order, index, locks.acquire('a')))
+  const turns = range(10).map((index) => recordAndRelease(order, index, locks.acquire('a')))
   await locks.getAcquiredLock('a round trip')
 
   proxy.mode = 'hang up'
@@ -131,7 +138,7 @@ test('an outage before they are in the queue does not change the order of one pr
   await held.release()
   await Promise.all(turns)
 
-  assert.deepEqual(order, numbers(10))
+  assert.deepEqual(order, range(10))
 })
 
 const GIVING_UP = {
@@ -164,7 +171,7 @@ for (const [what, giveUp] of Object.entries(GIVING_UP)) {
 for (const where of ['the same', 'another']) {
   test(`who gives up as a release of ${where} process grants it the lock does not keep it`, async () => {
     const waits = distLock(redis.url)
-    const holds = where === 'another' ? another(redis) : waits
+    const holds = where === 'another' ? separateManager(redis) : waits
     for (let round = 0; round < 40; round++) {
       const held = await holds.acquire('a')
       const controller = new AbortController()
@@ -189,7 +196,7 @@ for (const where of ['the same', 'another']) {
 
 test('who runs out of time as it is granted the lock does not keep it', async () => {
   const waits = distLock(redis.url)
-  const holds = another(redis)
+  const holds = separateManager(redis)
   for (let round = 0; round < 30; round++) {
     const held = await holds.acquire('a')
     const waiting = waits.acquire('a', { timeout: 40 }).catch(() => false)
@@ -208,7 +215,7 @@ test('who runs out of time as it is granted the lock does not keep it', async ()
 test('100 who wait for one lock cost five commands a second at most', async (t) => {
   const locks = distLock(redis.url)
   const held = await locks.acquire('a')
-  const waiting = numbers(100).map(() => locks.acquire('a'))
+  const waiting = range(100).map(() => locks.acquire('a'))
   await queued(redis, 100)
   const seconds = 3
   const monitor = await redis.monitor()
@@ -224,9 +231,9 @@ test('100 who wait for one lock cost five commands a second at most', async (t) 
 })
 
 test('all that a queue keeps in Redis expires, and goes with the last waiter', async () => {
-  const managers = [distLock(redis.url), another(redis)]
+  const managers = [distLock(redis.url), separateManager(redis)]
   const held = await managers[0].acquire('a')
-  const waiting = numbers(4).map((index) => managers[index % 2].acquire('a', { timeout: 20000 }))
+  const waiting = range(4).map((index) => managers[index % 2].acquire('a', { timeout: 20000 }))
   await queued(redis, 4)
 
   // This fails if a side key does not expire.
@@ -245,14 +252,14 @@ test('all that a queue keeps in Redis expires, and goes with the last waiter', a
 
 test('a process that waits and holds nothing else keeps waiting, and ends when it is done', async (t) => {
   const held = await distLock(redis.url).acquire('a')
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('a')
-    say('released', await lock.release())
+    send('released', await lock.release())
   })
   await queued(redis, 1)
 
   await held.release()
 
-  const { code, said, errors } = await child
-  assert.deepEqual([code, said, errors], [0, [['released', true]], ''])
+  const { code, messages, errors } = await child
+  assert.deepEqual([code, messages, errors], [0, [['released', true]], ''])
 })

@@ -9,7 +9,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { inspect } = require('node:util')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
-const { NOISE, eventually } = require('../support/outcome.js')
+const { TIMING_SLACK, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -26,51 +26,51 @@ const isFree = async () => (await redis.command('EXISTS', 'lock:a')) === 0
 const aborted = (signal) => (signal.aborted ? undefined : once(signal, 'abort'))
 
 test('a lock that is renewed outlives a blocked event loop, and nobody else gets in', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, told, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, waitFor, url }) => {
     const lock = await distLock(url).acquire('a', { ttl: 1500, autoExtend: true })
-    say('holds')
-    await told('block')
-    say('blocked')
+    send('holds')
+    await waitFor('block')
+    send('blocked')
     // Pipes are written to at once.
     const end = performance.now() + 4000
     while (performance.now() < end);
-    say('after', lock.remaining, lock.state, lock.signal.aborted)
-    await told('release')
-    say('released', await lock.release())
+    send('after', lock.remaining, lock.state, lock.signal.aborted)
+    await waitFor('release')
+    send('released', await lock.release())
     process.exit()
   })
-  await child.heard('holds')
-  child.tell('block')
-  await child.heard('blocked')
+  await child.waitFor('holds')
+  child.send('block')
+  await child.waitFor('blocked')
 
   const waiting = locks.acquire('a')
   const first = await Promise.race([
     waiting.then(() => 'somebody else got in'),
-    child.heard('after').then(() => 'it held'),
+    child.waitFor('after').then(() => 'it held'),
   ])
 
   assert.equal(first, 'it held')
-  const [, remaining, state, isAborted] = await child.heard('after')
+  const [, remaining, state, isAborted] = await child.waitFor('after')
   assert.ok(remaining > 0, `${remaining}`)
   assert.deepEqual([state, isAborted], ['held', false])
-  child.tell('release')
-  assert.deepEqual(await child.heard('released'), ['released', true])
+  child.send('release')
+  assert.deepEqual(await child.waitFor('released'), ['released', true])
   assert.equal(await (await waiting).release(), true)
 })
 
 test('a lock that a program has not begun to use, because it hangs, goes to others after its ttl', async (t) => {
   const held = await locks.acquire(['a', 'b'])
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, told, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url, { ttl: 500 })
-    locks.request('a', () => say('works'))
+    locks.request('a', () => send('works'))
     locks.acquire('b', { autoExtend: true })
-    await told('hang')
-    say('hangs')
+    await waitFor('hang')
+    send('hangs')
     for (;;);
   })
   await eventually(async () => (await locks.query()).pending.length === 2, 'both wait')
-  child.tell('hang')
-  await child.heard('hangs')
+  child.send('hang')
+  await child.waitFor('hangs')
 
   await held.release()
 
@@ -150,7 +150,7 @@ test('maxHold ends a lock that is renewed', async () => {
   const took = performance.now() - started
   await fired
 
-  assert.ok(took > maxHold - ttl && took < maxHold + NOISE, `${took} ms`)
+  assert.ok(took > maxHold - ttl && took < maxHold + TIMING_SLACK, `${took} ms`)
   assert.equal(lock.signal.reason.code, 'ERR_LOCK_LOST')
   assert.equal(lock.state, 'lost')
 })
@@ -193,7 +193,7 @@ test('a release ends renewal', async (t) => {
 })
 
 test('a lock whose handle was collected is renewed no more, unless its signal was read', async (t) => {
-  const program = async ({ distLock, say, told, url }) => {
+  const program = async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     const options = { ttl: 1500, autoExtend: true }
     await (await locks.acquire('released', options)).release()
@@ -205,65 +205,65 @@ test('a lock whose handle was collected is renewed no more, unless its signal wa
     const kept = await locks.acquire('b', options)
     const watch = async () => {
       const { signal } = await locks.acquire('c', options)
-      signal.addEventListener('abort', () => say('lost'))
+      signal.addEventListener('abort', () => send('lost'))
     }
     await watch()
-    say('holds')
+    send('holds')
     const collecting = setInterval(() => global.gc(), 20)
-    await told('end')
+    await waitFor('end')
     clearInterval(collecting)
-    say('kept', kept.state)
+    send('kept', kept.state)
     process.exit()
   }
   const child = runChild(t, { url: redis.url }, program, ['--expose-gc'])
-  await child.heard('holds')
+  await child.waitFor('holds')
 
   await eventually(isFree, 'it is free')
 
   const isRenewed = async () => (await redis.command('PTTL', 'lock:c')) > 1400
   await eventually(isRenewed, 'the lock with the signal is renewed')
-  child.tell('end')
-  assert.deepEqual(await child.heard('kept'), ['kept', 'held'])
+  child.send('end')
+  assert.deepEqual(await child.waitFor('kept'), ['kept', 'held'])
   const warnings = (await child).errors.match(/\[DIST_LOCK_.+/g)
   assert.equal(warnings?.length, 1)
   assert.match(warnings[0], /DIST_LOCK_DROPPED.+ lock:a is not renewed any more/)
 })
 
 test('a lock of a worker that was terminated is renewed no more', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ say, thread, told, url }) => {
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ send, thread, waitFor, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       globalThis.lock = await distLock(url).acquire('a', { ttl: 1500, autoExtend: true })
-      say('holds')
+      send('holds')
       setInterval(() => {}, 1000)
     })
-    await worker.heard('holds')
-    say('holds')
-    await told('terminate')
+    await worker.waitFor('holds')
+    send('holds')
+    await waitFor('terminate')
     await worker.terminate()
-    say('terminated')
-    await told('end')
+    send('terminated')
+    await waitFor('end')
     process.exit()
   })
-  await child.heard('holds')
+  await child.waitFor('holds')
   await redis.renewed('lock:a')
 
-  child.tell('terminate')
-  await child.heard('terminated')
+  child.send('terminate')
+  await child.waitFor('terminated')
 
   await eventually(isFree, 'it is free')
-  child.tell('end')
+  child.send('end')
 })
 
 test('a lock that is renewed does not keep its process alive', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     globalThis.lock = await distLock(url).acquire('a', { ttl: 60000, autoExtend: true })
-    globalThis.lock.signal.addEventListener('abort', () => say('aborted'))
-    say('holds')
+    globalThis.lock.signal.addEventListener('abort', () => send('aborted'))
+    send('holds')
   })
 
-  const { code, signal, said, errors } = await child
+  const { code, signal, messages, errors } = await child
 
-  assert.deepEqual([code, signal, said, errors], [0, null, [['holds']], ''])
+  assert.deepEqual([code, signal, messages, errors], [0, null, [['holds']], ''])
 })
 
 test('a lock in memory: has a lease, is renewed, and is lost', async () => {

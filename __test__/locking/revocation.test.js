@@ -42,7 +42,7 @@ for (const [kind, acquire] of Object.entries(ACQUIRES)) {
 
 test('garbage collection drops the record of a lock that has ended, and keeps one that is held', async (t) => {
   const redis = await startRedis(t)
-  const main = async ({ distLock, say, until, url }) => {
+  const main = async ({ distLock, send, until, url }) => {
     const engine = require('./lib/binding/engine.js')
     const { Lock } = require('./lib/operations/lock.js')
     const [locks, other] = [9001, 9002].map((connectTimeout) =>
@@ -58,12 +58,12 @@ test('garbage collection drops the record of a lock that has ended, and keeps on
     await other.releaseLock('ended', ended.id)
 
     await until(() => (globalThis.gc(), ended() === 'unknown'))
-    say(held(), locks.stats().lost)
+    send(held(), locks.stats().lost)
     await locks.close({ release: true })
   }
 
-  const { said, errors } = await runChild(t, { url: redis.url }, main, ['--expose-gc'])
+  const { messages, errors } = await runChild(t, { url: redis.url }, main, ['--expose-gc'])
 
-  assert.deepEqual({ said, errors }, { said: [['held', 1]], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['held', 1]], errors: '' })
   assert.equal(await redis.command('EXISTS', 'lock:held'), 0)
 })

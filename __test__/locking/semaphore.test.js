@@ -7,7 +7,7 @@ const { before, beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
-const { NOISE, assertLockError, called, eventually } = require('../support/outcome.js')
+const { TIMING_SLACK, assertLockError, fromCallback, eventually } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 const { queued } = require('../support/queue.js')
 
@@ -32,7 +32,7 @@ test('as many hold a lock as there are permits, and not one more', async () => {
   const held = [
     await locks.acquire('a', three),
     await others.acquire('a', three),
-    await called((callback) => locks.acquire('a', three, callback)),
+    await fromCallback((callback) => locks.acquire('a', three, callback)),
   ]
 
   assert.equal(await others.acquire('a', { ...three, ...atOnce }), false)
@@ -186,7 +186,7 @@ test('a bad `permits` or `mode` is an error that says what is wrong with it', as
   ]
   for (const [options, Kind, message] of cases) {
     const thrown = await locks.acquire('a', options).catch((error) => error)
-    const given = await called((callback) => locks.acquire('a', options, callback)).catch(
+    const given = await fromCallback((callback) => locks.acquire('a', options, callback)).catch(
       (error) => error,
     )
 
@@ -233,12 +233,12 @@ test('a share is extended and renewed by itself, and ends by itself', async () =
 })
 
 test('a share of a process that was killed goes to who waits when it is over', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     await distLock(url).acquire('a', { permits: 2, ttl: 3000 })
-    say('holds')
+    send('holds')
     setInterval(() => {}, 1000)
   })
-  await child.heard('holds')
+  await child.waitFor('holds')
   const living = await locks.acquire('a', { permits: 2 })
   const next = locks.acquire('a', { permits: 2 })
   await queued(redis, 1)
@@ -247,23 +247,23 @@ test('a share of a process that was killed goes to who waits when it is over', a
   const lock = await next
 
   // Its ttl, and a beat.
-  assert.ok(lock.acquireDelay <= 3000 + 1000 + NOISE, `${lock.acquireDelay} ms`)
+  assert.ok(lock.acquireDelay <= 3000 + 1000 + TIMING_SLACK, `${lock.acquireDelay} ms`)
   assert.equal(living.state, 'held')
 })
 
 test('forceRelease tells the holders, in another process too', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('a', { permits: 2 })
     lock.signal.addEventListener('abort', () => {
-      say('lost', lock.state, lock.signal.reason.code)
+      send('lost', lock.state, lock.signal.reason.code)
       process.exit()
     })
     // Until messages reach this process.
     const watch = await distLock(url).acquire('watched', { permits: 1 })
-    say('holds', lock.id, lock.fencingToken, watch.id)
+    send('holds', lock.id, lock.fencingToken, watch.id)
     setInterval(() => {}, 1000)
   })
-  const [, , token] = await child.heard('holds')
+  const [, , token] = await child.waitFor('holds')
   const lock = await locks.acquire('a', { permits: 2 })
   const heard = new Promise((resolve) => lock.signal.addEventListener('abort', resolve))
   const channels = async () => (await redis.command('PUBSUB', 'CHANNELS')).length
@@ -271,7 +271,7 @@ test('forceRelease tells the holders, in another process too', async (t) => {
 
   assert.equal(await others.forceRelease('a'), true)
 
-  assert.deepEqual(await child.heard('lost'), ['lost', 'lost', 'ERR_LOCK_LOST'])
+  assert.deepEqual(await child.waitFor('lost'), ['lost', 'lost', 'ERR_LOCK_LOST'])
   await heard
   assert.equal(lock.state, 'lost')
   assert.equal(await lock.release(), false)

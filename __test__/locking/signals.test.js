@@ -8,7 +8,7 @@ const { once } = require('node:events')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
-const { NOISE, assertLost, called, eventually } = require('../support/outcome.js')
+const { TIMING_SLACK, assertLost, fromCallback, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -40,7 +40,7 @@ test('a signal fires when the ttl is over, not after it', async () => {
   const took = performance.now() - started
   assertLost(lock.signal.reason)
   assert.match(lock.signal.reason.message, /lease is over/)
-  assert.ok(took > ttl * 0.9 - 5 && took < ttl + NOISE, `${took} ms`)
+  assert.ok(took > ttl * 0.9 - 5 && took < ttl + TIMING_SLACK, `${took} ms`)
 })
 
 test('a signal that is read during a release fires at the end if Redis refuses the release', async (t) => {
@@ -189,7 +189,7 @@ for (const [what, setUp] of Object.entries(OUTAGES)) {
       const took = performance.now() - started
       assertLost(lock.signal.reason)
       // It may have been renewed once more as the outage began.
-      assert.ok(took > left / 2 && took < ttl + NOISE, `${took} ms, ${left} remained`)
+      assert.ok(took > left / 2 && took < ttl + TIMING_SLACK, `${took} ms, ${left} remained`)
       assert.equal(lock.state, 'lost')
       await end()
     })
@@ -251,7 +251,10 @@ test('the signal of a lock that was released does not fire', async () => {
   const signals = [lock, renewed, ...over].map(({ signal }) => signal)
   await Promise.all([
     ...[lock.release(), renewed.release()],
-    ...[called((done) => over[0].release(done)), called((done) => over[1].extend(-1, done))],
+    ...[
+      fromCallback((done) => over[0].release(done)),
+      fromCallback((done) => over[1].extend(-1, done)),
+    ],
     locks.releaseLock('f', over[2].id),
   ])
   const seenLate = await locks.acquire('g', { ttl: 1500 })
@@ -288,7 +291,7 @@ test('a lock whose time was cut short says for as long as others how it ended', 
 })
 
 test('a listener that throws is an uncaughtException, and other signals fire', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, until, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, until, url }) => {
     const caught = []
     process.on('uncaughtException', (error) => caught.push(error.message))
     const locks = distLock(url)
@@ -302,16 +305,16 @@ test('a listener that throws is an uncaughtException, and other signals fire', a
     }
     await locks.releaseLock('b', held[1].id)
     await until(() => caught.length === 2)
-    say('caught', caught.sort())
-    say('goes on', await (await locks.acquire('d')).release())
+    send('caught', caught.sort())
+    send('goes on', await (await locks.acquire('d')).release())
   })
 
-  const { code, said, errors } = await child
+  const { code, messages, errors } = await child
   const expected = [
     ['caught', ['a', 'c']],
     ['goes on', true],
   ]
-  assert.deepEqual([code, said, errors], [0, expected, ''])
+  assert.deepEqual([code, messages, errors], [0, expected, ''])
 })
 
 test('a signal does not wait for the answers to thousands of other calls', async () => {

@@ -7,8 +7,8 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { setTimeout: sleep, setImmediate: turn } = require('node:timers/promises')
 const distLock = require('../../index.js')
-const { Chance } = require('../faults/random.js')
-const { called } = require('../support/outcome.js')
+const { Random } = require('../faults/random.js')
+const { fromCallback } = require('../support/outcome.js')
 const { sharedRedis } = require('../support/redis.js')
 
 /** How many parts a program has, and how often each of them takes a lock. */
@@ -22,7 +22,7 @@ for (const seed of seeds()) {
     test(`who is alone with its locks always gets them, in ${store} (seed ${seed})`, async () => {
       const url = store === 'memory' ? `memory:alone-${seed}` : redis.url
       const managers = [distLock(url), distLock(url)]
-      const chance = new Chance(seed)
+      const chance = new Random(seed)
       const parts = Array.from(
         { length: PARTS },
         (_, number) => new Part(chance.fork(), url, managers, `${seed}.${number}`),
@@ -39,7 +39,7 @@ for (const seed of seeds()) {
 
 test('whoever looks at a lock behind its release does not see it, whatever else is under way', async () => {
   const [locks, other] = [distLock(redis.url), distLock(redis.url)]
-  const chance = new Chance(1)
+  const chance = new Random(1)
   const busy = await other.acquire('looks:busy', { autoExtend: true })
   for (let time = 0; time < 500; time++) {
     const lock = await locks.acquire('looks:own')
@@ -143,7 +143,7 @@ class Part {
     const [name, first, second] = [this.chance.oneOf(this.names), this.options(), this.options()]
     const [one, other] = [this.manager, this.manager]
     this.did('acquire in a callback', name, first, second)
-    const lock = await called((callback) =>
+    const lock = await fromCallback((callback) =>
       one.acquire(name, first, (error, lock) => {
         if (error || !lock) return callback(error, lock)
         this.#begun.push(lock.release())

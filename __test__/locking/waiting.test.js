@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { sharedRedis } = require('../support/redis.js')
-const { numbers, takeTurn } = require('../support/queue.js')
+const { range, recordAndRelease } = require('../support/queue.js')
 
 let locks
 const redis = sharedRedis()
@@ -19,12 +19,12 @@ beforeEach(() => redis.command('FLUSHALL'))
 test('waiters get the lock in the order of their calls', async () => {
   const lock = await locks.acquire('a')
   const order = []
-  const turns = numbers(20).map((index) => takeTurn(order, index, locks.acquire('a')))
+  const turns = range(20).map((index) => recordAndRelease(order, index, locks.acquire('a')))
 
   await lock.release()
   await Promise.all(turns)
 
-  assert.deepEqual(order, numbers(20))
+  assert.deepEqual(order, range(20))
 })
 
 test('waiters of several managers with one connection get it in order, too', async () => {
@@ -35,21 +35,21 @@ test('waiters of several managers with one connection get it in order, too', asy
   ]
   const lock = await locks.acquire('a')
   const order = []
-  const turns = numbers(21).map((index) =>
-    takeTurn(order, index, managers[index % managers.length].acquire('a')),
+  const turns = range(21).map((index) =>
+    recordAndRelease(order, index, managers[index % managers.length].acquire('a')),
   )
 
   await lock.release()
   await Promise.all(turns)
 
-  assert.deepEqual(order, numbers(21))
+  assert.deepEqual(order, range(21))
 })
 
 test('waiters with callbacks and with promises get it in order, too', async () => {
   const lock = await locks.acquire('a')
   const order = []
-  const turns = numbers(10).map((index) => {
-    if (index % 2 === 0) return takeTurn(order, index, locks.acquire('a'))
+  const turns = range(10).map((index) => {
+    if (index % 2 === 0) return recordAndRelease(order, index, locks.acquire('a'))
     return new Promise((resolve, reject) => {
       locks.acquire('a', (error, next) => {
         if (error) return reject(error)
@@ -62,7 +62,7 @@ test('waiters with callbacks and with promises get it in order, too', async () =
   await lock.release()
   await Promise.all(turns)
 
-  assert.deepEqual(order, numbers(10))
+  assert.deepEqual(order, range(10))
 })
 
 test('200 waiters for one lock are all served, in order, and one at a time', async () => {
@@ -70,7 +70,7 @@ test('200 waiters for one lock are all served, in order, and one at a time', asy
   let inside = 0
 
   await Promise.all(
-    numbers(200).map(async (index) => {
+    range(200).map(async (index) => {
       const lock = await locks.acquire('a')
       inside += 1
       assert.equal(inside, 1)
@@ -81,17 +81,17 @@ test('200 waiters for one lock are all served, in order, and one at a time', asy
     }),
   )
 
-  assert.deepEqual(order, numbers(200))
+  assert.deepEqual(order, range(200))
 })
 
 test('an acquire in the tick of a release does not overtake those who wait', async () => {
   const lock = await locks.acquire('a')
   const order = []
-  const turns = [0, 1].map((index) => takeTurn(order, index, locks.acquire('a')))
+  const turns = [0, 1].map((index) => recordAndRelease(order, index, locks.acquire('a')))
   await locks.getAcquiredLock('a')
 
   lock.release()
-  turns.push(takeTurn(order, 2, locks.acquire('a')))
+  turns.push(recordAndRelease(order, 2, locks.acquire('a')))
   await Promise.all(turns)
 
   assert.deepEqual(order, [0, 1, 2])
@@ -101,9 +101,9 @@ test('a waiter that gave up does not hold up those behind it', async () => {
   const lock = await locks.acquire('a')
   const order = []
   const impatient = locks.acquire('a', { timeout: 1000 })
-  const turns = [takeTurn(order, 'second', locks.acquire('a'))]
+  const turns = [recordAndRelease(order, 'second', locks.acquire('a'))]
   const alsoImpatient = locks.acquire('a', { maxRetries: 1, retryDelay: 5 })
-  turns.push(takeTurn(order, 'fourth', locks.acquire('a')))
+  turns.push(recordAndRelease(order, 'fourth', locks.acquire('a')))
 
   assert.equal(await impatient, false)
   assert.equal(await alsoImpatient, false)
@@ -115,7 +115,7 @@ test('a waiter that gave up does not hold up those behind it', async () => {
 
 test('waiters for one resource do not hold up another', async () => {
   const lock = await locks.acquire('a')
-  const waiting = numbers(50).map(() => locks.acquire('a', { timeout: 60000 }))
+  const waiting = range(50).map(() => locks.acquire('a', { timeout: 60000 }))
 
   const other = await locks.acquire('b')
 
@@ -128,7 +128,7 @@ test('the first waiter gets a lock that expires', async () => {
   const order = []
   await locks.acquire('a', { ttl: 100 })
 
-  await Promise.all(numbers(3).map((index) => takeTurn(order, index, locks.acquire('a'))))
+  await Promise.all(range(3).map((index) => recordAndRelease(order, index, locks.acquire('a'))))
 
   assert.deepEqual(order, [0, 1, 2])
 })
@@ -136,7 +136,7 @@ test('the first waiter gets a lock that expires', async () => {
 test('the first waiter gets a lock that something else deletes', async () => {
   const order = []
   await redis.command('HSET', 'lock:a', 'id', 'other', 'owner', 'other')
-  const turns = numbers(3).map((index) => takeTurn(order, index, locks.acquire('a')))
+  const turns = range(3).map((index) => recordAndRelease(order, index, locks.acquire('a')))
   await locks.getAcquiredLock('a')
 
   await redis.command('DEL', 'lock:a')
@@ -150,7 +150,7 @@ test('waiters over two connections are all served', async () => {
   let served = 0
 
   await Promise.all(
-    numbers(40).map(async (index) => {
+    range(40).map(async (index) => {
       const lock = await (index % 2 ? one : other).acquire('a')
       served += 1
       await lock.release()
@@ -161,7 +161,7 @@ test('waiters over two connections are all served', async () => {
 })
 
 test('a thousand resources can be locked at once', async () => {
-  const held = await Promise.all(numbers(1000).map((index) => locks.acquire(`a${index}`)))
+  const held = await Promise.all(range(1000).map((index) => locks.acquire(`a${index}`)))
 
   assert.equal(new Set(held.map(({ id }) => id)).size, 1000)
   const released = await Promise.all(held.map((lock) => lock.release()))

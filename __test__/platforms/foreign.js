@@ -6,7 +6,7 @@
 const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
-const { fail, say } = require('../../scripts/progress.js')
+const { fail, log } = require('../../scripts/progress.js')
 const { isOnPath } = require('../../scripts/programs.js')
 const { once, unpack } = require('../support/node-binaries.js')
 
@@ -72,7 +72,7 @@ function emulateArm(qemu) {
 
 /** Unpacks packages of Debian 13: the musl of earlier releases is too old for Node. */
 function unpackDebian(directory) {
-  say('downloading libraries of other platforms…')
+  log('downloading libraries of other platforms…')
   const own = ['/etc/apt/sources.list.d/debian.sources', '/etc/apt/sources.list'].find(
     (file) => fs.existsSync(file) && fs.readFileSync(file, 'utf8').includes('debian'),
   )

@@ -9,7 +9,7 @@ const path = require('node:path')
 const { buildAddon } = require('../../scripts/addon.js')
 const { installPackages } = require('../../scripts/packages.js')
 const { installPrograms } = require('../../scripts/programs.js')
-const { fail, say } = require('../../scripts/progress.js')
+const { fail, log } = require('../../scripts/progress.js')
 const { VERSIONS, nodeBinary, programFromNpm } = require('../support/node-binaries.js')
 const { NODE_SUITES, testFiles } = require('../support/suites.js')
 const { foreignNode } = require('./foreign.js')
@@ -117,9 +117,9 @@ function test({ platform, runtime, tests, program, find }) {
   const folders = [path.dirname(node), ...(find ? [find()] : []), process.env.PATH]
   const files = tests.map((name) => `${name}.test.js`)
   fs.mkdirSync(LOGS, { recursive: true })
-  const log = path.join(LOGS, `${platform}-${runtime}.log`)
-  const output = fs.openSync(log, 'w')
-  say(`testing ${platform} on ${runtime}, see ${path.relative('', log)}…`)
+  const logFile = path.join(LOGS, `${platform}-${runtime}.log`)
+  const output = fs.openSync(logFile, 'w')
+  log(`testing ${platform} on ${runtime}, see ${path.relative('', logFile)}…`)
 
   const args = ['--test', '--test-concurrency=3', '--test-reporter=spec', ...files]
   const { status } = spawnSync(node, args, {
@@ -128,12 +128,12 @@ function test({ platform, runtime, tests, program, find }) {
     stdio: ['ignore', output, output],
   })
   fs.closeSync(output)
-  const said = fs.readFileSync(log, 'utf8')
+  const said = fs.readFileSync(logFile, 'utf8')
   const count = (what) => new RegExp(`^\\S+ ${what} (\\d+)$`, 'm').exec(said)?.[1] ?? '?'
   const passed = count('pass')
   // It counts what it has, even if it is stopped.
   const failed = status !== 0 && count('fail') === '0' ? 'ended early' : count('fail')
-  say(`${passed} passed, ${failed} failed`)
+  log(`${passed} passed, ${failed} failed`)
   const [, failures] = said.split('failing tests:\n')
   if (failures) console.log(failures)
   return { passed, failed }

@@ -6,7 +6,7 @@
 const fs = require('node:fs')
 const path = require('node:path')
 const { platformName } = require('../../lib/binding/platform.js')
-const { fail, quietly, say } = require('../../scripts/progress.js')
+const { fail, runQuietly, log } = require('../../scripts/progress.js')
 const { buildLibrary, findRust } = require('../../scripts/rust.js')
 const { RELEASES, ROOT } = require('./versions.js')
 
@@ -23,22 +23,22 @@ async function buildReleases() {
 }
 
 function checkOut({ commit, folder }) {
-  if (!quietly('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: ROOT })) {
+  if (!runQuietly('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: ROOT })) {
     fail(`the released commit ${commit} is not in this clone: git fetch --unshallow, or --all`)
   }
   fs.rmSync(folder, { recursive: true, force: true })
   fs.mkdirSync(folder, { recursive: true })
   const archive = path.join(folder, 'archive.tar')
   const isThere =
-    quietly('git', ['archive', `--output=${archive}`, commit], { cwd: ROOT }) &&
-    quietly('tar', ['-xf', archive], { cwd: folder })
+    runQuietly('git', ['archive', `--output=${archive}`, commit], { cwd: ROOT }) &&
+    runQuietly('tar', ['-xf', archive], { cwd: folder })
   if (!isThere) fail(`the released commit ${commit} could not be checked out, see above`)
   fs.rmSync(archive)
 }
 
 async function build(folder, addon) {
   findRust()
-  say(`building the released addon in ${path.relative(ROOT, folder)}…`)
+  log(`building the released addon in ${path.relative(ROOT, folder)}…`)
   // Beside today's, so that the crates that both use are compiled once. Cargo may take the two for one package, and goes
   // by the times of files: a new one makes it build.
   fs.utimesSync(path.join(folder, 'src/lib.rs'), new Date(), new Date())

@@ -17,9 +17,9 @@ const redis = sharedRedis()
 /** Runs a program that must end well, by itself; what it said. */
 async function run(t, program, data, flags) {
   const ended = await runChild(t, { url: redis.url, port: redis.port, ...data }, program, flags)
-  const { code, signal, said, errors } = ended
+  const { code, signal, messages, errors } = ended
   assert.deepEqual({ code, signal, errors }, { code: 0, signal: null, errors: '' })
-  return said
+  return messages
 }
 
 async function connections(server, which = '') {
@@ -39,9 +39,9 @@ for (const source of ['redis', 'memory:']) {
   test(`${source}: a process that holds a lock and waits for nothing exits by itself`, async (t) => {
     const said = await run(
       t,
-      async ({ distLock, say, url, source }) => {
+      async ({ distLock, send, url, source }) => {
         const lock = await distLock(source === 'redis' ? url : source).acquire('exit-held')
-        say(Boolean(lock))
+        send(Boolean(lock))
       },
       { source },
     )
@@ -71,44 +71,44 @@ test('a process exits by itself after calls of each outcome', async (t) => {
 
 test('a process exits by itself while the undoing of a lost grant is tried', async (t) => {
   const proxy = await startProxy(t, redis)
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, told, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url, { connectTimeout: 500, commandTimeout: 500 })
     await locks.getAcquiredLock('before')
-    say('connected')
-    await told('acquire')
-    await locks.acquire('exit-lost', { timeout: 800 }).catch((error) => say(error.code))
+    send('connected')
+    await waitFor('acquire')
+    await locks.acquire('exit-lost', { timeout: 800 }).catch((error) => send(error.code))
   })
-  await child.heard('connected')
+  await child.waitFor('connected')
   proxy.mode = 'swallow replies'
-  child.tell('acquire')
+  child.send('acquire')
 
-  const { code, signal, said } = await child
+  const { code, signal, messages } = await child
 
   assert.deepEqual({ code, signal }, { code: 0, signal: null })
-  assert.deepEqual(said.at(-1), ['ERR_LOCK_UNKNOWN'])
+  assert.deepEqual(messages.at(-1), ['ERR_LOCK_UNKNOWN'])
 })
 
 test('a call that waits keeps the process alive until it ends', async (t) => {
   const key = 'lock:alive'
   await redis.command('HSET', key, 'id', 'another', 'owner', '')
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url)
-    locks.getAcquiredLock('alive', () => say('waits'))
+    locks.getAcquiredLock('alive', () => send('waits'))
     const lock = await locks.acquire('alive')
-    say('acquired', await lock.release())
+    send('acquired', await lock.release())
   })
-  await child.heard('waits')
+  await child.waitFor('waits')
 
   await redis.command('DEL', key)
 
-  const { code, said } = await child
+  const { code, messages } = await child
   assert.equal(code, 0)
-  assert.deepEqual(said.at(-1), ['acquired', true])
+  assert.deepEqual(messages.at(-1), ['acquired', true])
 })
 
 test('a thread whose callers wait for a lock is not woken until one has it', async (t) => {
   await redis.command('HSET', 'lock:woken', 'id', 'another', 'owner', '')
-  const child = runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const timers = []
     const init = (_, type) => type === 'Timeout' && timers.push(type)
     require('node:async_hooks').createHook({ init }).enable()
@@ -116,37 +116,37 @@ test('a thread whose callers wait for a lock is not woken until one has it', asy
     const waiting = Array.from({ length: 3 }, () => locks.acquire('woken').then((l) => l.release()))
     await locks.getAcquiredLock('woken')
 
-    say('waits', timers.length)
+    send('waits', timers.length)
     await Promise.all(waiting)
-    say('acquired')
+    send('acquired')
   })
-  await child.heard('waits')
+  await child.waitFor('waits')
 
   await redis.command('DEL', 'lock:woken')
 
-  const { code, said } = await child
+  const { code, messages } = await child
   assert.equal(code, 0)
-  assert.deepEqual(said, [['waits', 0], ['acquired']])
+  assert.deepEqual(messages, [['waits', 0], ['acquired']])
 })
 
 test('a call that waits for a server that is down keeps the process alive until it ends', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'hang up'
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('alive-outage')
-    say('acquired', await lock.release())
+    send('acquired', await lock.release())
   })
   await eventually(() => proxy.connections >= 2, 'it tries')
 
   proxy.mode = 'pass'
 
-  assert.deepEqual((await child).said, [['acquired', true]])
+  assert.deepEqual((await child).messages, [['acquired', true]])
 })
 
 test('managers with equal settings share one connection, also with other threads', async (t) => {
   const server = await startRedis(t)
   const child = runChild(t, { url: server.url, port: server.port }, async (here) => {
-    const { distLock, thread, say, url, port } = here
+    const { distLock, thread, send, url, port } = here
     const sources = [
       url,
       url,
@@ -156,17 +156,17 @@ test('managers with equal settings share one connection, also with other threads
     ]
     const managers = sources.map((source) => distLock(source))
     await Promise.all(managers.map((locks) => locks.getAcquiredLock('a')))
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       await distLock(url).getAcquiredLock('a')
-      say('connected')
+      send('connected')
       setTimeout(() => {}, 60000)
     })
-    await worker.heard('connected')
+    await worker.waitFor('connected')
     for (const locks of managers) await locks.getAcquiredLock('a')
-    say('connected', managers.length)
+    send('connected', managers.length)
     setTimeout(() => {}, 60000)
   })
-  await child.heard('connected')
+  await child.waitFor('connected')
 
   await eventually(async () => (await connections(server)) === 1, 'there is one')
 })
@@ -174,21 +174,21 @@ test('managers with equal settings share one connection, also with other threads
 test('all threads share one connection for commands and one for Pub/Sub', async (t) => {
   const server = await startRedis(t)
   await server.command('HSET', 'lock:held', 'id', 'another', 'owner', '')
-  const child = runChild(t, { url: server.url }, async ({ distLock, thread, say, url }) => {
-    const work = async ({ distLock, say, url }) => {
+  const child = runChild(t, { url: server.url }, async ({ distLock, thread, send, url }) => {
+    const work = async ({ distLock, send, url }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('alone')
       locks.acquire('held')
       await Promise.all(Array.from({ length: 100 }, (_, at) => locks.getAcquiredLock(`${at}`)))
-      say('through')
+      send('through')
     }
     const worker = thread({ url }, work)
-    await worker.heard('through')
-    await work({ distLock, say, url })
-    say('all through')
+    await worker.waitFor('through')
+    await work({ distLock, send, url })
+    send('all through')
     setTimeout(() => {}, 60000)
   })
-  await child.heard('all through')
+  await child.waitFor('all through')
   await eventually(() => connections(server, FOR_MESSAGES), 'one for messages')
 
   assert.equal(await connections(server, FOR_MESSAGES), 1)
@@ -198,7 +198,7 @@ test('all threads share one connection for commands and one for Pub/Sub', async 
 test('managers with different settings have a connection each', async (t) => {
   const server = await startRedis(t, USERS)
   const child = runChild(t, { url: server.url, port: server.port }, async (here) => {
-    const { distLock, say, url, port } = here
+    const { distLock, send, url, port } = here
     const managers = [
       distLock(url),
       distLock(`${url}/1`),
@@ -208,10 +208,10 @@ test('managers with different settings have a connection each', async (t) => {
       distLock(url, { connectTimeout: 4000 }),
     ]
     await Promise.all(managers.map((locks) => locks.getAcquiredLock('different')))
-    say('connected', managers.length)
+    send('connected', managers.length)
     setTimeout(() => {}, 60000)
   })
-  const [, managers] = await child.heard('connected')
+  const [, managers] = await child.waitFor('connected')
   const opened = await connections(server)
 
   // On a busy machine, second attempts may be under way.
@@ -220,24 +220,24 @@ test('managers with different settings have a connection each', async (t) => {
 
 test('nothing is connected before the first call', async (t) => {
   const proxy = await startProxy(t, redis)
-  const child = runChild(t, { url: proxy.url }, async ({ distLock, say, told, url }) => {
+  const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     await new Promise((resolve) => setTimeout(resolve, 100))
-    say('made')
-    await told('use')
+    send('made')
+    await waitFor('use')
     await locks.getAcquiredLock('a')
-    say('used')
+    send('used')
   })
-  await child.heard('made')
+  await child.waitFor('made')
   assert.equal(proxy.connections, 0)
 
-  child.tell('use')
-  await child.heard('used')
+  child.send('use')
+  await child.waitFor('used')
   assert.equal(proxy.connections, 1)
 })
 
 test('each of 3000 calls of one tick gets its own answer', async (t) => {
-  const said = await run(t, async ({ distLock, say, url }) => {
+  const said = await run(t, async ({ distLock, send, url }) => {
     const locks = distLock(url)
     const calls = Array.from({ length: 3000 }, async (_, at) => {
       const resource = `each${at}`
@@ -246,14 +246,14 @@ test('each of 3000 calls of one tick gets its own answer', async (t) => {
       const held = await locks.getAcquiredLock(resource)
       return held.id === lock.id && held.owner === owner && lock.key === `lock:${resource}`
     })
-    say('its own', (await Promise.all(calls)).filter(Boolean).length)
+    send('its own', (await Promise.all(calls)).filter(Boolean).length)
   })
 
   assert.deepEqual(said, [['its own', 3000]])
 })
 
 test('a blocked event loop gets all completions once it runs again', async (t) => {
-  const said = await run(t, async ({ distLock, say, url }) => {
+  const said = await run(t, async ({ distLock, send, url }) => {
     const locks = distLock(url)
     await locks.getAcquiredLock('before')
     const calls = Array.from({ length: 2000 }, (_, at) => locks.acquire(`blocked${at}`))
@@ -263,14 +263,14 @@ test('a blocked event loop gets all completions once it runs again', async (t) =
     })
     const acquired = await Promise.all(calls)
     const released = await Promise.all(acquired.map((lock) => lock.release()))
-    say('released', released.filter(Boolean).length)
+    send('released', released.filter(Boolean).length)
   })
 
   assert.deepEqual(said, [['released', 2000]])
 })
 
 test('callers whose locks came too late get an answer, however many there are', async (t) => {
-  const said = await run(t, ({ distLock, say }) => {
+  const said = await run(t, ({ distLock, send }) => {
     const locks = distLock('memory:')
     const block = (milliseconds) => {
       const end = performance.now() + milliseconds
@@ -285,7 +285,7 @@ test('callers whose locks came too late get an answer, however many there are', 
         // Meanwhile all others get their locks, and later some of them lose theirs.
         if (answers === 1) block(50)
         if (answers === 512) block(200)
-        if (answers === 1000) say('all')
+        if (answers === 1000) send('all')
       })
     }
   })
@@ -294,7 +294,7 @@ test('callers whose locks came too late get an answer, however many there are', 
 })
 
 test('callers that never pause leave the event loop its turns', async (t) => {
-  const said = await run(t, async ({ distLock, say }) => {
+  const said = await run(t, async ({ distLock, send }) => {
     const locks = distLock('memory:')
     let [inThisTurn, most, isOver] = [0, 0, false]
     const turn = () => {
@@ -315,7 +315,7 @@ test('callers that never pause leave the event loop its turns', async (t) => {
     await Promise.all(Array.from({ length: 500 }, (_, at) => call(`turns${at}`)))
     isOver = true
     turn()
-    say('most', most)
+    send('most', most)
   })
 
   const [[, most]] = said
@@ -323,13 +323,13 @@ test('callers that never pause leave the event loop its turns', async (t) => {
 })
 
 test('a callback that throws does not keep the others from their answers', async (t) => {
-  const said = await run(t, ({ distLock, say, url }) => {
+  const said = await run(t, ({ distLock, send, url }) => {
     const locks = distLock(url)
     let answers = 0
-    process.on('uncaughtException', (error) => say('uncaught', error.message))
+    process.on('uncaughtException', (error) => send('uncaught', error.message))
     for (let at = 0; at < 600; at++) {
       locks.getAcquiredLock(`a${at}`, () => {
-        if (++answers === 600) say('all', answers)
+        if (++answers === 600) send('all', answers)
         if (at === 300) throw new Error('on purpose')
       })
     }

@@ -81,7 +81,7 @@ test('one connection is opened if the event loop blocks while connecting', async
 
 test('a reply that came while the event loop was blocked is not overdue', async (t) => {
   const proxy = await startProxy(t, redis)
-  const { said } = await runChild(t, { url: proxy.url }, async ({ distLock, say, url }) => {
+  const { messages } = await runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url, { commandTimeout: 1000 })
     // Opens both connections.
     await locks.info()
@@ -90,10 +90,10 @@ test('a reply that came while the event loop was blocked is not overdue', async 
       const end = Date.now() + 2500
       while (Date.now() < end);
     })
-    say(Boolean(await acquired))
+    send(Boolean(await acquired))
   })
 
-  assert.deepEqual(said, [[true]])
+  assert.deepEqual(messages, [[true]])
   assert.equal(proxy.connections, 2)
 })
 
@@ -214,7 +214,7 @@ test('a thread that is always too busy to learn of its place gets the lock all t
   }
   const competing = Promise.all([compete(), compete()])
 
-  const { said } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
+  const { messages } = await runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url)
     await locks.request('listens', () => {})
     await locks.acquire('connects')
@@ -226,12 +226,12 @@ test('a thread that is always too busy to learn of its place gets the lock all t
       // Longer than a lock is kept for a waiter that does not ask for it.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2500)
     }
-    say(hasGot)
+    send(hasGot)
   })
   isWanted = false
   await competing
 
-  assert.deepEqual(said, [[true]])
+  assert.deepEqual(messages, [[true]])
 })
 
 test('a lock that is over when its thread reads of it is asked for again, also on a full server', async (t) => {

@@ -29,17 +29,17 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
     const start = (t, main, data) => runChild(t, { url: redis.url, ...data }, main, [], evaluator)
 
     async function run(t, main, data) {
-      const { code, said, errors } = await start(t, main, data)
+      const { code, messages, errors } = await start(t, main, data)
       assert.deepEqual({ code, errors }, { code: 0, errors: '' })
-      return said
+      return messages
     }
 
     test('a lock is acquired, taken for others, extended and released', async (t) => {
-      const said = await run(t, async ({ distLock, say, url }) => {
+      const said = await run(t, async ({ distLock, send, url }) => {
         const locks = distLock(url)
         const lock = await locks.acquire('a', 'ada')
-        say(lock.owner, await locks.acquire('a', { timeout: 0 }), await lock.extend(5000))
-        say(await lock.release(), await lock.release())
+        send(lock.owner, await locks.acquire('a', { timeout: 0 }), await lock.extend(5000))
+        send(await lock.release(), await lock.release())
       })
 
       assert.deepEqual(said, [
@@ -49,9 +49,9 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
     })
 
     test('the calls of version 2 answer by callback', async (t) => {
-      const said = await run(t, ({ distLock, say, url }) => {
+      const said = await run(t, ({ distLock, send, url }) => {
         distLock(url).acquire('a', 'ada', (error, lock) => {
-          lock.release((error, released) => say(lock.owner, error, released))
+          lock.release((error, released) => send(lock.owner, error, released))
         })
       })
 
@@ -59,43 +59,43 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
     })
 
     test('processes hand a lock to each other, here to Node and back', async (t) => {
-      const child = start(t, async ({ distLock, say, until, url }) => {
+      const child = start(t, async ({ distLock, send, until, url }) => {
         const locks = distLock(url)
         const lock = await locks.acquire('a')
-        say('acquired')
+        send('acquired')
         await until(async () => (await locks.query()).pending.length === 1)
         await lock.release()
-        await locks.request('a', () => say('acquired again'))
+        await locks.request('a', () => send('acquired again'))
       })
-      await child.heard('acquired')
+      await child.waitFor('acquired')
 
       const lock = await distLock(redis.url).acquire('a')
       await queued(redis, 1)
       await lock.release()
 
-      await child.heard('acquired again')
+      await child.waitFor('acquired again')
       assert.equal((await child).code, 0)
     })
 
     test('a lock is renewed while the event loop is blocked', async (t) => {
-      const said = await run(t, async ({ distLock, say, url }) => {
+      const said = await run(t, async ({ distLock, send, url }) => {
         const locks = distLock(url)
         const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
         const end = Date.now() + 3000
         while (Date.now() < end);
-        say(lock.state, await locks.acquire('a', { timeout: 0 }), await lock.release())
+        send(lock.state, await locks.acquire('a', { timeout: 0 }), await lock.release())
       })
 
       assert.deepEqual(said, [['held', false, true]])
     })
 
     test('connections are encrypted, and only to servers that are trusted', async (t) => {
-      const program = async ({ distLock, say, port, ca }) => {
+      const program = async ({ distLock, send, port, ca }) => {
         const settings = { host: '127.0.0.1', port, tls: { ca } }
         const trusting = distLock(settings)
-        say(await (await trusting.acquire('a')).release())
+        send(await (await trusting.acquire('a')).release())
         const strict = distLock({ ...settings, tls: true }, { connectTimeout: 5000 })
-        say(await strict.acquire('a').catch(({ code }) => code))
+        send(await strict.acquire('a').catch(({ code }) => code))
       }
       const said = await run(t, program, { port: redis.tlsPort, ca: certificates().ca.cert })
 
@@ -103,12 +103,12 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
     })
 
     test('a client of ioredis or redis can be passed', async (t) => {
-      const said = await run(t, async ({ distLock, say, url }) => {
+      const said = await run(t, async ({ distLock, send, url }) => {
         const Redis = require('ioredis-5')
         const { createClient } = require('redis-5')
         const client = new Redis(url)
         for (const each of [client, createClient({ url })]) {
-          say(await (await distLock(each).acquire('a')).release())
+          send(await (await distLock(each).acquire('a')).release())
         }
         client.disconnect()
       })
@@ -117,17 +117,17 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
     })
 
     test('a worker thread waits for a lock of the main thread', async (t) => {
-      const said = await run(t, async ({ distLock, say, thread, url }) => {
+      const said = await run(t, async ({ distLock, send, thread, url }) => {
         const lock = await distLock(url).acquire('a')
-        const worker = thread({ url }, async ({ distLock, say, url }) => {
+        const worker = thread({ url }, async ({ distLock, send, url }) => {
           const locks = distLock(url)
-          say('taken', await locks.acquire('a', { timeout: 0 }))
-          say('acquired', (await locks.acquire('a', 'worker')).owner)
+          send('taken', await locks.acquire('a', { timeout: 0 }))
+          send('acquired', (await locks.acquire('a', 'worker')).owner)
         })
-        say(...(await worker.heard('taken')))
+        send(...(await worker.waitFor('taken')))
         await lock.release()
-        say(...(await worker.heard('acquired')))
-        say(await worker.ended)
+        send(...(await worker.waitFor('acquired')))
+        send(await worker.ended)
       })
 
       assert.deepEqual(said, [['taken', false], ['acquired', 'worker'], [0]])
@@ -156,13 +156,13 @@ test('under the permissions of Node, locks need none for the network', async (t)
     process.allowedNodeEnvironmentFlags.has(name),
   )
   if (!flag) return t.skip('this Node has no permissions')
-  const main = async ({ distLock, say, url }) => {
+  const main = async ({ distLock, send, url }) => {
     const locks = distLock(url)
-    for (const name of ['a', 'b']) say(await (await locks.acquire(name)).release())
+    for (const name of ['a', 'b']) send(await (await locks.acquire(name)).release())
   }
 
   const flags = [flag, '--allow-addons', '--allow-fs-read=*']
-  const { said, errors } = await runChild(t, { url: redis.url }, main, flags)
+  const { messages, errors } = await runChild(t, { url: redis.url }, main, flags)
 
-  assert.deepEqual(said, [[true], [true]], errors)
+  assert.deepEqual(messages, [[true], [true]], errors)
 })

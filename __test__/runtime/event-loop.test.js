@@ -15,10 +15,10 @@ const redis = sharedRedis()
 test('a program that waits without leaving its callback, as with deasync, gets all answers', async (t) => {
   const runner = buildLoopRunner(t)
   if (!runner) return t.skip('there is no C compiler')
-  const { said } = await runChild(
+  const { messages } = await runChild(
     t,
     { url: redis.url, runner },
-    ({ distLock, say, url, runner }) => {
+    ({ distLock, send, url, runner }) => {
       const runLoop = require(runner)
       const locks = distLock(url)
       const acquireNow = (name) => {
@@ -39,22 +39,22 @@ test('a program that waits without leaving its callback, as with deasync, gets a
           if (order.length < 5) return
           await lock.release()
           // After an `await`, too.
-          say(order, acquireNow('at last').state)
+          send(order, acquireNow('at last').state)
         })
       }
     },
   )
 
-  assert.deepEqual(said, [[['a', 'b', 'c', 'd', ''], 'held']])
+  assert.deepEqual(messages, [[['a', 'b', 'c', 'd', ''], 'held']])
 })
 
 test('answers that come while several callbacks wait keep their order', async (t) => {
   const runner = buildLoopRunner(t)
   if (!runner) return t.skip('there is no C compiler')
-  const { said } = await runChild(
+  const { messages } = await runChild(
     t,
     { url: redis.url, runner },
-    async ({ distLock, say, until, url, runner }) => {
+    async ({ distLock, send, until, url, runner }) => {
       const runLoop = require(runner)
       const locks = distLock(url)
       const order = []
@@ -78,11 +78,11 @@ test('answers that come while several callbacks wait keep their order', async (t
       acquire('2', () => acquireNow('6', '7'))
       acquire('3')
       await until(() => order.length === 8)
-      say(order.join(''))
+      send(order.join(''))
     },
   )
 
-  assert.deepEqual(said, [['12345678']])
+  assert.deepEqual(messages, [['12345678']])
 })
 
 test('a program that waits in its callback gets locks that others hand on meanwhile', async (t) => {
@@ -94,7 +94,7 @@ test('a program that waits in its callback gets locks that others hand on meanwh
   )
   const waits = (number) =>
     eventually(async () => (await locks.query()).pending.length === number, `${number} wait`)
-  const child = runChild(t, { url: redis.url, runner }, ({ distLock, say, url, runner }) => {
+  const child = runChild(t, { url: redis.url, runner }, ({ distLock, send, url, runner }) => {
     const runLoop = require(runner)
     const locks = distLock(url)
     const got = {}
@@ -104,7 +104,7 @@ test('a program that waits in its callback gets locks that others hand on meanwh
         process._tickCallback()
         runLoop()
       }
-      say(name, got[name].state)
+      send(name, got[name].state)
     }
     locks.acquire('first', () => {
       acquire('third')
@@ -117,11 +117,11 @@ test('a program that waits in its callback gets locks that others hand on meanwh
   await first.release()
   await waits(2)
   await second.release()
-  await child.heard('second')
+  await child.waitFor('second')
   await third.release()
 
-  await child.heard('third')
-  assert.deepEqual((await child).said, [
+  await child.waitFor('third')
+  assert.deepEqual((await child).messages, [
     ['second', 'held'],
     ['third', 'held'],
   ])
@@ -132,25 +132,25 @@ test('a program that waits like that after an `await` gets a lock that another h
   if (!runner) return t.skip('there is no C compiler')
   const locks = distLock(redis.url)
   const first = await locks.acquire('handed on')
-  const child = runChild(t, { url: redis.url, runner }, async ({ distLock, say, url, runner }) => {
+  const child = runChild(t, { url: redis.url, runner }, async ({ distLock, send, url, runner }) => {
     const runLoop = require(runner)
     const locks = distLock(url)
     let lock
     locks.acquire('handed on', (_, acquired) => (lock = acquired))
     // So many are not answered over this thread's own connection.
     await Promise.all(Array.from({ length: 20 }, (_, at) => locks.acquire(`of many ${at}`)))
-    say('waits')
+    send('waits')
     while (!lock) {
       process._tickCallback()
       runLoop()
     }
-    say(lock.state)
+    send(lock.state)
   })
-  await child.heard('waits')
+  await child.waitFor('waits')
 
   await first.release()
 
-  await child.heard('held')
+  await child.waitFor('held')
 })
 
 test('grants that were stale after a blocked event loop are not counted as lost', async () => {

@@ -16,7 +16,7 @@ const distLock = require('../..')
 const { runChild } = require('../support/child.js')
 const { eventually } = require('../support/outcome.js')
 const { sharedRedis } = require('../support/redis.js')
-const { LONG } = require('../support/requester.js')
+const { LONG_TTL } = require('../support/requester.js')
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
@@ -50,18 +50,18 @@ const ENDS = {
 
 for (const [name, end] of Object.entries(ENDS)) {
   test(`a request has its lock in the listeners, and not after them: ${name}`, async (t) => {
-    const main = `({ distLock, source, ttl, say }) => {
+    const main = `({ distLock, source, ttl, send }) => {
       const original = { emit: process.emit, reallyExit: process.reallyExit }
       distLock(source, { ttl }).request('a', (lock) => {
-        const listener = () => void say(lock.state)
+        const listener = () => void send(lock.state)
         setImmediate(() => { ${end} })
         return new Promise(() => {})
       })
     }`
 
-    const { said, errors } = await runChild(t, { source: redis.url, ttl: LONG }, main)
+    const { messages, errors } = await runChild(t, { source: redis.url, ttl: LONG_TTL }, main)
 
-    assert.deepEqual(said, [['held']], errors)
+    assert.deepEqual(messages, [['held']], errors)
     await allAreFree()
   })
 }
@@ -74,7 +74,7 @@ test('a request is given back also after garbage was collected', async (t) => {
       process.exit()
     })
 
-  const { code } = await runChild(t, { source: redis.url, ttl: LONG }, main, ['--expose-gc'])
+  const { code } = await runChild(t, { source: redis.url, ttl: LONG_TTL }, main, ['--expose-gc'])
 
   assert.equal(code, 0)
   await allAreFree()
@@ -82,7 +82,7 @@ test('a request is given back also after garbage was collected', async (t) => {
 
 for (const count of [1, 70]) {
   test(`a listener releases ${count} without a new connection, for which nobody could give a password`, async (t) => {
-    const data = { host: redis.host, port: redis.port, ttl: LONG, count }
+    const data = { host: redis.host, port: redis.port, ttl: LONG_TTL, count }
 
     const { code } = await runChild(t, data, async ({ distLock, host, port, ttl, count }) => {
       const locks = distLock({ host, port, credentials: () => ({}) }, { ttl })
@@ -97,7 +97,7 @@ for (const count of [1, 70]) {
 
 for (const end of ['process.exit()', 'throw 1', '']) {
   test(`a listener releases a lock though that is the first call of its program: ${end}`, async (t) => {
-    const { id } = await distLock(redis.url).acquire('a', { ttl: LONG })
+    const { id } = await distLock(redis.url).acquire('a', { ttl: LONG_TTL })
     const main = `({ distLock, source, id }) => {
       process.on('exit', () => distLock(source).releaseLock('a', id))
       setImmediate(() => { ${end} })
@@ -112,20 +112,20 @@ for (const end of ['process.exit()', 'throw 1', '']) {
 }
 
 test('what somebody else makes of process.emit stays if the program goes on after an error', async (t) => {
-  const { said } = await runChild(t, {}, async ({ distLock, say }) => {
+  const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
     await distLock('memory:').acquire('a')
     const { emit } = process
     const theirs = (...values) => emit.apply(process, values)
     process.once('uncaughtException', () => {
       Object.defineProperty(process, 'emit', { value: theirs, writable: true })
-      setImmediate(() => say(process.emit === theirs))
+      setImmediate(() => send(process.emit === theirs))
     })
     setImmediate(() => {
       throw new Error('of the program')
     })
   })
 
-  assert.deepEqual(said, [[true]])
+  assert.deepEqual(messages, [[true]])
 })
 
 test('a lock is given back where a test runner gives the package a process of its own', async () => {

@@ -8,7 +8,7 @@ const { runChild } = require('../support/child.js')
 const { startRedis } = require('../support/redis.js')
 
 /** A main program that runs `work` under fake timers, and says what it returns. */
-const underFakeTimers = (work) => `async ({ distLock, say }) => {
+const underFakeTimers = (work) => `async ({ distLock, send }) => {
   const { nextTick } = process
   const keepsAlive = setInterval(() => {}, 1000)
   const never = () => ({ unref() {} })
@@ -18,7 +18,7 @@ const underFakeTimers = (work) => `async ({ distLock, say }) => {
   const answer = await (${work})(distLock('memory:'))
   process.nextTick = nextTick
   clearInterval(keepsAlive)
-  say(answer)
+  send(answer)
 }`
 
 test('under fake timers, calls are answered', async (t) => {
@@ -33,29 +33,29 @@ test('under fake timers, calls are answered', async (t) => {
     }
   })
 
-  const { said, errors } = await runChild(t, {}, main)
+  const { messages, errors } = await runChild(t, {}, main)
 
   const answers = { taken: false, aborted: 'aborted', called: [null, true], released: true }
-  assert.deepEqual(said, [[answers]], errors)
+  assert.deepEqual(messages, [[answers]], errors)
 })
 
 test('calls are answered where the timers are those of a browser, as under Jest with jsdom', async (t) => {
-  const main = async ({ say }) => {
+  const main = async ({ send }) => {
     delete globalThis.setImmediate
     Object.assign(globalThis, { setInterval: () => 1, setTimeout: () => 1 })
     for (const file of Object.keys(require.cache)) delete require.cache[file]
     // Not index.js, which gives the copy that was loaded before.
     const locks = require('./lib/api/dist-lock.js')('memory:')
-    say(await locks.request('a', ({ name }) => name))
+    send(await locks.request('a', ({ name }) => name))
   }
 
-  const { said, errors } = await runChild(t, {}, main)
+  const { messages, errors } = await runChild(t, {}, main)
 
-  assert.deepEqual(said, [['a']], errors)
+  assert.deepEqual(messages, [['a']], errors)
 })
 
 test('calls are answered where the package is loaded under fake timers, of Jest or Node', async (t) => {
-  const main = async ({ say }) => {
+  const main = async ({ send }) => {
     // Jest gives the modules of a test file a `process` of their own.
     globalThis.processOfTest = Object.create(process, { nextTick: { value: () => {} } })
     const Module = require('node:module')
@@ -68,12 +68,12 @@ test('calls are answered where the package is loaded under fake timers, of Jest 
     for (const file of Object.keys(require.cache)) delete require.cache[file]
 
     const locks = require('./lib/api/dist-lock.js')('memory:')
-    say(await locks.request('a', ({ name }) => name))
+    send(await locks.request('a', ({ name }) => name))
   }
 
-  const { said, errors } = await runChild(t, {}, main)
+  const { messages, errors } = await runChild(t, {}, main)
 
-  assert.deepEqual(said, [['a']], errors)
+  assert.deepEqual(messages, [['a']], errors)
 })
 
 test('under fake timers, a request hears that its lock was stolen', async (t) => {
@@ -90,15 +90,15 @@ test('under fake timers, a request hears that its lock was stolen', async (t) =>
     return outcome
   })
 
-  const { said, errors } = await runChild(t, {}, main)
+  const { messages, errors } = await runChild(t, {}, main)
 
-  assert.deepEqual(said, [['AbortError']], errors)
+  assert.deepEqual(messages, [['AbortError']], errors)
 })
 
 test('where `setImmediate` is wrapped, a reply counts that came while the event loop was blocked', async (t) => {
   const wrap =
     'const timers = require("timers"), own = timers.setImmediate; timers.setImmediate = (...all) => own(...all)'
-  const program = async ({ distLock, say, url }) => {
+  const program = async ({ distLock, send, url }) => {
     const locks = distLock(url, { commandTimeout: 1000 })
     // By then, this thread has a connection of its own.
     for (let turn = 0; turn < 50; turn++) await locks.getAcquiredLock('wrapped')
@@ -107,12 +107,12 @@ test('where `setImmediate` is wrapped, a reply counts that came while the event 
     const released = lock.release()
     await new Promise(process.nextTick)
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1200)
-    say(await released)
+    send(await released)
   }
 
   const { url } = await startRedis(t)
 
-  const { said } = await runChild(t, { url }, `(() => { ${wrap}; return ${program} })()`)
+  const { messages } = await runChild(t, { url }, `(() => { ${wrap}; return ${program} })()`)
 
-  assert.deepEqual(said, [[true]])
+  assert.deepEqual(messages, [[true]])
 })

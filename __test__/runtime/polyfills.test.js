@@ -11,62 +11,70 @@ const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
 test('where Bluebird has replaced Promise, locks that are gone are not extended or released', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
-    globalThis.Promise = require('bluebird')
-    const locks = distLock(url)
-    const both = await locks.acquire(['a', 'b'])
-    await locks.forceRelease('b')
-    say(await both.extend(1000), await both.release())
-    await locks.close()
-  })
+  const { messages, errors } = await runChild(
+    t,
+    { url: redis.url },
+    async ({ distLock, send, url }) => {
+      globalThis.Promise = require('bluebird')
+      const locks = distLock(url)
+      const both = await locks.acquire(['a', 'b'])
+      await locks.forceRelease('b')
+      send(await both.extend(1000), await both.release())
+      await locks.close()
+    },
+  )
 
-  assert.deepEqual(said, [[false, false]], errors)
+  assert.deepEqual(messages, [[false, false]], errors)
 })
 
 test('what was added to all objects is no option and no setting', async (t) => {
   const data = { host: redis.host, port: redis.port }
-  const { said, errors } = await runChild(t, data, async ({ distLock, say, host, port }) => {
+  const { messages, errors } = await runChild(t, data, async ({ distLock, send, host, port }) => {
     Reflect.set(Object.prototype, 'isEmpty', () => {})
     Reflect.defineProperty(Object.prototype, 'extend', { value() {} })
     const locks = distLock({ host, port }, { ttl: 5000 })
     const behindNat = { cluster: [{ host, port }], natMap: { 'there:1': { host, port } } }
-    say(
+    send(
       await distLock(behindNat)
         .info()
         .catch(({ name }) => name),
     )
     const lock = await locks.acquire('a', { timeout: 1000 })
-    say(await lock.release(), await locks.request('a', () => locks.query().then(() => 'done')))
+    send(await lock.release(), await locks.request('a', () => locks.query().then(() => 'done')))
     await locks.close({ release: true })
   })
 
-  assert.deepEqual([said, errors], [[['LockError'], [true, 'done']], ''])
+  assert.deepEqual([messages, errors], [[['LockError'], [true, 'done']], ''])
 })
 
 test('with an AbortController that fires at each abort and lets errors through, a loss is told once, and calls go on', async (t) => {
-  const { said, errors } = await runChild(t, { url: redis.url }, async ({ distLock, say, url }) => {
-    globalThis.AbortController = class {
-      signal = { aborted: false }
-      abort() {
-        this.signal.aborted = true
-        this.signal.onabort?.()
+  const { messages, errors } = await runChild(
+    t,
+    { url: redis.url },
+    async ({ distLock, send, url }) => {
+      globalThis.AbortController = class {
+        signal = { aborted: false }
+        abort() {
+          this.signal.aborted = true
+          this.signal.onabort?.()
+        }
       }
-    }
-    process.on('uncaughtException', ({ message }) => say(message))
-    const locks = distLock(url)
-    // A callback that only waits keeps no process alive, and the thief may be done before the loss is told.
-    const keepsAlive = setInterval(() => {}, 1000)
-    let thief
-    const request = locks.request('a', (lock) => {
-      lock.signal.onabort = () => {
-        throw new Error(`aborted: ${lock.signal.aborted}`)
-      }
-      thief = locks.request('a', { steal: true }, () => 'stolen')
-      return new Promise(() => {})
-    })
-    say(await request.catch(({ name }) => name), await thief)
-    clearInterval(keepsAlive)
-  })
+      process.on('uncaughtException', ({ message }) => send(message))
+      const locks = distLock(url)
+      // A callback that only waits keeps no process alive, and the thief may be done before the loss is told.
+      const keepsAlive = setInterval(() => {}, 1000)
+      let thief
+      const request = locks.request('a', (lock) => {
+        lock.signal.onabort = () => {
+          throw new Error(`aborted: ${lock.signal.aborted}`)
+        }
+        thief = locks.request('a', { steal: true }, () => 'stolen')
+        return new Promise(() => {})
+      })
+      send(await request.catch(({ name }) => name), await thief)
+      clearInterval(keepsAlive)
+    },
+  )
 
-  assert.deepEqual(said, [['aborted: true'], ['AbortError', 'stolen']], errors)
+  assert.deepEqual(messages, [['aborted: true'], ['AbortError', 'stolen']], errors)
 })

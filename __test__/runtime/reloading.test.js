@@ -9,21 +9,21 @@ const { runChild } = require('../support/child.js')
 const run = (t, program) => runChild(t, {}, program, ['--expose-gc'])
 
 test('a package that is loaded again is the same, with its clients, errors and locks', async (t) => {
-  const { said, errors } = await run(t, async ({ distLock, say }) => {
+  const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
 
     for (const file of Object.keys(require.cache)) delete require.cache[file]
     const again = require('./index.js')
 
     const isHeld = (await again('memory:').acquire('a', { timeout: 0 })) === false
-    say(again === distLock, again.LockError === distLock.LockError, isHeld, await lock.release())
+    send(again === distLock, again.LockError === distLock.LockError, isHeld, await lock.release())
   })
 
-  assert.deepEqual(said, [[true, true, true, true]], errors)
+  assert.deepEqual(messages, [[true, true, true, true]], errors)
 })
 
 test('300 loads, each used, do not make the process grow', async (t) => {
-  const { said, errors } = await run(t, async ({ say }) => {
+  const { messages, errors } = await run(t, async ({ send }) => {
     const size = async () => {
       for (let turn = 0; turn < 3; turn++) {
         global.gc()
@@ -42,16 +42,16 @@ test('300 loads, each used, do not make the process grow', async (t) => {
     await use(50)
     const before = await size()
     await use(300)
-    say((await size()) - before)
+    send((await size()) - before)
   })
 
-  const [[grown]] = said
+  const [[grown]] = messages
   // Each copy took more than 100 kB.
   assert.ok(grown < 3e6, `it has grown by ${grown} bytes${errors}`)
 })
 
 test('after an upgrade the new version is loaded, and excludes the old one', async (t) => {
-  const { said, errors } = await run(t, async ({ distLock, say }) => {
+  const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
 
     for (const file of Object.keys(require.cache)) delete require.cache[file]
@@ -61,14 +61,14 @@ test('after an upgrade the new version is loaded, and excludes the old one', asy
     const upgraded = require('./index.js')
 
     const isHeld = (await upgraded('memory:').acquire('a', { timeout: 0 })) === false
-    say(upgraded === distLock, isHeld, await lock.release())
+    send(upgraded === distLock, isHeld, await lock.release())
   })
 
-  assert.deepEqual(said, [[false, true, true]], errors)
+  assert.deepEqual(messages, [[false, true, true]], errors)
 })
 
 test('who waits in a copy that nobody else knows is served', async (t) => {
-  const { said, errors } = await run(t, async ({ distLock, say }) => {
+  const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
     const forget = () => {
       for (const file of Object.keys(require.cache)) delete require.cache[file]
@@ -80,7 +80,7 @@ test('who waits in a copy that nobody else knows is served', async (t) => {
       load('./lib/binding/native.js')
       load('./package.json').version = '99.0.0'
       const waiting = load('./index.js')('memory:').acquire('a')
-      waiting.then(() => say('served'))
+      waiting.then(() => send('served'))
       forget()
     }
     waitElsewhere()
@@ -92,5 +92,5 @@ test('who waits in a copy that nobody else knows is served', async (t) => {
     await lock.release()
   })
 
-  assert.deepEqual(said, [['served']], errors)
+  assert.deepEqual(messages, [['served']], errors)
 })

@@ -23,7 +23,7 @@ function limit(pid, what, most) {
 }
 
 /** Runs in the child: what each kind of call comes to. */
-async function outcomes({ distLock, url, name, uid, say, told }) {
+async function outcomes({ distLock, url, name, uid, send, waitFor }) {
   const uncaught = []
   process.on('uncaughtException', (error) => uncaught.push(error.message))
   const options = { connectTimeout: 300 }
@@ -46,8 +46,8 @@ async function outcomes({ distLock, url, name, uid, say, told }) {
     )
 
   if (uid) process.setuid(uid)
-  say('ready', process.pid)
-  await told('limited')
+  send('ready', process.pid)
+  await waitFor('limited')
   const open = []
   const fs = require('node:fs')
   try {
@@ -57,10 +57,10 @@ async function outcomes({ distLock, url, name, uid, say, told }) {
   }
   const short = await all()
   open.forEach((descriptor) => fs.closeSync(descriptor))
-  say('short', Object.fromEntries(short), uncaught)
-  await told('free')
+  send('short', Object.fromEntries(short), uncaught)
+  await waitFor('free')
   options.connectTimeout = 10000
-  say('free', Object.fromEntries(await all()), uncaught)
+  send('free', Object.fromEntries(await all()), uncaught)
 }
 
 for (const [missing, what, most, code, number] of [
@@ -70,14 +70,14 @@ for (const [missing, what, most, code, number] of [
   test(`first calls that find no ${missing} fail, and later ones work`, async (t) => {
     if (!hasLimits) return t.skip('there is no prlimit(1) here')
     const child = runChild(t, { url: redis.url, name: missing, ...user }, outcomes)
-    const [, pid] = await child.heard('ready')
+    const [, pid] = await child.waitFor('ready')
     limit(pid, what, most)
-    child.tell('limited')
+    child.send('limited')
 
-    const [, short, uncaught] = await child.heard('short')
+    const [, short, uncaught] = await child.waitFor('short')
     limit(pid, what, 4096)
-    child.tell('free')
-    const [, free, uncaughtLater] = await child.heard('free')
+    child.send('free')
+    const [, free, uncaughtLater] = await child.waitFor('free')
 
     // Each C library has words of its own for the reason.
     const message = `cannot reach Redis: no thread can be started for it: (os error ${number})`
@@ -94,27 +94,27 @@ for (const [missing, what, most, code, number] of [
 test('to find the address of a host takes a thread, and without one the call says so', async (t) => {
   if (!hasLimits) return t.skip('there is no prlimit(1) here')
   const url = `redis://localhost:${redis.port}`
-  const child = runChild(t, { url, ...user }, async ({ distLock, url, uid, say, told }) => {
+  const child = runChild(t, { url, ...user }, async ({ distLock, url, uid, send, waitFor }) => {
     if (uid) process.setuid(uid)
     await distLock('memory:').acquire('a')
     const locks = distLock(url, { connectTimeout: 1200 })
     const acquire = () => locks.acquire('e').then(Boolean, (error) => [error.code, error.message])
-    say('ready', process.pid)
-    await told('limited')
-    say('short', await acquire())
-    await told('free')
-    say('free', await acquire())
+    send('ready', process.pid)
+    await waitFor('limited')
+    send('short', await acquire())
+    await waitFor('free')
+    send('free', await acquire())
   })
-  const [, pid] = await child.heard('ready')
+  const [, pid] = await child.waitFor('ready')
   limit(pid, 'nproc', 1)
-  child.tell('limited')
+  child.send('limited')
 
-  const [, [code, message]] = await child.heard('short')
+  const [, [code, message]] = await child.waitFor('short')
   limit(pid, 'nproc', 4096)
-  child.tell('free')
+  child.send('free')
 
   assert.equal(code, 'ERR_LOCK_UNREACHABLE')
   assert.match(message, /^cannot reach Redis: localhost:\d+: Resource temporarily unavailable/)
-  assert.deepEqual(await child.heard('free'), ['free', true])
+  assert.deepEqual(await child.waitFor('free'), ['free', true])
   assert.equal((await child).errors, '')
 })

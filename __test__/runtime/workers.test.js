@@ -15,30 +15,30 @@ const redis = sharedRedis()
 
 /** Runs a program that must end well; what it said. */
 async function run(t, program, data) {
-  const { code, signal, said, errors } = await runChild(t, { url: redis.url, ...data }, program)
+  const { code, signal, messages, errors } = await runChild(t, { url: redis.url, ...data }, program)
   assert.deepEqual({ code, signal, errors }, { code: 0, signal: null, errors: '' })
-  return said
+  return messages
 }
 
 const keys = (pattern) => redis.command('KEYS', `lock:${pattern}`)
 
 test('all four calls work in a worker thread, over promises and callbacks', async (t) => {
-  const said = await run(t, async ({ thread, say, url }) => {
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+  const said = await run(t, async ({ thread, send, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       const lock = await locks.acquire('four', 'a worker')
       const details = await locks.getAcquiredLock('four')
-      say('promises', details.owner, await lock.extend(5000), await lock.release())
+      send('promises', details.owner, await lock.extend(5000), await lock.release())
       locks.acquire('four', 'a worker', (error, lock) =>
         locks.getAcquiredLock('four', (error, { owner }) =>
           lock.extend(5000, (error, extended) =>
-            lock.release((error, released) => say('callbacks', owner, extended, released)),
+            lock.release((error, released) => send('callbacks', owner, extended, released)),
           ),
         ),
       )
     })
-    say(...(await worker.heard('promises')))
-    say(...(await worker.heard('callbacks')))
+    send(...(await worker.waitFor('promises')))
+    send(...(await worker.waitFor('callbacks')))
     await worker.ended
   })
 
@@ -65,28 +65,32 @@ test('a worker that uses another Redis, or none, leaves the connection of the ma
 test('calls that always overlap keep their order when a second thread comes', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.delay.request = 4
-  const { said } = await runChild(t, { url: proxy.url }, async ({ distLock, say, thread, url }) => {
-    const locks = distLock(url)
-    let lock = await locks.acquire('overlapping')
-    const looking = setInterval(() => locks.getAcquiredLock('overlapping'), 1)
-    let left = Infinity
-    thread({ url }, ({ distLock, url }) => distLock(url).getAcquiredLock('another')).ended.then(
-      () => (left = 30),
-    )
-    while (lock && left-- > 0) {
-      // It may be busy when the other thread comes.
-      lock.release().catch(() => {})
-      lock = await locks.acquire('overlapping', { maxRetries: 0 })
-    }
-    clearInterval(looking)
-    say(await (lock && lock.release()))
-  })
+  const { messages } = await runChild(
+    t,
+    { url: proxy.url },
+    async ({ distLock, send, thread, url }) => {
+      const locks = distLock(url)
+      let lock = await locks.acquire('overlapping')
+      const looking = setInterval(() => locks.getAcquiredLock('overlapping'), 1)
+      let left = Infinity
+      thread({ url }, ({ distLock, url }) => distLock(url).getAcquiredLock('another')).ended.then(
+        () => (left = 30),
+      )
+      while (lock && left-- > 0) {
+        // It may be busy when the other thread comes.
+        lock.release().catch(() => {})
+        lock = await locks.acquire('overlapping', { maxRetries: 0 })
+      }
+      clearInterval(looking)
+      send(await (lock && lock.release()))
+    },
+  )
 
-  assert.deepEqual(said, [[true]])
+  assert.deepEqual(messages, [[true]])
 })
 
 test('threads exclude each other', async (t) => {
-  const said = await run(t, async ({ thread, say, url }) => {
+  const said = await run(t, async ({ thread, send, url }) => {
     const counter = new Int32Array(new SharedArrayBuffer(8))
     const workers = Array.from({ length: 4 }, () =>
       thread({ url, counter }, async ({ distLock, url, counter }) => {
@@ -104,28 +108,28 @@ test('threads exclude each other', async (t) => {
       }),
     )
     await Promise.all(workers.map((worker) => worker.ended))
-    say('counted', counter[0])
+    send('counted', counter[0])
   })
 
   assert.deepEqual(said, [['counted', 100]])
 })
 
 test('a worker terminated while it waits for locks leaves none behind and stops nobody', async (t) => {
-  const said = await run(t, async ({ distLock, thread, say, url }) => {
+  const said = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url, { retryDelay: 10 })
     const held = await locks.acquire('waited')
-    const worker = thread({ url }, ({ distLock, say, url }) => {
+    const worker = thread({ url }, ({ distLock, send, url }) => {
       const locks = distLock(url, { retryDelay: 10 })
       for (let at = 0; at < 100; at++) locks.acquire('waited')
-      locks.getAcquiredLock('a round trip').then(() => say('waits'))
+      locks.getAcquiredLock('a round trip').then(() => send('waits'))
     })
-    await worker.heard('waits')
+    await worker.waitFor('waits')
     const mine = locks.acquire('waited', { timeout: 15000 })
 
     await worker.terminate()
     await held.release()
 
-    say('mine', Boolean(await mine))
+    send('mine', Boolean(await mine))
     await (await mine).release()
   })
 
@@ -134,7 +138,7 @@ test('a worker terminated while it waits for locks leaves none behind and stops 
 })
 
 test('a worker terminated while it takes locks in turn leaves none of them behind', async (t) => {
-  const said = await run(t, async ({ distLock, thread, until, say, url }) => {
+  const said = await run(t, async ({ distLock, thread, until, send, url }) => {
     const locks = distLock(url)
     await locks.acquire('turn 2')
     const worker = thread({ url }, ({ distLock, url }) => {
@@ -144,25 +148,25 @@ test('a worker terminated while it takes locks in turn leaves none of them behin
 
     await worker.terminate()
 
-    say('free', Boolean(await locks.acquire('turn 1', { timeout: 15000 })))
+    send('free', Boolean(await locks.acquire('turn 1', { timeout: 15000 })))
   })
 
   assert.deepEqual(said, [['free', true]])
 })
 
 test('locks held by a terminated worker stay for their ttl, as those of a dead process', async (t) => {
-  const said = await run(t, async ({ distLock, thread, say, url }) => {
+  const said = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url)
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       await Promise.all(Array.from({ length: 50 }, (_, at) => locks.acquire(`held${at}`)))
-      say('holds')
+      send('holds')
     })
-    await worker.heard('holds')
+    await worker.waitFor('holds')
 
     await worker.terminate()
 
-    say('taken', await locks.acquire('held7', { timeout: 1000 }))
+    send('taken', await locks.acquire('held7', { timeout: 1000 }))
   })
 
   assert.deepEqual(said, [['taken', false]])
@@ -170,40 +174,40 @@ test('locks held by a terminated worker stay for their ttl, as those of a dead p
 })
 
 test('a closed manager tells the end of its lock even if a worker that shared its connection has ended', async (t) => {
-  const child = runChild(t, { url: redis.url }, async ({ distLock, thread, say, url }) => {
+  const child = runChild(t, { url: redis.url }, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url)
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('a round trip')
-      say('connected')
+      send('connected')
       setInterval(() => locks, 60000)
     })
-    await worker.heard('connected')
+    await worker.waitFor('connected')
     const lock = await locks.acquire('told', { ttl: 1000 })
-    lock.signal.addEventListener('abort', () => say('lost', lock.signal.reason.code))
+    lock.signal.addEventListener('abort', () => send('lost', lock.signal.reason.code))
 
     await locks.close()
     await worker.terminate()
     setInterval(() => lock, 60000)
   })
 
-  assert.deepEqual(await child.heard('lost'), ['lost', 'ERR_LOCK_LOST'])
+  assert.deepEqual(await child.waitFor('lost'), ['lost', 'ERR_LOCK_LOST'])
 })
 
 test('locks granted to a worker that ends before it takes them are released', async (t) => {
   await run(t, async ({ distLock, thread, until, url }) => {
     const locks = distLock(url)
-    const worker = thread({ url }, async ({ distLock, say, url }) => {
+    const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('before')
       for (let at = 0; at < 1000; at++) locks.acquire(`mailbox${at}`)
       process.nextTick(() => {
-        say('asked')
+        send('asked')
         // Blocked, so that all 1000 completions wait for this thread.
         for (;;);
       })
     })
-    await worker.heard('asked')
+    await worker.waitFor('asked')
     await until(() => locks.getAcquiredLock('mailbox999'), 'granted')
 
     await worker.terminate()
@@ -215,16 +219,16 @@ test('locks granted to a worker that ends before it takes them are released', as
 
 test('a worker terminated in a callback keeps no lock that no callback got', async (t) => {
   await run(t, async ({ thread, url }) => {
-    const worker = thread({ url }, ({ distLock, say, url }) => {
+    const worker = thread({ url }, ({ distLock, send, url }) => {
       const locks = distLock(url)
       for (let at = 0; at < 100; at++) {
         locks.acquire(`callback${at}`, () => {
-          say('called')
+          send('called')
           for (;;);
         })
       }
     })
-    await worker.heard('called')
+    await worker.waitFor('called')
     await worker.terminate()
   })
 
@@ -234,9 +238,9 @@ test('a worker terminated in a callback keeps no lock that no callback got', asy
 test('a worker terminated while completions stream into it does not crash the process', async (t) => {
   await run(t, async ({ thread, url }) => {
     for (let round = 0; round < 10; round += 2) {
-      const worker = thread({ url }, async ({ distLock, say, url }) => {
+      const worker = thread({ url }, async ({ distLock, send, url }) => {
         const locks = distLock(url)
-        say('started')
+        send('started')
         for (;;) {
           const calls = Array.from({ length: 1000 }, (_, at) =>
             locks.acquire(`stream${at}`, { ttl: 1000, maxRetries: 0 }).then((lock) => {
@@ -246,7 +250,7 @@ test('a worker terminated while completions stream into it does not crash the pr
           await Promise.all(calls)
         }
       })
-      await worker.heard('started')
+      await worker.waitFor('started')
       await new Promise((resolve) => setTimeout(resolve, 5 * round))
       await worker.terminate()
     }
@@ -256,21 +260,21 @@ test('a worker terminated while completions stream into it does not crash the pr
 })
 
 test('25 workers started and terminated at any moment do not crash the process', async (t) => {
-  const said = await run(t, async ({ distLock, thread, say, url }) => {
+  const said = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url, { retryDelay: 5 })
     const held = await locks.acquire('contended')
     const one = async (number) => {
-      const worker = thread({ url, number }, ({ distLock, say, url, number }) => {
+      const worker = thread({ url, number }, ({ distLock, send, url, number }) => {
         const locks = distLock(url, { retryDelay: 5 })
         for (let at = 0; at < 20; at++) locks.acquire('contended').then((lock) => lock.release())
         // One that reaches a worker in its last moment is held by nobody, and ends with its ttl.
         const options = { ttl: 1000 }
         locks.acquire(`own${number}`, options, (error, lock) => lock.release())
-        say('started')
+        send('started')
         // Some end by themselves, in the tick of their calls.
         if (number % 5 === 0) process.exit()
       })
-      if (number % 2 === 0) await worker.heard('started').catch(() => {})
+      if (number % 2 === 0) await worker.waitFor('started').catch(() => {})
       else await new Promise((resolve) => setTimeout(resolve, number))
       await worker.terminate()
     }
@@ -280,7 +284,7 @@ test('25 workers started and terminated at any moment do not crash the process',
 
     await held.release()
     const lock = await locks.acquire('contended', { timeout: 15000 })
-    say('alive', Boolean(lock))
+    send('alive', Boolean(lock))
     await lock.release()
   })
 
@@ -295,7 +299,7 @@ test('a worker that ends in the tick of its calls sends none of them and leaves 
       .split('\n')
       .filter((line) => / db=9 .*name=dist-lock|name=dist-lock .*db=9 /.test(line))
   }
-  const child = runChild(t, { url: `${redis.url}/9` }, async ({ thread, say, url }) => {
+  const child = runChild(t, { url: `${redis.url}/9` }, async ({ thread, send, url }) => {
     const worker = thread({ url }, async ({ distLock, url }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('connected')
@@ -303,11 +307,11 @@ test('a worker that ends in the tick of its calls sends none of them and leaves 
       process.exit()
     })
     await worker.ended
-    say('ended')
+    send('ended')
     // Alive, so that nothing but the end of the worker closes its connection.
     setTimeout(() => {}, 60000)
   })
-  await child.heard('ended')
+  await child.waitFor('ended')
 
   await eventually(async () => (await connections()).length === 0, 'closed')
   // What was undone is not undone again, over another connection.
@@ -319,13 +323,13 @@ test('process.exit() with calls under way in several threads does not crash', as
   const { code, signal, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, url } = here
     const locks = distLock(url)
-    const start = ({ distLock, say, url }) => {
+    const start = ({ distLock, send, url }) => {
       const locks = distLock(url)
       for (let at = 0; at < 500; at++) locks.acquire(`exit${at}`, { ttl: 2000 })
-      say('started')
+      send('started')
     }
     const workers = [1, 2, 3].map(() => thread({ url }, start))
-    await Promise.all(workers.map((worker) => worker.heard('started')))
+    await Promise.all(workers.map((worker) => worker.waitFor('started')))
     for (let at = 0; at < 500; at++) locks.acquire(`exit${at}`, { ttl: 2000 })
     await locks.getAcquiredLock('a round trip')
     process.exit(7)
@@ -340,7 +344,7 @@ test('process.exit() ends a process though others release the locks it waits for
   for (let time = 0; time < 3; time++) {
     const names = Array.from({ length: 200 }, (_, at) => `exit${time}-${at}`)
     const held = await Promise.all(names.map((name) => locks.acquire(name)))
-    const child = runChild(t, { url: redis.url, names }, async ({ distLock, names, say, url }) => {
+    const child = runChild(t, { url: redis.url, names }, async ({ distLock, names, send, url }) => {
       const locks = distLock(url)
       await locks.request('messages reach us', () => {})
       for (const name of names) {
@@ -348,9 +352,9 @@ test('process.exit() ends a process though others release the locks it waits for
         // Few calls at a time stay on this thread.
         await new Promise(setImmediate)
       }
-      say('waits')
+      send('waits')
     })
-    await child.heard('waits')
+    await child.waitFor('waits')
 
     for (const lock of held) await lock.release()
 
@@ -360,7 +364,7 @@ test('process.exit() ends a process though others release the locks it waits for
 })
 
 test('a worker that ends by an exception leaves the lock it waited for to others', async (t) => {
-  const said = await run(t, async ({ distLock, thread, say, url }) => {
+  const said = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url, { retryDelay: 10 })
     const held = await locks.acquire('thrown')
     const worker = thread({ url }, async ({ distLock, url }) => {
@@ -369,13 +373,13 @@ test('a worker that ends by an exception leaves the lock it waited for to others
       await locks.getAcquiredLock('a round trip')
       throw new Error('on purpose')
     })
-    worker.on('error', (error) => say('error', error.message))
+    worker.on('error', (error) => send('error', error.message))
     await worker.ended
 
     await held.release()
 
     const lock = await locks.acquire('thrown', { timeout: 15000 })
-    say('acquired', await lock.release())
+    send('acquired', await lock.release())
   })
 
   assert.deepEqual(said, [

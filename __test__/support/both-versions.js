@@ -13,7 +13,7 @@ const { distLocks, VERSIONS } = require('./versions.js')
  *     const { each, same, differs } = bothVersions()
  *
  *     each('a lock is a hash', async ({ locks, redis }) => {
- *       await ask(locks.acquire, 'a')
+ *       await callAsync(locks.acquire, 'a')
  *       assert.equal(await redis.command('TYPE', 'lock:a'), 'hash')
  *     })
  *
@@ -72,7 +72,7 @@ function bothVersions(options) {
         const results = []
         for (const version of VERSIONS) {
           const result = await scenario(await world(t, version, kind, settings))
-          await quiet()
+          await drainCallbacks()
           results.push(result)
         }
 
@@ -93,7 +93,7 @@ function named(kinds) {
 }
 
 /** Calls a method that takes a callback, and returns a promise. */
-function ask(method, ...args) {
+function callAsync(method, ...args) {
   return promisify(method)(...args)
 }
 
@@ -101,34 +101,34 @@ function ask(method, ...args) {
  * Records everything that can be seen of a call from outside, as plain data to compare: what it returned or
  * threw, and every call of its callback.
  *
- *     await seen((callback) => locks.acquire('a', callback))
+ *     await recordCall((callback) => locks.acquire('a', callback))
  *
  * @param {(callback: Function) => unknown} call
  * @param {(...args: any[]) => unknown} [body] of the callback
  */
-async function seen(call, body = () => 'what the callback returned') {
+async function recordCall(call, body = () => 'what the callback returned') {
   const view = { calls: [] }
   let returned = false
   await new Promise((resolve) => {
     function callback(...args) {
-      view.calls.push({ args: args.map(tell), sync: !returned, this: this })
+      view.calls.push({ args: args.map(normalize), sync: !returned, this: this })
       resolve()
       return body(...args)
     }
     try {
-      view.returned = tell(call(callback))
+      view.returned = normalize(call(callback))
     } catch (error) {
-      view.threw = tell(error)
+      view.threw = normalize(error)
       resolve()
     }
     returned = true
   })
-  await quiet()
+  await drainCallbacks()
   return view
 }
 
 /** Waits long enough for a callback that is called twice to be called again. */
-async function quiet() {
+async function drainCallbacks() {
   for (let turn = 0; turn < 3; turn++) await new Promise(setImmediate)
 }
 
@@ -137,7 +137,7 @@ const REFUSALS =
   /\b(WRONGTYPE|READONLY|OOM|NOPERM|NOAUTH|value is not an integer|invalid expire time)\b/
 
 /** Describes a value in words that are the same in every run, such as only the first word of a refusal by Redis. */
-function tell(value) {
+function normalize(value) {
   if (value instanceof Error) {
     const refusal = REFUSALS.exec(value.message)
     if (refusal) return `refused by Redis: ${refusal[1]}`
@@ -154,4 +154,4 @@ function tell(value) {
   return { aLock: told }
 }
 
-module.exports = { bothVersions, ask, seen, tell, quiet, ID, KINDS }
+module.exports = { bothVersions, callAsync, recordCall, normalize, drainCallbacks, ID, KINDS }

@@ -17,8 +17,8 @@ const LIMITED = ['sh', '-c', 'ulimit -t 120; exec "$@"', 'sh']
  * Runs a function as the main program of its own process, so that tests can see it crash, stay alive or use
  * threads.
  *
- *     const { code } = await runChild(t, { url }, async ({ distLock, say, url }) => {
- *       say('locked', (await distLock(url).acquire('a')).id)
+ *     const { code } = await runChild(t, { url }, async ({ distLock, send, url }) => {
+ *       send('locked', (await distLock(url).acquire('a')).id)
  *     })
  *
  * The function is passed as text, so it sees only its arguments, nothing around it.
@@ -26,13 +26,13 @@ const LIMITED = ['sh', '-c', 'ulimit -t 120; exec "$@"', 'sh']
  * @param {{ after(fn: () => unknown): void }} t kills the process when it ends
  * @param {Record<string, unknown>} data for the function, as JSON
  * @param {((here: any) => unknown) | string} main the function, or its text; gets `data`, `distLock`,
- *   `say(...words)`, `until(check)`, `told(word)`, which waits for a word from `tell`, and
+ *   `send(...words)`, `until(check)`, `waitFor(word)`, which waits for a word from `send`, and
  *   `thread(data, main)`, which starts a worker in the same way
  * @param {string[]} [flags] of Node
  * @param {string[]} [evaluator] the command that runs a program's text, if not Node
- * @returns {Promise<{ code: number | null, signal: string | null, said: any[][], errors: string }> &
- *   { heard(word: any): Promise<any[]>, tell(word: string): void, kill(signal: string): Promise<void> }}
- *   `heard` waits for words that begin with `word`; `kill` waits until the signal has arrived
+ * @returns {Promise<{ code: number | null, signal: string | null, messages: any[][], errors: string }> &
+ *   { waitFor(word: any): Promise<any[]>, send(word: string): void, kill(signal: string): Promise<void> }}
+ *   `waitFor` waits for words that begin with `word`; `kill` waits until the signal has arrived
  */
 function runChild(t, data, main, flags = [], evaluator = [process.execPath, ...flags, '--eval']) {
   const [command, ...args] = [...LIMITED, ...evaluator]
@@ -55,15 +55,15 @@ function runChild(t, data, main, flags = [], evaluator = [process.execPath, ...f
   const ended = once(child, 'close').then(([code, signal]) => {
     clearTimeout(limit)
     words.end(() => new Error(`it ended with ${signal ?? code}\n${errors}`))
-    return { code, signal, said: words.said, errors }
+    return { code, signal, messages: words.messages, errors }
   })
-  const tell = (word) => child.stdin.write(`${JSON.stringify([word])}\n`)
+  const send = (word) => child.stdin.write(`${JSON.stringify([word])}\n`)
   const kill = async (signal) => {
     child.kill(signal)
     if (signal === 'SIGKILL') await ended
     if (signal === 'SIGSTOP') await stopped(child.pid)
   }
-  return Object.assign(ended, { heard: words.heard, tell, kill })
+  return Object.assign(ended, { waitFor: words.waitFor, send, kill })
 }
 
 /** Waits until a signal has stopped the process. */
@@ -79,25 +79,25 @@ function program(main, kind, data = {}) {
   return `(${main})(${here})`
 }
 
-/** Collects what is said; `heard` waits for a word. */
+/** Collects what is said; `waitFor` waits for a word. */
 function listen(start) {
-  const said = []
+  const messages = []
   const waiting = new Set()
   let ending
   const look = () => {
     for (const waiter of waiting) {
-      const found = said.find(([first]) => first === waiter.word)
+      const found = messages.find(([first]) => first === waiter.word)
       if (found) waiter.resolve(found)
       else if (ending) waiter.reject(ending())
     }
   }
   start((words) => {
-    said.push(words)
+    messages.push(words)
     look()
   })
   return {
-    said,
-    heard: (word) =>
+    messages,
+    waitFor: (word) =>
       new Promise((resolve, reject) => {
         waiting.add({ word, resolve, reject })
         look()
@@ -112,18 +112,18 @@ function listen(start) {
 /** The argument of a main program. */
 function mainProgram(data) {
   const say = (...words) => process.stdout.write(`${JSON.stringify(words)}\n`)
-  return { ...here(data, say), told }
+  return { ...here(data, say), waitFor }
 }
 
 let input
 let awaited = 0
 
 /** Keeps the process alive while it waits for a word. */
-async function told(word) {
+async function waitFor(word) {
   input ??= listen(readWords)
   if (awaited++ === 0) process.stdin.ref()
   try {
-    return await input.heard(word)
+    return await input.waitFor(word)
   } finally {
     if (--awaited === 0) process.stdin.unref()
   }
@@ -138,14 +138,14 @@ function threadProgram() {
   return here(workerData, (...words) => parentPort.postMessage(words))
 }
 
-function here(data, say) {
-  return { ...data, distLock: require('../../index.js'), say, until, thread }
+function here(data, send) {
+  return { ...data, distLock: require('../../index.js'), send, until, thread }
 }
 
 /**
- * Starts a worker. `heard(word)` waits until it says that word.
+ * Starts a worker. `waitFor(word)` waits until it says that word.
  *
- * @returns {Worker & { heard(word: any): Promise<any[]>, ended: Promise<number> }}
+ * @returns {Worker & { waitFor(word: any): Promise<any[]>, ended: Promise<number> }}
  */
 function thread(data, main) {
   const worker = new Worker(program(main, 'threadProgram'), { eval: true, workerData: data })
@@ -154,7 +154,7 @@ function thread(data, main) {
     words.end(() => new Error(`the worker ended with ${code}`))
     return code
   })
-  return Object.assign(worker, { heard: words.heard, ended })
+  return Object.assign(worker, { waitFor: words.waitFor, ended })
 }
 
 /** Waits until `check` returns something true. */

@@ -18,8 +18,8 @@ const LONGEST = 60000
  * @param {Record<string, string>} [env]
  * @param {string} [program] that of another version
  * @returns {Promise<{ code: number | null, signal: string | null, stdout: string, stderr: string }> &
- *   { child: import('node:child_process').ChildProcess, said(text: string | RegExp): Promise<void> }}
- *   `said` waits until this text appears on either stream
+ *   { child: import('node:child_process').ChildProcess, waitForOutput(text: string | RegExp): Promise<void> }}
+ *   `waitForOutput` waits until this text appears on either stream
  */
 function cli(t, args, env, program = PROGRAM) {
   return start(t, process.execPath, [program, ...args], env)
@@ -68,7 +68,7 @@ function start(t, file, args, env) {
     clearTimeout(limit)
     return { code, signal, ...output }
   })
-  const said = (text) =>
+  const waitForOutput = (text) =>
     new Promise((resolve, reject) => {
       const look = () => {
         if (!(text instanceof RegExp ? text.test(all()) : all().includes(text))) return
@@ -79,7 +79,7 @@ function start(t, file, args, env) {
       ended.then(() => reject(new Error(`it ended without ${text}:\n${all()}`)))
       look()
     })
-  return Object.assign(ended, { child, said })
+  return Object.assign(ended, { child, waitForOutput })
 }
 
 /**
@@ -89,7 +89,7 @@ function start(t, file, args, env) {
  * @param {Record<string, string>} [env]
  * @returns {Promise<{ code: number | string, stdout: string, stderr: string }>}
  */
-async function cliHere(args, env = {}) {
+async function cliInProcess(args, env = {}) {
   const { main } = require('../../lib/cli/main.js')
   const outputs = require('../../lib/cli/output.js')
   const output = { stdout: '', stderr: '' }
@@ -105,4 +105,4 @@ async function cliHere(args, env = {}) {
   }
 }
 
-module.exports = { cliHere, cli, cliOnTerminal, shellOnTerminal, hasTerminals }
+module.exports = { cliInProcess, cli, cliOnTerminal, shellOnTerminal, hasTerminals }

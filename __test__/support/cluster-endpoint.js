@@ -11,10 +11,10 @@ const { parse } = require('./connection.js')
  * @param {{ after(fn: () => unknown): void }} t closes it when it ends
  * @param {{ port: number }[]} nodes the primaries, on 127.0.0.1
  * @param {(refusal: string) => string} [say] how it words the errors of the nodes
- * @returns {Promise<{ url: string, port: number, givenUp(text: string): number }>} `givenUp`: how many connections
+ * @returns {Promise<{ url: string, port: number, closedConnections(text: string): number }>} `closedConnections`: how many connections
  *   were closed over which a text had come
  */
-async function startAddress(t, nodes, say = (refusal) => refusal) {
+async function startClusterEndpoint(t, nodes, say = (refusal) => refusal) {
   const sockets = new Set()
   const said = new Map()
   const keep = (socket) => {
@@ -38,9 +38,9 @@ async function startAddress(t, nodes, say = (refusal) => refusal) {
   })
   await once(listener, 'listening')
   const { port } = listener.address()
-  const givenUp = (text) =>
+  const closedConnections = (text) =>
     [...said].filter(([{ closed }, all]) => closed && all.includes(text)).length
-  return { port, url: `redis://127.0.0.1:${port}`, givenUp }
+  return { port, url: `redis://127.0.0.1:${port}`, closedConnections }
 }
 
 /** Answers one command after the other. */
@@ -93,4 +93,4 @@ class Link {
   }
 }
 
-module.exports = { startAddress }
+module.exports = { startClusterEndpoint }

@@ -8,7 +8,7 @@ const { toSource } = require('../../lib/config/source.js')
  * @param {any} client   connected
  * @param {import('./clients.js').ClientKind} kind
  */
-async function compare(client, kind) {
+async function compareSession(client, kind) {
   const info = String(await kind.command(client, 'CLIENT', 'INFO'))
   const [, id, db, user] = /id=(\d+) .* db=(\d+) .* user=(\S+) /.exec(info)
   const { credentials, ...settings } = toSource(client).settings()
@@ -20,4 +20,4 @@ async function compare(client, kind) {
   }
 }
 
-module.exports = { compare }
+module.exports = { compareSession }

@@ -5,7 +5,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { LockError, LockLostError } = require('../../index.js')
 
 /** How much a loaded machine may add to any duration, in milliseconds. */
-const NOISE = 3000
+const TIMING_SLACK = 3000
 
 /** The four calls, each with a promise and with a callback, on a `resource` that no other uses. */
 const CALLS = Object.entries({
@@ -24,12 +24,12 @@ const CALLS = Object.entries({
   {
     name: `${method} over a callback`,
     resource: `${method}-callback`,
-    start: (locks) => called((callback) => call(locks, `${method}-callback`, callback)),
+    start: (locks) => fromCallback((callback) => call(locks, `${method}-callback`, callback)),
   },
 ])
 
 /** Turns a call with a callback into a promise. The callback must not get both an error and a value. */
-function called(start) {
+function fromCallback(start) {
   return new Promise((resolve, reject) => {
     start((...outcome) => {
       const [error, value] = outcome
@@ -53,12 +53,15 @@ async function failure(call, limit) {
       (value) => ({ value }),
       (error) => ({ error }),
     ),
-    sleep(limit + NOISE + 4000, { late: true }, { ref: false }),
+    sleep(limit + TIMING_SLACK + 4000, { late: true }, { ref: false }),
   ])
   const elapsed = Math.round(performance.now() - started)
 
   assert.ok(!('value' in outcome), `it answered ${outcome.value} instead of failing`)
-  assert.ok(!outcome.late && elapsed <= limit + NOISE, `it took ${elapsed} ms and had ${limit}`)
+  assert.ok(
+    !outcome.late && elapsed <= limit + TIMING_SLACK,
+    `it took ${elapsed} ms and had ${limit}`,
+  )
   return outcome.error
 }
 
@@ -104,4 +107,12 @@ async function eventually(check, what, within = 15000) {
   }
 }
 
-module.exports = { called, CALLS, NOISE, failure, assertLockError, assertLost, eventually }
+module.exports = {
+  fromCallback,
+  CALLS,
+  TIMING_SLACK,
+  failure,
+  assertLockError,
+  assertLost,
+  eventually,
+}

@@ -8,7 +8,7 @@ const { startGateway } = require('./gateway.js')
  * @param {string} odd the body of a Lua function of `call, command, ...`, which scripts call in place of `redis.call`
  *   and `redis.pcall`
  */
-function startOddRedis(t, server, odd) {
+function startPatchedRedis(t, server, odd) {
   const before = `
 local function odd(call) return function(command, ...) ${odd} end end
 local redis = setmetatable({ call = odd(redis.call), pcall = odd(redis.pcall) }, { __index = redis })
@@ -19,4 +19,4 @@ local redis = setmetatable({ call = odd(redis.call), pcall = odd(redis.pcall) },
   })
 }
 
-module.exports = { startOddRedis }
+module.exports = { startPatchedRedis }

@@ -7,8 +7,8 @@ const { distLocks } = require('./versions.js')
 /**
  * Runs a function as `runChild` does, with a client and a manager of either version.
  *
- *     const { said, code } = await runProgram(t, { version, kind, port }, ({ locks, say }) => {
- *       locks.acquire('a', (error, lock) => say(lock.owner))
+ *     const { messages, code } = await runProgram(t, { version, kind, port }, ({ locks, send }) => {
+ *       locks.acquire('a', (error, lock) => send(lock.owner))
  *     })
  *
  * @param {{ after(fn: () => unknown): void }} t kills the process when it ends
@@ -25,7 +25,7 @@ const { distLocks } = require('./versions.js')
  * @property {any} locks a manager on `client` with the default options
  * @property {() => any} open another client
  * @property {() => void} close closes the client by the method `options.closer`
- * @property {(...words: any[]) => void} say
+ * @property {(...words: any[]) => void} send
  */
 function runProgram(t, options, main) {
   const here = `require(${JSON.stringify(__filename)}).here(options)`
@@ -38,9 +38,9 @@ function here({ version, kind, port, closer, ...rest }) {
   const open = () => ofKind.open({ after() {} }, { host: '127.0.0.1', port, disconnectTimeout: 20 })
   const distLock = distLocks[version]
   const client = open()
-  const say = (...words) => void process.stdout.write(`${JSON.stringify(words)}\n`)
+  const send = (...words) => void process.stdout.write(`${JSON.stringify(words)}\n`)
   const close = () => ofKind.closers[closer](client)
-  return { ...rest, client, close, distLock, open, say, locks: distLock(client) }
+  return { ...rest, client, close, distLock, open, send, locks: distLock(client) }
 }
 
 module.exports = { runProgram, here }

@@ -5,24 +5,24 @@ const distLock = require('../..')
 const { eventually } = require('./outcome.js')
 
 /** 0, 1, 2 … up to `count` - 1. */
-const numbers = (count) => Array.from({ length: count }, (_, index) => index)
+const range = (count) => Array.from({ length: count }, (_, index) => index)
 
 /** The key of a resource's queue. */
-const queueOf = (resource) => `dist-lock:queue:{lock:${resource}}`
+const queueKey = (resource) => `dist-lock:queue:{lock:${resource}}`
 
 /** A manager that shares no connection with those made from the server's URL, so messages tell its waiters. */
-const another = ({ path }, options) => distLock(`unix://${path}`, options)
+const separateManager = ({ path }, options) => distLock(`unix://${path}`, options)
 
 /** Waits until `count` callers wait for a resource. */
 function queued(server, count, resource = 'a') {
   const isThere = async () => {
-    return (await server.command('ZCOUNT', queueOf(resource), 0, '+inf')) === count
+    return (await server.command('ZCOUNT', queueKey(resource), 0, '+inf')) === count
   }
   return eventually(isThere, `${count} wait for ${resource}`)
 }
 
 /** Waits for a lock, notes its turn and hands the lock on. */
-async function takeTurn(order, name, waiting) {
+async function recordAndRelease(order, name, waiting) {
   const lock = await waiting
   order.push(name)
   assert.equal(await lock.release(), true)
@@ -35,4 +35,4 @@ async function time(promise) {
   return performance.now() - started
 }
 
-module.exports = { another, numbers, queueOf, queued, takeTurn, time }
+module.exports = { separateManager, range, queueKey, queued, recordAndRelease, time }

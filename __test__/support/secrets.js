@@ -1,7 +1,7 @@
 'use strict'
 
 const { inspect } = require('node:util')
-const { Chance } = require('../faults/random.js')
+const { Random } = require('../faults/random.js')
 
 const LETTERS = [...'abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789']
 /** What has a meaning in a URL, a shell, a file or a certificate. */
@@ -16,7 +16,7 @@ const SPECIAL = [...'/?#@:%&= +"\'\\\n,[.ä', '://', '']
  * @typedef {{ text: string, traces: string[] }} Secret   each trace in an output gives it away
  */
 function secrets(seed) {
-  const chance = new Chance(seed)
+  const chance = new Random(seed)
   const word = () => Array.from({ length: 9 }, () => chance.oneOf(LETTERS)).join('')
   return SPECIAL.map((special) => {
     const parts = [word(), word()]
@@ -55,8 +55,8 @@ function outputOf(value) {
 }
 
 /** Whether a secret is in an output. */
-function shows(output, { traces }) {
+function leaksSecret(output, { traces }) {
   return traces.some((trace) => output.includes(trace))
 }
 
-module.exports = { outputOf, secrets, shows }
+module.exports = { outputOf, secrets, leaksSecret }

@@ -7,10 +7,10 @@ const tls = require('node:tls')
 const release = Number.parseInt(process.versions.node, 10)
 
 /** Whether this Node has the option `allowPartialTrustChain`. */
-const knowsPartialChains = release >= 20
+const supportsPartialChains = release >= 20
 
 /** Whether the `servername` may be an address for this Node. It always may for us. */
-const takesAddresses = release < 26
+const supportsIpServername = release < 26
 
 /**
  * Opens a port that speaks TLS with these options of `tls.createServer`, in front of a Redis that does not: a process
@@ -21,7 +21,7 @@ const takesAddresses = release < 26
  * @param {tls.TlsOptions} options
  * @returns {Promise<{ host: string, port: number }>}
  */
-async function tlsFront(t, redis, options) {
+async function startTlsProxy(t, redis, options) {
   const sockets = new Set()
   const server = tls.createServer(options, (near) => {
     const far = net.connect(redis.port, '127.0.0.1')
@@ -48,7 +48,7 @@ async function tlsFront(t, redis, options) {
  * Whether Redis answers Node itself over a connection with these options of `tls.connect`. With TLS 1.3, a server
  * refuses a client only after the handshake.
  */
-async function answersNode(options) {
+async function nodeCanConnect(options) {
   try {
     const socket = tls.connect(options)
     const ends = new Promise((resolve, reject) => socket.on('error', reject).on('close', reject))
@@ -61,4 +61,4 @@ async function answersNode(options) {
   }
 }
 
-module.exports = { answersNode, knowsPartialChains, takesAddresses, tlsFront }
+module.exports = { nodeCanConnect, supportsPartialChains, supportsIpServername, startTlsProxy }

@@ -1,9 +1,9 @@
 'use strict'
 
-const { Chance } = require('../faults/random.js')
+const { Random } = require('../faults/random.js')
 
 /** What somebody may put into a name or an owner, so that it shows something else or commands the terminal. */
-const TRICKS = {
+const UNSAFE_STRINGS = {
   'clearing the screen': '\x1b[2J',
   'a title': '\x1b]0;title\x07',
   'an 8-bit command': '\x9b2J',
@@ -49,11 +49,11 @@ const FORBIDDEN = [
 
 /** Whether a text shows on one line what it says. */
 function isSafe(text) {
-  return isHonest(text) && !/\s\s/.test(text)
+  return isSafeInJson(text) && !/\s\s/.test(text)
 }
 
 /** The same where spaces do no harm, as in JSON. */
-function isHonest(text) {
+function isSafeInJson(text) {
   return !FORBIDDEN.some((expression) => expression.test(text))
 }
 
@@ -77,13 +77,13 @@ const LETTERS = [
 ]
 
 /** Random texts of letters and tricks, the same ones each time. */
-function texts(count, seed = 1) {
-  const chance = new Chance(seed)
-  const parts = [...LETTERS, ...Object.values(TRICKS)]
+function randomStrings(count, seed = 1) {
+  const chance = new Random(seed)
+  const parts = [...LETTERS, ...Object.values(UNSAFE_STRINGS)]
   const text = () => {
     return Array.from({ length: chance.between(1, 9) }, () => chance.oneOf(parts)).join('')
   }
   return Array.from({ length: count }, text)
 }
 
-module.exports = { TRICKS, isHonest, isSafe, texts }
+module.exports = { UNSAFE_STRINGS, isSafeInJson, isSafe, randomStrings }

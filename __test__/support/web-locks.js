@@ -33,7 +33,7 @@ let number = 0
 const ownConnection = () => ({ connectTimeout: 9000 + ++number })
 
 /** A promise with the functions that settle it. */
-function gate() {
+function deferred() {
   const parts = {}
   parts.promise = new Promise((resolve, reject) => Object.assign(parts, { open: resolve, reject }))
   return parts
@@ -41,8 +41,8 @@ function gate() {
 
 /** Requests a lock and resolves once it is held, which it is until `open` is called; `done` is the request. */
 async function hold(locks, name, options = {}) {
-  const held = gate()
-  const end = gate()
+  const held = deferred()
+  const end = deferred()
   const done = locks.request(name, options, (lock) => {
     held.open(lock)
     return end.promise
@@ -62,4 +62,4 @@ const isAbort = (error) => {
 
 const isFree = (locks, name) => locks.request(name, { ifAvailable: true }, (lock) => lock !== null)
 
-module.exports = { onRedis, ownConnection, gate, hold, isAbort, isFree }
+module.exports = { onRedis, ownConnection, deferred, hold, isAbort, isFree }

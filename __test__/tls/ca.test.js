@@ -13,7 +13,7 @@ const { promisify } = require('node:util')
 const { certificates, issue } = require('../support/certificates.js')
 const { runChild } = require('../support/child.js')
 const { sharedRedis } = require('../support/redis.js')
-const { tlsFront } = require('../support/tls.js')
+const { startTlsProxy } = require('../support/tls.js')
 
 const { ca, otherCa, server } = certificates()
 
@@ -25,10 +25,10 @@ const NOBODY = { SSL_CERT_FILE: '/dev/null', SSL_CERT_DIR: '/dev/null' }
 /** Tells whether Node connects, and whether there is a lock, in a process that begins with `start`. */
 async function outcomesIn(env, start, port = redis.tlsPort) {
   const program = async (port) => {
-    const { answersNode } = require('./__test__/support/tls.js')
+    const { nodeCanConnect } = require('./__test__/support/tls.js')
     const locks = require('..')(`rediss://localhost:${port}`, { connectTimeout: 5000 })
     const lock = await locks.acquire(`authorities:${process.pid}`).catch(({ message }) => message)
-    const node = await answersNode({ host: 'localhost', port })
+    const node = await nodeCanConnect({ host: 'localhost', port })
     console.log(JSON.stringify({ node, lock: lock.id ? true : lock }))
     process.exit()
   }
@@ -73,7 +73,7 @@ test('as in Node, NODE_EXTRA_CA_CERTS may name those that lead to others', async
   const last = issue(dir, 'last', { by: between, extensions: ['subjectAltName=DNS:localhost'] })
   const file = path.join(dir, 'both.pem')
   fs.writeFileSync(file, between.cert + ca.cert)
-  const { port } = await tlsFront(t, redis, { cert: last.cert, key: last.key })
+  const { port } = await startTlsProxy(t, redis, { cert: last.cert, key: last.key })
 
   const outcomes = await outcomesIn({ NODE_EXTRA_CA_CERTS: file }, () => {}, port)
 
@@ -122,40 +122,44 @@ test('nobody waits while the list of those whom the platform trusts is read', as
   await promisify(execFile)('mkfifo', [file])
   const urls = { plain: redis.url, encrypted: `rediss://localhost:${redis.tlsPort}` }
 
-  const child = runChild(t, { file, urls }, async ({ distLock, say, told, file, urls }) => {
+  const child = runChild(t, { file, urls }, async ({ distLock, send, waitFor, file, urls }) => {
     process.env.SSL_CERT_FILE = file
     const encrypted = distLock(urls.encrypted).acquire('slow')
-    await told('reading')
+    await waitFor('reading')
     // So many go over the thread that also encrypts.
     const locks = distLock(urls.plain)
     await Promise.all(Array.from({ length: 100 }, (_, at) => locks.acquire(`meanwhile-${at}`)))
-    say('meanwhile')
-    say('encrypted', Boolean(await encrypted))
+    send('meanwhile')
+    send('encrypted', Boolean(await encrypted))
     process.exit()
   })
   // It opens once somebody reads it.
   const slow = await fs.promises.open(file, 'w')
-  child.tell('reading')
-  await child.heard('meanwhile')
+  child.send('reading')
+  await child.waitFor('meanwhile')
   await slow.writeFile(ca.cert)
   await slow.close()
 
-  assert.deepEqual(await child.heard('encrypted'), ['encrypted', true])
+  assert.deepEqual(await child.waitFor('encrypted'), ['encrypted', true])
 })
 
 test('NODE_TLS_REJECT_UNAUTHORIZED is read for each manager, also with the same options', async (t) => {
-  const { said } = await runChild(t, { port: redis.tlsPort }, async ({ distLock, say, port }) => {
-    const settings = { host: 'localhost', port, tls: {} }
-    for (const value of ['0', '1']) {
-      process.env.NODE_TLS_REJECT_UNAUTHORIZED = value
-      say(
-        await distLock(settings)
-          .getAcquiredLock('free')
-          .catch(({ message }) => message),
-      )
-    }
-  })
+  const { messages } = await runChild(
+    t,
+    { port: redis.tlsPort },
+    async ({ distLock, send, port }) => {
+      const settings = { host: 'localhost', port, tls: {} }
+      for (const value of ['0', '1']) {
+        process.env.NODE_TLS_REJECT_UNAUTHORIZED = value
+        send(
+          await distLock(settings)
+            .getAcquiredLock('free')
+            .catch(({ message }) => message),
+        )
+      }
+    },
+  )
 
-  assert.equal(said[0][0], null)
-  assert.match(said[1][0], UNKNOWN)
+  assert.equal(messages[0][0], null)
+  assert.match(messages[1][0], UNKNOWN)
 })

@@ -13,7 +13,7 @@ const distLock = require('../..')
 const { certificates, issue } = require('../support/certificates.js')
 const { runChild } = require('../support/child.js')
 const { sharedRedis } = require('../support/redis.js')
-const { answersNode } = require('../support/tls.js')
+const { nodeCanConnect } = require('../support/tls.js')
 
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
 after(() => fs.rmSync(dir, { recursive: true, force: true }))
@@ -55,7 +55,7 @@ for (const [what, options] of Object.entries({
       { cert, key, ...options },
     ]
 
-    assert.ok(await answersNode({ ...where, ...tls }))
+    assert.ok(await nodeCanConnect({ ...where, ...tls }))
     assert.ok(await distLock({ ...where, tls }).acquire(what))
   })
 }
@@ -65,14 +65,14 @@ test('without `ca`, it is completed from those that Node trusts', async (t) => {
   fs.writeFileSync(file, both.join(''))
   const settings = { host: '127.0.0.1', port: redis.tlsPort, tls: { cert, key } }
 
-  const { said } = await runChild(
+  const { messages } = await runChild(
     t,
     { file, settings },
-    async ({ distLock, say, file, settings }) => {
+    async ({ distLock, send, file, settings }) => {
       process.env.NODE_EXTRA_CA_CERTS = file
-      say(Boolean(await distLock(settings).acquire('extra')))
+      send(Boolean(await distLock(settings).acquire('extra')))
     },
   )
 
-  assert.deepEqual(said, [[true]])
+  assert.deepEqual(messages, [[true]])
 })

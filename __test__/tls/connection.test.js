@@ -37,19 +37,19 @@ for (const version of ['TLSv1.2', 'TLSv1.3']) {
   test(`a release right before a long computation arrives though the server has closed its connection over ${version}`, async (t) => {
     const redis = await start(t)
     const data = settings(redis.tlsPort)
-    const child = runChild(t, data, async ({ distLock, say, ...settings }) => {
+    const child = runChild(t, data, async ({ distLock, send, ...settings }) => {
       const lock = await distLock(settings).acquire('a', { ttl: 60000 })
-      say('holds')
+      send('holds')
       // Blocks the event loop while the server closes the connection.
       require('node:fs').readSync(0, Buffer.alloc(1))
       lock.release()
       await new Promise(process.nextTick)
       for (;;);
     })
-    await child.heard('holds')
+    await child.waitFor('holds')
     await redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
 
-    child.tell('release')
+    child.send('release')
 
     assert.ok(await distLock(redis.url).acquire('a', { timeout: 5000 }))
   })

@@ -34,7 +34,7 @@ const distLock = require('../..')
 const { toSource } = require('../../lib/config/source.js')
 const { certificates } = require('../support/certificates.js')
 const { startRedis } = require('../support/redis.js')
-const { answersNode, knowsPartialChains, takesAddresses } = require('../support/tls.js')
+const { nodeCanConnect, supportsPartialChains, supportsIpServername } = require('../support/tls.js')
 
 const { ca, otherCa, client, server, stranger } = certificates()
 
@@ -164,12 +164,12 @@ const others = {
     ]),
   ),
   'the name of another host': { ca: ca.cert, servername: 'redis.test' },
-  ...(takesAddresses && {
+  ...(supportsIpServername && {
     'the address in the certificate': { ca: ca.cert, servername: '127.0.0.1' },
   }),
   'another name in the certificate': { ca: ca.cert, servername: 'LOCALHOST' },
   'the server itself as authority': { ca: server.cert, allowPartialTrustChain: false },
-  ...(knowsPartialChains && {
+  ...(supportsPartialChains && {
     'the server itself, with allowPartialTrustChain': {
       ca: server.cert,
       allowPartialTrustChain: true,
@@ -227,7 +227,7 @@ for (const [what, table, prepare] of tables) {
     test(`${what} ${name} means what it means to Node`, async () => {
       const [{ tlsPort }, options] = prepare(value)
 
-      const expected = await answersNode({ host: '127.0.0.1', port: tlsPort, ...options })
+      const expected = await nodeCanConnect({ host: '127.0.0.1', port: tlsPort, ...options })
 
       assert.equal(await givesLock(tlsPort, options), expected)
     })
@@ -249,7 +249,7 @@ test('checkServerIdentity gets what Node passes to it', async () => {
     asked.push({ host, name: subject.CN, fingerprint256, raw: raw.toString('hex') })
   }
   const options = { ca: ca.cert, checkServerIdentity }
-  await answersNode({ host: '127.0.0.1', port: redis.tlsPort, ...options })
+  await nodeCanConnect({ host: '127.0.0.1', port: redis.tlsPort, ...options })
 
   assert.ok(await givesLock(redis.tlsPort, options))
 
@@ -270,7 +270,7 @@ test('checkServerIdentity can follow the chain of a server, as in Node', async (
   }
   const options = { ca: [otherCa.cert, ca.cert], checkServerIdentity }
 
-  assert.ok(await answersNode({ host: '127.0.0.1', port: redis.tlsPort, ...options }))
+  assert.ok(await nodeCanConnect({ host: '127.0.0.1', port: redis.tlsPort, ...options }))
   assert.ok(await givesLock(redis.tlsPort, options))
 
   for (const chain of chains) assert.deepEqual(chain, ['server', 'dist-lock test ca'])
@@ -311,7 +311,7 @@ test('with NODE_TLS_REJECT_UNAUTHORIZED=0, only who does not mention rejectUnaut
     const isAnybodyTrusted =
       !('rejectUnauthorized' in options) || options.rejectUnauthorized === false
 
-    assert.equal(await answersNode({ host: '127.0.0.1', port, ...options }), isAnybodyTrusted)
+    assert.equal(await nodeCanConnect({ host: '127.0.0.1', port, ...options }), isAnybodyTrusted)
     assert.equal(await givesLock(port, options), isAnybodyTrusted)
   }
 })

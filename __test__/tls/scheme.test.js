@@ -15,7 +15,7 @@ const { certificates } = require('../support/certificates.js')
 const { assertLockError, failure } = require('../support/outcome.js')
 const { sharedRedis } = require('../support/redis.js')
 const { startSentinels } = require('../support/sentinels.js')
-const { tlsFront } = require('../support/tls.js')
+const { startTlsProxy } = require('../support/tls.js')
 
 const redis = sharedRedis({ tls: true })
 
@@ -46,7 +46,7 @@ async function webPort(t) {
 /** Ports and what speaks there. */
 const encrypted = {
   Redis: () => redis.tlsPort,
-  'a proxy': async (t) => (await tlsFront(t, redis, certificates().server)).port,
+  'a proxy': async (t) => (await startTlsProxy(t, redis, certificates().server)).port,
 }
 const plain = {
   Redis: () => redis.port,

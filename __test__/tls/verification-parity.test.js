@@ -12,7 +12,7 @@ const { after, test } = require('node:test')
 const distLock = require('../..')
 const { issue } = require('../support/certificates.js')
 const { sharedRedis } = require('../support/redis.js')
-const { answersNode, knowsPartialChains, tlsFront } = require('../support/tls.js')
+const { nodeCanConnect, supportsPartialChains, startTlsProxy } = require('../support/tls.js')
 
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
 after(() => fs.rmSync(dir, { recursive: true, force: true }))
@@ -51,7 +51,7 @@ const servers = {
     ca: between.cert,
     allowPartialTrustChain: false,
   }),
-  ...(knowsPartialChains && {
+  ...(supportsPartialChains && {
     'signed by an authority between that alone is given, which will do': of(between, [HERE], {
       ca: between.cert,
       allowPartialTrustChain: true,
@@ -119,8 +119,8 @@ for (const [what, { self, shows = [], by, extensions, subject, key, ...options }
     const cert = [shown, ...shows].map((one) => one.cert).join('')
 
     for (const maxVersion of ['TLSv1.2', 'TLSv1.3']) {
-      const address = await tlsFront(t, redis, { cert, key: shown.key, maxVersion })
-      const expected = await answersNode({ ...address, ...options })
+      const address = await startTlsProxy(t, redis, { cert, key: shown.key, maxVersion })
+      const expected = await nodeCanConnect({ ...address, ...options })
       const locks = distLock({ ...address, tls: options }, { connectTimeout: 5000 })
       const outcome = await locks.acquire(`${what}, ${maxVersion}`).catch((error) => error)
 
@@ -133,7 +133,7 @@ for (const [what, { self, shows = [], by, extensions, subject, key, ...options }
 
 test('an authority that another has signed is enough as `ca`, though not for Node', async (t) => {
   const server = issue(dir, 'signed-between', { by: between, extensions: [HERE] })
-  const address = await tlsFront(t, redis, { cert: server.cert, key: server.key })
+  const address = await startTlsProxy(t, redis, { cert: server.cert, key: server.key })
 
   for (const ca of [between.cert, [namesake.cert, between.cert]]) {
     const locks = distLock({ ...address, tls: { ca } })
@@ -148,9 +148,9 @@ test('authorities beside the certificate in a PKCS #12 file are trusted as in No
   const file = path.join(dir, 'client.p12')
   const inputs = ['-in', client.certFile, '-inkey', client.keyFile, '-certfile', between.certFile]
   execFileSync('openssl', ['pkcs12', '-export', ...inputs, '-passout', 'pass:', '-out', file])
-  const address = await tlsFront(t, redis, { cert: server.cert, key: server.key })
+  const address = await startTlsProxy(t, redis, { cert: server.cert, key: server.key })
   const tls = { pfx: fs.readFileSync(file) }
-  assert.equal(await answersNode({ ...address, ...tls }), false)
+  assert.equal(await nodeCanConnect({ ...address, ...tls }), false)
 
   await assert.rejects(distLock({ ...address, tls }).acquire('beside'), /is not trusted/)
 })

@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../../index.js')
-const { startOddRedis } = require('../support/patched-redis.js')
+const { startPatchedRedis } = require('../support/patched-redis.js')
 const { eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
 const { ownConnection } = require('../support/web-locks.js')
@@ -13,7 +13,7 @@ const { ownConnection } = require('../support/web-locks.js')
 /** A server on which scripts cannot run `command` while the key `allowed` does not exist. */
 async function startRefusing(t, command) {
   const server = await startRedis(t)
-  const { url } = await startOddRedis(
+  const { url } = await startPatchedRedis(
     t,
     server,
     `if command ~= '${command}' or call('EXISTS', 'allowed') == 1 then return call(command, ...) end

@@ -6,7 +6,7 @@
 const assert = require('node:assert/strict')
 const { after, before, describe, test } = require('node:test')
 const distLock = require('../..')
-const { startAddress } = require('../support/cluster-endpoint.js')
+const { startClusterEndpoint } = require('../support/cluster-endpoint.js')
 const { startCluster } = require('../support/cluster.js')
 const { startGateway } = require('../support/gateway.js')
 const { eventually } = require('../support/outcome.js')
@@ -41,7 +41,7 @@ describe('in front of one node', () => {
     await node.command(...ALL_SLOTS)
     const isReady = async () => /state:ok/.test(await node.command('CLUSTER', 'INFO'))
     await eventually(isReady, 'the Cluster is ready')
-    address = await startAddress({ after: (end) => ends.push(end) }, [node])
+    address = await startClusterEndpoint({ after: (end) => ends.push(end) }, [node])
   })
 
   /** Managers with connections of their own, as in several processes. */
@@ -129,7 +129,7 @@ describe('in front of one node', () => {
   test('other words for keys in different slots are understood', async (t) => {
     const words = '-ERR eval/evalsha command keys must be in same slot\r\n'
     const say = (refusal) => (refusal.startsWith('-CROSSSLOT') ? words : refusal)
-    const other = await startAddress(t, [node], say)
+    const other = await startClusterEndpoint(t, [node], say)
 
     assert.deepEqual(await distLock(other.url).info(), { mode: 'queue' })
   })
@@ -138,7 +138,7 @@ describe('in front of one node', () => {
 test('in front of several nodes, locks exclude each other wherever they are', async (t) => {
   const cluster = await startCluster(t)
   const names = await cluster.namesOn(cluster.primaries)
-  const address = await startAddress(t, cluster.primaries)
+  const address = await startClusterEndpoint(t, cluster.primaries)
   const managers = [1, 2, 3].map((number) =>
     distLock(address.url, { connectTimeout: 9000 + number, retryDelay: 5 }),
   )
@@ -172,7 +172,7 @@ for (const [whose, user] of Object.entries({
     const nodes = [...cluster.primaries]
     for (const node of nodes)
       await node.command('ACL', 'SETUSER', 'classic', 'on', '>secret', '~lock:*', '+@all')
-    const { port } = await startAddress(t, nodes)
+    const { port } = await startClusterEndpoint(t, nodes)
     const settings = {
       host: '127.0.0.1',
       port,
@@ -195,7 +195,7 @@ for (const [whose, user] of Object.entries({
 test('a node that stands still is waited for, though the others answer', async (t) => {
   const cluster = await startCluster(t)
   const names = await cluster.namesOn(cluster.primaries)
-  const address = await startAddress(t, cluster.primaries)
+  const address = await startClusterEndpoint(t, cluster.primaries)
   const locks = distLock(address.url, { commandTimeout: 20_000 })
 
   // Who always asks the same node whether it answers is wrong about one of these at least.
@@ -204,7 +204,7 @@ test('a node that stands still is waited for, though the others answer', async (
     for (let look = 0; look < 3; look++) await locks.getAcquiredLock(names[0])
     await cluster.primaries[at].command('CLIENT', 'PAUSE', 1200)
     assert.ok(await locks.acquire(names[at]))
-    assert.equal(address.givenUp(`lock:${names[at]}`), 0)
+    assert.equal(address.closedConnections(`lock:${names[at]}`), 0)
   }
 })
 

@@ -7,7 +7,7 @@ const { after, afterEach, before, test } = require('node:test')
 const { cli } = require('../support/cli.js')
 const { startCluster } = require('../support/cluster.js')
 const { managerFor } = require('../support/manager.js')
-const { NOISE, eventually } = require('../support/outcome.js')
+const { TIMING_SLACK, eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
 
 let cluster
@@ -100,7 +100,7 @@ test('a Cluster that is down ends calls by their deadline, and goes on when it i
   const outcome = await locks.acquire(name, { timeout: 400 }).catch(({ code }) => code)
   const took = performance.now() - started
   assert.match(String(outcome), /^ERR_LOCK_(UNKNOWN|UNREACHABLE|REDIS)$/)
-  assert.ok(took < 400 + NOISE, `${took} ms`)
+  assert.ok(took < 400 + TIMING_SLACK, `${took} ms`)
   primary.resume()
 
   assert.equal(await held.release(), true)

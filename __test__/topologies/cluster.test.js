@@ -155,17 +155,17 @@ test('waiters of two processes are handed the lock in the order they came', asyn
   const child = runChild(
     t,
     { source: cluster.source, name },
-    async ({ distLock, say, source, name, told }) => {
+    async ({ distLock, send, source, name, waitFor }) => {
       const locks = distLock(source)
       for (const turn of [1, 3]) {
-        await told(`ask ${turn}`)
-        say('asked', turn)
+        await waitFor(`ask ${turn}`)
+        send('asked', turn)
         locks.acquire(name).then(async (lock) => {
-          say(`granted ${turn}`, Date.now())
+          send(`granted ${turn}`, Date.now())
           await lock.release()
         })
       }
-      await told('end')
+      await waitFor('end')
       process.exit()
     },
   )
@@ -175,14 +175,14 @@ test('waiters of two processes are handed the lock in the order they came', asyn
         order.push(['here', Date.now()])
         await lock.release()
       })
-    } else child.tell(`ask ${turn}`)
+    } else child.send(`ask ${turn}`)
     await eventually(async () => (await waiters()) === turn, `${turn} in the queue`)
   }
   await first.release()
 
-  const [, before] = await child.heard('granted 1')
-  const [, after] = await child.heard('granted 3')
-  child.tell('end')
+  const [, before] = await child.waitFor('granted 1')
+  const [, after] = await child.waitFor('granted 3')
+  child.send('end')
   await child
   const [[, here]] = order
   assert.ok(before <= here && here <= after, `${before} ${here} ${after}`)
@@ -216,16 +216,16 @@ test('a hand-off to another process is heard, not found by looking', async (t) =
   const child = runChild(
     t,
     { source: cluster.source, names },
-    async ({ distLock, say, source, names }) => {
+    async ({ distLock, send, source, names }) => {
       const locks = distLock(source)
       const waiting = names.map((name) => locks.acquire(name))
       await Promise.race([...waiting, new Promise((resolve) => setTimeout(resolve, 300))])
-      say('waiting')
-      say('granted', (await Promise.all(waiting)).length)
+      send('waiting')
+      send('granted', (await Promise.all(waiting)).length)
       process.exit()
     },
   )
-  await child.heard('waiting')
+  await child.waitFor('waiting')
   const queued = async () =>
     (await Promise.all(cluster.primaries.map((node) => node.command('KEYS', 'dist-lock:queue:*'))))
       .flat()
@@ -235,7 +235,7 @@ test('a hand-off to another process is heard, not found by looking', async (t) =
 
   await Promise.all(held.map((lock) => lock.release()))
 
-  assert.deepEqual(await child.heard('granted'), ['granted', 3])
+  assert.deepEqual(await child.waitFor('granted'), ['granted', 3])
   for (const monitor of monitors) {
     const told = (await monitor.lines()).filter((line) => line.includes('"granted'))
     assert.equal(told.length, 1)

@@ -105,23 +105,23 @@ test('a gateway that hangs up on that question is asked once, and gives locks', 
 
 /** What a process of its own writes when it and three threads use a server. */
 async function written(t, server, flags) {
-  const main = async ({ distLock, thread, say, url }) => {
+  const main = async ({ distLock, thread, send, url }) => {
     await distLock(url).getAcquiredLock('a')
     for (let worker = 0; worker < 3; worker++) {
-      const start = async ({ distLock, say, url }) => {
+      const start = async ({ distLock, send, url }) => {
         const locks = distLock(url)
         await locks.getAcquiredLock('a')
         await locks.getAcquiredLock('a')
-        say('done')
+        send('done')
       }
       // Other settings: each asks the server.
-      await thread({ url: `${url}/${1 + worker}` }, start).heard('done')
+      await thread({ url: `${url}/${1 + worker}` }, start).waitFor('done')
     }
     await distLock(url).getAcquiredLock('a')
-    say('end')
+    send('end')
   }
-  const { code, errors, said } = await runChild(t, { url: server.url }, main, flags)
-  assert.deepEqual([said, code], [[['end']], 0], errors)
+  const { code, errors, messages } = await runChild(t, { url: server.url }, main, flags)
+  assert.deepEqual([messages, code], [[['end']], 0], errors)
   return errors
 }
 

@@ -25,7 +25,7 @@ const Redis = require('ioredis-5')
 const distLock = require('../../index.js')
 const { runChild } = require('../support/child.js')
 const { managerFor } = require('../support/manager.js')
-const { NOISE, eventually, failure } = require('../support/outcome.js')
+const { TIMING_SLACK, eventually, failure } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -205,7 +205,7 @@ test('a lock is lost with its majority, and its holder hears of it in time', asy
   await once(lock.signal, 'abort')
 
   assert.equal(lock.signal.reason.code, 'ERR_LOCK_LOST')
-  assert.ok(performance.now() - lost < ttl + NOISE)
+  assert.ok(performance.now() - lost < ttl + TIMING_SLACK)
   assert.equal(lock.remaining, 0)
 })
 
@@ -251,7 +251,7 @@ test('processes that contend lose no update, while a server is restarted empty a
     runChild(
       t,
       { urls: servers.map(({ url }) => url), counter: counter.url, rounds },
-      async ({ distLock, say, urls, counter, rounds }) => {
+      async ({ distLock, send, urls, counter, rounds }) => {
         const Redis = require('ioredis-5')
         const redis = new Redis(counter)
         const locks = distLock(urls, { connectTimeout: 10000 })
@@ -262,7 +262,7 @@ test('processes that contend lose no update, while a server is restarted empty a
           await redis.set('count', value + 1)
           // Where too few servers answer in time it ends with its ttl at the latest.
           const released = await lock.release().catch(({ code }) => code)
-          if (released !== true && released !== 'ERR_LOCK_UNKNOWN') say('not released', released)
+          if (released !== true && released !== 'ERR_LOCK_UNKNOWN') send('not released', released)
         }
         redis.disconnect()
       },
@@ -274,9 +274,9 @@ test('processes that contend lose no update, while a server is restarted empty a
   await sleep(500)
   servers[4].resume()
 
-  for (const { code, said, errors } of await Promise.all(children)) {
+  for (const { code, messages, errors } of await Promise.all(children)) {
     assert.equal(code, 0, errors)
-    assert.deepEqual(said, [])
+    assert.deepEqual(messages, [])
   }
   assert.equal(await counter.command('GET', 'count'), String(4 * rounds))
 })
@@ -285,19 +285,19 @@ test('a process that stood still hears all the same that it has released a lock'
   const servers = await startServers(t)
   const proxies = await Promise.all(servers.map((server) => startProxy(t, server)))
   const urls = proxies.map(({ url }) => url)
-  const child = runChild(t, { urls }, async ({ distLock, say, told, urls }) => {
+  const child = runChild(t, { urls }, async ({ distLock, send, waitFor, urls }) => {
     const locks = distLock(urls, { nodeTimeout: 1000 })
     const lock = await locks.acquire('a')
-    say('held')
-    await told('release')
-    say('released', await lock.release().catch(({ code }) => code))
+    send('held')
+    await waitFor('release')
+    send('released', await lock.release().catch(({ code }) => code))
     locks.close()
   })
-  await child.heard('held')
+  await child.waitFor('held')
   let answer
   const reply = new Promise((resolve) => (answer = resolve))
   for (const proxy of proxies) proxy.delay = { request: 0, reply }
-  child.tell('release')
+  child.send('release')
   await holds(servers, null)
   await child.kill('SIGSTOP')
   answer()
@@ -305,7 +305,7 @@ test('a process that stood still hears all the same that it has released a lock'
 
   await child.kill('SIGCONT')
 
-  assert.deepEqual(await child.heard('released'), ['released', true])
+  assert.deepEqual(await child.waitFor('released'), ['released', true])
 })
 
 test('a lock that is not released ends with its ttl', async (t) => {

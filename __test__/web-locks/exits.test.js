@@ -9,7 +9,7 @@ const { runChild } = require('../support/child.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
-const { LONG, requester } = require('../support/requester.js')
+const { LONG_TTL, requester } = require('../support/requester.js')
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
@@ -18,7 +18,7 @@ test('a process that is killed takes only its own share with it, when its ttl is
   const locks = distLock(redis.url)
   await locks.request('a', { mode: 'shared' }, async () => {
     const killed = requester(t, redis.url, { mode: 'shared', ttl: 2000 })
-    await killed.heard('holds')
+    await killed.waitFor('holds')
     assert.equal((await locks.query()).held.length, 2)
 
     await killed.kill('SIGKILL')
@@ -33,7 +33,7 @@ test('a process that is killed takes only its own share with it, when its ttl is
 test('who waits for the last of several shares gets the lock although that one was killed', async (t) => {
   const locks = distLock(redis.url)
   const killed = requester(t, redis.url, { mode: 'shared', ttl: 2000 })
-  await killed.heard('holds')
+  await killed.waitFor('holds')
   const waiting = locks.request('a', () => 'served')
 
   await killed.kill('SIGKILL')
@@ -51,15 +51,15 @@ test('a process that ends while a callback runs lets go of the lock', async (t) 
   }
   const locks = distLock(redis.url)
   for (const [name, end] of Object.entries(ends)) {
-    const main = `({ distLock, source, ttl, say }) => {
+    const main = `({ distLock, source, ttl, send }) => {
       distLock(source, { ttl }).request('a', () => {
-        say('holds')
+        send('holds')
         setImmediate(${end})
         return new Promise(() => {})
       })
     }`
-    const { said } = await runChild(t, { source: redis.url, ttl: LONG }, main)
-    assert.deepEqual(said, [['holds']])
+    const { messages } = await runChild(t, { source: redis.url, ttl: LONG_TTL }, main)
+    assert.deepEqual(messages, [['holds']])
     assert.deepEqual((await locks.query()).held, [], name)
   }
 })
@@ -67,12 +67,12 @@ test('a process that ends while a callback runs lets go of the lock', async (t) 
 test('a process that ends leaves nothing to requests of its own that wait or are being granted', async (t) => {
   const locks = distLock(redis.url)
   for (const delay of [0, 0.3, 1, 3]) {
-    const data = { source: redis.url, ttl: LONG, delay }
-    const { said } = await runChild(t, data, ({ distLock, say, source, ttl, delay }) => {
+    const data = { source: redis.url, ttl: LONG_TTL, delay }
+    const { messages } = await runChild(t, data, ({ distLock, send, source, ttl, delay }) => {
       const locks = distLock(source, { ttl })
       locks.request('a', () => {
         for (const name of ['a', ...'bcdefghijklmnopqrstuvwxyz']) locks.request(name, () => {})
-        say('holds')
+        send('holds')
         setImmediate(() => {
           for (const end = performance.now() + delay; performance.now() < end;);
           process.exit()
@@ -81,56 +81,56 @@ test('a process that ends leaves nothing to requests of its own that wait or are
       })
     })
 
-    assert.deepEqual(said, [['holds']])
+    assert.deepEqual(messages, [['holds']])
     assert.deepEqual(await locks.query(), { held: [], pending: [] }, `${delay} ms`)
   }
 })
 
 test('a thread that is terminated while a callback runs lets go of the lock', async (t) => {
-  const data = { source: redis.url, ttl: LONG }
-  const child = runChild(t, data, async ({ distLock, say, thread, source, ttl }) => {
-    const worker = thread({ source, ttl }, ({ distLock, say, source, ttl }) => {
+  const data = { source: redis.url, ttl: LONG_TTL }
+  const child = runChild(t, data, async ({ distLock, send, thread, source, ttl }) => {
+    const worker = thread({ source, ttl }, ({ distLock, send, source, ttl }) => {
       distLock(source, { ttl }).request('a', () => {
-        say('holds')
+        send('holds')
         return new Promise((resolve) => setTimeout(resolve, ttl))
       })
     })
-    await worker.heard('holds')
-    const next = distLock(source).request('a', () => say('next'))
+    await worker.waitFor('holds')
+    const next = distLock(source).request('a', () => send('next'))
     await worker.terminate()
     await next
   })
 
-  const { said, errors } = await child
-  assert.deepEqual(said, [['next']], errors)
+  const { messages, errors } = await child
+  assert.deepEqual(messages, [['next']], errors)
 })
 
 test('a thread waits for its release, also right after another has waited in vain', async (t) => {
   const slow = await startProxy(t, redis)
-  const data = { source: slow.url, ttl: LONG }
-  const child = runChild(t, data, async ({ say, told, thread, source, ttl }) => {
+  const data = { source: slow.url, ttl: LONG_TTL }
+  const child = runChild(t, data, async ({ send, waitFor, thread, source, ttl }) => {
     const start = (name) =>
-      thread({ source, name, ttl }, ({ distLock, say, source, name, ttl }) => {
+      thread({ source, name, ttl }, ({ distLock, send, source, name, ttl }) => {
         distLock(source, { ttl }).request(name, () => {
-          say('holds')
+          send('holds')
           return new Promise((resolve) => setTimeout(resolve, ttl))
         })
       })
     const workers = ['a', 'b'].map(start)
-    await Promise.all(workers.map((worker) => worker.heard('holds')))
-    say('ready')
-    await told('go')
+    await Promise.all(workers.map((worker) => worker.waitFor('holds')))
+    send('ready')
+    await waitFor('go')
     await workers[0].terminate()
     const began = performance.now()
     await workers[1].terminate()
-    say('waited', performance.now() - began)
+    send('waited', performance.now() - began)
   })
-  await child.heard('ready')
+  await child.waitFor('ready')
   slow.mode = 'swallow replies'
 
-  child.tell('go')
+  child.send('go')
 
-  const [, waited] = await child.heard('waited')
+  const [, waited] = await child.waitFor('waited')
   assert.ok(waited >= 100, `${waited} ms`)
   await eventually(async () => (await redis.lockKeys()).length === 0, 'both are free')
 })
@@ -152,20 +152,20 @@ test('a waiter that is killed holds up nobody, of either mode', async (t) => {
 
 test('the lock of a process that is dead can be stolen', async (t) => {
   const killed = requester(t, redis.url, {})
-  await killed.heard('holds')
+  await killed.waitFor('holds')
   await killed.kill('SIGKILL')
 
   assert.equal(await distLock(redis.url).request('a', { steal: true }, () => 'stolen'), 'stolen')
 })
 
 test('a request that is robbed at once rejects, though nothing else keeps its process alive', async (t) => {
-  const { said } = await runChild(t, {}, async ({ distLock, say }) => {
+  const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
     const locks = distLock('memory:')
     for (let round = 0; round < 5; round += 1) {
       const robbed = () => (locks.forceRelease('young'), new Promise(() => {}))
-      say(await locks.request('young', robbed).catch(({ name }) => name))
+      send(await locks.request('young', robbed).catch(({ name }) => name))
     }
   })
 
-  assert.deepEqual(said.flat(), Array(5).fill('AbortError'))
+  assert.deepEqual(messages.flat(), Array(5).fill('AbortError'))
 })

@@ -10,7 +10,7 @@ const { withDefaults } = require('../../lib/config/options.js')
 const { toSource } = require('../../lib/config/source.js')
 const { query } = require('../../lib/web-locks/query.js')
 const { runChild } = require('../support/child.js')
-const { NOISE, eventually, failure } = require('../support/outcome.js')
+const { TIMING_SLACK, eventually, failure } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
 const redis = sharedRedis({ users: { classic: 'on >secret ~lock:* &* +@all' } })
@@ -137,7 +137,7 @@ test('what a callback returned or threw is held up by a silent server no longer 
 
   assert.equal(await returns.request, 'returned')
   assert.equal(await failure(throws.request, TTL), 'thrown')
-  assert.ok(performance.now() - started < TTL + NOISE)
+  assert.ok(performance.now() - started < TTL + TIMING_SLACK)
 })
 
 test('the lock of a request that ends while the server refuses to write is free soon after that', async (t) => {
@@ -265,10 +265,10 @@ test('where there is no queue query tells the requests of its manager that wait,
 })
 
 test('a lock whose callback never ends is kept, though nobody has a reference to anything of it', async (t) => {
-  const { said, code, errors } = await runChild(
+  const { messages, code, errors } = await runChild(
     t,
     {},
-    async ({ distLock, say }) => {
+    async ({ distLock, send }) => {
       const locks = distLock('memory:', { ttl: 1200 })
       await new Promise((held) => {
         locks.request('a', () => {
@@ -281,13 +281,13 @@ test('a lock whose callback never ends is kept, though nobody has a reference to
         globalThis.gc()
         await new Promise((resolve) => setTimeout(resolve, 50))
       }
-      say(await locks.request('a', { ifAvailable: true }, (lock) => lock))
+      send(await locks.request('a', { ifAvailable: true }, (lock) => lock))
     },
     ['--expose-gc'],
   )
 
   assert.equal(code, 0, errors)
-  assert.deepEqual(said, [[null]])
+  assert.deepEqual(messages, [[null]])
 })
 
 test('a callback that never ends keeps no program alive, a request that waits does', async (t) => {
@@ -298,18 +298,18 @@ test('a callback that never ends keeps no program alive, a request that waits do
 
   const locks = openLocks()
   const { request, end } = await holdUntilTold(locks, 'a', () => {})
-  const waiting = runChild(t, { source: redis.url }, ({ distLock, say, source }) => {
-    distLock(source).request('a', () => say('served'))
+  const waiting = runChild(t, { source: redis.url }, ({ distLock, send, source }) => {
+    distLock(source).request('a', () => send('served'))
   })
   await eventually(async () => (await locks.query()).pending.length === 1, 'it waits')
   end()
   await request
-  assert.deepEqual((await waiting).said, [['served']])
+  assert.deepEqual((await waiting).messages, [['served']])
 })
 
 test('what a request fails with and nobody looks at is one unhandled rejection, and no more', async (t) => {
-  const { said } = await runChild(t, {}, async ({ distLock, say }) => {
-    process.on('unhandledRejection', (reason) => say('unhandled', reason?.name ?? reason))
+  const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
+    process.on('unhandledRejection', (reason) => send('unhandled', reason?.name ?? reason))
     const locks = distLock('memory:')
     const controller = new AbortController()
     await locks.request('a', async () => {
@@ -322,12 +322,12 @@ test('what a request fails with and nobody looks at is one unhandled rejection, 
       await new Promise((resolve) => setTimeout(resolve, 100))
       throw new Error('too late')
     })
-    stolen.catch((error) => say('stolen', error.name))
+    stolen.catch((error) => send('stolen', error.name))
     await locks.request('c', { steal: true }, () => {})
     await new Promise((resolve) => setTimeout(resolve, 200))
   })
 
-  assert.deepEqual(said, [
+  assert.deepEqual(messages, [
     ['unhandled', 'aborted'],
     ['unhandled', 'rejected'],
     ['stolen', 'AbortError'],
@@ -335,31 +335,31 @@ test('what a request fails with and nobody looks at is one unhandled rejection, 
 })
 
 test('a lock that is lost while its callback blocks says so, though other threads go on', async (t) => {
-  const { said, errors } = await runChild(t, {}, async ({ distLock, say, thread }) => {
+  const { messages, errors } = await runChild(t, {}, async ({ distLock, send, thread }) => {
     const locks = distLock('memory:')
     await locks.info()
     const gate = new Int32Array(new SharedArrayBuffer(4))
-    const worker = thread({ gate }, ({ distLock, say, gate }) => {
+    const worker = thread({ gate }, ({ distLock, send, gate }) => {
       const work = (lock) => {
-        say('holds')
+        send('holds')
         Atomics.wait(gate, 0, 0)
-        say(lock.state)
+        send(lock.state)
       }
       distLock('memory:')
         .request('a', { ttl: 100, maxHold: 100 }, work)
-        .catch(() => say('ended'))
+        .catch(() => send('ended'))
     })
-    await worker.heard('holds')
+    await worker.waitFor('holds')
     // By then it might be forgotten, in favour of others.
     await new Promise((resolve) => setTimeout(resolve, 500))
     await Promise.all(Array.from({ length: 200 }, (_, at) => locks.acquire(`other ${at}`)))
     Atomics.store(gate, 0, 1)
     Atomics.notify(gate, 0)
-    await worker.heard('lost')
-    say('told')
+    await worker.waitFor('lost')
+    send('told')
   })
 
-  assert.deepEqual(said, [['told']], errors)
+  assert.deepEqual(messages, [['told']], errors)
 })
 
 test('query tells a request once whose client has logged in anew since', async (t) => {

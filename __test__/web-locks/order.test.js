@@ -6,7 +6,14 @@ const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { test } = require('node:test')
 const { failure } = require('../support/outcome.js')
-const { onRedis, ownConnection, gate, hold, isAbort, isFree } = require('../support/web-locks.js')
+const {
+  onRedis,
+  ownConnection,
+  deferred,
+  hold,
+  isAbort,
+  isFree,
+} = require('../support/web-locks.js')
 
 onRedis(({ open }) => {
   test('one name is served in one order, whatever the mode', async () => {
@@ -70,7 +77,7 @@ onRedis(({ open }) => {
     // The first of its process: nobody has waited for messages yet.
     const locks = open(ownConnection())
     const first = await hold(locks, 'a')
-    const end = gate()
+    const end = deferred()
     // No more than one step serves.
     const shared = Array.from({ length: 60 }, () =>
       locks.request('a', { mode: 'shared' }, () => end.promise),
@@ -91,7 +98,7 @@ onRedis(({ open }) => {
   test('more who share a lock than one step serves are all served at once', async () => {
     const locks = open()
     const first = await hold(locks, 'a')
-    const [all, end] = [gate(), gate()]
+    const [all, end] = [deferred(), deferred()]
     let inside = 0
     const shared = Array.from({ length: 1000 }, () =>
       locks.request('a', { mode: 'shared' }, () => {

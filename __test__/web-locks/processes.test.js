@@ -10,7 +10,7 @@ const { startCluster } = require('../support/cluster.js')
 const { eventually, failure } = require('../support/outcome.js')
 const { runProgram } = require('../support/program.js')
 const { sharedRedis } = require('../support/redis.js')
-const { LONG, requester } = require('../support/requester.js')
+const { LONG_TTL, requester } = require('../support/requester.js')
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
@@ -20,13 +20,13 @@ const waiters = async (locks) => (await locks.query()).pending.length
 test('requests of several processes are served in one order, whatever their mode', async (t) => {
   const locks = distLock(redis.url)
   const holder = requester(t, redis.url, { mode: 'shared' })
-  await holder.heard('holds')
+  await holder.waitFor('holds')
   const others = []
   for (const mode of ['exclusive', 'shared', 'shared', 'exclusive']) {
     others.push(requester(t, redis.url, { mode }))
     await eventually(async () => (await waiters(locks)) === others.length, `${mode} waits`)
   }
-  const ids = await Promise.all(others.map(async (other) => (await other.heard('asked'))[1]))
+  const ids = await Promise.all(others.map(async (other) => (await other.waitFor('asked'))[1]))
   const { held, pending } = await locks.query()
   assert.deepEqual(
     pending.map(({ clientId }) => clientId),
@@ -34,7 +34,7 @@ test('requests of several processes are served in one order, whatever their mode
   )
   assert.deepEqual(
     held.map(({ clientId, mode }) => [clientId, mode]),
-    [[(await holder.heard('asked'))[1], 'shared']],
+    [[(await holder.waitFor('asked'))[1], 'shared']],
   )
   const share = { mode: 'shared', ifAvailable: true }
   assert.equal(await locks.request('a', share, (lock) => lock), null)
@@ -49,17 +49,17 @@ test('requests of several processes are served in one order, whatever their mode
     [[first], [second, third], [ids[1], ids[2]]],
     [[second, third], [last], [ids[3]]],
   ]) {
-    for (const one of letsGo) one.tell('let go')
-    await Promise.all(next.map((one) => one.heard('holds')))
+    for (const one of letsGo) one.send('let go')
+    await Promise.all(next.map((one) => one.waitFor('holds')))
     await hold(...holders)
   }
-  last.tell('let go')
-  await last.heard('released')
+  last.send('let go')
+  await last.waitFor('released')
 })
 
 test('whatever several processes request and abort, who is alone is alone, and all are served', async (t) => {
   const children = [1, 2, 3].map(() =>
-    runChild(t, { source: redis.url }, async ({ distLock, say, source }) => {
+    runChild(t, { source: redis.url }, async ({ distLock, send, source }) => {
       const now = () => Number(process.hrtime.bigint() / 1000n)
       const locks = distLock(source)
       const held = []
@@ -85,16 +85,16 @@ test('whatever several processes request and abort, who is alone is alone, and a
         for (; count > 0; count--) await one()
       }
       await Promise.all([1, 2, 3, 4, 5, 6, 7, 8].map(() => several(25)))
-      say('held', held, aborted)
+      send('held', held, aborted)
     }),
   )
 
   const held = []
   for (const child of children) {
-    const { said, errors } = await child
-    assert.equal(said.length, 1, errors)
-    held.push(...said[0][1])
-    assert.ok(said[0][2] < 100, `only aborts, and not all of them: ${said[0][2]}`)
+    const { messages, errors } = await child
+    assert.equal(messages.length, 1, errors)
+    held.push(...messages[0][1])
+    assert.ok(messages[0][2] < 100, `only aborts, and not all of them: ${messages[0][2]}`)
   }
 
   assert.ok(held.length > 200)
@@ -115,39 +115,39 @@ test('who steals makes the requests of other processes fail long before they wou
     requester(t, redis.url, { mode: 'shared' }),
     requester(t, redis.url, { mode: 'shared' }),
   ]
-  await Promise.all(victims.map((victim) => victim.heard('holds')))
+  await Promise.all(victims.map((victim) => victim.waitFor('holds')))
   const waiting = requester(t, redis.url, {})
   const locks = distLock(redis.url)
   await eventually(async () => (await waiters(locks)) === 1, 'one waits')
 
   const inTime = await locks.request('a', { steal: true }, () =>
-    Promise.all(victims.map((victim) => victim.heard('failed'))),
+    Promise.all(victims.map((victim) => victim.waitFor('failed'))),
   )
 
   for (const failed of inTime) {
     assert.deepEqual(failed, ['failed', 'AbortError', true, 'ERR_LOCK_LOST'])
   }
-  await waiting.heard('holds')
-  waiting.tell('let go')
-  await waiting.heard('released')
+  await waiting.waitFor('holds')
+  waiting.send('let go')
+  await waiting.waitFor('released')
 })
 
 test('a lock that is stolen as soon as it is held is known to be', async (t) => {
   // Messages do not reach the victim yet.
-  const data = { source: redis.url, ttl: LONG }
-  const victim = runChild(t, data, async ({ distLock, say, told, source, ttl }) => {
+  const data = { source: redis.url, ttl: LONG_TTL }
+  const victim = runChild(t, data, async ({ distLock, send, waitFor, source, ttl }) => {
     // Settings of its own make a connection of its own.
     const locks = distLock(source, { ttl })
     const other = distLock(source, { commandTimeout: 4999 })
     await other.query()
     const request = locks.request('a', async () => {
       await other.request('a', { steal: true }, () => {})
-      await told('end')
+      await waitFor('end')
     })
-    await request.catch((error) => say('failed', error.name))
+    await request.catch((error) => send('failed', error.name))
   })
 
-  assert.deepEqual(await victim.heard('failed'), ['failed', 'AbortError'])
+  assert.deepEqual(await victim.waitFor('failed'), ['failed', 'AbortError'])
 })
 
 test('a process of version 2 is kept out by those who share a lock, and finds out who does', async (t) => {
@@ -155,14 +155,14 @@ test('a process of version 2 is kept out by those who share a lock, and finds ou
   const options = { version: 'version 2', kind: 'redis-3.1', port: redis.port }
   await locks.request('a', { mode: 'shared', owner: 'first' }, (first) =>
     locks.request('a', { mode: 'shared' }, async () => {
-      const { said } = await runProgram(t, options, ({ distLock, client, say }) => {
+      const { messages } = await runProgram(t, options, ({ distLock, client, send }) => {
         const locks = distLock(client, { maxRetries: 2 })
         locks.acquire('a', (error, lock) => {
-          say('acquired', lock !== false)
+          send('acquired', lock !== false)
           client.quit()
         })
       })
-      assert.deepEqual(said, [['acquired', false]])
+      assert.deepEqual(messages, [['acquired', false]])
 
       const found = await locks.getAcquiredLock('a')
       assert.deepEqual([found.owner, found.fencingToken], ['first', first.fencingToken])
@@ -173,16 +173,16 @@ test('a process of version 2 is kept out by those who share a lock, and finds ou
 test('a lock of version 2 is waited for, told by query, and can be stolen', async (t) => {
   const locks = distLock(redis.url)
   const options = { version: 'version 2', kind: 'redis-3.1', port: redis.port }
-  const holding = runProgram(t, options, ({ distLock, client, say }) => {
+  const holding = runProgram(t, options, ({ distLock, client, send }) => {
     const locks = distLock(client)
     locks.acquire('a', 'the old', (error, lock) => {
-      say('held')
+      send('held')
       client.blpop('stolen', 0, () =>
-        lock.release((error, released) => client.quit(say('released', released))),
+        lock.release((error, released) => client.quit(send('released', released))),
       )
     })
   })
-  await holding.heard('held')
+  await holding.waitFor('held')
   const { held } = await locks.query()
   assert.deepEqual(
     held.map(({ name, mode, owner, fencingToken }) => [name, mode, owner, fencingToken]),
@@ -194,29 +194,29 @@ test('a lock of version 2 is waited for, told by query, and can be stolen', asyn
 
   await locks.request('a', { steal: true }, async () => {
     await redis.command('RPUSH', 'stolen', 'a')
-    const { said } = await holding
-    assert.deepEqual(said[1], ['released', false])
+    const { messages } = await holding
+    assert.deepEqual(messages[1], ['released', false])
   })
 
   assert.equal(await waiting, 'served')
 })
 
 test('all threads of a process share the locks in memory:', async (t) => {
-  const { said, code, errors } = await runChild(t, { ttl: LONG }, async (here) => {
-    const { distLock, thread, say, until, ttl } = here
+  const { messages, code, errors } = await runChild(t, { ttl: LONG_TTL }, async (here) => {
+    const { distLock, thread, send, until, ttl } = here
     const locks = distLock('memory:')
     const ask = (options) =>
-      thread({ options, ttl }, async ({ distLock, say, options, ttl }) => {
+      thread({ options, ttl }, async ({ distLock, send, options, ttl }) => {
         const locks = distLock('memory:', { ttl })
         const { lasts = 0, ...request } = options
         const requested = locks.request('a', request, () => {
-          say('holds', process.hrtime.bigint())
+          send('holds', process.hrtime.bigint())
           return new Promise((resolve) => setTimeout(resolve, lasts))
         })
-        say('asked')
+        send('asked')
         await requested.then(
-          () => say('released'),
-          (error) => say('failed', error.name),
+          () => send('released'),
+          (error) => send('failed', error.name),
         )
       })
     const pending = async () => (await locks.query()).pending.length
@@ -231,20 +231,20 @@ test('all threads of a process share the locks in memory:', async (t) => {
         await until(async () => (await pending()) === others.length)
       }
       const { held, pending: waiting } = await locks.query()
-      say('ids', new Set([...held, ...waiting].map(({ clientId }) => clientId)).size)
+      send('ids', new Set([...held, ...waiting].map(({ clientId }) => clientId)).size)
       return async () => {
-        await Promise.all(others.map((other) => other.heard('released')))
+        await Promise.all(others.map((other) => other.waitFor('released')))
         return others
       }
     })
     const threads = await end()
-    const turns = await Promise.all(threads.map((other) => other.heard('holds')))
+    const turns = await Promise.all(threads.map((other) => other.waitFor('holds')))
     const inOrder = turns.map(([, at]) => at).sort((a, b) => (a < b ? -1 : 1))
-    say('order', ...turns.map(([, at]) => inOrder.indexOf(at)))
+    send('order', ...turns.map(([, at]) => inOrder.indexOf(at)))
 
     const victim = ask({ mode: 'shared', lasts: 60000 })
-    await victim.heard('holds')
-    await locks.request('a', { steal: true }, async () => say(...(await victim.heard('failed'))))
+    await victim.waitFor('holds')
+    await locks.request('a', { steal: true }, async () => send(...(await victim.waitFor('failed'))))
     await victim.terminate()
 
     const waiter = ask({})
@@ -254,16 +254,16 @@ test('all threads of a process share the locks in memory:', async (t) => {
       await waiter.terminate()
       return () => next
     })
-    say(await next())
+    send(await next())
   })
 
   assert.equal(code, 0, errors)
-  assert.deepEqual(said, [['ids', 4], ['order', 0, 1, 2], ['failed', 'AbortError'], ['next']])
+  assert.deepEqual(messages, [['ids', 4], ['order', 0, 1, 2], ['failed', 'AbortError'], ['next']])
 })
 
 test('on a Cluster requests are served in order, stolen and told of on all nodes', async (t) => {
   const cluster = await startCluster(t)
-  const locks = distLock(cluster.source, { ttl: LONG })
+  const locks = distLock(cluster.source, { ttl: LONG_TTL })
   const other = distLock(cluster.source, { commandTimeout: 4999 })
   const names = await cluster.namesOn(cluster.primaries)
   for (const name of names) {

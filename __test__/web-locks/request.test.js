@@ -16,7 +16,14 @@ const { AsyncLocalStorage } = require('node:async_hooks')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { test } = require('node:test')
 const distLock = require('../..')
-const { onRedis, ownConnection, gate, hold, isAbort, isFree } = require('../support/web-locks.js')
+const {
+  onRedis,
+  ownConnection,
+  deferred,
+  hold,
+  isAbort,
+  isFree,
+} = require('../support/web-locks.js')
 
 onRedis(({ open, source }) => {
   test('a request resolves with what the callback does, and rejects with what it throws', async () => {
@@ -134,7 +141,7 @@ onRedis(({ open, source }) => {
   test('query tells what was requested before in the same tick, in order', async () => {
     // Nothing is connected yet.
     const locks = open(ownConnection())
-    const end = gate()
+    const end = deferred()
     const ask = (name, options) => locks.request(name, options, () => end.promise)
 
     const all = [
@@ -185,7 +192,7 @@ onRedis(({ open, source }) => {
 
   test('query does not list a request as waiting whose lock was stolen', async () => {
     const locks = open()
-    const end = gate()
+    const end = deferred()
     const robbed = []
     // Only now and then does the answer come before the request hears of the theft.
     for (let round = 0; round < 10; round++) {
@@ -202,7 +209,7 @@ onRedis(({ open, source }) => {
 
   test('query lists a request once whose owner ends in half a character', async () => {
     const locks = open()
-    const end = gate()
+    const end = deferred()
     const done = locks.request('a', { owner: '🔒'[0] }, () => end.promise)
 
     const { held, pending } = await locks.query()
@@ -254,7 +261,7 @@ onRedis(({ open, source }) => {
 
   test('query goes through more names than one step does', async () => {
     const locks = open()
-    const end = gate()
+    const end = deferred()
     const names = Array.from({ length: 1200 }, (_, at) => `${at}`)
     const all = names.map((name) => locks.request(name, { mode: 'shared' }, () => end.promise))
     await Promise.all(names.map((name) => locks.request(name, { ifAvailable: true }, () => {})))

@@ -1,7 +1,7 @@
 'use strict'
 
-const { Change, Release, Undone } = require('../operations/calls.js')
-const { carryOut } = require('../operations/dispatch.js')
+const { Change, Release, AwaitRollbacks } = require('../operations/calls.js')
+const { execute } = require('../operations/dispatch.js')
 const engine = require('../binding/engine.js')
 const { closed } = require('../errors.js')
 const option = require('../config/options.js')
@@ -16,12 +16,12 @@ const { all, settled } = require('../operations/multi-lock.js')
  * @returns {Promise<void>} fulfilled when all of that is done
  */
 async function close(manager, options) {
-  if (typeof options === 'object') option.mustBeKnown('close', ['release'], options)
+  if (typeof options === 'object') option.assertKnownOptions('close', ['release'], options)
   const { release = false } = options ?? {}
   if (!option.boolean('release', release)) return void (await end(manager, false))
   // First: the next holders may begin long before the releases are answered.
   manager.isClosed = true
-  for (const request of manager.requests) request.end?.tellClosing()
+  for (const request of manager.requests) request.end?.notifyClosing()
   const releaseRest = () => end(manager, true)
   // Once that is done, nothing is left, and a listener of `beforeExit` would be called again after each new call.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
@@ -66,7 +66,7 @@ function waitFor(calls, manager) {
   for (const call of calls) if (call instanceof Change) manager.keepOpenDuring(call)
   for (const locker of manager.lockers) {
     manager.keepOpenFor(
-      carriedOut(new Undone(manager, ''), { locker: manager.reopen(locker), name: '' }),
+      carriedOut(new AwaitRollbacks(manager, ''), { locker: manager.reopen(locker), name: '' }),
     )
   }
 }
@@ -93,7 +93,7 @@ function releaseOne(manager, heldIn, name, id) {
 function carriedOut(call, where) {
   return new Promise((resolve, reject) => {
     Object.assign(call, where, { resolve, reject })
-    carryOut(call)
+    execute(call)
   })
 }
 

@@ -1,6 +1,6 @@
 'use strict'
 
-const { answer, mustBeCallback, refuse } = require('../operations/callback.js')
+const { callbackOrPromise, assertCallback, rejectCall } = require('../operations/callback.js')
 const { Acquire, Extend, ForceRelease, Release } = require('../operations/calls.js')
 const { close } = require('./close.js')
 const { dispatchAcquire } = require('../operations/tracing.js')
@@ -9,7 +9,7 @@ const { limitError } = require('../operations/limits.js')
 const { Lock } = require('../operations/lock.js')
 const option = require('../config/options.js')
 const { Info, Read } = require('../operations/inspections.js')
-const { AcquireTogether, checkResources } = require('../operations/multi-lock.js')
+const { MultiAcquire, checkResources } = require('../operations/multi-lock.js')
 const { clientIdOf, query } = require('../web-locks/query.js')
 const { request } = require('../web-locks/request.js')
 
@@ -30,69 +30,70 @@ function locksOf(manager) {
           'callback is not a function; options take the place of the owner: { owner, … }',
         )
       }
-      mustBeCallback(callback)
+      assertCallback(callback)
       const isSeveral = Array.isArray(resource)
-      if (!isSeveral && !isText(resource)) return refuse(callback, new Error(NAME))
+      if (!isSeveral && !isText(resource)) return rejectCall(callback, new Error(NAME))
 
       const own = isOptions(owner) ? owner : undefined
       if (own) owner = own.owner === undefined ? '' : own.owner
       else if (owner === undefined && callback === undefined) owner = ''
-      if (typeof owner !== 'string') return refuse(callback, new Error('owner must be a string'))
+      if (typeof owner !== 'string')
+        return rejectCall(callback, new Error('owner must be a string'))
       const tooLarge = limitError(manager, resource, owner)
-      if (tooLarge) return refuse(callback, tooLarge)
+      if (tooLarge) return rejectCall(callback, tooLarge)
 
       let request
       try {
-        option.mustBeKnown('acquire', ACQUIRE_OPTIONS, own, manager)
+        option.assertKnownOptions('acquire', ACQUIRE_OPTIONS, own, manager)
         request = manager.requestOf(own)
         if (isSeveral) checkTogether(resource, own)
       } catch (error) {
-        return refuse(callback, error)
+        return rejectCall(callback, error)
       }
       const call = isSeveral
-        ? new AcquireTogether(manager, [...resource], owner, { ...request, inTurn: own?.inTurn })
+        ? new MultiAcquire(manager, [...resource], owner, { ...request, inTurn: own?.inTurn })
         : new Acquire(manager, resource, owner, request)
       return dispatchAcquire(call, callback)
     },
 
     getAcquiredLock(resource, callback) {
-      mustBeCallback(callback)
-      if (!isText(resource)) return refuse(callback, new Error(NAME))
+      assertCallback(callback)
+      if (!isText(resource)) return rejectCall(callback, new Error(NAME))
       const tooLarge = limitError(manager, resource)
-      if (tooLarge) return refuse(callback, tooLarge)
+      if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new Read(manager, resource), callback)
     },
 
     releaseLock(resource, id, callback) {
-      mustBeCallback(callback)
-      if (!isText(resource)) return refuse(callback, new Error(NAME))
-      if (!isText(id)) return refuse(callback, new Error(ID))
+      assertCallback(callback)
+      if (!isText(resource)) return rejectCall(callback, new Error(NAME))
+      if (!isText(id)) return rejectCall(callback, new Error(ID))
       const tooLarge = changeLimitError(manager, resource, id)
-      if (tooLarge) return refuse(callback, tooLarge)
+      if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new Release(manager, resource, id, Lock.asking(id)), callback)
     },
 
     extendLock(resource, id, milliseconds, callback) {
       // As in version 2, a callback in place of `milliseconds` does not count as one.
-      if (typeof milliseconds === 'function') mustBeCallback(callback ?? null)
-      mustBeCallback(callback)
+      if (typeof milliseconds === 'function') assertCallback(callback ?? null)
+      assertCallback(callback)
       // The lock of a request may have the empty name.
       const isNamed = isText(resource) || (resource === '' && Lock.asking(id) !== undefined)
-      if (!isNamed) return refuse(callback, new Error(NAME))
-      if (!isText(id)) return refuse(callback, new Error(ID))
+      if (!isNamed) return rejectCall(callback, new Error(NAME))
+      if (!isText(id)) return rejectCall(callback, new Error(ID))
       if (!milliseconds || typeof milliseconds !== 'number') {
-        return refuse(callback, new Error('milliseconds is required and must be a number'))
+        return rejectCall(callback, new Error('milliseconds is required and must be a number'))
       }
       const tooLarge = changeLimitError(manager, resource, id)
-      if (tooLarge) return refuse(callback, tooLarge)
+      if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new Extend(manager, resource, id, milliseconds, Lock.asking(id)), callback)
     },
 
     forceRelease(resource, callback) {
-      mustBeCallback(callback)
-      if (!isText(resource)) return refuse(callback, new Error(NAME))
+      assertCallback(callback)
+      if (!isText(resource)) return rejectCall(callback, new Error(NAME))
       const tooLarge = limitError(manager, resource)
-      if (tooLarge) return refuse(callback, tooLarge)
+      if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new ForceRelease(manager, resource), callback)
     },
 
@@ -110,20 +111,23 @@ function locksOf(manager) {
     },
 
     info(callback) {
-      mustBeCallback(callback)
+      assertCallback(callback)
       const tooLarge = limitError(manager, '')
-      if (tooLarge) return refuse(callback, tooLarge)
+      if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new Info(manager, ''), callback)
     },
 
     stats() {
-      return manager.tellStats()
+      return manager.statsSnapshot()
     },
 
     close(options, callback) {
       if (typeof options === 'function') [options, callback] = [undefined, options]
       // As a listener, it gets the name and the number of a signal.
-      return answer(close(manager, options), typeof callback === 'function' ? callback : undefined)
+      return callbackOrPromise(
+        close(manager, options),
+        typeof callback === 'function' ? callback : undefined,
+      )
     },
 
     [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
@@ -150,7 +154,7 @@ const ACQUIRE_OPTIONS = [
 function checkTogether(resources, own) {
   checkResources(resources)
   const inTurn = own?.inTurn === undefined ? false : option.boolean('inTurn', own.inTurn)
-  if (!inTurn && option.sharing(own ?? {}) !== option.ALONE) {
+  if (!inTurn && option.lockMode(own ?? {}) !== option.EXCLUSIVE) {
     throw new TypeError('Expected `mode` and `permits` for several resources only with `inTurn`')
   }
 }

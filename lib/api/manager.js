@@ -63,14 +63,14 @@ class Manager {
     return key.startsWith(prefix) ? key.slice(prefix.length) : key
   }
 
-  tellStats() {
+  statsSnapshot() {
     const isOurs = (call) => call?.manager === this && call.waits && !call.isCancelled
     const census = engine.census(this.lockers, this.number)
-    return this.stats.tell(engine.calls.filter(isOurs).length, census)
+    return this.stats.snapshot(engine.calls.filter(isOurs).length, census)
   }
 
   /** Throws if the manager, or the client it was made from, is closed. */
-  mustBeOpen(resource) {
+  assertOpen(resource) {
     if (this.isClosed) throw closed(resource, 'the manager')
     if (this.source.closed()) throw closed(resource)
   }
@@ -80,7 +80,7 @@ class Manager {
     this.unfinished.add(work)
     return work.finally(() => {
       this.unfinished.delete(work)
-      this.letGo()
+      this.detach()
     })
   }
 
@@ -90,9 +90,9 @@ class Manager {
   }
 
   /** Lets go of its lockers if it is closed and has nothing left to release. */
-  letGo() {
+  detach() {
     if (!this.isClosed || this.unfinished.size > 0 || this.requests.size > 0) return
-    for (const locker of this.#lockers) locker.letGo(this)
+    for (const locker of this.#lockers) locker.detach(this)
   }
 
   /** The lockers that may hold its locks. */
@@ -109,7 +109,7 @@ class Manager {
       locker.isClosed ||
       !option.isSameConnection(this.#options, locker.options)
     ) {
-      const options = option.ofConnection(this.#options)
+      const options = option.connectionOptions(this.#options)
       this.#locker = this.#use(lockerFor(this.source, settings, options))
       this.#letGoOfIdle()
       this.clientId = engine.client(this.#locker.number, this.number)
@@ -150,7 +150,7 @@ class Manager {
       if (this.#holdsOnlyIn(locker)) continue
       this.stats.lostBefore += engine.takeLost(locker.number, this.number)
       this.#lockers.delete(locker)
-      locker.letGo(this)
+      locker.detach(this)
     }
   }
 
@@ -168,23 +168,23 @@ class Manager {
    */
   requestOf(own) {
     const options = this.#options
-    const { DEFAULTS, ofCall } = option
+    const { DEFAULTS, callOption } = option
     const request = {
-      ttl: option.ttl(ofCall(own?.ttl, options.ttl, DEFAULTS.ttl)),
+      ttl: option.ttl(callOption(own?.ttl, options.ttl, DEFAULTS.ttl)),
       retryDelay: option.retryDelay(
-        ofCall(own?.retryDelay, options.retryDelay, DEFAULTS.retryDelay),
+        callOption(own?.retryDelay, options.retryDelay, DEFAULTS.retryDelay),
       ),
       maxRetries: option.maxRetries(
-        ofCall(own?.maxRetries, options.maxRetries, DEFAULTS.maxRetries),
+        callOption(own?.maxRetries, options.maxRetries, DEFAULTS.maxRetries),
       ),
       timeout: option.timeout(own?.timeout),
       autoExtend: option.boolean(
         'autoExtend',
-        ofCall(own?.autoExtend, options.autoExtend, DEFAULTS.autoExtend),
+        callOption(own?.autoExtend, options.autoExtend, DEFAULTS.autoExtend),
       ),
-      maxHold: option.maxHold(ofCall(own?.maxHold, options.maxHold, DEFAULTS.maxHold)),
+      maxHold: option.maxHold(callOption(own?.maxHold, options.maxHold, DEFAULTS.maxHold)),
       signal: option.signal(own?.signal),
-      sharing: own === undefined ? option.ALONE : option.sharing(own),
+      sharing: own === undefined ? option.EXCLUSIVE : option.lockMode(own),
     }
     if (request.signal !== undefined) return request
     if (!isSameRequest(this.#request, request)) this.#request = request

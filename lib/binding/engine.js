@@ -5,9 +5,9 @@ const { NativeEngine } = require('./native.js')
 const { closed, failure } = require('../errors.js')
 const { onExit } = require('../runtime/exit.js')
 const { Float64Array, weakly } = require('../runtime/main-context.js')
-const notices = require('../diagnostics/warnings.js')
+const warnings = require('../diagnostics/warnings.js')
 const { Outbox } = require('./submission-queue.js')
-const { ask, providerNumber } = require('./providers.js')
+const { callProvider, providerId } = require('./providers.js')
 
 /**
  * Keeps the calls that wait for their completion, by number. One wake-up brings the completions of all
@@ -71,7 +71,7 @@ function cancel(call, reason) {
   call.reason = reason
   if (call.isRequest) call.reject(reason)
   // At once, since the program may ask for the same lock next.
-  if (call.answer === GRANTED) return call.giveBack(call.value)
+  if (call.answer === GRANTED) return call.rollBack(call.value)
   if (call.answer !== undefined || call.number === undefined) return
   outbox.flush()
   native.cancel(call.number)
@@ -121,12 +121,12 @@ function read(at) {
     return () => complete(number)
   }
   const [first, second, third] = [0, 1, 2].map((index) => text(at, index))
-  if (outcome === ASK) return () => ask(native, number, value, first, second)
+  if (outcome === ASK) return () => callProvider(native, number, value, first, second)
   if (outcome === ENDED) return () => ended(number, value)
   if (outcome === PART) return () => calls[number].part(first)
   // Later: a program's own `emitWarning` may throw.
-  if (outcome === NOTICE) return () => nextTick(notices.tell, first, second, third)
-  return () => notices.connection(first, value === 1, second)
+  if (outcome === NOTICE) return () => nextTick(warnings.warn, first, second, third)
+  return () => warnings.publishConnectionState(first, value === 1, second)
 }
 
 /** What a call has ended with: its value, or the error. */
@@ -216,14 +216,14 @@ function forNative({ members, credentials, tls, sentinels, ...plain }, options) 
     ...plain,
     ...options,
     members: members?.map((member) => forNative(member, options)),
-    provider: credentials && providerNumber(credentials),
+    provider: credentials && providerId(credentials),
     tls: tlsForNative(tls),
     sentinels: sentinels && { ...sentinels, tls: tlsForNative(sentinels.tls) },
   }
 }
 
 function tlsForNative(tls) {
-  return tls?.judge ? { ...tls, judge: providerNumber(tls.judge) } : tls
+  return tls?.judge ? { ...tls, judge: providerId(tls.judge) } : tls
 }
 
 function close(locker) {

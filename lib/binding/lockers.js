@@ -48,7 +48,7 @@ class Locker {
   }
 
   /** Called when a manager closes, or has its locks elsewhere. */
-  letGo(manager) {
+  detach(manager) {
     const entry = this.#users.get(manager.number)
     if (entry) collected.unregister(entry)
     this.#users.delete(manager.number)

@@ -1,8 +1,8 @@
 'use strict'
 
-const { reasonIn } = require('../errors.js')
-const { shown } = require('../format/redact.js')
-const { loginText } = require('../format/coerce.js')
+const { messageOf } = require('../errors.js')
+const { describeValue } = require('../format/redact.js')
+const { credentialString } = require('../format/coerce.js')
 
 /**
  * Functions that Rust asks when it connects, by their numbers: for credentials, or about a certificate. They live as
@@ -13,7 +13,7 @@ const providerNumbers = new WeakMap()
 const dropped = new FinalizationRegistry((number) => providers.delete(number))
 let nextProvider = 0
 
-function providerNumber(provider) {
+function providerId(provider) {
   let number = providerNumbers.get(provider)
   if (number === undefined) {
     number = nextProvider++
@@ -25,7 +25,7 @@ function providerNumber(provider) {
 }
 
 /** Answers a request of Rust's: about certificates, if there are any, and else for credentials. */
-function ask(native, request, number, host, certificates) {
+function callProvider(native, request, number, host, certificates) {
   if (certificates === undefined) askForCredentials(native, request, number)
   else askAbout(native, request, number, host, certificates)
 }
@@ -37,13 +37,13 @@ async function askForCredentials(native, request, number) {
     const said = (await credentials()) ?? {}
     // Without this, a password alone would mean to log in as nobody.
     if (typeof said !== 'object') {
-      throw new TypeError(`Expected { username, password }; got ${shown(said)}`)
+      throw new TypeError(`Expected { username, password }; got ${describeValue(said)}`)
     }
     const { username, password } = said
-    const user = loginText('username', username) || undefined
-    native.answer(request, user, loginText('password', password))
+    const user = credentialString('username', username) || undefined
+    native.answer(request, user, credentialString('password', password))
   } catch (error) {
-    native.answer(request, undefined, undefined, `no credentials: ${reasonIn(error)}`)
+    native.answer(request, undefined, undefined, `no credentials: ${messageOf(error)}`)
   }
 }
 
@@ -55,9 +55,9 @@ function askAbout(native, request, number, host, certificates) {
     if (!judge) throw new Error('the client that judges certificates is gone')
     judge(host, Buffer.from(certificates, 'hex'))
   } catch (error) {
-    refusal = reasonIn(error)
+    refusal = messageOf(error)
   }
   native.answer(request, undefined, undefined, refusal)
 }
 
-module.exports = { ask, providerNumber }
+module.exports = { callProvider, providerId }

@@ -1,14 +1,14 @@
 'use strict'
 
 /** What a user needs for the queue, besides the keys of the locks; `docs/connections.md` has the whole line. */
-const RIGHTS =
+const ACL_RULES =
   '~dist-lock:* &dist-lock:* +eval +evalsha +subscribe +publish +time +exists +get +set +del +hset ' +
   '+hget +hgetall +hlen +hdel +hmget +pexpire +pttl +zadd +zrem +zscore +zrangebyscore ' +
   '+zremrangebyscore'
 
 /** Those that `ACL SETUSER` understands: Redis 6.0 knows no rights for channels. */
-function rightsIn(version) {
-  return version < 6.2 ? RIGHTS.replace('&dist-lock:* ', '') : RIGHTS
+function aclRulesFor(version) {
+  return version < 6.2 ? ACL_RULES.replace('&dist-lock:* ', '') : ACL_RULES
 }
 
 /**
@@ -16,8 +16,8 @@ function rightsIn(version) {
  *
  * @param {string} prefix   of the keys of the locks
  */
-function allowLocks(prefix) {
-  return `Its user needs ~${prefix}* ${RIGHTS}, and for ls and watch +scan. A database other than 0 takes +select, a Cluster +cluster|slots +asking. Redis 6.0 knows no &dist-lock:*.`
+function aclHint(prefix) {
+  return `Its user needs ~${prefix}* ${ACL_RULES}, and for ls and watch +scan. A database other than 0 takes +select, a Cluster +cluster|slots +asking. Redis 6.0 knows no &dist-lock:*.`
 }
 
-module.exports = { RIGHTS, allowLocks, rightsIn }
+module.exports = { ACL_RULES, aclHint, aclRulesFor }

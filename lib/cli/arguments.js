@@ -1,6 +1,6 @@
 'use strict'
 
-const { shown, shownName } = require('../format/redact.js')
+const { describeValue, describeName } = require('../format/redact.js')
 const { UsageError } = require('./errors.js')
 
 /** The options of every command. */
@@ -90,7 +90,7 @@ function split(positionals, rest) {
 
 function unknown(written, command) {
   // As getopt(3) reads them, -psecret is the option -p.
-  const option = shownName(written.startsWith('--') ? written : written.slice(0, 2))
+  const option = describeName(written.startsWith('--') ? written : written.slice(0, 2))
   const rest = command === 'run' ? ' -- COMMAND…' : ''
   return new UsageError(
     `there is no option ${option} of ${command}; a name that begins with a dash goes behind --: dist-lock ${command} -- -NAME${rest}`,
@@ -115,7 +115,7 @@ function number(name, text, least, most = Number.MAX_SAFE_INTEGER) {
   const value = text.trim() === '' ? NaN : Number(text)
   if (Number.isInteger(value) && value >= least && value <= most) return value
   const range = most < Number.MAX_SAFE_INTEGER ? `from ${least} to ${most}` : `of ${least} or more`
-  throw new UsageError(`Expected --${name} to be a number ${range}; got ${shown(text)}`)
+  throw new UsageError(`Expected --${name} to be a number ${range}; got ${describeValue(text)}`)
 }
 
 module.exports = { number, readArguments, readLine }

@@ -4,7 +4,7 @@ const { spawn } = require('node:child_process')
 const { randomUUID } = require('node:crypto')
 const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises')
 const tty = require('node:tty')
-const { Family } = require('./process-tree.js')
+const { ProcessTree } = require('./process-tree.js')
 const { onPause } = require('./signals.js')
 
 /** On a terminal, the command stays in our process group: only the one in front may read the keys. */
@@ -72,7 +72,7 @@ class Child {
       if (child.pid === undefined) return
 
       this.pid = child.pid
-      this.#family = new Family(this.pid, hasGroup, mark)
+      this.#family = new ProcessTree(this.pid, hasGroup, mark)
       const looking =
         hasTerminal && setInterval(() => this.#family.signal(0), LOOK_INTERVAL).unref()
       child.once('close', async (code, signal) => {
@@ -106,7 +106,7 @@ class Child {
         this.#signal('SIGKILL')
       }, killAfter)
     }
-    return this.#family?.isInReach() ?? true
+    return this.#family?.canSignal() ?? true
   }
 
   /**
@@ -122,7 +122,7 @@ class Child {
     }
     // If we stood still, timers come before the signals that have arrived.
     await turn()
-    return this.#wakings === before && Boolean(this.#family?.isThere())
+    return this.#wakings === before && Boolean(this.#family?.isAlive())
   }
 
   #signal(name, isKey) {

@@ -4,10 +4,10 @@ const fs = require('node:fs')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { read: readUrl } = require('../config/clients/url.js')
 const { Manager } = require('../api/manager.js')
-const { LONGEST_TIMER, withDefaults } = require('../config/options.js')
+const { MAX_TIMER_DELAY, withDefaults } = require('../config/options.js')
 const { toSource } = require('../config/source.js')
 const { duration } = require('./duration.js')
-const { bare, secretVariable, variable } = require('./environment.js')
+const { trimAndUnquote, secretVariable, variable } = require('./environment.js')
 const { UsageError } = require('./errors.js')
 
 /** The options of every command that connects to Redis. */
@@ -31,7 +31,7 @@ const DEFAULT_URL = 'redis://localhost:6379'
 function connect(values, options, servers = serversOf(values)) {
   const connectTimeout = duration('connect-timeout', values['connect-timeout'] ?? '10s', {
     least: 1,
-    most: LONGEST_TIMER,
+    most: MAX_TIMER_DELAY,
   })
   const keyPrefix = values.prefix ?? variable('DIST_LOCK_PREFIX') ?? 'lock:'
   return understand(urlsOf(values).name, () => {
@@ -63,7 +63,7 @@ const BETWEEN_URLS = /["']?[\s,;]+["']?(?=[a-z+]+:\/\/|memory:)/i
  */
 function urlsOf({ url }) {
   const name = url ? '--url' : ['DIST_LOCK_URL', 'REDIS_URL'].find(variable)
-  const texts = url?.map(bare) ?? [name ? variable(name) : DEFAULT_URL]
+  const texts = url?.map(trimAndUnquote) ?? [name ? variable(name) : DEFAULT_URL]
   if (texts.includes('')) throw new UsageError('Expected --url to be a URL; got an empty text')
   return { name, urls: texts.flatMap((text) => text.split(BETWEEN_URLS)) }
 }
@@ -103,11 +103,11 @@ function readFile(name, file) {
 function login(written, isGiven) {
   const username = variable('DIST_LOCK_USERNAME')
   const password = secretVariable('DIST_LOCK_PASSWORD')
-  if (isGiven && (written.password || isOfAnother(written, username))) return {}
+  if (isGiven && (written.password || isDifferentUser(written, username))) return {}
   return { ...(username && { username }), ...(password && { password }) }
 }
 
-function isOfAnother(written, username) {
+function isDifferentUser(written, username) {
   return Boolean(username && written.username) && written.username !== username
 }
 
@@ -143,7 +143,7 @@ function hostPort({ host, port }) {
 }
 
 /** Leaves independent servers a second to undo or release once a majority has answered: the exit would cut that off. */
-async function waitForTheRest(source) {
+async function waitForRemainingNodes(source) {
   if (source.settings().members) await sleep(1000)
 }
 
@@ -151,8 +151,8 @@ module.exports = {
   CONNECTION_OPTIONS,
   address,
   connect,
-  isOfAnother,
+  isDifferentUser,
   serversOf,
   urlsOf,
-  waitForTheRest,
+  waitForRemainingNodes,
 }

@@ -10,7 +10,7 @@ const { waitersOf } = require('./table.js')
  * @param {Snapshot} after
  * @returns {{ event: 'held' | 'freed' | 'waiting', name: string }[]}
  */
-function changes(before, after) {
+function diffSnapshots(before, after) {
   const [had, has] = [byHold(before.held), byHold(after.held)]
   const freed = [...had].filter(([hold]) => !has.has(hold)).map(([, lock]) => lock)
   const held = [...has].filter(([hold]) => !had.has(hold)).map(([, lock]) => lock)
@@ -45,4 +45,4 @@ function queues(before, after) {
   return changed.map((name) => ({ event: 'waiting', name, waiting: after.get(name) ?? 0 }))
 }
 
-module.exports = { changes }
+module.exports = { diffSnapshots }

@@ -1,6 +1,6 @@
 'use strict'
 
-const { shown } = require('../format/redact.js')
+const { describeValue } = require('../format/redact.js')
 const { UsageError } = require('./errors.js')
 
 const UNITS = { ms: 1, s: 1000, m: 60 * 1000, h: 60 * 60 * 1000, d: 24 * 60 * 60 * 1000 }
@@ -20,16 +20,18 @@ function duration(name, text, { forever = false, least = 0, most = Number.MAX_SA
   if (forever && text.trim() === 'forever') return Infinity
   const milliseconds = Math.round(sum(text))
   if (milliseconds > most) {
-    throw new UsageError(`Expected --${name} to be ${inWords(most)} at most; got ${shown(text)}`)
+    throw new UsageError(
+      `Expected --${name} to be ${formatDuration(most)} at most; got ${describeValue(text)}`,
+    )
   }
   if (milliseconds >= least) return milliseconds
 
   const examples = ['500ms', '30s', '5m', ...(forever ? ['forever'] : [])]
-  const minimum = least > 0 ? `, of ${inWords(least)} or more` : ''
+  const minimum = least > 0 ? `, of ${formatDuration(least)} or more` : ''
   const isBare = Number(text) > 0
   const advice = isBare ? ', which needs a unit, such as s for seconds' : ''
   throw new UsageError(
-    `Expected --${name} to be a duration such as ${examples.join(', ')}${minimum}; got ${shown(text)}${advice}`,
+    `Expected --${name} to be a duration such as ${examples.join(', ')}${minimum}; got ${describeValue(text)}${advice}`,
   )
 }
 
@@ -46,7 +48,7 @@ function sum(text) {
 }
 
 /** Formats a duration for people: `340 ms`, `12.5 s`, `4 m 10 s`. */
-function inWords(milliseconds) {
+function formatDuration(milliseconds) {
   if (milliseconds < 1000) return `${Math.round(milliseconds)} ms`
   if (milliseconds < 60_000) return `${Math.floor(milliseconds / 100) / 10} s`
   const seconds = Math.floor(milliseconds / 1000)
@@ -61,4 +63,4 @@ function inWords(milliseconds) {
   return shown.map(([count, unit]) => `${count} ${unit}`).join(' ')
 }
 
-module.exports = { duration, inWords }
+module.exports = { duration, formatDuration }

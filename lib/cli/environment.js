@@ -8,7 +8,7 @@
  * @returns {string | undefined}
  */
 function variable(name) {
-  return bare(process.env[name] ?? '') || undefined
+  return trimAndUnquote(process.env[name] ?? '') || undefined
 }
 
 /**
@@ -20,10 +20,10 @@ function secretVariable(name) {
 }
 
 /** A text without the blanks, line ends and quotes around it. */
-function bare(text) {
+function trimAndUnquote(text) {
   const trimmed = text.trim()
   const [, , quoted] = /^(["'])(.*)\1$/s.exec(trimmed) ?? []
   return quoted ?? trimmed
 }
 
-module.exports = { bare, secretVariable, variable }
+module.exports = { trimAndUnquote, secretVariable, variable }

@@ -1,10 +1,10 @@
 'use strict'
 
 const { read: readUrl } = require('../config/clients/url.js')
-const { printable } = require('../format/sanitize.js')
-const { address, connect, isOfAnother, urlsOf } = require('./connection.js')
+const { sanitize } = require('../format/sanitize.js')
+const { address, connect, isDifferentUser, urlsOf } = require('./connection.js')
 const { secretVariable, variable } = require('./environment.js')
-const { allowLocks } = require('./acl.js')
+const { aclHint } = require('./acl.js')
 
 /**
  * What to do about an answer of Redis, or about none, if that is known.
@@ -13,9 +13,9 @@ const { allowLocks } = require('./acl.js')
  * @param {Record<string, any>} values   of the options that chose the server
  * @returns {string | undefined}
  */
-function advice({ code, redisCode, message }, values) {
+function hintFor({ code, redisCode, message }, values) {
   if (code === 'ERR_LOCK_UNREACHABLE') return aboutServer(values)
-  if (redisCode === 'NOPERM') return allowLocks(printable(connect(values).keyOf('')))
+  if (redisCode === 'NOPERM') return aclHint(sanitize(connect(values).keyOf('')))
   // What sentinels want is said already, and goes into the URL.
   if (message.includes('sentinelPassword')) return
   if (['NOAUTH', 'WRONGPASS'].includes(redisCode)) return aboutPassword(values)
@@ -32,11 +32,11 @@ function aboutPassword(values) {
   const from = `The password for ${server} is read from DIST_LOCK_PASSWORD, or from the URL.`
   const { name, urls } = urlsOf(values)
   const username = variable('DIST_LOCK_USERNAME')
-  if (name === '--url' && urls.some((url) => isOfAnother(readUrl(url), username))) {
+  if (name === '--url' && urls.some((url) => isDifferentUser(readUrl(url), username))) {
     return `${from} The variable does not count: it belongs to DIST_LOCK_USERNAME, and --url names another user.`
   }
   const isWrapped = /^(["']).*\1$|^\s|\s$/s.test(secretVariable('DIST_LOCK_PASSWORD') ?? '')
   return isWrapped ? `${from} The variable has quotes or blanks around it, which are sent.` : from
 }
 
-module.exports = { advice }
+module.exports = { hintFor }

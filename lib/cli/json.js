@@ -1,6 +1,6 @@
 'use strict'
 
-const { printableJson } = require('../format/sanitize.js')
+const { sanitizedJson } = require('../format/sanitize.js')
 
 /**
  * Writes a document as JSON, an item of its lists at a time: all together may be longer than any text, and take more
@@ -18,10 +18,10 @@ function* jsonLines(document) {
       yield `${before}[`
       for (const [at, item] of value.entries()) {
         const end = at < value.length - 1 ? ',' : ''
-        yield printableJson(item, 2).replace(/^/gm, '    ') + end
+        yield sanitizedJson(item, 2).replace(/^/gm, '    ') + end
       }
       before = '  ]'
-    } else before += printableJson(value)
+    } else before += sanitizedJson(value)
     before += ','
   }
   yield before.slice(0, -1)

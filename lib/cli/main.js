@@ -1,9 +1,9 @@
 'use strict'
 
 const { LockError } = require('../errors.js')
-const { shownName } = require('../format/redact.js')
-const { printableJson } = require('../format/sanitize.js')
-const { advice } = require('./hints.js')
+const { describeName } = require('../format/redact.js')
+const { sanitizedJson } = require('../format/sanitize.js')
+const { hintFor } = require('./hints.js')
 const { readArguments, readLine } = require('./arguments.js')
 const { UsageError, explain } = require('./errors.js')
 const exitCodes = require('./exit-codes.js')
@@ -78,7 +78,7 @@ function find(name) {
   const names = Object.keys(commands).join(', ')
   if (name === undefined) throw new UsageError(`Expected a command: ${names}`)
   if (name.includes('://')) throw new UsageError('Expected a command; a URL goes behind --url')
-  const which = shownName(name).startsWith('`') ? `"${name}"` : 'of that name'
+  const which = describeName(name).startsWith('`') ? `"${name}"` : 'of that name'
   throw new UsageError(`there is no command ${which}, only ${names}`)
 }
 
@@ -90,14 +90,14 @@ function print(text) {
 function fail(error, isJson, name, values) {
   const { code, text } = explain(error)
   const message = isJson
-    ? printableJson({ event: 'error', code: error.code, message: text })
+    ? sanitizedJson({ event: 'error', code: error.code, message: text })
     : ['dist-lock: ' + text, whatToDo(error, name, values)].filter(Boolean).join('\n')
   stderr.write(`${message}\n`)
   return code
 }
 
 function whatToDo(error, name, values) {
-  if (error instanceof LockError) return advice(error, values)
+  if (error instanceof LockError) return hintFor(error, values)
   if (!(error instanceof UsageError)) return
   return `dist-lock help${Object.hasOwn(commands, name ?? '') ? ` ${name}` : ''} explains it.`
 }

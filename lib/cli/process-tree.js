@@ -8,7 +8,7 @@ const fs = require('node:fs')
  * others leave it. Once a process has ended, nothing tells what it had started. So that is found out before a signal
  * is sent.
  */
-class Family {
+class ProcessTree {
   #command
   /** The group that the command leads, until all in it have ended: then its id may be used again. */
   #group
@@ -49,7 +49,7 @@ class Family {
   }
 
   /** Returns whether our signals reach all of it: not what belongs to another user, as under sudo. */
-  isInReach() {
+  canSignal() {
     return [...this.#known.keys()].every((pid) => send(pid, 0) !== 'EPERM')
   }
 
@@ -62,7 +62,7 @@ class Family {
   }
 
   /** Returns whether any of them had not ended at the last look. */
-  isThere() {
+  isAlive() {
     return this.#known.size > 0
   }
 
@@ -179,4 +179,4 @@ function fromPs() {
   return rows.map((row) => [...row.slice(0, 4), 0, ...row.slice(4)])
 }
 
-module.exports = { Family }
+module.exports = { ProcessTree }

@@ -12,7 +12,7 @@ const { matches, prefixOf } = require('./pattern.js')
  * @param {string} [pattern]
  * @returns {Promise<Snapshot>}
  */
-async function look(manager, pattern) {
+async function snapshot(manager, pattern) {
   const { held, pending } = await query(manager, prefixOf(pattern))
   const isMeant = matches(pattern)
   const meant = ({ name }) => isMeant(name)
@@ -20,7 +20,7 @@ async function look(manager, pattern) {
 }
 
 /** The same for one resource, without looking through the database. */
-async function lookAt(manager, name) {
+async function snapshotOne(manager, name) {
   return known(manager, await queryOne(manager, name))
 }
 
@@ -35,4 +35,4 @@ async function known({ locks }, snapshot) {
   return mode ? { ...snapshot, mode } : snapshot
 }
 
-module.exports = { look, lookAt }
+module.exports = { snapshot, snapshotOne }

@@ -3,7 +3,7 @@
 const fs = require('node:fs')
 const path = require('node:path')
 const { getSystemErrorMap } = require('node:util')
-const { printable } = require('../format/sanitize.js')
+const { sanitize } = require('../format/sanitize.js')
 const exitCodes = require('./exit-codes.js')
 
 /** Finds the cause behind a code of the system, which may stand for several. */
@@ -22,7 +22,7 @@ const CAUSES = {
  * @param {NodeJS.ErrnoException} error
  * @returns {{ exitCode: number, why: string }} what a shell would end with, and the cause
  */
-function obstacle(file, { code, errno, message }) {
+function explainSpawnError(file, { code, errno, message }) {
   const [, words = message] = getSystemErrorMap().get(errno) ?? []
   const [exitCode, what] =
     code === 'ENOENT' ? [exitCodes.NOT_FOUND, 'command not found'] : [exitCodes.CANNOT_RUN, words]
@@ -41,7 +41,7 @@ function missing(file) {
   if (interpreter === undefined) return 'it is for a system with another C library'
   return interpreter.endsWith('\r')
     ? 'the lines of this script end as on Windows, with a \\r that must go'
-    : `its first line (#!) names ${printable(interpreter)}, which is missing or cannot run`
+    : `its first line (#!) names ${sanitize(interpreter)}, which is missing or cannot run`
 }
 
 function forbidden(file) {
@@ -58,7 +58,7 @@ function forbidden(file) {
   const interpreter = interpreterOf(found)
   return interpreter === undefined
     ? 'its file system is mounted with noexec'
-    : `this user may not execute ${printable(interpreter)}, which its first line (#!) names`
+    : `this user may not execute ${sanitize(interpreter)}, which its first line (#!) names`
 }
 
 /** The file that the system has tried to run: for a name without a slash, in the PATH. */
@@ -87,9 +87,9 @@ function interpreterOf(file) {
  *
  * @param {string} file
  */
-function shownCommand(file) {
+function formatCommand(file) {
   const [name] = /^(?:[a-z]:)?[^\s=:@]*/i.exec(file)
-  return printable(name === file ? name : `${name}…`)
+  return sanitize(name === file ? name : `${name}…`)
 }
 
-module.exports = { obstacle, shownCommand }
+module.exports = { explainSpawnError, formatCommand }

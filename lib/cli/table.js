@@ -1,7 +1,7 @@
 'use strict'
 
-const { printable } = require('../format/sanitize.js')
-const { inWords } = require('./duration.js')
+const { sanitize } = require('../format/sanitize.js')
+const { formatDuration } = require('./duration.js')
 const { GAP, layOut } = require('./layout.js')
 
 const HEAD = ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING']
@@ -24,9 +24,16 @@ function lockTable({ held, pending, mode }, room) {
   const nobody = mode === 'classic' ? '–' : 0
   const cellsOf = (lock) => {
     const count = String(waiting.get(lock.name) ?? nobody)
-    if (lock.mode === undefined) return [shown(lock.name), '–', '–', '–', '–', count]
+    if (lock.mode === undefined) return [formatName(lock.name), '–', '–', '–', '–', count]
     const token = String(lock.fencingToken ?? '–')
-    return [shown(lock.name), modeOf(lock), shown(lock.owner), token, left(lock), count]
+    return [
+      formatName(lock.name),
+      modeOf(lock),
+      formatName(lock.owner),
+      token,
+      formatRemaining(lock),
+      count,
+    ]
   }
   if (!room) return { lines: layOut(HEAD, all, cellsOf), more: 0 }
   const first = all.slice(0, room.rows)
@@ -68,17 +75,17 @@ function modeOf({ mode, permits }) {
 }
 
 /** How long a lock lives unless it is renewed. */
-function left({ remaining }) {
+function formatRemaining({ remaining }) {
   if (remaining === null) return '–'
-  return remaining === undefined ? 'never' : inWords(remaining)
+  return remaining === undefined ? 'never' : formatDuration(remaining)
 }
 
 /** The most characters of a name that a table has room for. */
 const MOST = 200
 
 /** A name or an owner, safe to show. A space at its end would make it look like another one. */
-function shown(text) {
-  return printable(text ?? '', MOST).replace(/^\s|\s$/g, '�') || '–'
+function formatName(text) {
+  return sanitize(text ?? '', MOST).replace(/^\s|\s$/g, '�') || '–'
 }
 
-module.exports = { left, lockTable, modeOf, shown, waitersOf }
+module.exports = { formatRemaining, lockTable, modeOf, formatName, waitersOf }

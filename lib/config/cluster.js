@@ -2,8 +2,8 @@
 
 const net = require('node:net')
 const url = require('./clients/url.js')
-const { shown } = require('../format/redact.js')
-const { tell } = require('../diagnostics/warnings.js')
+const { describeValue } = require('../format/redact.js')
+const { warn } = require('../diagnostics/warnings.js')
 
 /**
  * Reads the nodes through which the rest of a Cluster is found. Each may be `{ host, port }`, a URL,
@@ -14,7 +14,9 @@ const { tell } = require('../diagnostics/warnings.js')
  */
 function startupNodes(list) {
   if (!Array.isArray(list) || list.length === 0) {
-    throw new TypeError(`Expected \`cluster\` to be a list of one node or more; got ${shown(list)}`)
+    throw new TypeError(
+      `Expected \`cluster\` to be a list of one node or more; got ${describeValue(list)}`,
+    )
   }
   return list.map(startupNode)
 }
@@ -32,7 +34,7 @@ function startupNode(given) {
     return { host: host || 'localhost', port, family, db, username, password, tls }
   }
   throw new TypeError(
-    `Expected each node of \`cluster\` to be { host, port }, a URL or 'host:port'; got ${shown(node)}`,
+    `Expected each node of \`cluster\` to be { host, port }, a URL or 'host:port'; got ${describeValue(node)}`,
   )
 }
 
@@ -41,7 +43,7 @@ function startupNode(given) {
  *
  * @param {import('./settings.js').Read[]} places
  */
-function loginAmong(places) {
+function firstCredentials(places) {
   const alone = places.find((place) => place.username && !hasPassword(place))
   const { username, password, credentials } = places.find(hasPassword) ?? {}
   return { username: username || alone?.username, password, credentials }
@@ -64,7 +66,7 @@ function warnOfIgnoredDatabase(databases) {
   const db = databases.map(Number).find((number) => number > 0)
   if (db === undefined || warned.has(db)) return
   warned.add(db)
-  tell(
+  warn(
     'DIST_LOCK_CLUSTER_DATABASE',
     `the Cluster client uses database ${db}, but its locks are in database 0`,
     `They do not exclude those of dist-lock 2, which locks in database ${db}. To lock there, pass the settings ` +
@@ -110,4 +112,4 @@ function servernameFor(map, seeds, tls) {
   )
 }
 
-module.exports = { loginAmong, servernameFor, startupNodes, warnOfIgnoredDatabase }
+module.exports = { firstCredentials, servernameFor, startupNodes, warnOfIgnoredDatabase }

@@ -1,7 +1,7 @@
 'use strict'
 
 /** Whether two objects have the same properties with the same values; one of them may not exist yet. */
-function isSame(before, now) {
+function shallowEqual(before, now) {
   if (before === undefined) return false
   for (const name in now) if (!Object.is(now[name], before[name])) return false
   for (const name in before) if (!Object.is(now[name], before[name])) return false
@@ -15,10 +15,10 @@ function isSame(before, now) {
  * @param {any} object
  * @returns {string[]}
  */
-function namesOf(object) {
+function propertyNames(object) {
   const names = []
   for (const name in object) if (Object.hasOwn(object, name) || !(name in {})) names.push(name)
   return names
 }
 
-module.exports = { isSame, namesOf }
+module.exports = { shallowEqual, propertyNames }

@@ -1,8 +1,8 @@
 'use strict'
 
-const { shown, shownName } = require('../format/redact.js')
-const { namesOf } = require('./objects.js')
-const { tell } = require('../diagnostics/warnings.js')
+const { describeValue, describeName } = require('../format/redact.js')
+const { propertyNames } = require('./objects.js')
+const { warn } = require('../diagnostics/warnings.js')
 
 /** A manager's options and their defaults. */
 const DEFAULTS = {
@@ -24,13 +24,13 @@ const DEFAULTS = {
 const WRITTEN_BACK = ['ttl', 'retryDelay', 'maxRetries', 'keyPrefix']
 
 /** The longest delay of a timer in Node, which turns anything longer into 1 ms. */
-const LONGEST_TIMER = 2 ** 31 - 1
+const MAX_TIMER_DELAY = 2 ** 31 - 1
 
 /** @param {any} options   the caller's object, in which missing values are filled in, as in version 2 */
 function withDefaults(options) {
   options ||= {}
   if (typeof options !== 'object' && typeof options !== 'function') {
-    throw new TypeError(`Expected \`options\` to be an object; got ${shown(options)}`)
+    throw new TypeError(`Expected \`options\` to be an object; got ${describeValue(options)}`)
   }
   // Its command `ttl` would be taken for that option.
   if ('sendCommand' in options || 'send_command' in options) {
@@ -42,7 +42,7 @@ function withDefaults(options) {
   for (const name of Object.isExtensible(options) ? WRITTEN_BACK : []) {
     if (options[name] === undefined) Reflect.set(options, name, DEFAULTS[name])
   }
-  for (const name of namesOf(options)) if (!Object.hasOwn(DEFAULTS, name)) warnOf(name)
+  for (const name of propertyNames(options)) if (!Object.hasOwn(DEFAULTS, name)) warnOf(name)
   return options
 }
 
@@ -51,23 +51,23 @@ const unknown = new Set()
 
 /** Not an error, because version 2 accepted any. */
 function warnOf(name) {
-  const quoted = shownName(name)
+  const quoted = describeName(name)
   if (unknown.has(quoted)) return
   unknown.add(quoted)
   const advice = `They are ${Object.keys(DEFAULTS).join(', ')}. Others may belong to acquire.`
-  tell('DIST_LOCK_UNKNOWN_OPTION', `unknown manager option ${quoted} is ignored`, advice)
+  warn('DIST_LOCK_UNKNOWN_OPTION', `unknown manager option ${quoted} is ignored`, advice)
 }
 
 /**
  * For calls that version 2 did not have. They also take an object of the manager's options, with what `distLock` has
  * written into it.
  */
-function mustBeKnown(call, names, options, manager) {
-  for (const name of namesOf(options)) {
+function assertKnownOptions(call, names, options, manager) {
+  for (const name of propertyNames(options)) {
     if (names.includes(name) || manager?.hasWritten(name, options[name])) continue
     const known = names.join(', ')
     throw new TypeError(
-      `Expected the options of ${call} to be among ${known}; got ${shownName(name)}`,
+      `Expected the options of ${call} to be among ${known}; got ${describeName(name)}`,
     )
   }
 }
@@ -79,25 +79,27 @@ function current(options, name) {
 }
 
 /** The value for one call: its own, the manager's, or the default. */
-function ofCall(own, manager, otherwise) {
+function callOption(own, manager, otherwise) {
   if (own !== undefined) return own
   return manager === undefined ? otherwise : manager
 }
 
 /** With less, a lock would be over by the time its holder may believe in it: clocks differ by that much. */
-const SHORTEST_TTL = 3
+const MIN_TTL = 3
 
 /** A whole number of milliseconds; a string of digits is accepted. */
 function ttl(value) {
   const number = typeof value === 'string' && value.trim() !== '' ? Number(value) : value
   if (typeof number !== 'number' || Number.isNaN(number)) {
-    throw new TypeError(`Expected \`ttl\` to be a number of milliseconds; got ${shown(value)}`)
+    throw new TypeError(
+      `Expected \`ttl\` to be a number of milliseconds; got ${describeValue(value)}`,
+    )
   }
-  if (!Number.isSafeInteger(number) || number < SHORTEST_TTL) {
-    const limits = `from ${SHORTEST_TTL} to ${Number.MAX_SAFE_INTEGER}`
+  if (!Number.isSafeInteger(number) || number < MIN_TTL) {
+    const limits = `from ${MIN_TTL} to ${Number.MAX_SAFE_INTEGER}`
     const advice = number === Infinity ? '; `autoExtend` renews a lock until it is released' : ''
     throw new RangeError(
-      `Expected \`ttl\` to be an integer ${limits}; got ${shown(value)}${advice}`,
+      `Expected \`ttl\` to be an integer ${limits}; got ${describeValue(value)}${advice}`,
     )
   }
   return number
@@ -106,7 +108,7 @@ function ttl(value) {
 /** Like `setTimeout`: anything that is not a number, below 1 or too large is 1 ms. */
 function retryDelay(value) {
   const number = toNumber(value)
-  return number >= 1 && number <= LONGEST_TIMER ? Math.trunc(number) : 1
+  return number >= 1 && number <= MAX_TIMER_DELAY ? Math.trunc(number) : 1
 }
 
 /** As in version 2: only the number −1 and Infinity mean no limit, and nonsense means one try. */
@@ -124,18 +126,20 @@ function timeout(value) {
 }
 
 /** How many may hold a lock at once, in the core's numbers: −1 for an exclusive lock, 0 for any number. */
-const [ALONE, SHARED] = [-1, 0]
+const [EXCLUSIVE, SHARED] = [-1, 0]
 /** In place of such a number: take the lock from whoever has it. */
 const STEAL = -2
 
 /** Turns `mode` or `permits` into the core's number. */
-function sharing({ mode, permits }) {
+function lockMode({ mode, permits }) {
   if (mode !== undefined && mode !== 'exclusive' && mode !== 'shared') {
-    throw new TypeError(`Expected \`mode\` to be 'exclusive' or 'shared'; got ${shown(mode)}`)
+    throw new TypeError(
+      `Expected \`mode\` to be 'exclusive' or 'shared'; got ${describeValue(mode)}`,
+    )
   }
-  if (permits === undefined) return mode === 'shared' ? SHARED : ALONE
+  if (permits === undefined) return mode === 'shared' ? SHARED : EXCLUSIVE
   if (typeof permits !== 'number' || !Number.isInteger(permits)) {
-    throw new TypeError(`Expected \`permits\` to be an integer; got ${shown(permits)}`)
+    throw new TypeError(`Expected \`permits\` to be an integer; got ${describeValue(permits)}`)
   }
   if (permits < 1 || permits >= 2 ** 32) {
     throw new RangeError(`Expected \`permits\` to be from 1 to 4294967295; got ${permits}`)
@@ -146,7 +150,7 @@ function sharing({ mode, permits }) {
 
 function boolean(name, value) {
   if (typeof value === 'boolean') return value
-  throw new TypeError(`Expected \`${name}\` to be a boolean; got ${shown(value)}`)
+  throw new TypeError(`Expected \`${name}\` to be a boolean; got ${describeValue(value)}`)
 }
 
 /** Milliseconds, 1 or more, or Infinity. */
@@ -164,7 +168,7 @@ const OF_CONNECTION = {
   replicaTimeout: 1,
 }
 
-function ofConnection(options) {
+function connectionOptions(options) {
   const all = {}
   for (const name of Object.keys(OF_CONNECTION)) {
     all[name] = name === 'minReplicas' ? minReplicas(options) : connectionOption(options, name)
@@ -175,11 +179,13 @@ function ofConnection(options) {
 function minReplicas(options) {
   const value = current(options, 'minReplicas')
   if (typeof value !== 'number') {
-    throw new TypeError(`Expected \`minReplicas\` to be a number of replicas; got ${shown(value)}`)
+    throw new TypeError(
+      `Expected \`minReplicas\` to be a number of replicas; got ${describeValue(value)}`,
+    )
   }
   if (Number.isInteger(value) && value >= 0 && value < 2 ** 31) return value
   throw new RangeError(
-    `Expected \`minReplicas\` to be an integer of 0 or more; got ${shown(value)}`,
+    `Expected \`minReplicas\` to be an integer of 0 or more; got ${describeValue(value)}`,
   )
 }
 
@@ -205,16 +211,20 @@ function is(before, value, otherwise) {
 function connectionOption(options, name) {
   const value = current(options, name)
   const number = duration(name, value, OF_CONNECTION[name])
-  if (number <= LONGEST_TIMER) return number
-  throw new RangeError(`Expected \`${name}\` to be at most ${LONGEST_TIMER}; got ${shown(value)}`)
+  if (number <= MAX_TIMER_DELAY) return number
+  throw new RangeError(
+    `Expected \`${name}\` to be at most ${MAX_TIMER_DELAY}; got ${describeValue(value)}`,
+  )
 }
 
 function duration(name, value, least) {
   if (typeof value !== 'number' || Number.isNaN(value)) {
-    throw new TypeError(`Expected \`${name}\` to be a number of milliseconds; got ${shown(value)}`)
+    throw new TypeError(
+      `Expected \`${name}\` to be a number of milliseconds; got ${describeValue(value)}`,
+    )
   }
   if (value < least) {
-    throw new RangeError(`Expected \`${name}\` to be ${least} or more; got ${shown(value)}`)
+    throw new RangeError(`Expected \`${name}\` to be ${least} or more; got ${describeValue(value)}`)
   }
   return value
 }
@@ -228,7 +238,7 @@ function signal(value) {
     typeof value.addEventListener === 'function' &&
     typeof value.removeEventListener === 'function'
   if (isSignal) return value
-  throw new TypeError(`Expected \`signal\` to be an AbortSignal; got ${shown(value)}`)
+  throw new TypeError(`Expected \`signal\` to be an AbortSignal; got ${describeValue(value)}`)
 }
 
 function toNumber(value) {
@@ -242,20 +252,20 @@ function toNumber(value) {
 
 module.exports = {
   DEFAULTS,
-  ALONE,
-  LONGEST_TIMER,
-  SHORTEST_TTL,
+  EXCLUSIVE,
+  MAX_TIMER_DELAY,
+  MIN_TTL,
   STEAL,
   boolean,
   current,
   isSameConnection,
   maxHold,
   maxRetries,
-  mustBeKnown,
-  ofCall,
-  ofConnection,
+  assertKnownOptions,
+  callOption,
+  connectionOptions,
   retryDelay,
-  sharing,
+  lockMode,
   signal,
   timeout,
   ttl,

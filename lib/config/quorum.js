@@ -1,8 +1,8 @@
 'use strict'
 
 const { isDeepStrictEqual } = require('node:util')
-const { Guarded } = require('../format/redact.js')
-const { isSame } = require('./objects.js')
+const { Redacted } = require('../format/redact.js')
+const { shallowEqual } = require('./objects.js')
 
 /** One source per list, by its first client: 10,000 managers on the same clients watch them once. */
 const quorums = new WeakMap()
@@ -51,9 +51,9 @@ class QuorumSource {
    */
   settings() {
     const read = this.#members.map((member) => member.settings())
-    if (!isSame(this.#read, read)) {
+    if (!shallowEqual(this.#read, read)) {
       mustBeIndependent(read)
-      this.#settings = new Guarded({ members: read })
+      this.#settings = new Redacted({ members: read })
       this.#read = read
     }
     return this.#settings

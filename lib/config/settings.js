@@ -2,9 +2,14 @@
 
 const net = require('node:net')
 const { unbracketed, unquoted } = require('./clients/url.js')
-const { loginAmong, servernameFor, startupNodes, warnOfIgnoredDatabase } = require('./cluster.js')
-const { loginText, textOf } = require('../format/coerce.js')
-const { Guarded, shown } = require('../format/redact.js')
+const {
+  firstCredentials,
+  servernameFor,
+  startupNodes,
+  warnOfIgnoredDatabase,
+} = require('./cluster.js')
+const { credentialString, settingString } = require('../format/coerce.js')
+const { Redacted, describeValue } = require('../format/redact.js')
 const { tlsSettings } = require('./tls.js')
 
 /**
@@ -42,15 +47,15 @@ const { tlsSettings } = require('./tls.js')
  * - `username` and `password`, or `credentials()`, which is called when connecting
  * - `tls`, see `tls.js`
  *
- * @typedef {Guarded & { members?: ConnectionSettings[], memory?: string,
+ * @typedef {Redacted & { members?: ConnectionSettings[], memory?: string,
  *   sentinels?: SentinelSettings, cluster?: ClusterSettings, host?: string,
  *   port?: number, family?: 4 | 6, path?: string, db?: number, username?: string, password?: string,
  *   credentials?: () => Credentials | Promise<Credentials>, tls?: import('./tls.js').TlsSettings }} ConnectionSettings
  * @typedef {{ username?: string, password?: string }} Credentials
  * @typedef {{ host: string, port: number, family?: 4 | 6 }} Address
- * @typedef {Guarded & { addresses: Address[], name: string, username?: string, password?: string,
+ * @typedef {Redacted & { addresses: Address[], name: string, username?: string, password?: string,
  *   tls?: import('./tls.js').TlsSettings, natMap?: Record<string, Address> }} SentinelSettings
- * @typedef {Guarded & { addresses: Address[], natMap?: Record<string, Address> }} ClusterSettings
+ * @typedef {Redacted & { addresses: Address[], natMap?: Record<string, Address> }} ClusterSettings
  */
 
 /**
@@ -58,9 +63,9 @@ const { tlsSettings } = require('./tls.js')
  * @returns {ConnectionSettings}
  */
 function connectionSettings(read) {
-  if (read.memory !== undefined) return new Guarded({ memory: read.memory })
+  if (read.memory !== undefined) return new Redacted({ memory: read.memory })
   if (isSet(read.cluster)) return clusterSettings(read)
-  return new Guarded({
+  return new Redacted({
     ...(read.sentinels ? { sentinels: sentinels(read) } : server(read)),
     db: database(read.db),
     ...authentication(read),
@@ -69,7 +74,7 @@ function connectionSettings(read) {
 }
 
 function server(read) {
-  return read.path ? { path: socketPath(textOf('path', read.path)) } : address(read)
+  return read.path ? { path: socketPath(settingString('path', read.path)) } : address(read)
 }
 
 function socketPath(path) {
@@ -80,7 +85,7 @@ function socketPath(path) {
 
 /** @returns {Address} */
 function address({ host, port, family }, defaultPort = 6379) {
-  const name = hostName(textOf('host', host) ?? '')
+  const name = hostName(settingString('host', host) ?? '')
   // An IP address has a family of its own. Node, too, ignores `family` then.
   const kind = net.isIP(name) ? undefined : addressFamily(family)
   return { host: name, port: portNumber(port, defaultPort), ...(kind && { family: kind }) }
@@ -90,7 +95,7 @@ function address({ host, port, family }, defaultPort = 6379) {
 function mustBeGiven(setting, value) {
   if (value !== 'undefined' && value !== 'null') return
   throw new TypeError(
-    `Expected \`${setting}\` to name a server; got ${shown(value)}: is an environment variable missing?`,
+    `Expected \`${setting}\` to name a server; got ${describeValue(value)}: is an environment variable missing?`,
   )
 }
 
@@ -107,13 +112,15 @@ function insteadOfHost(text) {
   if (text.includes('://')) return 'a URL: pass it as `url`'
   if (text.startsWith('/')) return 'a path: pass it as `path`'
   if (/^[^:]+:\d+$/.test(text)) return 'a port with it: pass that as `port`'
-  return shown(text)
+  return describeValue(text)
 }
 
 function portNumber(value, byDefault) {
   const port = wholeNumber(value ?? byDefault)
   if (port > 0 && port < 65536) return port
-  throw new TypeError(`Expected \`port\` to be an integer from 1 to 65535; got ${shown(value)}`)
+  throw new TypeError(
+    `Expected \`port\` to be an integer from 1 to 65535; got ${describeValue(value)}`,
+  )
 }
 
 /** @returns {SentinelSettings} */
@@ -126,9 +133,9 @@ function sentinels(read) {
   if (typeof name !== 'string' || name === '' || name.includes('://')) {
     throw new TypeError("Expected `name` to be the sentinels' name of the primary: mymaster")
   }
-  const user = loginText('sentinelUsername', sentinelUsername) ?? ''
-  const password = loginText('sentinelPassword', sentinelPassword) ?? ''
-  return new Guarded({
+  const user = credentialString('sentinelUsername', sentinelUsername) ?? ''
+  const password = credentialString('sentinelPassword', sentinelPassword) ?? ''
+  return new Redacted({
     addresses: read.sentinels.map((one) =>
       address({ ...one, family: one.family ?? read.family }, 26379),
     ),
@@ -152,10 +159,10 @@ function clusterSettings(read) {
     tls = { ...tls, servername: tls.servername || servername }
     natMap = undefined
   }
-  const settings = new Guarded({
-    cluster: new Guarded({ addresses, ...(isSet(natMap) && { natMap: addressMap(natMap) }) }),
+  const settings = new Redacted({
+    cluster: new Redacted({ addresses, ...(isSet(natMap) && { natMap: addressMap(natMap) }) }),
     db: database(read.db),
-    ...authentication(loginAmong([read, ...nodes])),
+    ...authentication(firstCredentials([read, ...nodes])),
     ...encryption({ tls }),
   })
   if (!isSet(read.db)) warnOfIgnoredDatabase([read.clientDb, ...nodes.map((node) => node.db)])
@@ -179,7 +186,7 @@ function addressFamily(value) {
   if (!isSet(value) || value === 0 || value === '0') return undefined
   if (value === 4 || value === '4' || value === 'IPv4') return 4
   if (value === 6 || value === '6' || value === 'IPv6') return 6
-  throw new TypeError(`Expected \`family\` to be 0, 4 or 6; got ${shown(value)}`)
+  throw new TypeError(`Expected \`family\` to be 0, 4 or 6; got ${describeValue(value)}`)
 }
 
 /** `NaN` for anything else. `Number` would make 1 of `true`, and 0 of an empty list. */
@@ -194,7 +201,7 @@ function database(value) {
   const db = isNone ? 0 : wholeNumber(value)
   // Redis knows no larger ones, and Rust would take them for others.
   if (db >= 0 && db < 2 ** 31) return db
-  throw new TypeError(`Expected \`db\` to be the number of a database; got ${shown(value)}`)
+  throw new TypeError(`Expected \`db\` to be the number of a database; got ${describeValue(value)}`)
 }
 
 function authentication({ username, password, credentials }) {
@@ -202,11 +209,11 @@ function authentication({ username, password, credentials }) {
   if (isSet(credentials)) {
     if (typeof credentials === 'function') return { credentials }
     // A password in its place may be a number.
-    const got = typeof credentials === 'number' ? 'a number' : shown(credentials)
+    const got = typeof credentials === 'number' ? 'a number' : describeValue(credentials)
     throw new TypeError(`Expected \`credentials\` to be a function; got ${got}`)
   }
-  const user = loginText('username', username) ?? ''
-  const secret = loginText('password', password) ?? ''
+  const user = credentialString('username', username) ?? ''
+  const secret = credentialString('password', password) ?? ''
   // A user may have an empty password; without a user, that means no password.
   if (user) return { username: user, password: secret }
   return secret ? { password: secret } : {}

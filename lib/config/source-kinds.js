@@ -1,7 +1,7 @@
 'use strict'
 
 const { types } = require('node:util')
-const { shown, shownName } = require('../format/redact.js')
+const { describeValue, describeName } = require('../format/redact.js')
 
 /**
  * What a manager can be made from: one row per kind, tried in this order.
@@ -75,7 +75,7 @@ function clientWithin(properties) {
   const isClient = (value) => isObject(value) && ROWS.find((row) => row.is(value)).closed
   const names = Object.keys(properties).filter((name) => isClient(underlying(properties[name])))
   const name = names.find((name) => !name.startsWith('_')) ?? names[0]
-  return name && `got an object with a client in it: pass its ${shownName(name)}`
+  return name && `got an object with a client in it: pass its ${describeName(name)}`
 }
 
 /**
@@ -100,7 +100,9 @@ function isObject(value) {
 
 function describe(value) {
   if (typeof value === 'function') return 'a function: pass what it returns'
-  return value === undefined ? 'undefined: is an environment variable missing?' : shown(value)
+  return value === undefined
+    ? 'undefined: is an environment variable missing?'
+    : describeValue(value)
 }
 
 module.exports = { EXPECTED, recognise, underlying }

@@ -10,11 +10,11 @@
 
 const { errorMonitor } = require('node:events')
 const { performance, setTimeout, sleep } = require('../runtime/clock.js')
-const { surround } = require('./clients/intercept.js')
+const { wrapMethod } = require('./clients/intercept.js')
 const { Pending, newest } = require('./clients/pending.js')
 const { EXPECTED, recognise, underlying } = require('./source-kinds.js')
 const { quorumOf } = require('./quorum.js')
-const { isSame } = require('./objects.js')
+const { shallowEqual } = require('./objects.js')
 const { connectionSettings } = require('./settings.js')
 const { currentOptions } = require('./tls.js')
 
@@ -145,7 +145,7 @@ class ClientSource {
     read.host ||= 'localhost'
     if (read.tls) read.tls = currentOptions(read.tls)
     if (read.sentinelTLS) read.sentinelTLS = currentOptions(read.sentinelTLS)
-    if (!isSame(this.#read, read)) {
+    if (!shallowEqual(this.#read, read)) {
       this.#settings = connectionSettings(read)
       this.#read = read
     }
@@ -195,14 +195,14 @@ class ClientSource {
   }
 
   async #catchUp(end) {
-    const { unsent, unanswered, willNotSend } = this.#row
+    const { unsent, awaitingReply, willNotSend } = this.#row
     const isOver = () => performance.now() >= end || willNotSend(this.#client, this.#memory)
     while (unsent(this.#client).length > 0 && !isOver()) await sleep(PAUSE)
     this.#waitsUntil = -Infinity
     end = Math.min(end, performance.now() + LONGEST)
-    const last = newest(unanswered(this.#client))
+    const last = newest(awaitingReply(this.#client))
     const pending = new Pending((command) => command === last)
-    while (last && pending.in(unanswered(this.#client)) && !isOver()) await sleep(PAUSE)
+    while (last && pending.in(awaitingReply(this.#client)) && !isOver()) await sleep(PAUSE)
   }
 
   /**
@@ -221,7 +221,7 @@ class ClientSource {
     const { closeMethods = [], endsSilentlyBy = [] } = this.#row
     const memory = this.#memory
     for (const name of closeMethods) {
-      surround(client, name, function (method, args) {
+      wrapMethod(client, name, function (method, args) {
         const isSilent = memory.hasGivenUp || endsSilentlyBy.includes(name)
         try {
           return method.apply(this, args)

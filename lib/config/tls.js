@@ -1,11 +1,11 @@
 'use strict'
 
 const tls = require('node:tls')
-const { Guarded, shown } = require('../format/redact.js')
-const { isSame } = require('./objects.js')
-const { authorities, defaultAuthorities } = require('./tls/ca.js')
-const { identity } = require('./tls/client-identity.js')
-const { judge } = require('./tls/server-identity.js')
+const { Redacted, describeValue } = require('../format/redact.js')
+const { shallowEqual } = require('./objects.js')
+const { parseCa, defaultCa } = require('./tls/ca.js')
+const { clientIdentity } = require('./tls/client-identity.js')
+const { verifyServerIdentity } = require('./tls/server-identity.js')
 const { versions } = require('./tls/versions.js')
 
 /**
@@ -17,7 +17,7 @@ const { versions } = require('./tls/versions.js')
  * - `servername`, `rejectUnauthorized`, `minVersion`, `maxVersion`
  * - `judge`, for a `checkServerIdentity` of the caller's
  *
- * @typedef {Guarded & { ca?: string[], partialChain?: true, defaultCa?: number, platformCa?: boolean,
+ * @typedef {Redacted & { ca?: string[], partialChain?: true, defaultCa?: number, platformCa?: boolean,
  *   cert?: string, key?: string, servername?: string, rejectUnauthorized: boolean,
  *   minVersion?: 'TLSv1.3', maxVersion?: 'TLSv1.2', judge?: import('./tls/server-identity.js').Judge }} TlsSettings
  */
@@ -73,9 +73,10 @@ function currentOptions(options) {
   const now = { ...options }
   for (const name of Object.keys(now)) {
     const list = now[name]
-    if (Array.isArray(list)) now[name] = isSame(before?.[name], list) ? before[name] : [...list]
+    if (Array.isArray(list))
+      now[name] = shallowEqual(before?.[name], list) ? before[name] : [...list]
   }
-  if (isSame(before, now)) return before
+  if (shallowEqual(before, now)) return before
   copies.set(options, now).set(now, now)
   return now
 }
@@ -95,17 +96,17 @@ function settingsOf(given) {
   // Of a `pfx`, nobody said that the certificates beside ours are authorities.
   const allowPartialTrustChain = options.allowPartialTrustChain ?? !pfx
   const isChecked = options.rejectUnauthorized !== false
-  const named = ca && isChecked ? authorities(ca) : []
-  if (!identities.has(given)) identities.set(given, identity(options))
+  const named = ca && isChecked ? parseCa(ca) : []
+  if (!identities.has(given)) identities.set(given, clientIdentity(options))
   const { cert, key, authorities: others } = identities.get(given)
   const trusted = isChecked ? [...named, ...others] : []
-  return new Guarded({
+  return new Redacted({
     ...(trusted.length > 0 && { ca: trusted }),
     ...(trusted.length > 0 && allowPartialTrustChain && { partialChain: true }),
-    ...(isChecked && !ca && defaultAuthorities()),
+    ...(isChecked && !ca && defaultCa()),
     ...(cert && { cert, key }),
     ...(servername && { servername: hostName(servername) }),
-    ...(isChecked && judge(options.checkServerIdentity, trusted)),
+    ...(isChecked && verifyServerIdentity(options.checkServerIdentity, trusted)),
     rejectUnauthorized: isChecked,
     ...versions(options),
   })
@@ -113,7 +114,9 @@ function settingsOf(given) {
 
 function hostName(value) {
   if (typeof value === 'string') return value
-  throw new TypeError(`Expected the TLS option \`servername\` to be a string; got ${shown(value)}`)
+  throw new TypeError(
+    `Expected the TLS option \`servername\` to be a string; got ${describeValue(value)}`,
+  )
 }
 
 function refuse(options) {

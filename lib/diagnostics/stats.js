@@ -22,7 +22,7 @@ class Histogram {
     this.#sum += milliseconds
   }
 
-  tell() {
+  snapshot() {
     const counts = [...this.#counts]
     const count = counts.reduce((sum, count) => sum + count, 0)
     return { bounds: [...BOUNDS], counts, count, sum: this.#sum }
@@ -58,7 +58,7 @@ class Stats {
    * @param {number} waiting   calls of acquire that have not ended
    * @param {{ held: number, lost: number }} census   of the locks of this manager
    */
-  tell(waiting, { held, lost }) {
+  snapshot(waiting, { held, lost }) {
     const { taken, failed, aborted, released, extended } = this
     return {
       acquired: this.#acquired,
@@ -70,8 +70,8 @@ class Stats {
       extended,
       lost: this.lostBefore + lost,
       held,
-      wait: this.#wait.tell(),
-      hold: this.#hold.tell(),
+      wait: this.#wait.snapshot(),
+      hold: this.#hold.snapshot(),
     }
   }
 }

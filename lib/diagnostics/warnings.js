@@ -1,7 +1,7 @@
 'use strict'
 
 const channels = require('./channels.js')
-const { printable } = require('../format/sanitize.js')
+const { sanitize } = require('../format/sanitize.js')
 
 /**
  * Warns the program about conditions that endanger locks. Whoever calls this makes sure that each warning
@@ -11,15 +11,15 @@ const { printable } = require('../format/sanitize.js')
  * @param {string} message
  * @param {string} advice   what it means for locks, and what to do
  */
-function tell(code, message, advice) {
-  process.emitWarning(printable(message), { type: 'DistLockWarning', code, detail: advice })
+function warn(code, message, advice) {
+  process.emitWarning(sanitize(message), { type: 'DistLockWarning', code, detail: advice })
 }
 
 /** A server can be reached, or no longer can. */
-function connection(server, isConnected, reason) {
+function publishConnectionState(server, isConnected, reason) {
   if (!channels.connection.hasSubscribers) return
   const state = isConnected ? 'connected' : 'disconnected'
   channels.connection.publish({ server, state, reason })
 }
 
-module.exports = { connection, tell }
+module.exports = { publishConnectionState, warn }

@@ -1,19 +1,19 @@
 'use strict'
 
-const { shown } = require('./redact.js')
+const { describeValue } = require('./redact.js')
 
 /** A setting that is a text, or not set. Rust must not get anything else: its error would show the value. */
-function textOf(name, value) {
+function settingString(name, value) {
   if (value === undefined || value === null) return undefined
   if (typeof value === 'string') return value
   if (typeof value === 'number' && name !== 'host' && name !== 'path') return String(value)
-  throw new TypeError(`Expected \`${name}\` to be a string; got ${shown(value)}`)
+  throw new TypeError(`Expected \`${name}\` to be a string; got ${describeValue(value)}`)
 }
 
 /** A user or a password. To clients, `false` is none, as from `isGuarded && secret`. */
-function loginText(name, value) {
+function credentialString(name, value) {
   if (Buffer.isBuffer(value)) return String(value)
-  return value === false ? undefined : textOf(name, value)
+  return value === false ? undefined : settingString(name, value)
 }
 
-module.exports = { loginText, textOf }
+module.exports = { credentialString, settingString }

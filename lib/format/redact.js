@@ -1,13 +1,13 @@
 'use strict'
 
 const { inspect } = require('node:util')
-const { printable } = require('./sanitize.js')
+const { sanitize } = require('./sanitize.js')
 
 /** A URL without a colon before the password makes a user of it. */
 const SECRETS = ['username', 'password', 'key']
 
 /** A frozen object whose secrets stay out of console.log, error messages and JSON. */
-class Guarded {
+class Redacted {
   constructor(properties) {
     Object.assign(this, properties)
     Object.freeze(this)
@@ -37,19 +37,19 @@ const WORDS = /^(true|false|yes|no|on|off|none|null|undefined|NaN|-?Infinity|\[o
  * @param {unknown} value
  * @returns {string}   to follow "got": `70000`, `'5x'`, `an object`
  */
-function shown(value) {
+function describeValue(value) {
   if (Array.isArray(value)) return 'an array'
   if (typeof value === 'object' && value !== null) return 'an object'
   if (typeof value === 'function') return 'a function'
   if (typeof value === 'symbol') return 'a symbol'
   if (typeof value !== 'string' || SHORT.test(value) || WORDS.test(value)) {
-    return printable(inspect(value))
+    return sanitize(inspect(value))
   }
   return 'a string (not shown: it may be a secret)'
 }
 
 /** In place of a name. */
-const HIDDEN = '(not shown)'
+const REDACTED = '(not shown)'
 
 /**
  * Quotes the name of a property or parameter that nobody knows. As a rule it is code, but a URL that is taken apart
@@ -57,8 +57,8 @@ const HIDDEN = '(not shown)'
  *
  * @param {string | symbol} name
  */
-function shownName(name) {
-  return /^[a-z_$-]{1,40}$/i.test(String(name)) ? `\`${name}\`` : HIDDEN
+function describeName(name) {
+  return /^[a-z_$-]{1,40}$/i.test(String(name)) ? `\`${name}\`` : REDACTED
 }
 
-module.exports = { Guarded, HIDDEN, shown, shownName }
+module.exports = { Redacted, REDACTED, describeValue, describeName }

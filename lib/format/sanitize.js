@@ -35,7 +35,7 @@ const TO_ESCAPE = new RegExp(`(${EMOJI})|(?!\\n)${HIDDEN}|(?<=")\\p{M}+|${PILE}`
  * @param {unknown} text
  * @param {number} [most]   how many characters of it may be shown
  */
-function printable(text, most = MOST) {
+function sanitize(text, most = MOST) {
   const short = shorten(String(text), most)
   if (PLAIN.test(short)) return short
   return short.replace(TO_REPLACE, (_, emoji) => emoji ?? REPLACEMENT)
@@ -54,7 +54,7 @@ function shorten(text, most) {
  * @param {unknown} value
  * @param {number} [indent]
  */
-function printableJson(value, indent) {
+function sanitizedJson(value, indent) {
   const escape = (text) =>
     Array.from({ length: text.length }, (_, at) => {
       return `\\u${text.charCodeAt(at).toString(16).padStart(4, '0')}`
@@ -64,4 +64,4 @@ function printableJson(value, indent) {
   return json.replace(TO_ESCAPE, (found, emoji) => emoji ?? escape(found))
 }
 
-module.exports = { EMOJI, printable, printableJson }
+module.exports = { EMOJI, sanitize, sanitizedJson }

@@ -13,7 +13,7 @@ const { nextTick } = require('../runtime/clock.js')
  * A controller whose listeners hear of the abort in the context in which it was made, as any callback does. They hear of it
  * once, and what they throw does not reach who aborts, also if a polyfill has replaced Node's controller.
  */
-function controllerHere() {
+function contextBoundController() {
   const controller = new AbortController()
   const abort = AsyncResource.bind(controller.abort.bind(controller))
   controller.abort = (reason) => {
@@ -76,4 +76,4 @@ function listen(signal) {
   return listeners
 }
 
-module.exports = { controllerHere, onAbort, reasonOf, toError }
+module.exports = { contextBoundController, onAbort, reasonOf, toError }

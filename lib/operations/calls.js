@@ -3,11 +3,11 @@
 const { toError } = require('./abort.js')
 const { performance } = require('../runtime/clock.js')
 const channels = require('../diagnostics/channels.js')
-const { carryOut } = require('./dispatch.js')
+const { execute } = require('./dispatch.js')
 const engine = require('../binding/engine.js')
 const { LockError } = require('../errors.js')
 const { Lock } = require('./lock.js')
-const { SHORTEST_TTL } = require('../config/options.js')
+const { MIN_TTL } = require('../config/options.js')
 const { OPERATIONS } = require('../binding/submission-queue.js')
 
 /** One call of a manager: what it submits to the core, and how the answer looks to the caller. */
@@ -35,7 +35,7 @@ class Call {
   locker = undefined
   name = undefined
   /** How many checks have found its client closed, see `client-watch.js`. */
-  looks = 0
+  closedPolls = 0
 
   /**
    * @param {import('../api/manager.js').Manager} manager
@@ -48,7 +48,7 @@ class Call {
   }
 
   /** It goes to the server, database and prefix that the caller's client has now. */
-  aim() {
+  selectLocker() {
     this.locker = this.manager.locker()
     this.name = this.manager.source.prefix() + this.key
   }
@@ -128,7 +128,7 @@ class Acquire extends Call {
   }
 
   publish(lock) {
-    if (channels.grant.hasSubscribers) channels.grant.publish(this.tellGrant(lock))
+    if (channels.grant.hasSubscribers) channels.grant.publish(this.grantMessage(lock))
     if (channels.lost.hasSubscribers) this.watchLoss(lock)
   }
 
@@ -140,7 +140,7 @@ class Acquire extends Call {
   }
 
   /** What listeners learn of a lock: everything but its id, with which anybody could release it. */
-  tellGrant(lock) {
+  grantMessage(lock) {
     const { resource, key, owner } = this
     const { fencingToken, acquiredOnAttempt: attempts, acquireDelay: waited } = lock
     return { resource, key, owner, fencingToken, ttl: this.request.ttl, attempts, waited }
@@ -148,7 +148,7 @@ class Acquire extends Call {
 
   watchLoss(lock) {
     const granted = performance.now()
-    const { resource, key, owner, fencingToken } = this.tellGrant(lock)
+    const { resource, key, owner, fencingToken } = this.grantMessage(lock)
     engine.watch(this.locker.number, lock.id, (reason) => {
       if (reason === 'released') return
       const held = Math.round(performance.now() - granted)
@@ -157,12 +157,12 @@ class Acquire extends Call {
   }
 
   /** Gives back what its caller never got, even if the manager was closed since. Only `close` waits for that. */
-  giveBack(granted) {
+  rollBack(granted) {
     for (const lock of granted.locks ?? [granted]) {
       const call = new GiveBack(this.manager, lock.resource, lock.id, lock)
-      call.aim()
+      call.selectLocker()
       this.manager.keepOpenFor(new Promise((resolve) => (call.resolve = resolve)))
-      carryOut(call)
+      execute(call)
     }
   }
 }
@@ -182,7 +182,7 @@ class Change extends Call {
   }
 
   /** A lock is changed where it is held, even if the caller's client has left that database since. */
-  aim() {
+  selectLocker() {
     const { lock, manager } = this
     const { locker, name } =
       lock === undefined
@@ -312,7 +312,7 @@ class Extend extends Change {
 
   /** With less time than any lock can have, it ends. */
   get outcome() {
-    return this.milliseconds < SHORTEST_TTL ? 'released' : 'extended'
+    return this.milliseconds < MIN_TTL ? 'released' : 'extended'
   }
 
   /** The event loop may have been blocked since Redis answered, until the lock was over again. */
@@ -346,7 +346,7 @@ class ForceRelease extends Call {
 }
 
 /** Waits until Redis has been told what cancelled calls had. */
-class Undone extends Call {
+class AwaitRollbacks extends Call {
   operation = OPERATIONS.UNDONE
 
   fail() {
@@ -354,4 +354,4 @@ class Undone extends Call {
   }
 }
 
-module.exports = { Acquire, Call, Change, Extend, ForceRelease, Release, Undone }
+module.exports = { Acquire, Call, Change, Extend, ForceRelease, Release, AwaitRollbacks }

@@ -62,8 +62,8 @@ function endCallsOf(source) {
 
 /** Waiting calls end at once. Others get time, such as the last release of a program that quits. */
 function end(call) {
-  call.looks += 1
-  if (call.waits || call.looks > GRACE) engine.cancel(call, closed(call.resource))
+  call.closedPolls += 1
+  if (call.waits || call.closedPolls > GRACE) engine.cancel(call, closed(call.resource))
 }
 
 /** Closes our connections of a source when its client is closed. */

@@ -49,21 +49,21 @@ function start(call) {
   if (signal?.aborted) return nextTick(fail, call, reasonOf(signal))
 
   try {
-    manager.mustBeOpen(call.resource)
-    call.aim()
+    manager.assertOpen(call.resource)
+    call.selectLocker()
     // Before anything is sent, since a signal that is not Node's may throw.
     if (signal) call.ended = onAbort(signal, () => engine.cancel(call, reasonOf(signal)))
   } catch (error) {
     return nextTick(fail, call, error)
   }
-  carryOut(call)
+  execute(call)
 }
 
 /**
  * Carries out a call that knows its locker, even if its manager has been closed since; but first what has to come
  * before it.
  */
-function carryOut(call) {
+function execute(call) {
   const { after } = call
   if (after === undefined) return submit(call)
   const { manager } = call
@@ -85,4 +85,4 @@ function fail(call, error) {
   call.fail(error)
 }
 
-module.exports = { carryOut, dispatch }
+module.exports = { execute, dispatch }

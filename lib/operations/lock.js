@@ -1,11 +1,11 @@
 'use strict'
 
-const { controllerHere } = require('./abort.js')
+const { contextBoundController } = require('./abort.js')
 const { Date, performance } = require('../runtime/clock.js')
 const { track, untrack } = require('./finalization.js')
 const engine = require('../binding/engine.js')
 const { LockLostError } = require('../errors.js')
-const { SHORTEST_TTL } = require('../config/options.js')
+const { MIN_TTL } = require('../config/options.js')
 
 /**
  * The lock whose method is calling the manager's right now. It cannot be an argument, because programs may
@@ -80,7 +80,7 @@ class Lock {
 
   /** Notes that it was released, or has `milliseconds` from when that was `asked` for. */
   static changed(lock, milliseconds, asked) {
-    if (milliseconds < SHORTEST_TTL) {
+    if (milliseconds < MIN_TTL) {
       lock.#isReleased = true
       untrack(lock)
     } else if (lock.#left < Infinity) {
@@ -219,7 +219,7 @@ class Lock {
   }
 
   #watch() {
-    const controller = controllerHere()
+    const controller = contextBoundController()
     this.#isReleased ||= Lock.isOver(this)
     if (this.#isReleased) return controller
     // Whoever reads the signal relies on the lock. As this refers to it, it is not collected, and so renewed, until it

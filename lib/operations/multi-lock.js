@@ -1,13 +1,13 @@
 'use strict'
 
-const { controllerHere } = require('./abort.js')
-const { answer, mustBeCallback } = require('./callback.js')
+const { contextBoundController } = require('./abort.js')
+const { callbackOrPromise, assertCallback } = require('./callback.js')
 const { Acquire } = require('./calls.js')
 const { OPERATIONS } = require('../binding/submission-queue.js')
-const { shown } = require('../format/redact.js')
+const { describeValue } = require('../format/redact.js')
 
 /** An acquire of a list of resources: all of them, or none. A list of one is sent as a plain acquire, which every backend has. */
-class AcquireTogether extends Acquire {
+class MultiAcquire extends Acquire {
   /** The keys in Redis. */
   #names
   /** The same acquire for each resource alone. */
@@ -21,7 +21,7 @@ class AcquireTogether extends Acquire {
     this.key = resources.map((resource) => manager.keyOf(resource))
   }
 
-  aim() {
+  selectLocker() {
     this.locker = this.manager.locker()
     const prefix = this.manager.source.prefix()
     this.#names = this.key.map((key) => prefix + key)
@@ -52,8 +52,8 @@ class AcquireTogether extends Acquire {
     locks.forEach((lock, at) => this.#each[at].publish(lock))
   }
 
-  tellGrant({ locks }) {
-    return locks.map((lock, at) => this.#each[at].tellGrant(lock))
+  grantMessage({ locks }) {
+    return locks.map((lock, at) => this.#each[at].grantMessage(lock))
   }
 }
 
@@ -67,13 +67,13 @@ class LocksTogether {
   // As those of a single lock, these also work detached from the object.
 
   release = (callback) => {
-    mustBeCallback(callback)
-    return answer(all(this.locks.map((lock) => lock.release())), callback)
+    assertCallback(callback)
+    return callbackOrPromise(all(this.locks.map((lock) => lock.release())), callback)
   }
 
   extend = (milliseconds, callback) => {
-    mustBeCallback(callback)
-    return answer(all(this.locks.map((lock) => lock.extend(milliseconds))), callback)
+    assertCallback(callback)
+    return callbackOrPromise(all(this.locks.map((lock) => lock.extend(milliseconds))), callback)
   }
 
   /**
@@ -125,7 +125,7 @@ class LocksTogether {
   }
 
   #watch() {
-    const controller = controllerHere()
+    const controller = contextBoundController()
     for (const { signal } of this.locks) {
       signal.addEventListener('abort', () => controller.abort(signal.reason), { once: true })
     }
@@ -154,10 +154,10 @@ function checkResources(resources) {
   const expected = 'Expected the resources to be names, each once'
   if (resources.length === 0) throw new TypeError(`${expected}; got none`)
   const wrong = resources.find((resource) => typeof resource !== 'string' || resource === '')
-  if (resources.includes(wrong)) throw new TypeError(`${expected}; got ${shown(wrong)}`)
+  if (resources.includes(wrong)) throw new TypeError(`${expected}; got ${describeValue(wrong)}`)
   // As UTF-8, which has no halves of characters: names that differ only in those are one key.
   const names = new Set(resources.map((resource) => Buffer.from(resource).toString()))
   if (names.size < resources.length) throw new TypeError(`${expected}; got one twice`)
 }
 
-module.exports = { AcquireTogether, all, checkResources, settled }
+module.exports = { MultiAcquire, all, checkResources, settled }

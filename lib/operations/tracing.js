@@ -71,7 +71,7 @@ function traced(call, context, callback) {
 }
 
 function conclude(call, context, value) {
-  context.result = value && call.tellGrant(value)
+  context.result = value && call.grantMessage(value)
 }
 
 function fail(context, error) {

@@ -1,6 +1,6 @@
 'use strict'
 
-const { controllerHere } = require('../operations/abort.js')
+const { contextBoundController } = require('../operations/abort.js')
 const { setTimeout } = require('../runtime/clock.js')
 const { LockLostError } = require('../errors.js')
 const { Lock } = require('../operations/lock.js')
@@ -42,7 +42,7 @@ class End {
 
   /** Aborts when the lock has ended in any way but by our release. */
   get signal() {
-    this.#controller ??= controllerHere()
+    this.#controller ??= contextBoundController()
     if (this.look() !== undefined) this.#controller.abort(this.loss)
     return this.#controller.signal
   }
@@ -76,7 +76,7 @@ class End {
   }
 
   /** Its manager is about to release the lock, while the callback may be at work. */
-  tellClosing() {
+  notifyClosing() {
     if (this.look() === undefined && !this.isReleasing) this.#tell('released')
   }
 

@@ -1,7 +1,7 @@
 'use strict'
 
 const option = require('../config/options.js')
-const { shown } = require('../format/redact.js')
+const { describeValue } = require('../format/redact.js')
 
 const OPTIONS = ['mode', 'ifAvailable', 'steal', 'signal']
 const OURS = ['permits', 'owner', 'ttl', 'retryDelay', 'timeout', 'maxHold']
@@ -24,10 +24,10 @@ function requestOptions(manager, options) {
   const mode = modeOf(givenMode)
   const signal = option.signal(options.signal)
   const steal = !!options.steal
-  option.mustBeKnown('request', [...OPTIONS, ...OURS], options, manager)
+  option.assertKnownOptions('request', [...OPTIONS, ...OURS], options, manager)
   const { permits, owner = '', ttl, retryDelay, timeout, maxHold } = options
   if (typeof owner !== 'string') {
-    throw new TypeError(`Expected \`owner\` to be a string; got ${shown(owner)}`)
+    throw new TypeError(`Expected \`owner\` to be a string; got ${describeValue(owner)}`)
   }
 
   if (steal && ifAvailable) throw notSupported('`steal` and `ifAvailable` exclude each other')
@@ -51,7 +51,7 @@ function modeOf(mode) {
   if (mode === undefined) return 'exclusive'
   const text = `${mode}`
   if (text === 'exclusive' || text === 'shared') return text
-  throw new TypeError(`Expected \`mode\` to be 'exclusive' or 'shared'; got ${shown(text)}`)
+  throw new TypeError(`Expected \`mode\` to be 'exclusive' or 'shared'; got ${describeValue(text)}`)
 }
 
 function notSupported(message) {

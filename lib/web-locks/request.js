@@ -4,14 +4,14 @@ const { reasonOf } = require('../operations/abort.js')
 const { Acquire, Release } = require('../operations/calls.js')
 const { performance } = require('../runtime/clock.js')
 const { dispatchAcquire } = require('../operations/tracing.js')
-const { carryOut } = require('../operations/dispatch.js')
+const { execute } = require('../operations/dispatch.js')
 const engine = require('../binding/engine.js')
 const { closed } = require('../errors.js')
-const { shown } = require('../format/redact.js')
+const { describeValue } = require('../format/redact.js')
 const { limitError } = require('../operations/limits.js')
 const { Lock } = require('../operations/lock.js')
 const { OPERATIONS } = require('../binding/submission-queue.js')
-const { printable } = require('../format/sanitize.js')
+const { sanitize } = require('../format/sanitize.js')
 const { End } = require('./loss-monitor.js')
 const { WebLock } = require('./lock.js')
 const { encode } = require('./name.js')
@@ -29,7 +29,7 @@ async function request(manager, args) {
   const name = `${args[0]}`
   const callback = args.length > 2 ? args[2] : args[1]
   if (typeof callback !== 'function') {
-    throw new TypeError(`Expected the callback to be a function; got ${shown(callback)}`)
+    throw new TypeError(`Expected the callback to be a function; got ${describeValue(callback)}`)
   }
   const options = args.length > 2 ? args[1] : undefined
   const { mode, permits, ifAvailable, owner, request } = requestOptions(manager, options)
@@ -51,11 +51,11 @@ async function request(manager, args) {
       const work = () => hold(manager, entry, callback)
       return await Lock.whereIs(lock).locker.during(lock.id, work)
     }
-    if (!ifAvailable) throw new DOMException(`'${printable(name)}' is still taken`, 'TimeoutError')
+    if (!ifAvailable) throw new DOMException(`'${sanitize(name)}' is still taken`, 'TimeoutError')
   } finally {
     if (entry.lock) Lock.forget(entry.lock)
     manager.requests.delete(entry)
-    manager.letGo()
+    manager.detach()
   }
   return await callback(null)
 }
@@ -135,8 +135,8 @@ function release(manager, lock, done) {
   const call = new Release(manager, lock.resource, lock.id, lock)
   call.resolve = done
   call.reject = () => done(Lock.howEnded(lock) !== 'gone')
-  call.aim()
-  carryOut(call)
+  call.selectLocker()
+  execute(call)
 }
 
 /** The web's error for a stolen lock. Ours can be lost in other ways, too. */

@@ -1,7 +1,7 @@
 'use strict'
 
 const { LockError } = require('../../errors.js')
-const { printable, printableJson } = require('../../format/sanitize.js')
+const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, address, connect, serversOf } = require('../connection.js')
 const { check } = require('../doctor/checks.js')
@@ -57,7 +57,7 @@ async function execute({ values, positionals }) {
   }
   const document = all.length === 1 ? all[0] : all
   const reports = () => all.map(report).reduce((before, next) => [...before, '', ...next])
-  stdout.writeLines(values.json ? [printableJson(document, 2)] : reports())
+  stdout.writeLines(values.json ? [sanitizedJson(document, 2)] : reports())
   return all.every(({ healthy }) => healthy) ? exitCodes.OK : exitCodes.NO
 }
 
@@ -95,15 +95,15 @@ function report({ url, findings, healthy }) {
   const width = Math.max(...findings.map(({ name }) => name.length))
 
   const lines = findings.flatMap(({ name, level, message, advice }) => [
-    `${marks[level]} ${name.padEnd(width)}  ${printable(message)}`,
-    ...(advice ? [dim(`  ${' '.repeat(width)}  → ${printable(advice)}`)] : []),
+    `${marks[level]} ${name.padEnd(width)}  ${sanitize(message)}`,
+    ...(advice ? [dim(`  ${' '.repeat(width)}  → ${sanitize(advice)}`)] : []),
   ])
   const count = (wanted) => findings.filter(({ level }) => level === wanted).length
   const [problems, warnings] = [count('problem'), count('warning')]
   const many = (number, word) => `${number} ${word}${number === 1 ? '' : 's'}`
   const verdict = `${many(problems, 'problem')}, ${many(warnings, 'warning')}`
   const last = healthy ? (warnings ? yellow(verdict) : green('All is well.')) : red(verdict)
-  return [bold(printable(url)), '', ...lines, '', last]
+  return [bold(sanitize(url)), '', ...lines, '', last]
 }
 
 module.exports = { summary, help, options, execute }

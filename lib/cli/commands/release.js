@@ -1,13 +1,13 @@
 'use strict'
 
-const { printableJson } = require('../../format/sanitize.js')
+const { sanitizedJson } = require('../../format/sanitize.js')
 const { queryOne } = require('../../web-locks/query.js')
 const { number } = require('../arguments.js')
-const { CONNECTION_OPTIONS, connect, waitForTheRest } = require('../connection.js')
+const { CONNECTION_OPTIONS, connect, waitForRemainingNodes } = require('../connection.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { stdout } = require('../output.js')
-const { shown } = require('../table.js')
+const { formatName } = require('../table.js')
 
 const summary = 'revoke a lock, whoever holds it'
 
@@ -49,16 +49,16 @@ async function execute({ values, positionals }) {
   const released = refusal === undefined && (await free(locks, name, token))
   const whose = held.some(({ owner }) => owner) ? `, which ${inWords(held, 'owner')} held` : ''
   const inLetters = released
-    ? `released ${shown(name)}${whose}`
-    : (refusal ?? `${shown(name)} has just been released`)
-  stdout.writeLines([values.json ? printableJson({ name, released, held }, 2) : inLetters])
-  if (released) await waitForTheRest(manager.source)
+    ? `released ${formatName(name)}${whose}`
+    : (refusal ?? `${formatName(name)} has just been released`)
+  stdout.writeLines([values.json ? sanitizedJson({ name, released, held }, 2) : inLetters])
+  if (released) await waitForRemainingNodes(manager.source)
   return released ? exitCodes.OK : exitCodes.NO
 }
 
 /** Says why the lock is not to be released, if it is not. */
 function refuse(name, held, token) {
-  if (held.length === 0) return `found no holder of ${shown(name)}`
+  if (held.length === 0) return `found no holder of ${formatName(name)}`
   if (token === undefined) return
   const tokens = held.map(({ fencingToken }) => fencingToken)
   if (tokens.every((one) => one === undefined)) return 'held, but no token can be seen'
@@ -70,7 +70,7 @@ function refuse(name, held, token) {
 const MOST = 5
 
 function inWords(held, property) {
-  const named = held.slice(0, MOST).map((lock) => shown(lock[property]))
+  const named = held.slice(0, MOST).map((lock) => formatName(lock[property]))
   const more = held.length - named.length
   return named.join(', ') + (more > 0 ? ` and ${more} more` : '')
 }

@@ -4,17 +4,17 @@ const os = require('node:os')
 const { setTimeout: sleep } = require('node:timers/promises')
 const engine = require('../../binding/engine.js')
 const { LockError } = require('../../errors.js')
-const { shownName } = require('../../format/redact.js')
+const { describeName } = require('../../format/redact.js')
 const { Lock } = require('../../operations/lock.js')
-const { LONGEST_TIMER } = require('../../config/options.js')
-const { printable, printableJson } = require('../../format/sanitize.js')
+const { MAX_TIMER_DELAY } = require('../../config/options.js')
+const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { number } = require('../arguments.js')
 const { Child } = require('../child.js')
-const { CONNECTION_OPTIONS, connect, waitForTheRest } = require('../connection.js')
-const { duration, inWords } = require('../duration.js')
+const { CONNECTION_OPTIONS, connect, waitForRemainingNodes } = require('../connection.js')
+const { duration, formatDuration } = require('../duration.js')
 const { UsageError, explain, isOutage } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
-const { obstacle, shownCommand } = require('../spawn-error.js')
+const { explainSpawnError, formatCommand } = require('../spawn-error.js')
 const { stderr } = require('../output.js')
 const { exitCodeOf, onSignal } = require('../signals.js')
 
@@ -107,7 +107,7 @@ async function execute({ values, positionals, command }) {
     const advice = positionals.some((word) => word.includes('://'))
       ? '; a URL goes behind --url'
       : ''
-    const names = positionals.map((name) => shownName(name).replaceAll('`', '')).join(' and ')
+    const names = positionals.map((name) => describeName(name).replaceAll('`', '')).join(' and ')
     throw new UsageError(`Expected one resource before --; got ${names}${advice}`)
   }
   const request = readRequest(values)
@@ -136,13 +136,13 @@ async function execute({ values, positionals, command }) {
     }
     if (!lock) {
       const asked = request.timeout === 0
-      const text = asked ? 'taken' : `still taken after ${inWords(request.timeout)}`
+      const text = asked ? 'taken' : `still taken after ${formatDuration(request.timeout)}`
       tell('taken', {}, text, asked ? 'detail' : 'trouble')
-      await waitForTheRest(source)
+      await waitForRemainingNodes(source)
       return ending ?? request.conflictExitCode
     }
-    const next = `runs ${shownCommand(command[0])}`
-    tell('acquired', grant(lock), `acquired after ${inWords(lock.acquireDelay)}; ${next}`)
+    const next = `runs ${formatCommand(command[0])}`
+    tell('acquired', grant(lock), `acquired after ${formatDuration(lock.acquireDelay)}; ${next}`)
     child = new Child(command, { ...process.env, ...environment(lock) })
     return await hold(lock, child, command, request, tell, interrupt.signal)
   } finally {
@@ -157,13 +157,13 @@ const MANY = 999_999
 
 function readRequest(values) {
   const conflictExitCode = values['conflict-exit-code'] ?? String(exitCodes.TAKEN)
-  const limits = { least: 100, most: LONGEST_TIMER }
+  const limits = { least: 100, most: MAX_TIMER_DELAY }
   return {
     timeout: duration('wait', values.wait ?? 'forever', { forever: true }),
     ttl: duration('ttl', values.ttl ?? '30s', { least: 100 }),
     minHold: duration('min-hold', values['min-hold'] ?? '0'),
     maxHold: duration('max-hold', values['max-hold'] ?? 'forever', { forever: true, ...limits }),
-    killAfter: duration('kill-after', values['kill-after'] ?? '10s', { most: LONGEST_TIMER }),
+    killAfter: duration('kill-after', values['kill-after'] ?? '10s', { most: MAX_TIMER_DELAY }),
     sharing: sharing(values),
     owner: values.owner ?? `${os.hostname()}:${process.pid}`,
     minReplicas: number('min-replicas', values['min-replicas'] ?? '0', 0, MANY),
@@ -227,7 +227,7 @@ async function sayForWhom(locks, resource, waiting, tell) {
     const { DIST_LOCK_KEY: outerKey, DIST_LOCK_OWNER: outerOwner } = process.env
     const isInside = key === outerKey && owner === outerOwner
     const advice = isInside ? ', which waits for this command to end' : ''
-    tell('waiting', { owner }, `waits for ${printable(owner || 'its holder')}${advice}`, 'trouble')
+    tell('waiting', { owner }, `waits for ${sanitize(owner || 'its holder')}${advice}`, 'trouble')
   } catch (error) {
     // Otherwise the wait is over, or will fail for the same reason.
     if (error.redisCode === 'WRONGTYPE' && !waiting.aborted) {
@@ -263,7 +263,7 @@ async function hold(lock, child, command, request, tell, signal) {
   else lock.signal.addEventListener('abort', lost)
   // The lock itself has no such limit, or the next one would have it while this command still comes to its end.
   const overdue = () => {
-    if (!stopped) stop('overdue', `held for ${inWords(maxHold)}`)
+    if (!stopped) stop('overdue', `held for ${formatDuration(maxHold)}`)
   }
   const limit = maxHold < Infinity && setTimeout(overdue, maxHold)
 
@@ -274,9 +274,9 @@ async function hold(lock, child, command, request, tell, signal) {
     const exitCode = exitCodeOf(end)
     tell('ended', { exitCode }, `the command ended with ${exitCode}`)
   } catch (error) {
-    const { exitCode, why } = obstacle(command[0], error)
+    const { exitCode, why } = explainSpawnError(command[0], error)
     end = exitCode
-    const text = `${shownCommand(command[0])}: ${why}`
+    const text = `${formatCommand(command[0])}: ${why}`
     tell('failed', { exitCode, message: why }, text, 'trouble')
   }
   clearTimeout(limit)
@@ -316,12 +316,12 @@ async function letGo(lock, left, { ttl }, tell, signal) {
     }
     const message = 'the lock was already gone; since when is not known'
     if (!isHeld) tell('not-released', { message }, message, 'trouble')
-    else if (isKept) tell('kept', { remaining: left }, `kept for ${inWords(left)}`)
+    else if (isKept) tell('kept', { remaining: left }, `kept for ${formatDuration(left)}`)
     else tell('released', {}, 'released')
   } catch (error) {
     const { text } = explain(error)
     const what = isKept ? 'not kept for --min-hold, so it may be' : 'may not be released, but is'
-    const message = `${what} free within ${inWords(ttl)}: ${text}`
+    const message = `${what} free within ${formatDuration(ttl)}: ${text}`
     tell('not-released', { code: error.code, message: text }, message, 'trouble')
   }
   return false
@@ -362,9 +362,9 @@ function environment({ resource, key, owner, fencingToken }) {
 /** Reports what happens to the lock, on stderr: stdout belongs to the command. Without a text, only to programs. */
 function teller({ verbose, json }, resource) {
   return (event, details, text, importance = 'detail') => {
-    if (json) stderr.write(`${printableJson({ event, resource, ...details })}\n`)
+    if (json) stderr.write(`${sanitizedJson({ event, resource, ...details })}\n`)
     else if (text && (verbose || importance === 'trouble')) {
-      stderr.write(`dist-lock: ${printable(resource)}: ${text}\n`)
+      stderr.write(`dist-lock: ${sanitize(resource)}: ${text}\n`)
     }
   }
 }

@@ -1,15 +1,15 @@
 'use strict'
 
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
-const { inWords } = require('../duration.js')
+const { formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { jsonLines } = require('../json.js')
 const { layOut } = require('../layout.js')
-const { lookAt } = require('../snapshot.js')
+const { snapshotOne } = require('../snapshot.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
-const { left, modeOf, shown } = require('../table.js')
+const { formatRemaining, modeOf, formatName } = require('../table.js')
 
 const summary = 'show the holders and waiters of one lock'
 
@@ -35,14 +35,14 @@ async function execute({ values, positionals }) {
   const [name, ...others] = positionals
   if (!name || others.length > 0) throw new UsageError('Expected the name of one resource')
 
-  const document = { name, ...(await lookAt(connect(values), name)) }
+  const document = { name, ...(await snapshotOne(connect(values), name)) }
   const { held, pending } = document
   await stdout.writeLines(values.json ? jsonLines(document) : draw(document))
   return held.length + pending.length > 0 ? exitCodes.OK : exitCodes.NO
 }
 
 function* draw({ name, held, pending, mode }) {
-  yield style(stdout).bold(shown(name))
+  yield style(stdout).bold(formatName(name))
   yield ''
   if (held.length === 0) yield 'No holder was found.'
   else yield* layOut(['HELD BY', 'MODE', 'TOKEN', 'ENDS IN'], held, cellsOfHolder)
@@ -53,11 +53,21 @@ function* draw({ name, held, pending, mode }) {
 }
 
 function cellsOfHolder(lock) {
-  return [shown(lock.owner), modeOf(lock), String(lock.fencingToken ?? '–'), left(lock)]
+  return [
+    formatName(lock.owner),
+    modeOf(lock),
+    String(lock.fencingToken ?? '–'),
+    formatRemaining(lock),
+  ]
 }
 
 function cellsOfWaiter(waiter) {
-  return [String(waiter.position), shown(waiter.owner), modeOf(waiter), inWords(waiter.age)]
+  return [
+    String(waiter.position),
+    formatName(waiter.owner),
+    modeOf(waiter),
+    formatDuration(waiter.age),
+  ]
 }
 
 module.exports = { summary, help, options: CONNECTION_OPTIONS, execute }

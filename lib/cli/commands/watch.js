@@ -1,19 +1,19 @@
 'use strict'
 
 const { setTimeout: sleep } = require('node:timers/promises')
-const { shown: shownValue } = require('../../format/redact.js')
-const { LONGEST_TIMER } = require('../../config/options.js')
-const { printable, printableJson } = require('../../format/sanitize.js')
-const { changes } = require('../diff.js')
+const { describeValue: shownValue } = require('../../format/redact.js')
+const { MAX_TIMER_DELAY } = require('../../config/options.js')
+const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
+const { diffSnapshots } = require('../diff.js')
 const { CONNECTION_OPTIONS, address, connect } = require('../connection.js')
-const { duration, inWords } = require('../duration.js')
+const { duration, formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
-const { look } = require('../snapshot.js')
+const { snapshot: look } = require('../snapshot.js')
 const { stderr, stdout } = require('../output.js')
 const { Screen } = require('../screen.js')
 const { onSignal } = require('../signals.js')
-const { shown } = require('../table.js')
+const { formatName } = require('../table.js')
 
 const summary = 'watch locks being acquired and released'
 
@@ -50,7 +50,7 @@ const STALE_AFTER = 2000
 async function execute({ values, positionals }) {
   if (positionals.length > 1)
     throw new UsageError('Expected one pattern; quote it: dist-lock watch "a*"')
-  const limits = { least: 10, most: LONGEST_TIMER }
+  const limits = { least: 10, most: MAX_TIMER_DELAY }
   const interval = duration('interval', values.interval ?? '1s', limits)
   // Not only whole numbers: `Infinity` looks until it is ended.
   const count = Number(values.count ?? Infinity)
@@ -60,8 +60,8 @@ async function execute({ values, positionals }) {
     )
   }
   const manager = connect(values)
-  const where = printable(address(manager.source.settings()))
-  const title = `${where}, every ${inWords(interval)}`
+  const where = sanitize(address(manager.source.settings()))
+  const title = `${where}, every ${formatDuration(interval)}`
   const isScreen = stdout.isTTY && !values.json && process.env.TERM !== 'dumb'
   const view = isScreen ? new Screen(title) : new Log(values.json)
 
@@ -117,14 +117,14 @@ class Log {
   #report(event, message) {
     const at = new Date().toISOString()
     stderr.write(
-      `${this.#isJson ? printableJson({ at, event, message }) : `dist-lock: ${message}`}\n`,
+      `${this.#isJson ? sanitizedJson({ at, event, message }) : `dist-lock: ${message}`}\n`,
     )
   }
 
   async show(snapshot) {
     if (this.#isStale) this.#report('resumed', 'Redis is replying again')
     this.#isStale = false
-    const news = changes(this.#before, snapshot)
+    const news = diffSnapshots(this.#before, snapshot)
     this.#before = snapshot
     await stdout.writeLines(this.#lines(news))
   }
@@ -132,15 +132,17 @@ class Log {
   *#lines(news) {
     const at = new Date().toISOString()
     for (const change of news) {
-      yield this.#isJson ? printableJson({ at, ...change }) : `${at}  ${inLetters(change)}`
+      yield this.#isJson ? sanitizedJson({ at, ...change }) : `${at}  ${inLetters(change)}`
     }
   }
 }
 
 function inLetters({ event, name, owner, fencingToken, waiting }) {
   const what =
-    event === 'waiting' ? `${waiting} waiting` : `by ${shown(owner)}, token ${fencingToken ?? '–'}`
-  return `${event.padEnd(7)}  ${shown(name)}  ${what}`
+    event === 'waiting'
+      ? `${waiting} waiting`
+      : `by ${formatName(owner)}, token ${fencingToken ?? '–'}`
+  return `${event.padEnd(7)}  ${formatName(name)}  ${what}`
 }
 
 module.exports = { summary, help, options, execute }

@@ -1,7 +1,7 @@
 'use strict'
 
-const { inWords } = require('../duration.js')
-const { advice } = require('./polling-hints.js')
+const { formatDuration } = require('../duration.js')
+const { pollingHint } = require('./polling-hints.js')
 
 /**
  * What the facts mean for locks, and what to do about it.
@@ -60,7 +60,7 @@ function gravity({ level }) {
 
 function server({ info, refusal, silence, connecting }) {
   if (silence !== undefined) return problem(silence)
-  const answered = `answered after ${inWords(connecting)}`
+  const answered = `answered after ${formatDuration(connecting)}`
   if (refusal !== undefined) {
     return note(
       `${answered}; it does not say more: ${refusal}`,
@@ -73,7 +73,7 @@ function server({ info, refusal, silence, connecting }) {
   const { valkey_version: valkey, redis_version: redis, redis_mode: kind } = info
   const name = valkey ? `Valkey ${valkey}` : redis ? `Redis ${redis}` : 'Redis'
   const uptime = Number(info.uptime_in_seconds) * 1000
-  const all = [name, kind, uptime >= 0 && `up for ${inWords(uptime)}`]
+  const all = [name, kind, uptime >= 0 && `up for ${formatDuration(uptime)}`]
   return ok(`${all.filter(Boolean).join(', ')}; ${answered}`)
 }
 
@@ -112,7 +112,7 @@ function queue({ mode, info, clock, isOneOfSeveral }) {
   const tokens = clock === undefined || isOneOfSeveral ? ', and no fencing tokens' : ''
   return warning(
     `no queue${tokens}; waiters try again and again: ${mode.reason}`,
-    advice(mode.reason, info),
+    pollingHint(mode.reason, info),
   )
 }
 
@@ -136,7 +136,7 @@ function latency({ latency }) {
   const { median, p99, samples } = latency
   const message = `acquire and release: median ${milliseconds(median)}, p99 ${milliseconds(p99)} (${samples} times)`
   if (p99 < SLOW) return ok(message)
-  return warning(message, `Keep every ttl far above that: ${inWords(20 * p99)} or more.`)
+  return warning(message, `Keep every ttl far above that: ${formatDuration(20 * p99)} or more.`)
 }
 
 function eviction({ info }) {
@@ -226,12 +226,12 @@ function clock({ clock }) {
     return note(`the server's clock agrees with ours (${exact}); no lock depends on it`)
   const direction = ahead > 0 ? 'ahead of' : 'behind'
   return note(
-    `the server's clock is ${inWords(by)} ${direction} ours (${exact}); no lock depends on it`,
+    `the server's clock is ${formatDuration(by)} ${direction} ours (${exact}); no lock depends on it`,
   )
 }
 
 function milliseconds(time) {
-  return time < 10 ? `${time.toFixed(2)} ms` : inWords(time)
+  return time < 10 ? `${time.toFixed(2)} ms` : formatDuration(time)
 }
 
 module.exports = { check }

@@ -1,6 +1,6 @@
 'use strict'
 
-const { rightsIn } = require('../acl.js')
+const { aclRulesFor } = require('../acl.js')
 
 /**
  * What to do where there is no queue: an advice for each kind of refusal, the first that fits. Who changes the rights of a
@@ -9,7 +9,7 @@ const { rightsIn } = require('../acl.js')
  * @type {[refusal: RegExp, advice: (version?: number) => string][]}
  */
 const ADVICE = [
-  [/^NOPERM/, (version) => `Allow the user what the queue takes: ${rightsIn(version)}`],
+  [/^NOPERM/, (version) => `Allow the user what the queue takes: ${aclRulesFor(version)}`],
   [
     /Cluster|CROSSSLOT/i,
     () =>
@@ -37,9 +37,9 @@ function aboutScripts(version) {
  * @param {Record<string, string>} [info]
  * @returns {string | undefined}
  */
-function advice(reason, info) {
+function pollingHint(reason, info) {
   const version = info?.valkey_version ? 7 : Number.parseFloat(info?.redis_version)
   return ADVICE.find(([refusal]) => refusal.test(reason))?.[1](version)
 }
 
-module.exports = { advice }
+module.exports = { pollingHint }

@@ -8,7 +8,7 @@
  * @param {string} name of the method
  * @param {(this: any, method: Function, args: any[]) => any} around   gets the `this` of the call
  */
-function surround(client, name, around) {
+function wrapMethod(client, name, around) {
   const method = client[name]
   if (typeof method !== 'function') return
   const own = Object.hasOwn(client, name) ? method : undefined
@@ -30,8 +30,8 @@ function surround(client, name, around) {
  *   gets the arguments before the call; what it returns, if anything, gets the outcome
  * @param {() => boolean} [isAwaited]   whether the client itself waits for the promise that this call returns
  */
-function listen(client, name, hear, isAwaited = () => false) {
-  surround(client, name, function (method, args) {
+function observeMethod(client, name, hear, isAwaited = () => false) {
+  wrapMethod(client, name, function (method, args) {
     const answered = attempt(hear, args)
     if (answered === undefined) return method.apply(this, args)
 
@@ -80,4 +80,4 @@ function attempt(hear, args) {
   }
 }
 
-module.exports = { listen, surround }
+module.exports = { observeMethod, wrapMethod }

@@ -1,6 +1,6 @@
 'use strict'
 
-const { listen, surround } = require('./intercept.js')
+const { observeMethod, wrapMethod } = require('./intercept.js')
 const { Pending } = require('./pending.js')
 const session = require('./session.js')
 const { withoutProfile } = require('./tls-profile.js')
@@ -53,7 +53,7 @@ module.exports = {
   // What had no answer when the connection broke is sent again.
   unsent: ({ offlineQueue, prevCommandQueue: broken, options }) =>
     options.autoResendUnfulfilledCommands && broken?.length > 0 ? broken : offlineQueue,
-  unanswered: (client) => client.commandQueue,
+  awaitingReply: (client) => client.commandQueue,
 
   // Some stay where they are when it ends, and all after a disconnect() while it waits to connect again.
   willNotSend: ({ status, reconnectTimeout }) =>
@@ -162,7 +162,7 @@ function watch(client) {
   }
 
   // The status events come a tick later, when `manuallyClosing` has already been reset.
-  surround(client, 'setStatus', function (method, args) {
+  wrapMethod(client, 'setStatus', function (method, args) {
     const [status] = args
     // A failed Sentinel lookup ends the client without a 'close'.
     const isLost = status === 'close' || (status === 'end' && client.status === 'connecting')
@@ -174,7 +174,7 @@ function watch(client) {
   client.on('connecting', () => (memory.isReopened = client.manuallyClosing))
   client.on('close', () => {
     // It drops some commands without a word. Those that it sends again are heard again.
-    memory.session.expectNoAnswers()
+    memory.session.discardPendingReplies()
     memory.session.lost()
   })
   client.on('connect', () => memory.session.connected())
@@ -187,7 +187,7 @@ function watch(client) {
   else if (sent) hear(client, memory, sent.command)
 
   // All commands pass here, those of pipelines, too.
-  listen(client, 'sendCommand', ([command]) => hear(client, memory, command))
+  observeMethod(client, 'sendCommand', ([command]) => hear(client, memory, command))
   return memory
 }
 
@@ -201,7 +201,7 @@ function hear({ status, condition }, memory, command) {
     if (name === 'auth') memory.unsentLogin = session.loginOf(args)
     return undefined
   }
-  const answered = memory.session.hear(name, () => args)
+  const answered = memory.session.observe(name, () => args)
   if (!answered) return undefined
   // To listen to its promise would hide a failure that nobody handles.
   const { resolve, reject } = command

@@ -1,7 +1,7 @@
 'use strict'
 
-const { HIDDEN, shownName } = require('../../format/redact.js')
-const { namesOf } = require('../objects.js')
+const { REDACTED, describeName } = require('../../format/redact.js')
+const { propertyNames } = require('../objects.js')
 const { DEFAULTS } = require('../options.js')
 const { isSet } = require('../settings.js')
 const redisOptions = require('./redis-options.js')
@@ -86,7 +86,7 @@ module.exports = {
   /** Each property is read once, because a getter need not return the same again. */
   copy(input) {
     const copy = {}
-    for (const name of namesOf(input)) copy[name] = undefined
+    for (const name of propertyNames(input)) copy[name] = undefined
     for (const name of new Set([...Object.keys(copy), ...NAMES])) {
       const value = input[name]
       if (isSet(value)) copy[name] = value
@@ -123,7 +123,7 @@ module.exports = {
 function refuseNames(input) {
   const names = Object.keys(input).filter((name) => !name.startsWith('_'))
   if (names.length > 0 && !names.some(isTelling)) {
-    const some = names.map(shownName).filter((name) => name !== HIDDEN)
+    const some = names.map(describeName).filter((name) => name !== REDACTED)
     const which = some.length > 0 ? `, with the properties ${some.slice(0, 5).join(', ')}` : ''
     return `got an object that is none of these${which}`
   }
@@ -138,7 +138,7 @@ function refuseNames(input) {
     }
     // It may be a setting that is misspelt, and the lock would be on another server.
     if (!IGNORED.has(name) && !isCode(value)) {
-      return `got an object with ${shownName(name)}, which is no setting; settings are ${SETTINGS.join(', ')}`
+      return `got an object with ${describeName(name)}, which is no setting; settings are ${SETTINGS.join(', ')}`
     }
   }
   if (input.role === 'slave') return "`role: 'slave'`: locks are held on the primary"

@@ -1,7 +1,7 @@
 'use strict'
 
 const net = require('node:net')
-const { listen, surround } = require('./intercept.js')
+const { observeMethod, wrapMethod } = require('./intercept.js')
 const { Pending } = require('./pending.js')
 const { SILENT, Session, isDatabase } = require('./session.js')
 
@@ -50,7 +50,7 @@ module.exports = {
   closeMethods: ['end', 'quit', 'QUIT'],
 
   unsent: (client) => client.offline_queue,
-  unanswered: (client) => client.command_queue,
+  awaitingReply: (client) => client.command_queue,
 
   // After end(), they stay where they are, though 0.8 and 0.10 may still connect.
   willNotSend: ({ connected, retry_timer: retries, stream }, { hasEnded }) =>
@@ -106,7 +106,7 @@ function watch(client) {
 
   // Versions 2 and 3 call `end(false)` on themselves when they lose the connection and do not reconnect.
   let isHandlingLoss = false
-  surround(client, 'connection_gone', function (method, args) {
+  wrapMethod(client, 'connection_gone', function (method, args) {
     const before = isHandlingLoss
     isHandlingLoss = true
     try {
@@ -115,13 +115,13 @@ function watch(client) {
       isHandlingLoss = before
     }
   })
-  surround(client, 'end', function (method, args) {
+  wrapMethod(client, 'end', function (method, args) {
     memory.hasEnded = true
     memory.hasGivenUp = isHandlingLoss && args[0] === false && !client.closing
     return method.apply(this, args)
   })
   for (const name of ['quit', 'QUIT']) {
-    surround(client, name, function (method, args) {
+    wrapMethod(client, name, function (method, args) {
       memory.hasGivenUp = false
       return method.apply(this, args)
     })
@@ -129,7 +129,7 @@ function watch(client) {
 
   // It believes in a new password before it has sent it.
   for (const name of ['auth', 'AUTH']) {
-    surround(client, name, function (method, args) {
+    wrapMethod(client, name, function (method, args) {
       memory.loginBefore = session.login.value
       try {
         return method.apply(this, args)
@@ -141,16 +141,16 @@ function watch(client) {
 
   // All commands pass here, those of transactions, too. Until it is ready, it keeps them for later.
   if (client.internal_send_command) {
-    listen(client, 'internal_send_command', ([command]) => {
-      const answered = client.ready && session.hear(command.command, () => command.args)
+    observeMethod(client, 'internal_send_command', ([command]) => {
+      const answered = client.ready && session.observe(command.command, () => command.args)
       if (answered) hearAnswer(command, answered)
       return undefined
     })
   } else {
-    listen(client, 'send_command', (args) => {
+    observeMethod(client, 'send_command', (args) => {
       // The callback may be the last of the command's own arguments.
       if (!args[2] && typeof args[1]?.at?.(-1) === 'function') args[2] = args[1].pop()
-      return (client.ready && session.hear(args[0], () => args[1] ?? [])) || undefined
+      return (client.ready && session.observe(args[0], () => args[1] ?? [])) || undefined
     })
   }
   return memory

@@ -2,7 +2,7 @@
 
 const { channel, tracingChannel } = require('node:diagnostics_channel')
 const { errorMonitor } = require('node:events')
-const { listen, surround } = require('./intercept.js')
+const { observeMethod, wrapMethod } = require('./intercept.js')
 const { loginOf } = require('./redis-auth.js')
 const { Session } = require('./session.js')
 
@@ -53,10 +53,10 @@ module.exports = {
 }
 
 /** Cluster clients need these, too. */
-Object.assign(module.exports, { saysHello, refuseSocket })
+Object.assign(module.exports, { sendsHello, refuseSocket })
 
 /** Whether it begins with HELLO, and not with AUTH: 5 does if the option `RESP` is set, 6 unless that is 2. */
-function saysHello(client, { RESP } = client.options ?? {}) {
+function sendsHello(client, { RESP } = client.options ?? {}) {
   return '_keyPrefix' in client ? RESP !== 2 : Boolean(RESP)
 }
 
@@ -88,7 +88,7 @@ function databaseOf({ options }) {
 /** As whom it logs in. Version 4 knows nothing of a `credentialsProvider`. */
 function loginBy(client) {
   const { options } = client
-  if (!isFour(client)) return loginOf(options, saysHello(client))
+  if (!isFour(client)) return loginOf(options, sendsHello(client))
   return { username: options?.username, password: options?.password }
 }
 
@@ -146,7 +146,7 @@ function detectGivingUp(client, memory) {
     memory.hasGivenUp = false
   }
   for (const name of CLOSE_METHODS) {
-    surround(client, name, function (method, args) {
+    wrapMethod(client, name, function (method, args) {
       onClose()
       return method.apply(this, args)
     })
@@ -167,7 +167,7 @@ function hearFive(client, memory) {
   /** The method of the client that sends the command, if it is one of these. They wait for the answer. */
   let sender
   for (const name of ['select', 'SELECT', 'auth', 'AUTH', 'reAuthenticate']) {
-    surround(client, name, function (method, args) {
+    wrapMethod(client, name, function (method, args) {
       sender = name
       try {
         return method.apply(this, args)
@@ -182,13 +182,13 @@ function hearFive(client, memory) {
     const isKept = sender !== undefined && args[0] === 'SELECT'
     return together(isKept ? keep(memory, args[1]) : undefined, hear(session, args))
   }
-  listen(client, 'sendCommand', hearSingle, () => sender !== undefined)
+  observeMethod(client, 'sendCommand', hearSingle, () => sender !== undefined)
   const hearAll = ([commands, db]) => together(keep(memory, db), hearTransaction(session, commands))
-  listen(client, '_executeMulti', hearAll, always)
+  observeMethod(client, '_executeMulti', hearAll, always)
   const hearEach = ([commands, db]) => together(keep(memory, db), hearPipeline(session, commands))
-  listen(client, '_executePipeline', hearEach, always)
+  observeMethod(client, '_executePipeline', hearEach, always)
 
-  surround(client, 'reset', function (method, args) {
+  wrapMethod(client, 'reset', function (method, args) {
     const done = method.apply(this, args)
     // It logs in anew and selects this database: before 6.4, the one in which it was. Then it believes that it is in the first.
     session.lost()
@@ -215,19 +215,19 @@ function hearFour(client, memory) {
   client.on('connect', () => (memory.address = addressOf(client)))
   const isLegacy = client.options?.legacyMode
   const target = isLegacy ? client.v4 : client
-  if (isLegacy) listen(client, 'sendCommand', (args) => hear(session, args.flat()))
-  listen(target, 'sendCommand', ([args, options]) => {
+  if (isLegacy) observeMethod(client, 'sendCommand', (args) => hear(session, args.flat()))
+  observeMethod(target, 'sendCommand', ([args, options]) => {
     return options?.isolated ? undefined : hear(session, args)
   })
   for (const name of ['select', 'SELECT']) {
-    listen(target, name, (args) => {
+    observeMethod(target, name, (args) => {
       // Command options may come before the database.
       const db = args.find((arg) => typeof arg !== 'object')
       return together(keep(memory, db), hear(session, ['select', db]))
     })
   }
   for (const name of ['auth', 'AUTH']) {
-    listen(target, name, (args) => {
+    observeMethod(target, name, (args) => {
       const { username, password } = args.find((arg) => arg?.password !== undefined) ?? {}
       return hear(session, ['auth', ...(username === undefined ? [] : [username]), password])
     })
@@ -243,18 +243,18 @@ function hearFour(client, memory) {
         : hearPipeline(session, commands),
     )
   }
-  listen(client, 'multiExecutor', hearSeveral, always)
+  observeMethod(client, 'multiExecutor', hearSeveral, always)
 }
 
 function hear(session, args) {
-  return session.hear(args[0], () => args.slice(1))
+  return session.observe(args[0], () => args.slice(1))
 }
 
 function hearTransaction(session, commands) {
-  session.hear('multi', () => [])
+  session.observe('multi', () => [])
   // Before 4.6.5, the end is among them.
   for (const { args } of commands) if (args[0] !== 'EXEC') hear(session, args)
-  return session.hear('exec', () => [])
+  return session.observe('exec', () => [])
 }
 
 /** If one command of a pipeline fails, the client says only how. */

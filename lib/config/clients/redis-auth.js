@@ -1,28 +1,28 @@
 'use strict'
 
-const { shown } = require('../../format/redact.js')
+const { describeValue } = require('../../format/redact.js')
 
 /**
  * As whom a client of `redis` and `@redis/client` 4 to 6 logs in when it connects.
  *
  * @param {any} options   of the client, or the `defaults` of a cluster client
- * @param {boolean} saysHello   and not AUTH; then it logs in only with a password
+ * @param {boolean} sendsHello   and not AUTH; then it logs in only with a password
  * @returns {import('./session.js').Login}
  */
-function loginOf(options, saysHello) {
+function loginOf(options, sendsHello) {
   const provider = options?.credentialsProvider
   if (provider) mustProvide(provider)
   const said = provider ? repeatedBy(provider, options) : options
-  if (provider && !said) return { credentials: asking(provider, saysHello) }
+  if (provider && !said) return { credentials: asking(provider, sendsHello) }
   const { username, password } = said ?? {}
-  return password || !saysHello ? { username, password } : {}
+  return password || !sendsHello ? { username, password } : {}
 }
 
 function mustProvide(provider) {
   const method = isStream(provider) ? 'subscribe' : 'credentials'
   if (typeof provider[method] === 'function') return
   throw new TypeError(
-    `Expected \`credentialsProvider\` to be an object with the method \`${method}\`; got ${shown(provider)}`,
+    `Expected \`credentialsProvider\` to be an object with the method \`${method}\`; got ${describeValue(provider)}`,
   )
 }
 
@@ -73,14 +73,14 @@ function readsThese(options, provider) {
 const askers = [new WeakMap(), new WeakMap()]
 
 /** A function that asks a provider, as the client does at each connection; always the same one. */
-function asking(provider, saysHello) {
-  const known = askers[Number(saysHello)]
+function asking(provider, sendsHello) {
+  const known = askers[Number(sendsHello)]
   let ask = known.get(provider)
   if (!ask) {
     ask = async () => {
       const said = isStream(provider) ? latest(provider) : provider.credentials()
       const { username, password } = await said
-      if (!password && (saysHello || !username)) return {}
+      if (!password && (sendsHello || !username)) return {}
       return { username, password: password ?? '' }
     }
     known.set(provider, ask)

@@ -1,7 +1,7 @@
 'use strict'
 
 const url = require('./url.js')
-const { closed, saysHello, prefix, refuseSocket } = require('./redis-4.js')
+const { closed, sendsHello, prefix, refuseSocket } = require('./redis-4.js')
 const { loginOf } = require('./redis-auth.js')
 
 /**
@@ -31,7 +31,7 @@ module.exports = {
   read(client) {
     const options = client._options
     const { defaults } = options
-    const { username, password, credentials } = loginOf(defaults, saysHello(client, options))
+    const { username, password, credentials } = loginOf(defaults, sendsHello(client, options))
     return {
       cluster: nodesOf(options),
       clientDb: defaults?.database,

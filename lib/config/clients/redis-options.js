@@ -1,6 +1,6 @@
 'use strict'
 
-const { loginAmong } = require('../cluster.js')
+const { firstCredentials } = require('../cluster.js')
 const { refuseSocket } = require('./redis-4.js')
 const redisCluster = require('./redis-cluster.js')
 const { loginOf } = require('./redis-auth.js')
@@ -66,7 +66,7 @@ const OF_NODES = ['url', 'socket', 'credentialsProvider']
 /** Our own settings apply where `defaults` says nothing. */
 function ofCluster(settings) {
   const said = redisCluster.read({ _options: settings })
-  const login = loginAmong([said, settings])
+  const login = firstCredentials([said, settings])
   for (const name of Object.keys(said)) said[name] ??= settings[name] || undefined
   return { ...settings, ...said, ...login }
 }

@@ -5,7 +5,7 @@
 // is known ends with the connection: the next one is as the client believes. No other command of the client is touched.
 
 const { isNativeError } = require('node:util').types
-const { isSame } = require('../objects.js')
+const { shallowEqual } = require('../objects.js')
 
 /**
  * What a program has told the connection of its client, and the client does not say: that a raw command or a
@@ -33,7 +33,7 @@ class Session {
    * @param {() => any[]} args
    * @returns {((error?: unknown, reply?: unknown) => void) | undefined} what to call with the answer, if that matters
    */
-  hear(name, args) {
+  observe(name, args) {
     const does = DOES[name] ?? DOES[String(name).toLowerCase()]
     if (does === undefined && this.#transaction === undefined) return undefined
     if (does === BEGIN) return this.#begin()
@@ -50,9 +50,9 @@ class Session {
   }
 
   /** What Redis has not answered yet no longer counts. */
-  expectNoAnswers() {
-    this.database.expectNoAnswers()
-    this.login.expectNoAnswers()
+  discardPendingReplies() {
+    this.database.discardPendingReplies()
+    this.login.discardPendingReplies()
   }
 
   /** The connection is gone. The next one is in the database that the client believes in. */
@@ -211,7 +211,7 @@ class Told {
   }
 
   /** What was said last counts until it is forgotten with the connection. */
-  expectNoAnswers() {
+  discardPendingReplies() {
     const said = this.#unanswered.at(-1)
     if (said) this.#known = { ...said, believed: this.#believed() }
     this.#unanswered = []
@@ -224,7 +224,8 @@ class Told {
 
 function isEqual(one, other) {
   return (
-    one === other || (typeof one === 'object' && typeof other === 'object' && isSame(one, other))
+    one === other ||
+    (typeof one === 'object' && typeof other === 'object' && shallowEqual(one, other))
   )
 }
 

@@ -1,6 +1,6 @@
 'use strict'
 
-const { shownName } = require('../../format/redact.js')
+const { describeName } = require('../../format/redact.js')
 
 /**
  * A URL, as text or as a URL object:
@@ -132,7 +132,7 @@ function unix(text) {
 
 function query(params, known) {
   for (const name of params.keys()) {
-    if (!known.includes(name)) throw problem(`it has the unknown parameter ${shownName(name)}`)
+    if (!known.includes(name)) throw problem(`it has the unknown parameter ${describeName(name)}`)
   }
   return Object.fromEntries(params)
 }

@@ -2,7 +2,7 @@
 
 const { readFileSync } = require('node:fs')
 const tls = require('node:tls')
-const { certificatesIn, readAll, textOf, whyNot } = require('./pem.js')
+const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
 
 /**
  * The authorities that the option `ca` names, each as plain PEM.
@@ -10,12 +10,12 @@ const { certificatesIn, readAll, textOf, whyNot } = require('./pem.js')
  * @param {unknown} ca
  * @returns {string[]}
  */
-function authorities(ca) {
+function parseCa(ca) {
   const texts = (Array.isArray(ca) ? ca : [ca]).map((one) => textOf('ca', one))
   const found = texts.flatMap(certificatesIn)
   if (found.length > 0) return found
   if (texts.length === 0) throw new TypeError('Expected the TLS option `ca` to name an authority')
-  throw new TypeError(`Expected the TLS option \`ca\` to be PEM text: ${whyNot(texts[0])}`)
+  throw new TypeError(`Expected the TLS option \`ca\` to be PEM text: ${pemErrorReason(texts[0])}`)
 }
 
 /** The list that was last remembered, and its settings: Node returns the same one while nothing changes. */
@@ -27,7 +27,7 @@ let last = {}
  *
  * @returns {{ defaultCa: number, platformCa: boolean }}
  */
-function defaultAuthorities() {
+function defaultCa() {
   const list = defaultList()
   const file = process.env.NODE_EXTRA_CA_CERTS
   if (last.list !== list || last.file !== file) {
@@ -42,7 +42,7 @@ function defaultAuthorities() {
 
 /** The authorities that Node trusts by default. To parse them takes long, so that is done once for each list. */
 function defaultCertificates() {
-  defaultAuthorities()
+  defaultCa()
   return (last.certificates ??= readAll(last.trusted))
 }
 
@@ -76,4 +76,4 @@ function isChosen(list) {
   return !tls.rootCertificates.every((one) => kept.has(bare(one)))
 }
 
-module.exports = { authorities, defaultAuthorities, defaultCertificates }
+module.exports = { parseCa, defaultCa, defaultCertificates }

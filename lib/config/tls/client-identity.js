@@ -3,7 +3,7 @@
 const { createPrivateKey, X509Certificate } = require('node:crypto')
 const { defaultCertificates } = require('./ca.js')
 const { issuersOf } = require('./chain.js')
-const { certificatesIn, readAll, textOf, whyNot } = require('./pem.js')
+const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
 const { readPfx } = require('./pfx.js')
 
 /**
@@ -24,7 +24,7 @@ const { readPfx } = require('./pfx.js')
  * @param {object} options
  * @returns {Identity}
  */
-function identity({ cert, key, passphrase, pfx, ca }) {
+function clientIdentity({ cert, key, passphrase, pfx, ca }) {
   if (!cert && !key && !isSet(pfx)) return { authorities: [] }
   if (isSet(passphrase) && typeof passphrase !== 'string') {
     throw new TypeError(
@@ -59,7 +59,7 @@ function chain(value) {
   const certificates = certificatesIn(text)
   if (certificates.length > 0) return certificates.map((one) => new X509Certificate(one))
   throw new TypeError(
-    `Expected the TLS option \`cert\` to be a certificate in PEM: ${whyNot(text)}`,
+    `Expected the TLS option \`cert\` to be a certificate in PEM: ${pemErrorReason(text)}`,
   )
 }
 
@@ -98,7 +98,7 @@ function privateKey(value, passphraseOfAll) {
   } catch (error) {
     if (!isEncrypted) {
       throw new TypeError(
-        `Expected the TLS option \`key\` to be a private key in PEM: ${whyNot(key)}`,
+        `Expected the TLS option \`key\` to be a private key in PEM: ${pemErrorReason(key)}`,
       )
     }
     const why = /unsupported/i.test(error.code)
@@ -116,4 +116,4 @@ function isSet(value) {
   return value !== undefined && value !== null
 }
 
-module.exports = { identity }
+module.exports = { clientIdentity }

@@ -81,7 +81,7 @@ function vouchesForServers(block, { raw }) {
 }
 
 /** Says why a text that should be PEM is none, without any of it, since it may be a key. */
-function whyNot(text) {
+function pemErrorReason(text) {
   if (!text.includes('-----BEGIN'))
     return 'it has no line -----BEGIN …; it is neither the name of a file nor DER'
   if (text.includes('\\n'))
@@ -91,4 +91,4 @@ function whyNot(text) {
   return 'it is damaged'
 }
 
-module.exports = { certificatesIn, readAll, textOf, whyNot }
+module.exports = { certificatesIn, readAll, textOf, pemErrorReason }

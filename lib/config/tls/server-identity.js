@@ -1,7 +1,7 @@
 'use strict'
 
 const { X509Certificate } = require('node:crypto')
-const { shown } = require('../../format/redact.js')
+const { describeValue } = require('../../format/redact.js')
 const { defaultCertificates } = require('./ca.js')
 const { issuersOf } = require('./chain.js')
 const { readAll } = require('./pem.js')
@@ -27,11 +27,11 @@ const judges = new WeakMap()
  * @param {string[]} trusted   PEM texts of the authorities that were given, if any were
  * @returns {{ judge: Judge } | undefined}
  */
-function judge(check, trusted) {
+function verifyServerIdentity(check, trusted) {
   if (!check) return undefined
   if (typeof check !== 'function') {
     throw new TypeError(
-      `Expected the TLS option \`checkServerIdentity\` to be a function; got ${shown(check)}`,
+      `Expected the TLS option \`checkServerIdentity\` to be a function; got ${describeValue(check)}`,
     )
   }
   const known = judges.get(check) ?? new Map()
@@ -60,4 +60,4 @@ function described(certificates, trusted) {
   return all[0]
 }
 
-module.exports = { judge }
+module.exports = { verifyServerIdentity }

@@ -2,7 +2,7 @@
 
 const { constants } = require('node:crypto')
 const tls = require('node:tls')
-const { shown } = require('../../format/redact.js')
+const { describeValue } = require('../../format/redact.js')
 
 const VERSIONS = ['TLSv1', 'TLSv1.1', 'TLSv1.2', 'TLSv1.3']
 
@@ -31,7 +31,7 @@ function versions({ secureProtocol, secureOptions, ...options }) {
   const speaks3 = max >= 3 && !(secureOptions & constants.SSL_OP_NO_TLSv1_3)
   if (!speaks2 && !speaks3) {
     throw new TypeError(
-      `Expected the TLS option \`maxVersion\` to be 'TLSv1.2' or 'TLSv1.3' and not below \`minVersion\`; got ${shown(maxVersion)}`,
+      `Expected the TLS option \`maxVersion\` to be 'TLSv1.2' or 'TLSv1.3' and not below \`minVersion\`; got ${describeValue(maxVersion)}`,
     )
   }
   return { ...(!speaks2 && { minVersion: 'TLSv1.3' }), ...(!speaks3 && { maxVersion: 'TLSv1.2' }) }
@@ -48,7 +48,7 @@ function version(name, value) {
   const index = VERSIONS.indexOf(value)
   if (index !== -1) return index
   throw new TypeError(
-    `Expected the TLS option \`${name}\` to be 'TLSv1.2' or 'TLSv1.3'; got ${shown(value)}`,
+    `Expected the TLS option \`${name}\` to be 'TLSv1.2' or 'TLSv1.3'; got ${describeValue(value)}`,
   )
 }
 
