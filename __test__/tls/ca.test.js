@@ -26,7 +26,7 @@ const NOBODY = { SSL_CERT_FILE: '/dev/null', SSL_CERT_DIR: '/dev/null' }
 async function outcomesIn(env, start, port = redis.tlsPort) {
   const program = async (port) => {
     const { nodeCanConnect } = require('./__test__/support/tls.js')
-    const locks = require('..')(`rediss://localhost:${port}`, { connectTimeout: 5000 })
+    const locks = require('./')(`rediss://localhost:${port}`, { connectTimeout: 5000 })
     const lock = await locks.acquire(`authorities:${process.pid}`).catch(({ message }) => message)
     const node = await nodeCanConnect({ host: 'localhost', port })
     console.log(JSON.stringify({ node, lock: lock.id ? true : lock }))
