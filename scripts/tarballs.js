@@ -6,11 +6,11 @@
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
-const { PREBUILT, platformName } = require('../lib/platform.js')
+const { PREBUILT, platformName } = require('../lib/binding/platform.js')
 const manifest = require('../package.json')
 const { buildAddon } = require('./addon.js')
 const { LICENSES } = require('./licenses.js')
-const { say, fail, npm } = require('./progress.js')
+const { log, fail, npm } = require('./progress.js')
 
 const ROOT = path.join(__dirname, '..')
 
@@ -33,7 +33,7 @@ function packMain(directory, { isForRegistry = false } = {}) {
   const staged = stage(names.map((name) => path.join(ROOT, name)))
 
   // The loader names the addon packages in string literals, so that bundlers can find them.
-  const loader = path.join(staged, 'lib/native.js')
+  const loader = path.join(staged, 'lib/binding/native.js')
   const code = fs.readFileSync(loader, 'utf8')
   fs.writeFileSync(loader, code.replaceAll("require('dist-lock-", `require('${manifest.name}-`))
 
@@ -119,7 +119,7 @@ async function main(args) {
     const addon = await buildAddon('portable', { platform })
     tarballs.push(packAddon(directory, platform, addon))
   }
-  say(`made ${tarballs.map((file) => path.relative('', file)).join(' and ')}`)
+  log(`made ${tarballs.map((file) => path.relative('', file)).join(' and ')}`)
 }
 
 if (require.main === module) main(process.argv.slice(2))

@@ -1,0 +1,23 @@
+'use strict'
+
+/** What a user needs for the queue, besides the keys of the locks; `docs/connections.md` has the whole line. */
+const ACL_RULES =
+  '~dist-lock:* &dist-lock:* +eval +evalsha +subscribe +publish +time +exists +get +set +del +hset ' +
+  '+hget +hgetall +hlen +hdel +hmget +pexpire +pttl +zadd +zrem +zscore +zrangebyscore ' +
+  '+zremrangebyscore'
+
+/** Those that `ACL SETUSER` understands: Redis 6.0 knows no rights for channels. */
+function aclRulesFor(version) {
+  return version < 6.2 ? ACL_RULES.replace('&dist-lock:* ', '') : ACL_RULES
+}
+
+/**
+ * What to do if a user may not even look at a lock.
+ *
+ * @param {string} prefix   of the keys of the locks
+ */
+function aclHint(prefix) {
+  return `Its user needs ~${prefix}* ${ACL_RULES}, and for ls and watch +scan. A database other than 0 takes +select, a Cluster +cluster|slots +asking. Redis 6.0 knows no &dist-lock:*.`
+}
+
+module.exports = { ACL_RULES, aclHint, aclRulesFor }
