@@ -14,7 +14,7 @@ use std::sync::Arc;
 const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
 const LENGTH: usize = 25;
-/// `src/lua` has the same number.
+/// `src/backend/redis/lua` has the same number.
 const PROCESS: usize = 13;
 const CLIENT: usize = 15;
 

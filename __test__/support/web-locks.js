@@ -6,7 +6,7 @@ const { sharedRedis } = require('./redis.js')
 
 /**
  * Tests of the Web Locks API on a Redis of their own. (Those in memory are answered by the same code, over a store that
- * tests/conformance.rs compares with Redis.)
+ * tests/redis/conformance.rs compares with Redis.)
  *
  *     onRedis(({ open }) => {
  *       test('a request resolves with what the callback does', async () => {

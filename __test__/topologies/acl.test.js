@@ -281,17 +281,21 @@ describe('the scripts', () => {
         ),
       ),
     ].sort()
-  const probe = path.join('src/lua', 'probe.lua')
+  const probe = path.join('src/backend/redis/lua', 'probe.lua')
   // Without the right to ask which run of the server it is, the greeting asks in another way.
-  const greeting = [probe, path.join('src/lua', 'run.lua')]
-  const queue = [...sources('src/lua'), ...sources('src/lua/queue')].filter(
-    (file) => !greeting.includes(file),
-  )
+  const greeting = [probe, path.join('src/backend/redis/lua', 'server_id.lua')]
+  const queue = [
+    ...sources('src/backend/redis/lua'),
+    ...sources('src/backend/redis/lua/queue'),
+  ].filter((file) => !greeting.includes(file))
   const direct = (names) => names.filter((name) => !['eval', 'evalsha', 'subscribe'].includes(name))
 
   test('run the commands of the lines, and no others', () => {
     assert.deepEqual(run(queue), direct(commandsOf(WITH_QUEUE)).sort())
-    assert.deepEqual(run(sources('src/lua/classic')), direct(commandsOf(WITHOUT)).sort())
+    assert.deepEqual(
+      run(sources('src/backend/redis/lua/classic')),
+      direct(commandsOf(WITHOUT)).sort(),
+    )
   })
 
   test('run no command that is not tried when connecting', () => {

@@ -1,6 +1,6 @@
 'use strict'
 
-// A lock that is held with a majority of independent servers; its rules are tested in tests/quorum.rs,
+// A lock that is held with a majority of independent servers; its rules are tested in tests/core/quorum.rs,
 // on a paused clock.
 //
 // Known limits, too rare for docs/limitations.md:

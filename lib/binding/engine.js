@@ -11,7 +11,7 @@ const { callProvider, providerId } = require('./providers.js')
 
 /**
  * Keeps the calls that wait for their completion, by number. One wake-up brings the completions of all
- * calls that are done. `src/node/completion.rs` writes what is read here.
+ * calls that are done. `src/node/outcome.rs` writes what is read here.
  */
 
 /** Numbers per completion: the call, the outcome, three values, the lengths of four texts. */

@@ -5,7 +5,7 @@ const { sanitize } = require('../format/sanitize.js')
 
 /**
  * Warns the program about conditions that endanger locks. Whoever calls this makes sure that each warning
- * is given once: `src/notice.rs` in the process, `lib/config/options.js` in a thread.
+ * is given once: `src/diagnostics.rs` in the process, `lib/config/options.js` in a thread.
  *
  * @param {string} code   its stable name
  * @param {string} message

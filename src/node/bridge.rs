@@ -70,7 +70,7 @@ impl Bridge {
         })
     }
 
-    /// Starts `count` calls, whose numbers and texts `lib/outbox.js` wrote.
+    /// Starts `count` calls, whose numbers and texts `lib/binding/submission-queue.js` wrote.
     fn submit(&self, env: &Env, count: u32, texts: String) {
         let memory = self.memory.borrow();
         let numbers = &memory.submitted[..count as usize * submission::FIELDS];

@@ -14,7 +14,7 @@ const FULL: usize = 1 << 20;
 /// One row of seven fields for each holder and each waiter: `held` or `waits`, the key (empty: that
 /// of the row before), the name of the manager, the owner, how many may hold the lock at once (0: any
 /// number; empty: one alone), the token, and the milliseconds that are left or that it has waited.
-/// `lib/web/query.js` reads them.
+/// `lib/web-locks/query.js` reads them.
 pub fn write(listings: &[Listing], mut tell: impl FnMut(String)) {
     let mut text = String::new();
     for Listing { key, holders, waiters } in listings {

@@ -19,10 +19,10 @@ use crate::waiters::table::next_sequence;
 
 /// The numbers of one completion: the call's number, the outcome (from 10 on it ends no call), three
 /// values, and the lengths of four texts in UTF-16 units, −1 for a text that is absent.
-/// `lib/engine.js` reads them.
+/// `lib/binding/engine.js` reads them.
 pub const FIELDS: usize = 9;
 
-/// The outcomes, as `lib/engine.js` numbers them.
+/// The outcomes, as `lib/binding/engine.js` numbers them.
 mod code {
     pub const GRANTED: u8 = 1;
     pub const NO: u8 = 2;
@@ -265,7 +265,7 @@ impl Completion {
                 (code::ASK, [provider, 0.0, 0.0], [host, certificates, None, None])
             }
             Outcome::Ended(end) => {
-                // In the order of `ended` in `lib/engine.js`.
+                // In the order of `ended` in `lib/binding/engine.js`.
                 let kind = match end {
                     End::Released => 0.0,
                     End::Revoked => 1.0,

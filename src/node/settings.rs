@@ -1,4 +1,4 @@
-//! Connection settings as `lib/source.js` reads them from a client, a URL or an object.
+//! Connection settings as `lib/config/source.js` reads them from a client, a URL or an object.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;

@@ -6,7 +6,7 @@
 //! been given to another process. When a thread ends, its waiters leave the queue first, or the
 //! release would hand them the lock; then it waits up to 100 ms until everything is given back,
 //! because the process may end with it. Node does not clean up addons when the main program ends,
-//! so JavaScript tells Rust (`lib/exit.js`).
+//! so JavaScript tells Rust (`lib/runtime/exit.js`).
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The steps in plain Rust on tokio's clock: `memory:` for applications and their tests, and
-//! the specification that the scripts in `src/lua` are compared with.
+//! the specification that the scripts in `src/backend/redis/lua` are compared with.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex};

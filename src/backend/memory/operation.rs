@@ -1,4 +1,4 @@
-//! The steps of `src/lua` in Rust, with the same names and in the same order.
+//! The steps of `src/backend/redis/lua` in Rust, with the same names and in the same order.
 
 use std::time::Duration;
 
