@@ -63,14 +63,15 @@ async fn taken(name: &str) -> Locker<AnyBackend> {
 /// The bytes that the store in this process keeps for each of many waiters, as Redis would.
 async fn measure_store() -> usize {
     let locker = taken("store").await;
-    let waiter = |number: usize| Waiter::only(number.to_string().into(), Duration::from_secs(60));
+    let waiter =
+        |number: usize| Waiter::with_id(number.to_string().into(), Duration::from_secs(60));
     let waiters: Vec<_> = (0..WAITERS).map(waiter).collect();
 
     let before = TAKEN.load(Ordering::Relaxed);
     for (number, waiter) in waiters.iter().enumerate() {
         let key = request(number, None).key;
-        let answer = locker.backend().acquire(&key, waiter, Wait::Queues).await;
-        assert!(matches!(answer, Ok(Acquired::Waits(_, Some(_)))));
+        let answer = locker.backend().acquire(&key, waiter, Wait::JoinQueue).await;
+        assert!(matches!(answer, Ok(Acquired::Waiting(_, Some(_)))));
     }
     (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
 }
