@@ -1,5 +1,6 @@
-//! What a program should know besides the answers to its calls. A notice goes to one listener, once
-//! in a process; an event goes to all.
+//! Warnings and events that are not the result of any call.
+//!
+//! A warning goes to one sink, once per process. An event goes to all sinks.
 
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Weak};
@@ -8,47 +9,46 @@ use std::time::Duration;
 use crate::SharedStr;
 use crate::task::lock;
 
-/// Something about a server or its use that people should know. [`Warning::code`] is stable, the
-/// text is not.
+/// A risky server configuration or usage. [`Warning::code`] is stable; the message is not.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Warning {
-    /// The server drops keys when its memory is full, and locks are among those it may drop.
+    /// The server's eviction policy may evict locks when its memory is full.
     Eviction {
-        /// Where it listens.
+        /// The server's address.
         server: String,
         /// Its `maxmemory-policy`.
         policy: String,
     },
-    /// Much of a ttl had passed before the grant arrived.
+    /// Much of the TTL had elapsed before the grant arrived.
     ShortTtl {
-        /// The ttl.
+        /// The requested TTL.
         ttl: Duration,
-        /// From the question to the answer.
+        /// The time from the request to the reply.
         took: Duration,
     },
-    /// The clock of a store was set.
+    /// The server's clock jumped.
     ClockStep {
-        /// By how much, at least.
+        /// The minimum size of the jump.
         by: Duration,
-        /// Whether it was set forward.
+        /// Whether it jumped forward.
         forward: bool,
     },
-    /// A lock that is renewed is about to reach the longest time it may be held.
+    /// An automatically renewed lock is about to reach its `maxHold`.
     MaxHold {
-        /// Its key.
+        /// The lock's key.
         key: SharedStr,
         /// The longest time it may be held.
         max_hold: Duration,
     },
-    /// A lock that was renewed is not any more, because the program has dropped its handle.
+    /// Renewal of a lock has stopped, because its JavaScript object was garbage-collected.
     Dropped {
-        /// Its key.
+        /// The lock's key.
         key: SharedStr,
     },
 }
 
 impl Warning {
-    /// The stable name of this notice, the `code` of a warning.
+    /// The stable `code` of the process warning.
     pub fn code(&self) -> &'static str {
         match self {
             Warning::Eviction { .. } => "DIST_LOCK_EVICTION",
@@ -59,7 +59,7 @@ impl Warning {
         }
     }
 
-    /// What it is about: each notice is given once per subject.
+    /// Each warning is emitted once per subject.
     fn subject(&self) -> String {
         match self {
             Warning::Eviction { server, policy } => format!("{server} {policy}"),
@@ -67,30 +67,30 @@ impl Warning {
         }
     }
 
-    /// What it means for locks, and what can be done.
+    /// The consequence for locks, and the remedy.
     pub fn advice(&self) -> &'static str {
         match self {
             Warning::Eviction { .. } => {
-                "A lock that is dropped is free for others while its holder believes in it. Set \
-                 maxmemory-policy to noeviction, or keep locks in a Redis of their own."
+                "Others can acquire an evicted lock while its holder is still working. Set \
+                 maxmemory-policy to noeviction, or keep locks in a separate Redis."
             }
             Warning::ShortTtl { .. } => {
-                "What is left may be over before the work is done. Use a ttl of ten times what a grant \
-                 takes, or more; and see whether the event loop is blocked at times."
+                "The lease may expire before the work is done. Use a ttl of at least ten times the \
+                 acquire latency, and check whether the event loop is sometimes blocked."
             }
             Warning::ClockStep { .. } => {
-                "A lock lives by that clock: set forward it ends leases early, while their holders \
-                 believe in them; set back it keeps the locks of the dead. Have the clock of the Redis \
-                 host slewed, not set, and those of the nodes of a Cluster agree."
+                "Locks expire by that clock. A forward jump expires them while their holders are still \
+                 working, and a backward jump prolongs the locks of crashed holders. Configure NTP \
+                 to slew the clock, and keep the clocks of Cluster nodes synchronized."
             }
             Warning::MaxHold { .. } => {
-                "It will not be renewed again: others get it when its ttl ends, even if the holder is only \
-                 slow. Look at lock.signal, or raise maxHold."
+                "It will not be renewed again: others can acquire it when its ttl expires, even if the \
+                 holder is only slow. Watch lock.signal, or raise maxHold."
             }
             Warning::Dropped { .. } => {
-                "Others get it when its ttl ends, even if the work under it goes on. Keep the lock object \
-                 until the lock is released, or use request(). Set autoExtend to false for a lock that is \
-                 to end by itself."
+                "Others can acquire it when its ttl expires, even if the work continues. Keep the lock \
+                 object until the lock is released, or use request(). Set autoExtend to false for a \
+                 lock that should simply expire."
             }
         }
     }
@@ -101,91 +101,91 @@ impl std::fmt::Display for Warning {
         match self {
             Warning::Eviction { server, policy } => write!(
                 f,
-                "Redis at {server} may drop locks when its memory is full: its maxmemory-policy is {policy}"
+                "Redis at {server} may evict locks when its memory is full: its maxmemory-policy is {policy}"
             ),
             Warning::ShortTtl { ttl, took } => {
                 let (ttl, took) = (ttl.as_millis(), took.as_millis());
                 write!(
                     f,
-                    "a lock with a ttl of {ttl} ms was granted {took} ms after it was asked for"
+                    "a lock with a ttl of {ttl} ms was granted {took} ms after it was requested"
                 )
             }
             Warning::ClockStep { by, forward } => {
                 let direction = if *forward { "forward" } else { "back" };
-                write!(f, "the clock of Redis was set {direction} by {} ms or more", by.as_millis())
+                write!(f, "the clock of Redis jumped {direction} by {} ms or more", by.as_millis())
             }
             Warning::MaxHold { key, max_hold } => {
                 write!(f, "{key} is about to reach its maxHold of {} ms", max_hold.as_millis())
             }
             Warning::Dropped { key } => {
-                write!(f, "{key} is not renewed any more: the program has dropped its lock object")
+                write!(f, "{key} is no longer renewed: its lock object was garbage-collected")
             }
         }
     }
 }
 
-/// Something that may happen again and again, for programs that monitor it.
+/// A recurring event, for monitoring.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A server can be reached, or no longer.
+    /// A server became reachable or unreachable.
     Connection {
-        /// Where it listens.
+        /// The server's address.
         server: String,
-        /// Whether it can be reached.
+        /// Whether the server is reachable.
         is_connected: bool,
-        /// Why it cannot.
+        /// Why the server is unreachable.
         reason: Option<String>,
     },
 }
 
-/// Passes notices on to people, and events to programs.
+/// A receiver of warnings and events: in practice, one Node-API env.
 pub trait DiagnosticsSink: Send + Sync {
-    /// Passes `notice` on. Returns `false` if nobody is left who could get it.
-    fn warning(self: Arc<Self>, notice: &Warning) -> bool;
+    /// Emits `warning`. Returns `false` if this sink can no longer deliver it.
+    fn warning(self: Arc<Self>, warning: &Warning) -> bool;
 
-    /// Passes `event` on.
+    /// Publishes `event`.
     fn event(self: Arc<Self>, _event: &Event) {}
 }
 
 #[derive(Default)]
-struct Said {
-    /// In the order in which they began to listen.
-    listeners: Vec<Weak<dyn DiagnosticsSink>>,
-    notices: HashSet<(&'static str, String)>,
+struct Registry {
+    /// In order of registration.
+    sinks: Vec<Weak<dyn DiagnosticsSink>>,
+    emitted: HashSet<(&'static str, String)>,
 }
 
-static SAID: LazyLock<Mutex<Said>> = LazyLock::new(Mutex::default);
+static REGISTRY: LazyLock<Mutex<Registry>> = LazyLock::new(Mutex::default);
 
-/// Adds a listener, for as long as it lives. It gets all events, and the notices that no listener
-/// before it passes on.
-pub fn listen(listener: Weak<dyn DiagnosticsSink>) {
-    let listeners = &mut said().listeners;
-    listeners.retain(|listener| listener.strong_count() > 0);
-    listeners.push(listener);
+/// Registers a sink for as long as it lives. It receives all events, and the warnings that no
+/// earlier sink delivers.
+pub fn listen(sink: Weak<dyn DiagnosticsSink>) {
+    let sinks = &mut registry().sinks;
+    sinks.retain(|sink| sink.strong_count() > 0);
+    sinks.push(sink);
 }
 
-/// Gives `notice` to one listener, unless it was given before. If nobody passes it on, it does not
-/// count as given.
-pub fn warn(notice: Warning) {
-    let name = (notice.code(), notice.subject());
-    let mut said = said();
-    if said.notices.contains(&name) {
+/// Emits `warning` through one sink, unless it was emitted before. A warning that no sink delivers
+/// does not count as emitted.
+pub fn warn(warning: Warning) {
+    let name = (warning.code(), warning.subject());
+    let mut registry = registry();
+    if registry.emitted.contains(&name) {
         return;
     }
-    let mut listeners = said.listeners.iter().filter_map(Weak::upgrade);
-    if listeners.any(|listener| listener.warning(&notice)) {
-        said.notices.insert(name);
+    let mut sinks = registry.sinks.iter().filter_map(Weak::upgrade);
+    if sinks.any(|sink| sink.warning(&warning)) {
+        registry.emitted.insert(name);
     }
 }
 
-/// Gives `event` to all listeners.
+/// Publishes `event` to all sinks.
 pub fn publish(event: &Event) {
-    let listeners: Vec<_> = said().listeners.iter().filter_map(Weak::upgrade).collect();
-    listeners.into_iter().for_each(|listener| listener.event(event));
+    let sinks: Vec<_> = registry().sinks.iter().filter_map(Weak::upgrade).collect();
+    sinks.into_iter().for_each(|sink| sink.event(event));
 }
 
-fn said() -> MutexGuard<'static, Said> {
-    lock(&SAID)
+fn registry() -> MutexGuard<'static, Registry> {
+    lock(&REGISTRY)
 }
 
 #[cfg(test)]
@@ -194,40 +194,44 @@ mod tests {
 
     use super::*;
 
-    struct Listener {
-        told: AtomicUsize,
-        is_there: bool,
+    struct CountingSink {
+        received: AtomicUsize,
+        delivers: bool,
     }
 
-    impl DiagnosticsSink for Listener {
+    impl DiagnosticsSink for CountingSink {
         fn warning(self: Arc<Self>, _: &Warning) -> bool {
-            self.told.fetch_add(1, Ordering::SeqCst);
-            self.is_there
+            self.received.fetch_add(1, Ordering::SeqCst);
+            self.delivers
         }
     }
 
-    fn listener(is_there: bool) -> Arc<Listener> {
-        let listener = Arc::new(Listener { told: AtomicUsize::new(0), is_there });
-        let weak: Weak<Listener> = Arc::downgrade(&listener);
+    fn sink(delivers: bool) -> Arc<CountingSink> {
+        let sink = Arc::new(CountingSink { received: AtomicUsize::new(0), delivers });
+        let weak: Weak<CountingSink> = Arc::downgrade(&sink);
         listen(weak);
-        listener
+        sink
     }
 
-    fn tell_of(server: &str) {
+    fn warn_about(server: &str) {
         warn(Warning::Eviction { server: server.into(), policy: "allkeys-lru".into() });
     }
 
     #[test]
-    fn a_notice_reaches_one_listener_once() {
-        tell_of("one");
-        drop(listener(true));
-        let listeners = [false, true, true].map(listener);
+    fn a_warning_reaches_one_sink_once() {
+        warn_about("one");
+        drop(sink(true));
+        let sinks = [false, true, true].map(sink);
 
         for server in ["one", "one", "other", "one"] {
-            tell_of(server);
+            warn_about(server);
         }
 
-        let told = listeners.map(|listener| listener.told.load(Ordering::SeqCst));
-        assert_eq!(told, [2, 2, 0], "the first knows nobody, the second passes both on");
+        let received = sinks.map(|sink| sink.received.load(Ordering::SeqCst));
+        assert_eq!(
+            received,
+            [2, 2, 0],
+            "the first sink cannot deliver, and the second delivers both"
+        );
     }
 }

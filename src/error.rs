@@ -1,110 +1,111 @@
-//! Everything that can go wrong, and all its wording, in one place.
+//! The error type, with its stable codes and its messages.
 //!
-//! That a lock is taken is an answer, never an error; an error means that nothing was learned or
-//! that Redis said no.
+//! A busy lock is a result, never an error. An error means that the outcome is unknown, that
+//! nothing was sent, or that Redis rejected the request.
 
 use std::io;
 use std::time::Duration;
 
 use crate::lock_mode::LockMode;
 
-/// The result of everything that asks a backend.
+/// The result of a backend operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a call could not be answered. [`Error::code`] is stable, the text is not.
+/// Why a call failed. [`Error::code`] is stable; the message is not.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Error {
-    /// Nothing was sent: there is no connection. Trying again is safe.
+    /// Nothing was sent, because there is no connection. Retrying is safe.
     #[error("cannot reach Redis: {0}")]
     Unreachable(Cause),
 
-    /// Something was sent and no answer came: it may have been carried out or not.
-    #[error("no answer from Redis, the outcome is unknown: {0}")]
+    /// A request was sent and no reply arrived. It may or may not have executed.
+    #[error("no reply from Redis, so the outcome is unknown: {0}")]
     Unknown(Cause),
 
-    /// The server could not prove who it is; trying again would not help.
-    #[error("cannot trust Redis: {0}")]
+    /// The server's TLS certificate could not be verified. Not retried.
+    #[error("cannot verify the Redis server: {0}")]
     Untrusted(Cause),
 
-    /// The server ended the encrypted connection: it wants a client certificate, or another version
-    /// of TLS. Trying again would not help.
-    #[error("Redis refuses the encrypted connection: {0}")]
+    /// The server rejected the TLS handshake: it requires a client certificate or another TLS
+    /// version. Not retried.
+    #[error("Redis rejected the TLS connection: {0}")]
     TlsRejected(Cause),
 
-    /// The server expects encryption, and the settings ask for none. Trying again would not help.
-    #[error("Redis expects an encrypted connection: {0}")]
+    /// The server requires TLS, and the settings do not enable it. Not retried.
+    #[error("Redis requires TLS: {0}")]
     TlsRequired(Cause),
 
-    /// Something else than Redis listens there. Trying again would not help.
-    #[error("this is no Redis: {0}")]
+    /// The server does not speak the Redis protocol. Not retried.
+    #[error("the server is not Redis: {0}")]
     NotRedis(Cause),
 
-    /// Redis answered with an error.
+    /// Redis replied with an error.
     #[error("{code} {message}{}", remedy(code))]
     Redis {
-        /// The first word of the answer: `NOPERM`, `READONLY`, `WRONGTYPE`, …
+        /// The first word of the reply: `NOPERM`, `READONLY`, `WRONGTYPE`, …
         code: String,
-        /// The rest of the answer.
+        /// The rest of the reply.
         message: String,
     },
 
-    /// Redis refused credentials that came from a function, which may return others for the next
+    /// Redis rejected credentials from a provider function, which may return new ones for the next
     /// connection.
     #[error("{code} {message}{}", remedy(code))]
     Credentials {
-        /// The first word of the answer: `WRONGPASS`, or `ERR` before Redis 6.
+        /// The first word of the reply: `WRONGPASS`, or `ERR` before Redis 6.
         code: String,
-        /// The rest of the answer.
+        /// The rest of the reply.
         message: String,
     },
 
-    /// A sentinel does not let us in.
-    #[error("{code} {message} (a sentinel says so: check sentinelUsername and sentinelPassword)")]
+    /// Authentication with a sentinel failed.
+    #[error(
+        "{code} {message} (reported by a sentinel: check sentinelUsername and sentinelPassword)"
+    )]
     Sentinel {
-        /// The first word of the answer.
+        /// The first word of the reply.
         code: String,
-        /// The rest of the answer.
+        /// The rest of the reply.
         message: String,
     },
 
-    /// The store lacks something that the step needs: a command, or a queue.
-    #[error("this Redis does not support it: {0}")]
+    /// The backend lacks a command or the queue that the operation needs.
+    #[error("not supported by this Redis setup: {0}")]
     Unsupported(Cause),
 
-    /// The step was carried out, but is not proven to survive the primary: too few replicas have
-    /// it.
-    #[error("{got} of {wanted} replicas have it: {cause}")]
+    /// The operation executed, but too few replicas acknowledged it, so a failover could lose it.
+    #[error("{got} of {wanted} replicas acknowledged the write: {cause}")]
     NotReplicated {
-        /// How many replicas should have it.
+        /// The required number of acknowledgements.
         wanted: u32,
-        /// How many do, as far as is known.
+        /// The number of acknowledgements received.
         got: u32,
-        /// Why there are no more.
+        /// Why the others are missing.
         cause: Cause,
     },
 
-    /// Locks that were to be acquired at once lie in different slots of a Cluster.
-    #[error("these locks lie in different slots of the Cluster: give their names the same {{tag}}")]
+    /// The keys of an atomic multi-lock are in different Cluster hash slots.
+    #[error("these locks are in different Cluster hash slots: give their names the same {{tag}}")]
     CrossSlot,
 
-    /// Others share the lock, or wait to, with another number of permits: this one.
-    #[error("the lock is shared: {}", described(.0))]
+    /// The lock is held or awaited with a different number of permits. Contains the mode in use.
+    #[error("the lock is in use {}", describe_mode(.0))]
     Permits(LockMode),
 
-    /// The program has closed the connection.
+    /// The application has closed the connection.
     #[error("the connection was closed")]
     Closed,
 
-    /// The settings of a connection cannot be used, with the reason.
+    /// The connection settings are invalid. Contains the reason.
     #[error("{0}")]
     Settings(String),
 }
 
 impl Error {
-    /// Another server took over, and no lock is granted for the time that is `left`.
+    /// The error during the failover grace period, of which `left` remains.
     pub fn grace_period(left: Duration) -> Self {
         let left = left.as_millis();
-        let message = format!("another server took over; no lock is granted for {left} ms more");
+        let message = format!("failover grace period: no lock is granted for another {left} ms");
         Error::Unreachable(Cause::new(message))
     }
 
@@ -129,7 +130,7 @@ impl Error {
         }
     }
 
-    /// The first word of what Redis answered, if it answered.
+    /// The first word of the error reply, if Redis sent one.
     pub fn redis_code(&self) -> Option<&str> {
         match self {
             Error::Redis { code, .. }
@@ -144,7 +145,7 @@ impl Error {
         self.code() == "ERR_LOCK_UNREACHABLE"
     }
 
-    /// Whether this is how a server refuses whoever connects.
+    /// Whether the server rejected the client's credentials or address.
     pub fn is_auth_failure(&self) -> bool {
         match self {
             Error::Redis { code, message } | Error::Credentials { code, message } => {
@@ -155,17 +156,18 @@ impl Error {
         }
     }
 
-    /// Whether there was no connection of any use, so that this says nothing about what was asked.
+    /// Whether there was no usable connection, so that the error says nothing about the operation.
     pub fn is_connection_failure(&self) -> bool {
         self.is_transient() || self.is_unreachable() || self.is_auth_failure()
     }
 
-    /// Whether a Cluster node refused a script because of its slot, and so would for any key there.
+    /// Whether a Cluster node rejected a script because of its hash slot, and would for any key in
+    /// it.
     pub fn affects_whole_slot(&self) -> bool {
         matches!(self.redis_code(), Some("MOVED" | "CLUSTERDOWN"))
     }
 
-    /// Whether all that is known is that there was no answer in time.
+    /// Whether connecting or waiting for the reply timed out.
     pub fn is_timeout(&self) -> bool {
         match self {
             Error::Unreachable(cause) | Error::Unknown(cause) => cause.code == Some("ETIMEDOUT"),
@@ -173,14 +175,13 @@ impl Error {
         }
     }
 
-    /// Whether the step that failed was, or may have been, carried out.
+    /// Whether the failed operation did or may have executed.
     pub fn may_have_executed(&self) -> bool {
         matches!(self, Error::Unknown(_) | Error::NotReplicated { .. })
     }
 
-    /// Whether the same step may succeed a moment later: there was no connection, it broke, the
-    /// server is still reading its data, a Cluster is changing, or a function may give other
-    /// credentials.
+    /// Whether the same operation may succeed shortly: the connection is down, the server is
+    /// loading its data, a Cluster is being reconfigured, or a provider may return new credentials.
     pub fn is_transient(&self) -> bool {
         match self {
             Error::Unreachable(_) | Error::Unknown(_) | Error::Credentials { .. } => true,
@@ -201,72 +202,73 @@ impl Error {
         }
     }
 
-    /// Whether the key holds something that is no lock.
+    /// Whether the key holds a value that is not a lock.
     pub fn is_wrong_type(&self) -> bool {
         self.redis_code() == Some("WRONGTYPE")
     }
 
-    /// Whether to go on waiting, or in the background, though a caller that asks for the first time is
-    /// told: the error is [transient](Self::is_transient), or the server is busy or does not write for
-    /// now, because it is full, is a replica, has too few replicas or cannot save its data.
+    /// Whether waiters and background tasks should retry: the error is
+    /// [transient](Self::is_transient), or the server is busy or rejects writes for now (out of
+    /// memory, a replica, too few replicas, cannot save). A call's first attempt reports the latter
+    /// errors at once.
     pub fn is_retryable(&self) -> bool {
         let codes = ["BUSY", "OOM", "READONLY", "NOREPLICAS", "MISCONF"];
         self.is_transient() || self.redis_code().is_some_and(|code| codes.contains(&code))
     }
 }
 
-/// Whether the server says with this that the user or the password is wrong.
+/// Whether this error reply means a wrong user name or password.
 pub fn is_wrong_password(code: &str, message: &str) -> bool {
     // Redis before 6 has no code for it.
     code == "WRONGPASS" || code == "ERR" && message == "invalid password"
 }
 
-/// What to do about an answer that does not say so itself.
+/// The remedy to append to an error reply that does not include one.
 fn remedy(code: &str) -> &'static str {
     match code {
-        "NOAUTH" => " (the server has a password: pass it in the URL or the settings)",
+        "NOAUTH" => " (the server requires a password: pass it in the URL or the settings)",
         "WRONGPASS" => " (check the user and the password)",
         "NOPERM" => " (docs/connections.md lists the ACL permissions that a user needs)",
-        "LOADING" => " (a longer connectTimeout waits until it has read its data)",
+        "LOADING" => " (raise connectTimeout to wait until the server has loaded its data)",
         "READONLY" | "MASTERDOWN" => " (connect to the primary: this is a replica)",
-        "MISCONF" => " (no lock can be taken before the server can save its data again)",
-        "OOM" => " (the server is full: free memory, or raise its maxmemory)",
+        "MISCONF" => " (no lock can be acquired until the server can save its data again)",
+        "OOM" => " (the server is out of memory: free memory, or raise its maxmemory)",
         "CLUSTERDOWN" => " (slots of the Cluster have no primary: see CLUSTER INFO)",
         "CROSSSLOT" => {
-            " (a lock takes several keys with the same {tag}, which must lie in one slot)"
+            " (a lock uses several keys with the same {tag}, which must be in one hash slot)"
         }
         _ => "",
     }
 }
 
-fn described(sharing: &LockMode) -> String {
-    match sharing {
-        LockMode::Permits(permits) => format!("its holders say that there are {permits} permits"),
-        _ => "its holders set no limit".into(),
+fn describe_mode(mode: &LockMode) -> String {
+    match mode {
+        LockMode::Permits(permits) => format!("with {permits} permits"),
+        _ => "as a shared lock without a permit limit".into(),
     }
 }
 
-/// The reason underneath an error, as plain data.
+/// The underlying cause of an error, as plain data.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Cause {
-    /// The name the operating system and Node give it (`ECONNREFUSED`), where there is one.
+    /// Node's code for a system error (`ECONNREFUSED`), if there is one.
     pub code: Option<&'static str>,
-    /// What happened, in words.
+    /// A description for people.
     pub message: String,
 }
 
 impl Cause {
-    /// A reason without a code.
+    /// A cause without a code.
     pub fn new(message: impl Into<String>) -> Self {
         Cause { code: None, message: message.into() }
     }
 
     /// The other side closed the connection.
     pub fn closed_by_server() -> Self {
-        Cause { code: Some("ECONNRESET"), message: "the server hung up".into() }
+        Cause { code: Some("ECONNRESET"), message: "the server closed the connection".into() }
     }
 
-    /// No answer came within `waited`.
+    /// A timeout. The message is "`what` within `waited` ms".
     pub fn timeout(what: &str, waited: Duration) -> Self {
         let message = format!("{what} within {} ms", waited.as_millis());
         Cause { code: Some("ETIMEDOUT"), message }
@@ -281,17 +283,17 @@ impl std::fmt::Display for Cause {
 
 impl From<&io::Error> for Cause {
     fn from(error: &io::Error) -> Self {
-        // With TLS, its text is advice for programmers of Rust.
+        // The message of rustls for this error is advice for Rust programmers.
         if error.kind() == io::ErrorKind::UnexpectedEof {
             return Cause::closed_by_server();
         }
-        let code = name_of(error.kind()).or_else(|| name_of_shortage(error.raw_os_error()?));
+        let code = node_code(error.kind()).or_else(|| exhaustion_code(error.raw_os_error()?));
         Cause { code, message: error.to_string() }
     }
 }
 
-/// Node's name for an I/O error.
-fn name_of(kind: io::ErrorKind) -> Option<&'static str> {
+/// Node's code for an I/O error.
+fn node_code(kind: io::ErrorKind) -> Option<&'static str> {
     Some(match kind {
         io::ErrorKind::ConnectionRefused => "ECONNREFUSED",
         io::ErrorKind::ConnectionReset => "ECONNRESET",
@@ -306,9 +308,9 @@ fn name_of(kind: io::ErrorKind) -> Option<&'static str> {
     })
 }
 
-/// Node's name for what the system has too little of, which has no kind of its own.
+/// Node's code for resource exhaustion, which `io::ErrorKind` does not distinguish.
 #[cfg(unix)]
-fn name_of_shortage(number: i32) -> Option<&'static str> {
+fn exhaustion_code(number: i32) -> Option<&'static str> {
     Some(match number {
         libc::EMFILE => "EMFILE",
         libc::ENFILE => "ENFILE",
@@ -321,7 +323,7 @@ fn name_of_shortage(number: i32) -> Option<&'static str> {
 }
 
 #[cfg(not(unix))]
-fn name_of_shortage(_: i32) -> Option<&'static str> {
+fn exhaustion_code(_: i32) -> Option<&'static str> {
     None
 }
 
@@ -330,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_error_reads_as_one_line_that_names_its_reason() {
+    fn each_message_is_one_line_with_the_cause() {
         let refused = Cause::from(&io::Error::from(io::ErrorKind::ConnectionRefused));
         let texts = [
             Error::Unreachable(refused.clone()).to_string(),
@@ -342,14 +344,14 @@ mod tests {
             texts,
             [
                 "cannot reach Redis: connection refused",
-                "no answer from Redis, the outcome is unknown: connection refused",
+                "no reply from Redis, so the outcome is unknown: connection refused",
                 "NOPERM no (docs/connections.md lists the ACL permissions that a user needs)",
             ]
         );
     }
 
     #[test]
-    fn a_refusal_is_final_and_a_server_that_is_loading_is_not() {
+    fn loading_is_transient_and_a_denied_permission_is_not() {
         let redis = |code: &str| Error::Redis { code: code.into(), message: String::new() };
 
         assert!(redis("LOADING").is_transient());

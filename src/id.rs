@@ -1,65 +1,63 @@
-//! The id of a lock: proof of who holds it.
+//! Lock ids: the secret that proves ownership of a lock.
 //!
-//! `c` and 24 characters of `[a-z0-9]`, like the ids of version 2 (which used cuid). The first 13
-//! characters name the process, so that an id tells who must hear what becomes of its lock; the
-//! next two tell apart the managers of that process; the last ten are the lock's own.
+//! An id is `c` and 24 characters of `[a-z0-9]`, like the cuids of version 2:
 //!
-//! **An id begins with the name of its process**, so the script that takes a lock from its holders
-//! knows whom to tell, without a list of processes and their locks. Two more characters name the
-//! manager; together they are the `clientId` of `query`. The rest is random, and still too long to
-//! guess.
+//! - The first 13 characters identify the process. A script that revokes a lock derives the
+//!   holder's Pub/Sub channel from them, so Redis needs no registry of processes.
+//! - The next two identify the manager. The first 15 are the `clientId` of `query`.
+//! - The last ten are random, and too many to guess.
 
 use std::sync::Arc;
 
 const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
 const LENGTH: usize = 25;
-/// `src/backend/redis/lua` has the same number.
+/// The Lua scripts use the same length.
 const PROCESS: usize = 13;
 const CLIENT: usize = 15;
 
-/// Makes a name for a process that uses a store. It has 62 random bits, so among ten thousand
-/// processes the probability that two have the same name is 1 in 10¹¹.
+/// Generates a process id. It has 62 random bits, so among ten thousand processes the probability
+/// of a collision is 1 in 10¹¹.
 pub fn process() -> Arc<str> {
     complete([b'c'; PROCESS], 1)
 }
 
-/// The name of the process that made an id; meaningless for a foreign id.
+/// The process id within a lock id. Meaningless for an id that dist-lock 3 did not generate.
 pub fn process_of(id: &str) -> &str {
     id.get(..PROCESS).unwrap_or(id)
 }
 
-/// The name of a manager of `process`, with which the ids of its locks begin. Managers whose
-/// numbers differ by a multiple of 1296 have the same name.
-pub fn client(process: &str, group: u64) -> String {
-    let [first, second] = digits(group).map(char::from);
+/// The client id of a manager: the prefix of all its lock ids. Managers whose numbers differ by a
+/// multiple of 1296 share a client id.
+pub fn client(process: &str, manager: u64) -> String {
+    let [first, second] = digits(manager).map(char::from);
     format!("{process}{first}{second}")
 }
 
-fn digits(group: u64) -> [u8; 2] {
-    [group / 36, group].map(|number| ALPHABET[(number % 36) as usize])
+fn digits(manager: u64) -> [u8; 2] {
+    [manager / 36, manager].map(|number| ALPHABET[(number % 36) as usize])
 }
 
-/// The name of the manager that made an id.
+/// The client id within a lock id.
 pub fn client_of(id: &str) -> &str {
     id.get(..CLIENT).unwrap_or(id)
 }
 
-/// Makes a new id. Its last 52 bits come from a cryptographic generator seeded by the operating
-/// system, so it neither repeats nor can be guessed.
-pub fn unique(process: &str, group: u64) -> Arc<str> {
-    let mut begun = [b'c'; LENGTH];
-    let known = process.bytes().take(PROCESS).chain(digits(group));
-    begun.iter_mut().zip(known).for_each(|(character, known)| *character = known);
-    complete(begun, CLIENT)
+/// Generates a lock id. Its last 52 bits come from a cryptographic generator seeded by the
+/// operating system, so it neither repeats nor can be guessed.
+pub fn unique(process: &str, manager: u64) -> Arc<str> {
+    let mut bytes = [b'c'; LENGTH];
+    let prefix = process.bytes().take(PROCESS).chain(digits(manager));
+    bytes.iter_mut().zip(prefix).for_each(|(character, prefix)| *character = prefix);
+    complete(bytes, CLIENT)
 }
 
-/// Makes a new id for the manager that made `id`.
+/// Generates a new lock id with the same client id as `id`.
 pub fn another(id: &str) -> Arc<str> {
-    let mut begun = [b'c'; LENGTH];
-    let known = id.bytes().take(CLIENT);
-    begun.iter_mut().zip(known).for_each(|(character, known)| *character = known);
-    complete(begun, CLIENT)
+    let mut bytes = [b'c'; LENGTH];
+    let prefix = id.bytes().take(CLIENT);
+    bytes.iter_mut().zip(prefix).for_each(|(character, prefix)| *character = prefix);
+    complete(bytes, CLIENT)
 }
 
 /// Fills in random characters from `start` on, at most twelve: the first digits, in base 36, of a
@@ -81,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_a_c_and_24_lower_case_letters_or_digits_and_says_who_made_it() {
+    fn an_id_looks_like_a_cuid_and_identifies_its_process_and_manager() {
         let process = process();
         let id = unique(&process, 37);
 
@@ -104,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_id_of_ours_is_no_reason_to_panic() {
+    fn a_foreign_id_causes_no_panic() {
         for foreign in ["", "c", "ünïcödé-is-långer-than-it-looks"] {
             let _ = (process_of(foreign), client_of(foreign));
         }

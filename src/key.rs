@@ -1,28 +1,33 @@
-//! The keys that are used beside a lock's own, in the same slot of a Cluster.
+//! The names of auxiliary Redis keys: queues, fencing counters and probes.
+//!
+//! In a Cluster, each auxiliary key is in the same hash slot as its lock. These names are part of
+//! the stored format.
 
 use std::sync::LazyLock;
 
-/// The key of the last token given out: one for the whole database, so that their number does not
+/// The key of the last fencing token. There is one per database, so the number of keys does not
 /// grow.
 pub const FENCE: &str = "dist-lock:fence";
 
 /// The prefix of the keys of all queues.
 pub const QUEUE: &str = "dist-lock:queue:";
 
-/// A part of a Cluster's keys, which moves as a whole from node to node.
+/// A Cluster hash slot.
 pub type Slot = u16;
 
 /// The number of slots in a Cluster.
 pub const SLOTS: usize = 16384;
 
-/// The last of them.
+/// The highest slot number.
 pub const LAST_SLOT: Slot = (SLOTS - 1) as Slot;
 
-/// The key of the queue for `lock`. It never starts with a prefix of the user's. It lies in the
-/// same slot as the lock, whatever braces the name has. And no two locks have the same one, because
-/// the character after [`QUEUE`] differs from case to case.
+/// The key of the queue for `lock`.
+///
+/// It never starts with the user's prefix, and is in the lock's hash slot whatever braces the name
+/// contains. Different locks have different queues, because the character after [`QUEUE`] differs
+/// between the three cases.
 pub fn queue(lock: &str) -> String {
-    // `format!` would take an eighth of the time that Rust spends on a step.
+    // `format!` would take an eighth of the time that Rust spends on an operation.
     let mut queue = String::with_capacity(QUEUE.len() + lock.len() + 2);
     queue.push_str(QUEUE);
     if !lock.bytes().any(|byte| byte == b'}') {
@@ -40,19 +45,19 @@ pub fn queue(lock: &str) -> String {
     queue
 }
 
-/// The key of the last token given out in `slot`. A Cluster has one for each slot, because a script
-/// reaches only one.
+/// The key of the last fencing token in `slot`. A Cluster has one per slot, because a script can
+/// access only one slot.
 pub fn fence(slot: Slot) -> String {
     format!("{FENCE}:{{{}}}", tag_in(slot))
 }
 
-/// A key in `slot` with which `process` tries out whether there can be a queue. Without one, it is in another slot
-/// than [`FENCE`], which shows whether a server wants all keys of a script in one.
+/// The key in `slot` with which `process` probes for queue support. Without a slot, the key is in a
+/// different slot than [`FENCE`], which detects servers that reject cross-slot scripts.
 pub fn probe_key(slot: Option<Slot>, process: &str) -> String {
     format!("{QUEUE}?{{{}}}:{process}", slot.map_or(0, tag_in))
 }
 
-/// The lock whose queue has this key, if it is the key of a queue.
+/// The key of the lock that owns this queue. `None` if `queue` is not a queue key.
 pub fn lock_of(queue: &str) -> Option<&str> {
     let rest = queue.strip_prefix(QUEUE)?;
     if let Some(lock) = rest.strip_prefix(':') {
@@ -64,8 +69,7 @@ pub fn lock_of(queue: &str) -> Option<&str> {
     }
 }
 
-/// The part of a key that decides its slot, if that is not the whole key: what is between the first
-/// `{` and the next `}`, unless that is nothing.
+/// The hash tag of a key: the text between the first `{` and the next `}`, unless it is empty.
 fn tag(key: &str) -> Option<&str> {
     let (_, rest) = key.split_once('{')?;
     let (tag, _) = rest.split_once('}')?;
@@ -82,7 +86,7 @@ fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc, byte| crc16_of_next(crc, *byte))
 }
 
-/// The CRC16 of what has this one, followed by `byte`.
+/// Extends the checksum `crc` by one byte.
 fn crc16_of_next(crc: u16, byte: u8) -> u16 {
     (0..8).fold(crc ^ (u16::from(byte) << 8), |crc, _| match crc & 0x8000 {
         0 => crc << 1,
@@ -90,13 +94,13 @@ fn crc16_of_next(crc: u16, byte: u8) -> u16 {
     })
 }
 
-/// A tag that lies in `slot`.
+/// A hash tag that maps to `slot`.
 fn tag_in(slot: Slot) -> u32 {
     TAGS[usize::from(slot) % SLOTS]
 }
 
-/// For each slot, the smallest number whose digits, taken as a key, lie in it. The first call in a Cluster waits
-/// for this, so the digits that two numbers have in common are looked at once.
+/// For each slot, the smallest number whose decimal digits hash to it. The first call in a Cluster
+/// waits for this table, so the checksums of common prefixes are reused.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     let mut tags = vec![None; SLOTS];
     let mut missing = SLOTS;
@@ -123,7 +127,8 @@ mod tests {
 
     #[test]
     fn slots_are_those_of_the_cluster_specification() {
-        // The specification's own example, and names with all kinds of braces, in a server's slots.
+        // The specification's own example, then keys with unusual braces and the slots that Redis
+        // reports.
         assert_eq!(crc16(b"123456789"), 0x31c3);
         let known = [("lock:a{b", 12665), ("lock:a{}b", 4435), ("lock:a}b", 7135)];
         for (key, expected) in known {
@@ -132,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_lies_in_the_slot_of_its_lock() {
+    fn a_queue_is_in_the_slot_of_its_lock() {
         let locks = ["a", "{a}b", "a{b}{c}", "a{b", "a}b", "{}", "{}a{b}", "}{", "{{a}}", "ü🔒}"];
         for lock in locks {
             assert_eq!(slot(&queue(lock)), slot(lock), "{lock} {}", queue(lock));
@@ -142,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_of_slots_are_those_of_all_releases() {
+    fn slot_tags_match_the_stored_format() {
         assert_eq!([0, 7135, LAST_SLOT].map(tag_in), [3560, 1977, 39296]);
     }
 
@@ -159,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn no_process_has_its_first_trial_in_the_slot_of_the_fence() {
-        // This name is in that slot itself.
+    fn the_first_probe_is_never_in_the_slot_of_the_fencing_counter() {
+        // This process id itself hashes to the slot of the fencing counter.
         assert_ne!(slot(&probe_key(None, FENCE)), slot(FENCE));
     }
 }

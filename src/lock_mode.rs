@@ -1,15 +1,15 @@
-//! Whether a lock has one holder, or several at the same time.
+//! Lock modes: exclusive, shared (read-write lock) and permits (semaphore).
 
 use std::num::NonZeroU32;
 
-/// Who may hold a lock at the same time.
+/// How many holders a lock may have at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockMode {
     /// A single holder.
     Exclusive,
-    /// Any number of holders, all of which ask for this mode.
+    /// Any number of holders, all of which request this mode.
     Shared,
-    /// At most this many holders, all of which ask for the same number.
+    /// At most this many holders, all of which request the same number.
     Permits(NonZeroU32),
 }
 

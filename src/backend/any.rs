@@ -1,4 +1,4 @@
-//! The stores that settings can name, behind one type.
+//! [`AnyBackend`]: the backend that is selected at run time by its [`Settings`].
 
 use std::fmt;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use super::{
 use crate::clock::BootInstant;
 use crate::error::Result;
 
-/// Where locks are kept. Equal settings share one store and its connection.
+/// Where locks are stored. Equal settings share one backend and its connections.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Settings {
-    /// In this process, under a name of their own.
+    /// In the memory of this process, under this name.
     Memory(String),
     /// In a Redis server.
     Redis(Box<redis::Settings>),
     /// In a Redis Cluster.
     Cluster(Box<redis::cluster::Settings>),
-    /// With a majority of several independent stores.
+    /// On a quorum of independent servers (Redlock).
     Quorum(quorum::Settings),
 }
 
@@ -37,7 +37,7 @@ impl Settings {
     }
 }
 
-/// The name of the store for people to read, without its password.
+/// A name for messages, without the password.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -52,7 +52,7 @@ impl fmt::Display for Settings {
     }
 }
 
-/// The store that some [`Settings`] name.
+/// One of the backends that [`Settings`] can select.
 #[derive(Debug)]
 pub enum AnyBackend {
     /// In this process.
@@ -61,12 +61,12 @@ pub enum AnyBackend {
     Redis(Box<Redis>),
     /// In a Redis Cluster.
     Cluster(Box<Redis<redis::Cluster>>),
-    /// With a majority of several independent stores.
+    /// On a quorum of independent servers (Redlock).
     Quorum(Quorum<AnyBackend>),
 }
 
 impl AnyBackend {
-    /// The store for `settings`, for the process with this name; nothing is connected before the first step.
+    /// Creates the backend for `settings` and this process id. It connects on the first operation.
     pub fn open(process: SharedStr, settings: &Settings) -> Result<Self> {
         Ok(match settings {
             Settings::Memory(name) => AnyBackend::Memory(Memory::named(name).client_of(process)),
@@ -81,72 +81,72 @@ impl AnyBackend {
     }
 }
 
-/// Passes a step on to whichever store this is.
-macro_rules! either {
-    ($self:ident.$step:ident($($argument:expr),*)) => {
+/// Forwards an async method call to the selected backend.
+macro_rules! forward {
+    ($self:ident.$method:ident($($argument:expr),*)) => {
         match $self {
-            AnyBackend::Memory(store) => store.$step($($argument),*).await,
-            AnyBackend::Redis(store) => store.$step($($argument),*).await,
-            // Boxed, so that the other stores' steps do not take as much memory as these, and
-            // because a quorum consists of stores itself.
-            AnyBackend::Cluster(store) => Box::pin(store.$step($($argument),*)).await,
-            AnyBackend::Quorum(store) => Box::pin(store.$step($($argument),*)).await,
+            AnyBackend::Memory(backend) => backend.$method($($argument),*).await,
+            AnyBackend::Redis(backend) => backend.$method($($argument),*).await,
+            // Boxed, so that these large futures do not enlarge those of the other backends, and
+            // because a quorum contains backends itself.
+            AnyBackend::Cluster(backend) => Box::pin(backend.$method($($argument),*)).await,
+            AnyBackend::Quorum(backend) => Box::pin(backend.$method($($argument),*)).await,
         }
     };
 }
 
 impl Backend for AnyBackend {
     async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
-        either!(self.acquire(key, waiter, wait))
+        forward!(self.acquire(key, waiter, wait))
     }
 
     async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
-        either!(self.acquire_all(wanted))
+        forward!(self.acquire_all(wanted))
     }
 
     async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
-        either!(self.steal(key, waiter))
+        forward!(self.steal(key, waiter))
     }
 
     async fn force_release(&self, key: &SharedStr) -> Result<Released> {
-        either!(self.force_release(key))
+        forward!(self.force_release(key))
     }
 
     async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
-        either!(self.names(prefix))
+        forward!(self.names(prefix))
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
-        either!(self.list(keys))
+        forward!(self.list(keys))
     }
 
     fn slot_of(&self, key: &SharedStr) -> u16 {
         match self {
-            AnyBackend::Redis(store) => store.slot_of(key),
-            AnyBackend::Cluster(store) => store.slot_of(key),
+            AnyBackend::Redis(backend) => backend.slot_of(key),
+            AnyBackend::Cluster(backend) => backend.slot_of(key),
             AnyBackend::Memory(_) | AnyBackend::Quorum(_) => 0,
         }
     }
 
     fn process(&self) -> &SharedStr {
         match self {
-            AnyBackend::Memory(store) => store.process(),
-            AnyBackend::Redis(store) => store.process(),
-            AnyBackend::Cluster(store) => store.process(),
-            AnyBackend::Quorum(store) => store.process(),
+            AnyBackend::Memory(backend) => backend.process(),
+            AnyBackend::Redis(backend) => backend.process(),
+            AnyBackend::Cluster(backend) => backend.process(),
+            AnyBackend::Quorum(backend) => backend.process(),
         }
     }
 
     async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
-        either!(self.release(key, id))
+        forward!(self.release(key, id))
     }
 
-    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
-        either!(self.extend(key, id, lasts))
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, ttl: Ttl) -> Result<Released> {
+        forward!(self.extend(key, id, ttl))
     }
 
     async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
-        either!(self.cancel(key, waiter))
+        forward!(self.cancel(key, waiter))
     }
 
     async fn heartbeat(
@@ -155,53 +155,53 @@ impl Backend for AnyBackend {
         first: &Waiter,
         delay: Duration,
     ) -> Result<Heartbeat> {
-        either!(self.heartbeat(key, first, delay))
+        forward!(self.heartbeat(key, first, delay))
     }
 
     async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
-        either!(self.read(key))
+        forward!(self.read(key))
     }
 
     async fn subscribe(&self) -> Result<Messages> {
-        either!(self.subscribe())
+        forward!(self.subscribe())
     }
 
     async fn mode(&self, key: Option<&SharedStr>) -> Result<Mode> {
-        either!(self.mode(key))
+        forward!(self.mode(key))
     }
 
     async fn describe(&self) -> Result<Option<String>> {
-        either!(self.describe())
+        forward!(self.describe())
     }
 
     fn is_connected(&self) -> bool {
         match self {
-            AnyBackend::Memory(store) => store.is_connected(),
-            AnyBackend::Redis(store) => store.is_connected(),
-            AnyBackend::Cluster(store) => store.is_connected(),
-            AnyBackend::Quorum(store) => store.is_connected(),
+            AnyBackend::Memory(backend) => backend.is_connected(),
+            AnyBackend::Redis(backend) => backend.is_connected(),
+            AnyBackend::Cluster(backend) => backend.is_connected(),
+            AnyBackend::Quorum(backend) => backend.is_connected(),
         }
     }
 
     async fn failed_over(&self) {
-        either!(self.failed_over())
+        forward!(self.failed_over())
     }
 
     fn waits_for_replicas(&self) -> bool {
         match self {
-            AnyBackend::Memory(store) => store.waits_for_replicas(),
-            AnyBackend::Redis(store) => store.waits_for_replicas(),
-            AnyBackend::Cluster(store) => store.waits_for_replicas(),
-            AnyBackend::Quorum(store) => store.waits_for_replicas(),
+            AnyBackend::Memory(backend) => backend.waits_for_replicas(),
+            AnyBackend::Redis(backend) => backend.waits_for_replicas(),
+            AnyBackend::Cluster(backend) => backend.waits_for_replicas(),
+            AnyBackend::Quorum(backend) => backend.waits_for_replicas(),
         }
     }
 
     fn grace_period_end(&self) -> Option<BootInstant> {
         match self {
-            AnyBackend::Memory(store) => store.grace_period_end(),
-            AnyBackend::Redis(store) => store.grace_period_end(),
-            AnyBackend::Cluster(store) => store.grace_period_end(),
-            AnyBackend::Quorum(store) => store.grace_period_end(),
+            AnyBackend::Memory(backend) => backend.grace_period_end(),
+            AnyBackend::Redis(backend) => backend.grace_period_end(),
+            AnyBackend::Cluster(backend) => backend.grace_period_end(),
+            AnyBackend::Quorum(backend) => backend.grace_period_end(),
         }
     }
 

@@ -1,4 +1,6 @@
-//! Notices when the store's clock is set: all locks expire by that clock.
+//! Detects jumps of the server's clock, by which all locks expire.
+//!
+//! A fencing token is the server's time in microseconds, so every grant is a reading of that clock.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -7,56 +9,57 @@ use super::BootInstant;
 use crate::Token;
 use crate::task::lock;
 
-/// The smallest jump to notice, on top of the error of a reading.
-const JUMP: Duration = Duration::from_secs(1);
+/// The smallest jump that is reported, in addition to the measurement error.
+const MIN_JUMP: Duration = Duration::from_secs(1);
 
-/// A grant that took longer than this says too little about when its token was given out.
-const EXACT: Duration = Duration::from_millis(200);
+/// A grant with a longer round trip is too imprecise a reading.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(200);
 
-/// Two clocks may drift apart by one part in so many: twice what NTP corrects at most.
+/// The allowed drift, as one part in this many: twice the maximum slew rate of NTP.
 const DRIFT: u32 = 1000;
 
-/// So that this stays little, the reading that they are compared with is replaced after this long.
-const RENEWED: Duration = Duration::from_secs(60);
+/// The baseline reading is replaced after this long, which keeps the allowed drift small.
+const BASELINE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// Compares the store's clock with ours.
+/// Compares the server's clock with the local one.
 #[derive(Debug, Default)]
 pub struct ClockWatch(Mutex<Option<(u16, BootInstant, Token)>>);
 
-/// A step of the store's clock.
+/// A jump of the server's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClockStep {
-    /// By how much the clock was set, at least.
+pub struct ClockJump {
+    /// The minimum size of the jump.
     pub by: Duration,
-    /// Whether it was set forward.
+    /// Whether the clock jumped forward.
     pub forward: bool,
 }
 
 impl ClockWatch {
-    /// Compares the clocks by a token that was given out within `took` after `since`. A token is the time in
-    /// microseconds in this `part` of the store, since each may have a clock of its own; if that is behind the
-    /// last token, tokens only grow by one.
+    /// Compares the clocks, using a token that was issued within `took` after `since`.
+    ///
+    /// Only tokens of the same `slot` are compared, since each Cluster node has its own clock.
+    /// After a backward jump, tokens grow by one per grant.
     pub fn read(
         &self,
-        part: u16,
+        slot: u16,
         since: BootInstant,
         took: Duration,
         token: Token,
-    ) -> Option<ClockStep> {
-        if took > EXACT {
+    ) -> Option<ClockJump> {
+        if took > MAX_ROUND_TRIP {
             return None;
         }
-        let mut before = lock(&self.0);
-        let (of, first, told) = *before.get_or_insert((part, since, token));
-        let ours = since - first;
-        let theirs = Duration::from_micros(token.saturating_sub(told));
-        let forward = theirs > ours;
-        let by = if part == of { theirs.abs_diff(ours) } else { Duration::ZERO };
-        let is_step = by >= JUMP + EXACT + ours / DRIFT;
-        if is_step || ours >= RENEWED {
-            *before = Some((part, since, token));
+        let mut baseline = lock(&self.0);
+        let (baseline_slot, first, first_token) = *baseline.get_or_insert((slot, since, token));
+        let local = since - first;
+        let remote = Duration::from_micros(token.saturating_sub(first_token));
+        let forward = remote > local;
+        let by = if slot == baseline_slot { remote.abs_diff(local) } else { Duration::ZERO };
+        let is_jump = by >= MIN_JUMP + MAX_ROUND_TRIP + local / DRIFT;
+        if is_jump || local >= BASELINE_LIFETIME {
+            *baseline = Some((slot, since, token));
         }
-        is_step.then_some(ClockStep { by, forward })
+        is_jump.then_some(ClockJump { by, forward })
     }
 }
 
@@ -75,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_goes_as_ours_is_no_news() {
+    async fn normal_drift_is_not_a_jump() {
         let (watch, start) = (ClockWatch::default(), BootInstant::now());
 
         for second in 0..1000 {
@@ -86,7 +89,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_two_clocks_drift_apart_in_a_day_without_locks_is_no_step() {
+    async fn the_drift_of_an_idle_day_is_not_a_jump() {
         let (watch, start, day) = (ClockWatch::default(), BootInstant::now(), seconds(86_400));
         watch.read(0, start, Duration::ZERO, START);
 
@@ -94,25 +97,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_was_set_is_noticed_once() {
+    async fn a_jump_is_reported_once() {
         let (watch, start) = (ClockWatch::default(), BootInstant::now());
         let read = |at, token| watch.read(0, start + seconds(at), Duration::ZERO, token);
         assert_eq!(read(0, START), None);
 
-        let forward = Some(ClockStep { by: seconds(3600), forward: true });
+        let forward = Some(ClockJump { by: seconds(3600), forward: true });
         assert_eq!(read(10, token(seconds(3610))), forward);
         assert_eq!(read(11, token(seconds(3611))), None);
 
-        // The clock was set back: tokens grow by one.
+        // After a backward jump, tokens grow by one.
         assert_eq!(read(12, token(seconds(3611)) + 1), None);
         let back = read(13, token(seconds(3611)) + 2).unwrap();
         assert!(!back.forward && back.by > seconds(1), "{back:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn that_two_parts_of_a_store_have_clocks_of_their_own_is_no_step() {
+    async fn different_clocks_in_different_slots_are_not_a_jump() {
         let (watch, start) = (ClockWatch::default(), BootInstant::now());
-        let read = |part, at, token| watch.read(part, start + seconds(at), Duration::ZERO, token);
+        let read = |slot, at, token| watch.read(slot, start + seconds(at), Duration::ZERO, token);
         assert_eq!(read(1, 0, START), None);
 
         assert_eq!(read(2, 1, token(seconds(10))), None);
@@ -122,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_answer_that_was_long_on_its_way_is_no_step() {
+    async fn a_delayed_reply_is_not_a_jump() {
         let (watch, start) = (ClockWatch::default(), BootInstant::now());
         watch.read(0, start, Duration::ZERO, START);
 

@@ -1,4 +1,5 @@
-//! The clock that measures leases: nobody sets it, and it keeps running while the machine sleeps.
+//! The clock that measures leases. It is monotonic, and keeps running while the machine is
+//! suspended.
 
 use std::ops::{Add, Sub};
 #[cfg(unix)]
@@ -9,30 +10,29 @@ use tokio::time::Instant;
 
 pub mod jump;
 
-/// A moment on that clock. In tests with paused time it follows tokio's clock.
+/// An instant on the lease clock. In tests with paused time, it follows tokio's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootInstant(Instant);
 
-/// Stands in for a duration that is too long for the clock.
+/// Replaces a duration that would overflow the clock.
 pub const FAR_FUTURE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// How often to check the clock while waiting for a moment: a timer does not count the time that the
-/// machine sleeps.
+/// How often to check the clock during a long wait, because timers do not count suspended time.
 pub const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl BootInstant {
-    /// Now.
+    /// The current instant.
     pub fn now() -> Self {
         // Tests pause tokio's clock.
-        BootInstant(if cfg!(feature = "paused-time") { Instant::now() } else { awake_or_asleep() })
+        BootInstant(if cfg!(feature = "paused-time") { Instant::now() } else { boot_time() })
     }
 
-    /// The time left until this moment; zero if it has passed.
+    /// The time until this instant; zero if it has passed.
     pub fn remaining(self) -> Duration {
         self - BootInstant::now()
     }
 
-    /// Whether this moment has passed.
+    /// Whether this instant has passed.
     pub fn has_passed(self) -> bool {
         self <= BootInstant::now()
     }
@@ -63,26 +63,27 @@ impl Sub for BootInstant {
     }
 }
 
-/// The current time on tokio's clock (the standard library's), as if that did not stand still while
-/// the machine sleeps. This reads only one clock, because every lock needs a few readings.
+/// The current time, including time spent suspended, as a tokio `Instant`. Reads only one system
+/// clock, because every lock needs several readings.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn awake_or_asleep() -> Instant {
+fn boot_time() -> Instant {
     since_start(libc::CLOCK_BOOTTIME)
 }
 
-/// As above; the standard library's clock stands still on this system, too.
+/// The current time, including time spent suspended, which the standard library's clock omits.
 #[cfg(target_vendor = "apple")]
-fn awake_or_asleep() -> Instant {
+fn boot_time() -> Instant {
     since_start(libc::CLOCK_MONOTONIC_RAW)
 }
 
-/// As above; here either the standard library's clock counts the time asleep, or no clock does.
+/// The current time. On other systems, either the standard library's clock counts suspended time,
+/// or no clock does.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-fn awake_or_asleep() -> Instant {
+fn boot_time() -> Instant {
     Instant::now()
 }
 
-/// The current time, by what `clock` has counted since the first reading.
+/// The first reading's `Instant`, plus the time that `clock` has counted since then.
 #[cfg(unix)]
 fn since_start(clock: libc::clockid_t) -> Instant {
     static START: OnceLock<(Instant, Duration)> = OnceLock::new();
@@ -103,7 +104,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_moment_follows_the_paused_clock() {
+    async fn an_instant_follows_the_paused_clock() {
         let end = BootInstant::now() + Duration::from_secs(10);
 
         tokio::time::advance(Duration::from_secs(9)).await;
@@ -116,18 +117,22 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_that_counts_sleep_goes_as_the_one_of_timers_goes() {
-        let (before, began) = (awake_or_asleep(), Instant::now());
+    fn the_lease_clock_is_not_slower_than_the_timer_clock() {
+        let (before, began) = (boot_time(), Instant::now());
         std::thread::sleep(Duration::from_millis(20));
-        let (ended, after) = (Instant::now(), awake_or_asleep());
+        let (ended, after) = (Instant::now(), boot_time());
 
-        // The inner interval, on the clock of timers, cannot be longer than the outer one.
-        let fast = Duration::from_micros(20);
-        assert!(ended - began <= after - before + fast, "{:?}", (ended - began, after - before));
+        // The inner interval, on the timer clock, cannot be longer than the outer one.
+        let tolerance = Duration::from_micros(20);
+        assert!(
+            ended - began <= after - before + tolerance,
+            "{:?}",
+            (ended - began, after - before)
+        );
     }
 
     #[test]
-    fn times_beyond_the_clock_are_far_away_instead_of_an_overflow() {
+    fn a_huge_duration_saturates() {
         assert!(!(BootInstant::now() + Duration::MAX).has_passed());
     }
 }

@@ -1,5 +1,5 @@
-//! One [`Locker`] for all equal [`Settings`] in a process, so that its managers and threads share
-//! the connection and the line for each key.
+//! The process-wide registry of lockers. Managers and threads with equal [`Settings`] share one
+//! [`Locker`], and so its connections and local queues.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
@@ -12,21 +12,22 @@ use crate::lease::table::Leases;
 use crate::task::lock;
 use crate::waiters::table::Callers;
 
-/// The last locker with some settings.
-struct Last {
+/// The state that a new locker takes over from the previous one with equal settings.
+struct Registration {
     locker: Weak<Locker<AnyBackend>>,
-    /// The locks that are held there, which may outlive it.
-    holds: Weak<Leases>,
-    /// The name of this process there: whoever takes one of them away tells who has this name.
+    /// The leases, which may outlive their locker.
+    leases: Weak<Leases>,
+    /// The process id. Revocations of the remaining leases are published to its channel.
     process: SharedStr,
-    /// Its callers: what it still gives back may be handed to one of the next locker.
+    /// The pending calls. A rollback of the old locker may hand a lock off to a waiter of the new
+    /// one.
     callers: Callers,
 }
 
-static LOCKERS: LazyLock<Mutex<HashMap<Settings, Last>>> = LazyLock::new(Mutex::default);
+static LOCKERS: LazyLock<Mutex<HashMap<Settings, Registration>>> = LazyLock::new(Mutex::default);
 
-/// The locker for `settings`, which lives as long as anybody refers to it. The next one with the same settings knows
-/// the locks that are held still. An error names what cannot be used in the settings.
+/// Returns the locker for `settings`, and creates it if none is alive. Fails if the settings are
+/// invalid.
 pub fn locker(settings: Settings) -> Result<Arc<Locker<AnyBackend>>> {
     let mut lockers = lock(&LOCKERS);
     let last = lockers.get(&settings);
@@ -34,14 +35,14 @@ pub fn locker(settings: Settings) -> Result<Arc<Locker<AnyBackend>>> {
         return Ok(locker);
     }
     let process = last.map_or_else(id::process, |last| last.process.clone());
-    let holds = last.and_then(|last| last.holds.upgrade()).unwrap_or_default();
+    let leases = last.and_then(|last| last.leases.upgrade()).unwrap_or_default();
     let callers = last.map(|last| last.callers.clone()).unwrap_or_default();
-    let store = AnyBackend::open(process.clone(), &settings)?;
-    let locker = Locker::with(store, settings.retry_limit(), holds.clone(), callers.clone());
+    let backend = AnyBackend::open(process.clone(), &settings)?;
+    let locker = Locker::with(backend, settings.retry_limit(), leases.clone(), callers.clone());
     let locker = Arc::new(locker);
-    lockers.retain(|_, last| last.holds.strong_count() > 0);
-    let (last, holds) = (Arc::downgrade(&locker), Arc::downgrade(&holds));
-    lockers.insert(settings, Last { locker: last, holds, process, callers });
+    lockers.retain(|_, last| last.leases.strong_count() > 0);
+    let (last, leases) = (Arc::downgrade(&locker), Arc::downgrade(&leases));
+    lockers.insert(settings, Registration { locker: last, leases, process, callers });
     Ok(locker)
 }
 
@@ -50,7 +51,8 @@ pub fn lockers() -> Vec<Arc<Locker<AnyBackend>>> {
     lock(&LOCKERS).values().filter_map(|last| last.locker.upgrade()).collect()
 }
 
-/// The callers of all lockers, also of those that are gone: something may still be undone for them.
+/// The pending calls of all lockers, including dropped ones, which may still have rollbacks to
+/// send.
 pub fn callers() -> Vec<Callers> {
     lock(&LOCKERS).values().map(|last| last.callers.clone()).collect()
 }
@@ -74,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_undone_for_a_locker_that_is_gone_can_be_waited_for() {
+    async fn the_rollbacks_of_a_dropped_locker_can_be_awaited() {
         let locker = memory("undoing");
         locker.roll_back("k".into(), "id".into(), Duration::from_secs(1));
         drop(locker);
@@ -83,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn lockers_nobody_holds_leave_nothing_behind() {
+    fn dropped_lockers_are_removed() {
         for name in 0..1000 {
             memory(&format!("dropped-{name}"));
         }

@@ -1,44 +1,44 @@
-//! Limits how many steps are under way at a time. So a caller that comes meanwhile waits less, and
-//! an urgent step does not stand behind all others in the server's queue.
+//! Limits the number of operations in flight, so that a new call or an urgent renewal does not
+//! queue behind thousands of others on the server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The most steps under way: a few milliseconds of a server's time.
-const MOST: usize = 2048;
+/// The maximum number of operations in flight: a few milliseconds of server time.
+const MAX_IN_FLIGHT: usize = 2048;
 
-/// A step that has no answer after this long no longer holds up the others.
-const LONG: Duration = Duration::from_millis(250);
+/// An operation without a reply after this long no longer counts against the limit.
+const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The steps that were sent and not answered yet.
+/// Counts the operations in flight, by batch.
 #[derive(Debug, Default)]
 pub struct Throttle {
-    /// By the number of each batch: when it was sent, and how many of its steps have no answer.
+    /// By batch number: when the batch was sent, and how many of its operations are in flight.
     sent: BTreeMap<u64, (Instant, usize)>,
     count: usize,
     next: u64,
 }
 
 impl Throttle {
-    /// How many more may be sent now.
+    /// How many more operations may be sent now.
     pub fn room(&mut self) -> usize {
         while let Some(first) = self.sent.first_entry()
-            && first.get().0.elapsed() >= LONG
+            && first.get().0.elapsed() >= STALL_TIMEOUT
         {
             self.count -= first.remove().1;
         }
-        MOST.saturating_sub(self.count)
+        MAX_IN_FLIGHT.saturating_sub(self.count)
     }
 
-    /// When there is room again even if nothing is answered; `None` if there is room now.
+    /// When capacity becomes available even without a reply; `None` if there is capacity now.
     pub fn next_room(&self) -> Option<Instant> {
         let (_, (first, _)) = self.sent.first_key_value()?;
-        (self.count >= MOST).then_some(*first + LONG)
+        (self.count >= MAX_IN_FLIGHT).then_some(*first + STALL_TIMEOUT)
     }
 
-    /// Counts steps that are sent now. Returns the number of their batch.
+    /// Counts a batch of operations that is sent now, and returns its number.
     pub fn send(&mut self, count: usize) -> u64 {
         let number = self.next;
         self.next += 1;
@@ -47,8 +47,8 @@ impl Throttle {
         number
     }
 
-    /// Some steps of a batch were answered, and so many are `left`. Earlier batches without an
-    /// answer went to another server, or are lost, so they no longer count.
+    /// Records that only `left` operations of a batch are still in flight. Earlier batches without
+    /// a reply went to another server or are lost, so they no longer count.
     pub fn completed(&mut self, number: u64, left: usize) {
         while let Some(first) = self.sent.first_entry()
             && *first.key() < number
@@ -70,41 +70,44 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn answers_make_room() {
-        let mut pace = Throttle::default();
-        let all = pace.send(MOST);
-        assert_eq!(pace.room(), 0);
+    async fn replies_free_capacity() {
+        let mut throttle = Throttle::default();
+        let all = throttle.send(MAX_IN_FLIGHT);
+        assert_eq!(throttle.room(), 0);
 
-        pace.completed(all, 40);
-        assert_eq!((pace.room(), pace.next_room()), (MOST - 40, None));
-        pace.completed(all, 0);
+        throttle.completed(all, 40);
+        assert_eq!((throttle.room(), throttle.next_room()), (MAX_IN_FLIGHT - 40, None));
+        throttle.completed(all, 0);
 
-        assert_eq!(pace.room(), MOST);
+        assert_eq!(throttle.room(), MAX_IN_FLIGHT);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_others_overtook_holds_up_nobody() {
-        let mut pace = Throttle::default();
-        let stuck = pace.send(MOST - 10);
-        let other = pace.send(10);
+    async fn an_overtaken_batch_no_longer_counts() {
+        let mut throttle = Throttle::default();
+        let stuck = throttle.send(MAX_IN_FLIGHT - 10);
+        let other = throttle.send(10);
 
-        pace.completed(other, 4);
-        assert_eq!(pace.room(), MOST - 4);
-        pace.completed(stuck, 1);
+        throttle.completed(other, 4);
+        assert_eq!(throttle.room(), MAX_IN_FLIGHT - 4);
+        throttle.completed(stuck, 1);
 
-        assert_eq!(pace.room(), MOST - 4);
+        assert_eq!(throttle.room(), MAX_IN_FLIGHT - 4);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_has_no_answer_for_long_makes_room_as_it_is() {
-        let mut pace = Throttle::default();
-        pace.send(MOST - 1);
-        tokio::time::advance(LONG / 2).await;
-        pace.send(1);
-        assert_eq!((pace.room(), pace.next_room()), (0, Some(Instant::now() + LONG / 2)));
+    async fn a_stalled_batch_no_longer_counts() {
+        let mut throttle = Throttle::default();
+        throttle.send(MAX_IN_FLIGHT - 1);
+        tokio::time::advance(STALL_TIMEOUT / 2).await;
+        throttle.send(1);
+        assert_eq!(
+            (throttle.room(), throttle.next_room()),
+            (0, Some(Instant::now() + STALL_TIMEOUT / 2))
+        );
 
-        tokio::time::advance(LONG / 2).await;
+        tokio::time::advance(STALL_TIMEOUT / 2).await;
 
-        assert_eq!(pace.room(), MOST - 1);
+        assert_eq!(throttle.room(), MAX_IN_FLIGHT - 1);
     }
 }

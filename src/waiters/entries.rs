@@ -1,7 +1,7 @@
-//! The callers of this process that have a place in the store's queue for one lock, or may have one.
+//! This process's entries in the Redis queue of one lock.
 //!
-//! The order is that of the store. There, a lock is granted to the first waiter of a process, so
-//! the answer to a beat for the first one tells of every grant whose message was lost.
+//! Entries are ordered by ticket, as in Redis. Redis grants the lock to a process's first waiter,
+//! so the reply to a heartbeat for that waiter reveals every grant whose message was lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,90 +17,92 @@ use crate::error::{Cause, Error};
 use crate::lease::Grant;
 use crate::retry::MIN_REPLY_TIMEOUT;
 
-/// What a waiter is told, once.
+/// The event that ends a waiter's stay in the queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum WaiterEvent {
-    /// It holds the lock.
+    /// The waiter holds the lock.
     Granted(Grant),
-    /// The store has handed it the lock for a moment: it has to ask for it.
+    /// The waiter has a provisional grant, and must confirm it with an acquire.
     Provisional,
-    /// The queue has lost it: it has to ask again.
+    /// The queue has lost the waiter, which must join again.
     Requeue,
     /// The wait has failed.
     Failed(Error),
 }
 
-/// How a waiter was granted the lock.
+/// How this process learned of a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum GrantSource {
-    /// By a step that this process sent at this moment, for the whole ttl.
+    /// From the reply to an operation that it sent at this time. The grant has the full TTL.
     Local(Token, BootInstant),
-    /// By a message: the waiter has to ask.
+    /// From a Pub/Sub message. The grant is provisional.
     Published(Token),
 }
 
-/// The waiters for one lock.
+/// The queue entries of this process for one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Queue {
     /// By id.
     waiters: BTreeMap<SharedStr, Entry>,
-    /// How many of them know that they are in the queue.
-    places: usize,
-    /// Those of the last who joined; most callers of a lock have the same.
+    /// The number of waiters in state [`Entry::Queued`].
+    queued_count: usize,
+    /// The terms of the latest waiter. Most waiters of a lock have equal terms, and share this
+    /// allocation.
     terms: Option<Arc<Terms>>,
-    /// When the store is told that they still wait.
+    /// The heartbeat schedule.
     pub heartbeats: Heartbeats,
     woken: Vec<Sequence>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Entry {
-    /// It may be in the queue, and does not know it; or it has left, and that is not done yet.
-    Asks,
-    /// The same, and it was granted the lock.
-    Early(Box<GrantSource>),
-    Waits(Place),
-    Told(Box<WaiterEvent>),
+    /// The waiter may be in the Redis queue: it is joining or leaving, and the reply is pending.
+    Unconfirmed,
+    /// The lock was granted while the waiter was still unconfirmed.
+    GrantedEarly(Box<GrantSource>),
+    Queued(Position),
+    Notified(Box<WaiterEvent>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Place {
+struct Position {
     ticket: Ticket,
-    began: Instant,
-    order: Sequence,
+    joined_at: Instant,
+    sequence: Sequence,
     terms: Arc<Terms>,
 }
 
-/// What a waiter asks for.
+/// The parameters of a waiter's request.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Terms {
     owner: SharedStr,
     ttl: Duration,
-    sharing: LockMode,
-    /// How often it would poll if there were no queue.
+    mode: LockMode,
+    /// The polling interval behind a holder that publishes nothing.
     delay: Duration,
 }
 
 impl Queue {
-    /// Whether no caller of this process can be in the queue.
+    /// Whether no waiter of this process can be in the Redis queue.
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }
 
-    /// Takes those for whom there is news.
+    /// Takes the calls that must be woken, because they have an event.
     pub fn woken(&mut self) -> Vec<Sequence> {
         std::mem::take(&mut self.woken)
     }
 
-    /// A caller is about to ask for a place under this id.
+    /// Records that a waiter is about to join the queue under this id.
     pub fn joining(&mut self, id: &SharedStr) {
-        self.waiters.entry(id.clone()).or_insert(Entry::Asks);
+        self.waiters.entry(id.clone()).or_insert(Entry::Unconfirmed);
     }
 
-    /// The caller with this number has a place, with this `ticket`. The next beat is `due` then.
+    /// Records that a call has joined the queue with this `ticket`. The next heartbeat is `due`
+    /// then.
     pub fn queued(
         &mut self,
-        order: Sequence,
+        sequence: Sequence,
         waiter: &Waiter,
         ticket: Ticket,
         delay: Duration,
@@ -109,184 +111,193 @@ impl Queue {
     ) {
         self.heartbeats.due_by(due);
         match self.waiters.get(&waiter.id) {
-            Some(Entry::Early(how)) if how.token() > ticket => {
-                let news = how.news(waiter.ttl);
-                self.waiters.insert(waiter.id.clone(), Entry::Told(Box::new(news)));
+            Some(Entry::GrantedEarly(source)) if source.token() > ticket => {
+                let event = source.event(waiter.ttl);
+                self.waiters.insert(waiter.id.clone(), Entry::Notified(Box::new(event)));
                 return;
             }
-            // It had a place when it asked again, and may have been granted the lock after this answer.
-            Some(Entry::Told(news)) if news.is_later_than(ticket) => return,
+            // The waiter was already queued when it retried, and the event may be newer than this
+            // reply.
+            Some(Entry::Notified(event)) if event.is_later_than(ticket) => return,
             _ => {}
         }
-        // It may have asked again though it had a place.
+        // A waiter that retried may already have an entry.
         self.take(&waiter.id);
-        let Waiter { id, owner, ttl, mode: sharing } = waiter.clone();
-        let terms = Terms { owner, ttl, sharing, delay };
+        let Waiter { id, owner, ttl, mode } = waiter.clone();
+        let terms = Terms { owner, ttl, mode, delay };
         let same = self.terms.take().filter(|last| **last == terms);
         let terms = self.terms.insert(same.unwrap_or_else(|| Arc::new(terms))).clone();
-        self.places += 1;
-        self.waiters.insert(id, Entry::Waits(Place { ticket, began: now, order, terms }));
+        self.queued_count += 1;
+        self.waiters
+            .insert(id, Entry::Queued(Position { ticket, joined_at: now, sequence, terms }));
     }
 
-    /// Takes the news for a waiter, which is in the queue no more.
+    /// Takes the event of a waiter, if it has one.
     pub fn take_event(&mut self, id: &SharedStr) -> Option<WaiterEvent> {
-        let entry = self.waiters.get_mut(id).filter(|entry| matches!(entry, Entry::Told(_)))?;
-        match std::mem::replace(entry, Entry::Asks) {
-            Entry::Told(news) => Some(*news),
+        let entry = self.waiters.get_mut(id).filter(|entry| matches!(entry, Entry::Notified(_)))?;
+        match std::mem::replace(entry, Entry::Unconfirmed) {
+            Entry::Notified(event) => Some(*event),
             _ => None,
         }
     }
 
-    /// A waiter gives up its place. What is granted to it all the same still counts as expected.
+    /// Records that a waiter is leaving the queue. A grant to it still counts as expected.
     pub fn leave(&mut self, id: &SharedStr) {
         self.take(id);
         self.take_event(id);
     }
 
-    /// Removes every trace of a waiter that has what it waited for, or has given up. What is granted to it from
-    /// now on is given back, unless it is held here.
+    /// Removes a waiter that has the lock or gave up. A later grant to it counts as unexpected.
     pub fn forget(&mut self, id: &SharedStr) {
         self.take(id);
         self.waiters.remove(id);
     }
 
-    /// Tells a waiter that the store gave it the lock, or remembers that until it knows that it waits.
-    /// Returns `false` if nobody here waits under that id.
-    pub fn granted(&mut self, id: &SharedStr, how: GrantSource) -> bool {
-        let is_outdated = self.queued_after(id, how.token());
-        if self.tell(
-            id,
-            |place| if is_outdated { WaiterEvent::Requeue } else { how.news(place.terms.ttl) },
-        ) {
+    /// Notifies a waiter of a grant, or stores the grant until the waiter's own reply arrives.
+    /// Returns `false` if the id is unknown.
+    pub fn granted(&mut self, id: &SharedStr, source: GrantSource) -> bool {
+        let is_outdated = self.queued_after(id, source.token());
+        if self.notify(id, |position| {
+            if is_outdated { WaiterEvent::Requeue } else { source.event(position.terms.ttl) }
+        }) {
             return true;
         }
-        if let Some(entry @ (Entry::Asks | Entry::Early(_))) = self.waiters.get_mut(id) {
-            *entry = Entry::Early(Box::new(how));
+        if let Some(entry @ (Entry::Unconfirmed | Entry::GrantedEarly(_))) =
+            self.waiters.get_mut(id)
+        {
+            *entry = Entry::GrantedEarly(Box::new(source));
         }
         self.waiters.contains_key(id)
     }
 
-    /// Makes all who wait look again.
+    /// Wakes all queued waiters.
     pub fn wake_all(&mut self) {
-        let all: Vec<Sequence> = self.places().map(|(_, place)| place.order).collect();
+        let all: Vec<Sequence> = self.positions().map(|(_, position)| position.sequence).collect();
         self.woken.extend(all);
     }
 
-    /// Whether a waiter seems to have queued again after it was granted the lock with this token, since somebody has
-    /// taken the lock away from it. It has to ask: a store that lost its last number may give out smaller ones.
+    /// Whether the waiter seems to have rejoined the queue after this grant, which was then
+    /// revoked. It must check with Redis to be sure: a server that lost its counter may issue smaller
+    /// tokens.
     fn queued_after(&self, id: &SharedStr, token: Token) -> bool {
-        matches!(self.waiters.get(id), Some(Entry::Waits(place)) if token < place.ticket)
+        matches!(self.waiters.get(id), Some(Entry::Queued(position)) if token < position.ticket)
     }
 
-    /// The store has named this one as the holder. If it still waits, it has to ask.
+    /// Records that Redis named this id as the holder. If that waiter is still queued, it must
+    /// confirm.
     pub fn seen_as_holder(&mut self, id: &SharedStr) {
-        self.tell(id, |_| WaiterEvent::Provisional);
+        self.notify(id, |_| WaiterEvent::Provisional);
     }
 
-    /// Gives every waiter the same news.
-    pub fn notify_all(&mut self, news: &WaiterEvent) {
-        self.tell_some(news, |_| true);
+    /// Sends the same event to every queued waiter, in queue order.
+    pub fn notify_all(&mut self, event: &WaiterEvent) {
+        self.notify_where(event, |_| true);
     }
 
-    fn tell_some(&mut self, news: &WaiterEvent, is_meant: impl Fn(&Place) -> bool) {
-        let meant = self.places().filter(|(_, place)| is_meant(place));
-        let mut meant: Vec<_> = meant.map(|(id, place)| (place.rank(), id.clone())).collect();
-        meant.sort_unstable();
-        for (_, id) in meant {
-            self.tell(&id, |_| news.clone());
+    fn notify_where(&mut self, event: &WaiterEvent, matches: impl Fn(&Position) -> bool) {
+        let selected = self.positions().filter(|(_, position)| matches(position));
+        let mut selected: Vec<_> =
+            selected.map(|(id, position)| (position.rank(), id.clone())).collect();
+        selected.sort_unstable();
+        for (_, id) in selected {
+            self.notify(&id, |_| event.clone());
         }
     }
 
-    /// Takes a waiter's place and gives it news instead. Returns `false` if it has no place.
-    fn tell(&mut self, id: &SharedStr, news: impl FnOnce(&Place) -> WaiterEvent) -> bool {
-        let Some(place) = self.take(id) else { return false };
-        self.waiters.insert(id.clone(), Entry::Told(Box::new(news(&place))));
-        self.woken.push(place.order);
+    /// Replaces a waiter's queue entry with an event. Returns `false` if it is not queued.
+    fn notify(&mut self, id: &SharedStr, event: impl FnOnce(&Position) -> WaiterEvent) -> bool {
+        let Some(position) = self.take(id) else { return false };
+        self.waiters.insert(id.clone(), Entry::Notified(Box::new(event(&position))));
+        self.woken.push(position.sequence);
         true
     }
 
-    fn take(&mut self, id: &SharedStr) -> Option<Place> {
-        let entry = self.waiters.get_mut(id).filter(|entry| matches!(entry, Entry::Waits(_)))?;
-        let Entry::Waits(place) = std::mem::replace(entry, Entry::Asks) else { return None };
-        self.places -= 1;
-        if self.places == 0 {
+    fn take(&mut self, id: &SharedStr) -> Option<Position> {
+        let entry = self.waiters.get_mut(id).filter(|entry| matches!(entry, Entry::Queued(_)))?;
+        let Entry::Queued(position) = std::mem::replace(entry, Entry::Unconfirmed) else {
+            return None;
+        };
+        self.queued_count -= 1;
+        if self.queued_count == 0 {
             self.heartbeats.stop();
             self.terms = None;
         }
-        Some(place)
+        Some(position)
     }
 
-    fn places(&self) -> impl Iterator<Item = (&SharedStr, &Place)> {
+    fn positions(&self) -> impl Iterator<Item = (&SharedStr, &Position)> {
         self.waiters.iter().filter_map(|(id, entry)| match entry {
-            Entry::Waits(place) => Some((id, place)),
+            Entry::Queued(position) => Some((id, position)),
             _ => None,
         })
     }
 
-    /// Whether a waiter is still there.
+    /// Whether this waiter is queued.
     pub fn has(&self, id: &SharedStr) -> bool {
-        matches!(self.waiters.get(id), Some(Entry::Waits(_)))
+        matches!(self.waiters.get(id), Some(Entry::Queued(_)))
     }
 
-    /// How often the store has to be told that they wait; `None` if nobody does.
+    /// The heartbeat interval that suits all queued waiters; `None` if there are none.
     pub fn interval(&self) -> Option<Interval> {
-        let rhythm = |(_, place): (_, &Place)| Interval::of(place.terms.ttl, place.terms.delay);
-        self.places().map(rhythm).reduce(Interval::and)
+        let interval =
+            |(_, position): (_, &Position)| Interval::of(position.terms.ttl, position.terms.delay);
+        self.positions().map(interval).reduce(Interval::and)
     }
 
-    /// What keeps news from the waiters, if anything.
+    /// The error of failing or overdue heartbeats, if any.
     pub fn failure(&self, now: Instant) -> Option<Error> {
-        let silence = self.heartbeats.in_flight_since().map(|asked| now - asked);
-        let silence = silence.filter(|silence| *silence >= MIN_REPLY_TIMEOUT);
-        let trouble = self.heartbeats.failure().map(|trouble| trouble.error.clone());
-        trouble.or_else(|| Some(Error::Unknown(Cause::timeout("no answer", silence?))))
+        let overdue = self.heartbeats.in_flight_since().map(|sent_at| now - sent_at);
+        let overdue = overdue.filter(|overdue| *overdue >= MIN_REPLY_TIMEOUT);
+        let failure = self.heartbeats.failure().map(|failure| failure.error.clone());
+        failure.or_else(|| Some(Error::Unknown(Cause::timeout("no reply", overdue?))))
     }
 
-    /// When the next beat is due, if anybody waits.
+    /// When the next heartbeat is due; `None` if no waiter is queued.
     pub fn next_heartbeat(&self) -> Option<Instant> {
-        self.heartbeats.due().filter(|_| self.places > 0)
+        self.heartbeats.due().filter(|_| self.queued_count > 0)
     }
 
-    /// Makes a beat due now, or as soon as the one under way is answered. A waiter that does not know of its place yet
-    /// needs it, too.
+    /// Schedules a heartbeat now, or right after the one in flight. Unconfirmed waiters need it
+    /// too.
     pub fn heartbeat_now(&mut self, now: Instant) {
         if !self.waiters.is_empty() {
             self.heartbeats.due_now(now);
         }
     }
 
-    /// Begins the beat that is due, if anybody waits. Returns the first waiter, and how often it would poll.
+    /// Starts the heartbeat that is due. Returns the first waiter and the polling interval, or
+    /// `None` if no waiter is queued.
     pub fn start_heartbeat(&mut self, now: Instant) -> Option<(Waiter, Duration)> {
-        let (id, first) = self.places().min_by_key(|(_, place)| place.rank())?;
-        let Terms { owner, ttl, sharing, .. } = &*first.terms;
-        let first = Waiter { id: id.clone(), owner: owner.clone(), ttl: *ttl, mode: *sharing };
+        let (id, first) = self.positions().min_by_key(|(_, position)| position.rank())?;
+        let Terms { owner, ttl, mode, .. } = &*first.terms;
+        let first = Waiter { id: id.clone(), owner: owner.clone(), ttl: *ttl, mode: *mode };
         self.heartbeats.begin(now);
         Some((first, self.interval()?.delay))
     }
 
-    /// A beat has failed. Fails the waiters that have borne that for `patience`. The lock may have been
-    /// handed to any of them meanwhile.
-    pub fn failed(&mut self, error: Error, patience: Duration, now: Instant) {
+    /// Records a failed heartbeat, and fails the waiters for which failures have lasted
+    /// `retry_limit`. Their outcome is unknown, since any of them may have been granted the lock.
+    pub fn failed(&mut self, error: Error, retry_limit: Duration, now: Instant) {
         let error = match error {
             Error::Unreachable(cause) => Error::Unknown(cause),
             error => error,
         };
         let since = self.heartbeats.failed(error.clone(), now);
-        let has_enough = |place: &Place| now - since.max(place.began) >= patience;
-        self.tell_some(&WaiterEvent::Failed(error), has_enough);
+        let is_exhausted = |position: &Position| now - since.max(position.joined_at) >= retry_limit;
+        self.notify_where(&WaiterEvent::Failed(error), is_exhausted);
     }
 }
 
-impl Place {
-    /// Where it stands in the store's queue. A store that lost its last ticket may give out one again, if its clock was
-    /// set back.
+impl Position {
+    /// The position in the Redis queue. Tickets can repeat if the server lost its counter and its
+    /// clock jumped back.
     fn rank(&self) -> (Ticket, Instant, Sequence) {
-        (self.ticket, self.began, self.order)
+        (self.ticket, self.joined_at, self.sequence)
     }
 }
 
 impl WaiterEvent {
-    /// Whether it came after a waiter had got this ticket. Who has failed asks on its own account.
+    /// Whether this event is newer than the ticket. After a failure, the waiter retries by itself.
     fn is_later_than(&self, ticket: Ticket) -> bool {
         match self {
             WaiterEvent::Granted(grant) => grant.token.is_none_or(|token| token > ticket),
@@ -303,7 +314,7 @@ impl GrantSource {
         }
     }
 
-    fn news(self, ttl: Duration) -> WaiterEvent {
+    fn event(self, ttl: Duration) -> WaiterEvent {
         match self {
             GrantSource::Local(token, since) => {
                 WaiterEvent::Granted(Grant { token: Some(token), since, ttl })

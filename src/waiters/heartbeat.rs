@@ -1,4 +1,6 @@
-//! When a process tells the store that it still waits for a lock.
+//! The heartbeat schedule: when a process reports to Redis that it still waits for a lock.
+//!
+//! At most one heartbeat per lock is in flight.
 
 use std::time::Duration;
 
@@ -8,37 +10,34 @@ use crate::backend::{Held, PROVISIONAL_TTL, View};
 use crate::error::Error;
 use crate::retry::{Backoff, Failure};
 
-/// The pause after a step found the lock free but did not take it: things have changed since, so
-/// look again.
-const SOON: Duration = Duration::from_millis(5);
+/// The delay after a reply that showed the lock free but did not grant it: the state is changing.
+const RECHECK_DELAY: Duration = Duration::from_millis(5);
 
-/// How often the waiters of this process need a beat for a lock.
+/// The heartbeat intervals for one lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Interval {
-    /// The longest time between two beats. A grant that a waiter does not hear of is lost after
-    /// twice that.
+    /// The maximum time between heartbeats: half the time in which an unconfirmed grant expires.
     pub interval: Duration,
-    /// The longest time between two beats while the holder is one that tells nobody when the lock
-    /// is free.
+    /// The maximum time between heartbeats while the holder publishes nothing on release.
     pub delay: Duration,
 }
 
 impl Interval {
-    /// The rhythm of one waiter with this `ttl`, which would poll every `delay` if there were no queue.
+    /// The intervals for one waiter with this `ttl` and polling `delay`.
     pub fn of(ttl: Duration, delay: Duration) -> Self {
         Interval { interval: ttl.min(PROVISIONAL_TTL) / 2, delay }
     }
 
-    /// A rhythm that is fast enough for both.
+    /// The intervals that are short enough for both.
     pub fn and(self, other: Self) -> Self {
         Interval { interval: self.interval.min(other.interval), delay: self.delay.min(other.delay) }
     }
 
-    /// How long after a step that saw `view` the next beat is due. `jitter` is a number from 0 to 1:
-    /// processes that poll in step would always run into the same others.
+    /// The delay from a reply with `view` to the next heartbeat. `jitter`, from 0 to 1, keeps
+    /// processes from polling in step.
     pub fn next_heartbeat(self, view: &View, jitter: f64) -> Duration {
         let due = match (&view.held, view.ttl_left) {
-            (Held::Free, _) => SOON,
+            (Held::Free, _) => RECHECK_DELAY,
             (Held::Foreign, _) => self.delay.mul_f64(0.5 + jitter / 2.0),
             // Redis counts whole milliseconds.
             (_, Some(left)) => left + Duration::from_millis(1),
@@ -48,76 +47,77 @@ impl Interval {
     }
 }
 
-/// The beats for one lock.
+/// The heartbeat state of one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Heartbeats {
     due: Option<Instant>,
-    /// When the beat that is under way was sent.
-    asked: Option<Instant>,
-    /// Something has changed since then, which that beat may not have seen.
+    /// When the heartbeat in flight was sent.
+    sent_at: Option<Instant>,
+    /// Whether the state has changed since the heartbeat in flight was sent.
     is_outdated: bool,
-    /// What keeps news from the waiters. One key may be in trouble while others are not: in a Cluster,
-    /// if its node is down or its slot is being moved.
-    trouble: Option<Box<Failure>>,
+    /// The current heartbeat failure. It is per key: in a Cluster, one node may be down or one slot
+    /// migrating.
+    failure: Option<Box<Failure>>,
 }
 
 impl Heartbeats {
-    /// When the next one is due, if there is none under way.
+    /// When the next heartbeat is due; `None` while one is in flight.
     pub fn due(&self) -> Option<Instant> {
-        self.due.filter(|_| self.asked.is_none())
+        self.due.filter(|_| self.sent_at.is_none())
     }
 
-    /// Makes the next one due no later than then.
+    /// Schedules the next heartbeat no later than `at`.
     pub fn due_by(&mut self, at: Instant) {
         self.due = Some(self.due.map_or(at, |due| due.min(at)));
     }
 
-    /// Makes one due now, or as soon as the one under way is answered.
+    /// Schedules a heartbeat now, or right after the one in flight.
     pub fn due_now(&mut self, now: Instant) {
-        self.is_outdated = self.asked.is_some();
+        self.is_outdated = self.sent_at.is_some();
         self.due_by(now);
     }
 
-    /// Begins the one that is due.
+    /// Records that the due heartbeat is sent.
     pub fn begin(&mut self, now: Instant) {
-        (self.due, self.asked) = (None, Some(now));
+        (self.due, self.sent_at) = (None, Some(now));
     }
 
-    /// The one under way has ended, and the next is due in `next`.
+    /// Records that the heartbeat in flight has finished, and schedules another after `next`.
     pub fn ended(&mut self, now: Instant, next: Duration) {
-        self.asked = None;
+        self.sent_at = None;
         let next = if std::mem::take(&mut self.is_outdated) { Duration::ZERO } else { next };
         self.due = Some(now + next);
     }
 
-    /// Nobody waits any more. The next one is due when it was: until then, the store knows that this process is
-    /// alive, and who joins the queue as another leaves it need not say so.
+    /// Resets the state when the last waiter leaves. The due time stays: until then Redis considers
+    /// this process alive, so a new waiter needs no earlier heartbeat.
     pub fn stop(&mut self) {
         *self = Heartbeats { due: self.due, ..Heartbeats::default() };
     }
 
-    /// The store has answered.
+    /// Records a reply from Redis.
     pub fn succeeded(&mut self) {
-        self.trouble = None;
+        self.failure = None;
     }
 
-    /// The one under way has failed. Returns since when they fail.
+    /// Records that the heartbeat in flight failed. Returns the time of the first consecutive
+    /// failure.
     pub fn failed(&mut self, error: Error, now: Instant) -> Instant {
-        let since = self.trouble.as_ref().map_or(now, |trouble| trouble.since);
-        self.trouble = Some(Box::new(Failure { since, error }));
-        // Pause for as long as the trouble has lasted: few tries in a long outage, many in a short
-        // one.
+        let since = self.failure.as_ref().map_or(now, |failure| failure.since);
+        self.failure = Some(Box::new(Failure { since, error }));
+        // Waiting for as long as the outage has lasted is an exponential backoff without further
+        // state.
         self.ended(now, (now - since).clamp(Backoff::DEFAULT.initial, Backoff::DEFAULT.max));
         since
     }
 
-    /// What keeps news from the waiters, if anything.
+    /// The current heartbeat failure, if any.
     pub fn failure(&self) -> Option<&Failure> {
-        self.trouble.as_deref()
+        self.failure.as_deref()
     }
 
-    /// Since when the one under way has had no answer.
+    /// When the heartbeat in flight was sent.
     pub fn in_flight_since(&self) -> Option<Instant> {
-        self.asked
+        self.sent_at
     }
 }

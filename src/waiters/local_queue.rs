@@ -1,8 +1,11 @@
-//! Who of this process may ask the store for a lock, and when.
+//! The local queue: decides which call of this process may send a request for a lock, and when.
 //!
-//! All callers of one lock stand in one line, in the order of their calls, until they have the lock, a
-//! place in the store's queue, or an answer to take away. `tests/model/acquire.rs` goes through every order of
-//! events with these [rules](Rule), and again without each of them.
+//! All calls for one lock wait here in call order, until they have the lock, an entry in the Redis
+//! queue, or a final result. The first call, the head, sends its attempts on behalf of all, so that
+//! a thousand waiters cost Redis no more than one.
+//!
+//! This is a pure state machine. Its invariants are the [rules](Rule). `tests/model/acquire.rs`
+//! checks them in every interleaving, and shows that each of them is necessary.
 
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -12,335 +15,337 @@ use tokio::time::Instant;
 
 use crate::retry::Failure;
 
-/// A caller's number in the order of the calls of this process.
+/// The sequence number of a call: its position among all calls of this process.
 pub type Sequence = u64;
 
-/// What keeps callers in order.
+/// The ordering rules of the local queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rule {
-    /// Nobody asks while an earlier caller is in line.
+    /// No call sends a request while an earlier one is in the local queue.
     Order,
-    /// Who waits without a place in the queue stays in line, asks for all behind it, and holds them up.
-    /// Otherwise one of them could find the lock free first.
+    /// A polling call stays in the local queue, and polls on behalf of all calls behind it.
+    /// Otherwise one of those could find the lock free first.
     OneForAll,
-    /// After a failure, too, one asks for all, until it is answered: a store in trouble is not asked by
-    /// thousands.
+    /// After a failure, only the head retries, so that a struggling server is not flooded.
     Failure,
-    /// Nobody tries for a lock that one who has left may still have: it would be told that the lock is
-    /// taken.
+    /// No call tries for a lock that a cancelled call may still hold, since it would wrongly find
+    /// it busy.
     Rollback,
-    /// Where messages do not come, nobody asks before those who have a place in the store's queue. The store
-    /// would pass them over.
+    /// Without Pub/Sub, no call sends a request ahead of earlier calls that have entries in the
+    /// Redis queue. Redis would skip those entries.
     QueueEntry,
 }
 
-/// What a caller asks the store for.
+/// The kind of request that a call wants to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RequestKind {
-    /// The lock or a place in its queue.
+    /// Acquire the lock, or join its queue.
     JoinQueue,
-    /// The lock, now or not at all.
+    /// Acquire the lock only if it is free.
     TryOnce,
-    /// The same for who leaves the queue.
+    /// Make a last attempt, and leave the queue.
     LeaveQueue,
 }
 
-/// The callers of one lock that have no place in the store's queue.
+/// The calls for one lock that have no entry in the Redis queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct LocalQueue {
     callers: BTreeMap<Sequence, Caller>,
-    /// Those of them who hold up everybody behind. The others ask for the first time, and would share the
-    /// lock: they hold up only those who want it alone.
-    standing: BTreeSet<Sequence>,
-    /// Those who have left, and how often what each may have got is being undone.
-    leaving: BTreeMap<Sequence, usize>,
-    /// Those of them for whom that fails, and why.
-    left_in_trouble: BTreeMap<Sequence, Failure>,
-    /// Those who have a place in the store's queue, in line or not.
+    /// The calls that block all later ones. The others are shared calls on their first attempt,
+    /// which block only exclusive calls.
+    blocking: BTreeSet<Sequence>,
+    /// The number of pending rollbacks of each call that has left.
+    rollbacks: BTreeMap<Sequence, usize>,
+    /// The calls whose rollback is failing, and why.
+    failing_rollbacks: BTreeMap<Sequence, Failure>,
+    /// The calls that have an entry in the Redis queue, whether or not they are also in this queue.
     queued: BTreeSet<Sequence>,
-    /// Those whose time is over, and who only wait for an answer to somebody's question.
-    listeners: BTreeSet<Sequence>,
-    /// How many questions were asked for all.
-    asked: u64,
-    /// The highest number of those that found the lock taken.
-    answered: u64,
-    /// The same for callers who would share it: that one who tries once could not have it alone says nothing to them.
-    answered_sharers: u64,
-    /// Since when one of them has had no answer. Whoever asked may have left: the store is silent all the same.
-    unanswered_since: Option<Instant>,
-    last_answer: Option<Instant>,
-    /// How long it took lately, at most.
+    /// The calls that have timed out, and only wait for a reply to any attempt.
+    timed_out: BTreeSet<Sequence>,
+    /// The number of attempts that were sent on behalf of the queue.
+    sent: u64,
+    /// The number of the latest attempt that found the lock busy.
+    last_busy: u64,
+    /// The latest busy attempt that also applies to shared calls. A failed exclusive try-once does
+    /// not.
+    last_busy_shared: u64,
+    /// Since when an attempt has had no reply, even if its sender has left.
+    in_flight_since: Option<Instant>,
+    last_reply: Option<Instant>,
+    /// The recent maximum round-trip time.
     took: Duration,
-    /// The times between two tries that those in line ask for, and how many ask for each.
+    /// The retry delays of the queued calls, each with the number of calls that use it.
     delays: BTreeMap<Duration, usize>,
-    /// What keeps them from being answered.
-    trouble: Option<Box<Failure>>,
+    /// The current failure of the head's attempts.
+    failure: Option<Box<Failure>>,
     woken: Vec<Sequence>,
-    /// The rule that is left out, to show what it is there for.
+    /// The rule that the model checker has disabled.
     without: Option<Rule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Caller {
-    /// Others may hold the lock at the same time.
+    /// Whether the call requests a shared lock or a permit.
     shares: bool,
-    /// How many questions had been asked when it came.
-    came: u64,
-    /// The number of its last question that was asked for all.
-    question: u64,
-    /// It should ask now, rather than when its next try is due.
-    is_called: bool,
-    /// The time between two tries that it asks for.
+    /// The number of attempts that had been sent when the call joined.
+    joined_at: u64,
+    /// The number of the call's own latest attempt.
+    attempt: u64,
+    /// Whether the call should send an attempt now, without waiting for its retry delay.
+    is_requested: bool,
+    /// The call's retry delay.
     delay: Duration,
 }
 
 impl LocalQueue {
-    /// A line in which one rule does not hold.
+    /// A queue with one rule disabled, for the model checker.
     pub fn without(rule: Option<Rule>) -> Self {
         LocalQueue { without: rule, ..LocalQueue::default() }
     }
 
-    /// Whether this rule holds.
+    /// Whether this rule is enabled.
     pub fn keeps(&self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
 
-    /// Whether nobody is in line, and nobody is leaving.
+    /// Whether there are no calls and no pending rollbacks.
     pub fn is_empty(&self) -> bool {
-        self.callers.is_empty() && self.leaving.is_empty()
+        self.callers.is_empty() && self.rollbacks.is_empty()
     }
 
-    /// Takes those who have to look again, because something has changed for them.
+    /// Takes the calls that must be woken, because their situation has changed.
     pub fn woken(&mut self) -> Vec<Sequence> {
         std::mem::take(&mut self.woken)
     }
 
-    /// Puts a caller in its place. `shares`: others may hold the lock at the same time. `delay`: the time
-    /// between two tries that it asks for.
-    pub fn join(&mut self, order: Sequence, shares: bool, delay: Duration) {
+    /// Adds a call with its retry `delay`. `shares`: it requests a shared lock or a permit.
+    pub fn join(&mut self, sequence: Sequence, shares: bool, delay: Duration) {
         if self.delays.first_key_value().is_none_or(|(shortest, _)| delay < *shortest) {
             self.wake_first();
         }
         *self.delays.entry(delay).or_default() += 1;
-        let came = self.asked;
-        self.standing.insert(order);
-        let caller = Caller { shares, came, question: came, is_called: false, delay };
-        self.callers.insert(order, caller);
+        let joined_at = self.sent;
+        self.blocking.insert(sequence);
+        let caller = Caller { shares, joined_at, attempt: joined_at, is_requested: false, delay };
+        self.callers.insert(sequence, caller);
     }
 
-    /// Removes a caller.
-    pub fn leave(&mut self, order: Sequence) {
-        self.listeners.remove(&order);
-        self.standing.remove(&order);
-        let Some(left) = self.callers.remove(&order) else { return };
-        count_off(&mut self.delays, left.delay);
-        // The next one asks instead: the lock may be free.
-        if left.is_called {
+    /// Removes a call.
+    pub fn leave(&mut self, sequence: Sequence) {
+        self.timed_out.remove(&sequence);
+        self.blocking.remove(&sequence);
+        let Some(left) = self.callers.remove(&sequence) else { return };
+        decrement(&mut self.delays, left.delay);
+        // The next call takes over a requested attempt, since the lock may be free.
+        if left.is_requested {
             self.request_attempt();
         } else {
             self.wake_first();
         }
         if self.callers.is_empty() {
-            // What these have gone through says nothing to those who come later.
-            (self.unanswered_since, self.trouble) = (None, None);
-            // A tree that was emptied keeps its root, which is as large as several waiters.
-            (self.callers, self.standing, self.delays) = Default::default();
+            // The failures of earlier calls must not count against later ones.
+            (self.in_flight_since, self.failure) = (None, None);
+            // An emptied B-tree keeps its root node, which is as large as several waiters.
+            (self.callers, self.blocking, self.delays) = Default::default();
         }
     }
 
-    /// A caller has left, and what it may have got is being undone.
-    pub fn rollback_started(&mut self, order: Sequence) {
-        *self.leaving.entry(order).or_default() += 1;
+    /// Records that a call has left, and that its attempt is being rolled back.
+    pub fn rollback_started(&mut self, sequence: Sequence) {
+        *self.rollbacks.entry(sequence).or_default() += 1;
     }
 
-    /// That fails, and is tried again: whoever is next need not ask to know.
-    pub fn rollback_failed(&mut self, order: Sequence, trouble: Failure) {
-        self.left_in_trouble.insert(order, trouble);
+    /// Records that a rollback failed and will be retried. The next call inherits the failure.
+    pub fn rollback_failed(&mut self, sequence: Sequence, failure: Failure) {
+        self.failing_rollbacks.insert(sequence, failure);
         self.wake_first();
     }
 
-    /// That is done, as far as those behind it care.
-    pub fn rollback_finished(&mut self, order: Sequence) {
-        count_off(&mut self.leaving, order);
-        if !self.leaving.contains_key(&order) {
-            self.left_in_trouble.remove(&order);
+    /// Records that a rollback no longer blocks later calls.
+    pub fn rollback_finished(&mut self, sequence: Sequence) {
+        decrement(&mut self.rollbacks, sequence);
+        if !self.rollbacks.contains_key(&sequence) {
+            self.failing_rollbacks.remove(&sequence);
         }
         self.wake_first();
     }
 
-    /// A caller has a place in the store's queue from now on.
-    pub fn queued(&mut self, order: Sequence) {
-        self.queued.insert(order);
+    /// Records that a call has an entry in the Redis queue.
+    pub fn queued(&mut self, sequence: Sequence) {
+        self.queued.insert(sequence);
     }
 
-    /// A caller has no such place any more, so whoever is next may ask.
-    pub fn unqueued(&mut self, order: Sequence) {
-        self.queued.remove(&order);
+    /// Records that a call's entry in the Redis queue is gone, which may unblock the next call.
+    pub fn unqueued(&mut self, sequence: Sequence) {
+        self.queued.remove(&sequence);
         self.wake_first();
     }
 
-    /// Whether an earlier caller has a place in the store's queue.
-    pub fn has_queued_before(&self, order: Sequence) -> bool {
-        self.queued.first().is_some_and(|first| *first < order) && self.keeps(Rule::QueueEntry)
+    /// Whether an earlier call has an entry in the Redis queue.
+    pub fn has_queued_before(&self, sequence: Sequence) -> bool {
+        self.queued.first().is_some_and(|first| *first < sequence) && self.keeps(Rule::QueueEntry)
     }
 
-    /// Whether a caller may put this question now.
-    pub fn may_send(&self, order: Sequence, question: RequestKind) -> bool {
-        // Who has a place is handed the lock as soon as that is undone, unless it takes long. But who would share the
-        // lock is refused if the other one did so with another number of holders.
-        let is_refused = question == RequestKind::TryOnce || self.shares(order);
-        let may_be_told_wrong = match is_refused {
-            true => self.leaving.range(..order).next().is_some(),
-            false => self.trouble_before(order).is_some(),
+    /// Whether a call may send this kind of request now.
+    pub fn may_send(&self, sequence: Sequence, kind: RequestKind) -> bool {
+        // A call that joins the queue gets the lock once the rollback is done, so it waits only for
+        // a failing one. A try-once would be rejected, and so would a shared call if the cancelled
+        // call used a different number of permits.
+        let would_be_rejected = kind == RequestKind::TryOnce || self.shares(sequence);
+        let is_blocked = match would_be_rejected {
+            true => self.rollbacks.range(..sequence).next().is_some(),
+            false => self.failure_before(sequence).is_some(),
         };
-        self.is_next(order) && !(may_be_told_wrong && self.keeps(Rule::Rollback))
+        self.is_next(sequence) && !(is_blocked && self.keeps(Rule::Rollback))
     }
 
-    /// Whether no caller in line comes first.
-    fn is_next(&self, order: Sequence) -> bool {
-        let first = match self.shares(order) {
-            true => self.standing.first(),
+    /// Whether no call in the local queue blocks this one.
+    fn is_next(&self, sequence: Sequence) -> bool {
+        let first = match self.shares(sequence) {
+            true => self.blocking.first(),
             false => self.callers.keys().next(),
         };
-        first.is_none_or(|first| *first >= order) || !self.keeps(Rule::Order)
+        first.is_none_or(|first| *first >= sequence) || !self.keeps(Rule::Order)
     }
 
-    fn shares(&self, order: Sequence) -> bool {
-        self.callers.get(&order).is_some_and(|caller| caller.shares)
+    fn shares(&self, sequence: Sequence) -> bool {
+        self.callers.get(&sequence).is_some_and(|caller| caller.shares)
     }
 
-    /// What keeps the next caller waiting, though nobody in line comes first.
-    pub fn blocking_failure(&self, order: Sequence) -> Option<&Failure> {
-        self.trouble_before(order).filter(|_| self.is_next(order))
+    /// The failing rollback that blocks a call which would otherwise be next.
+    pub fn blocking_failure(&self, sequence: Sequence) -> Option<&Failure> {
+        self.failure_before(sequence).filter(|_| self.is_next(sequence))
     }
 
-    fn trouble_before(&self, order: Sequence) -> Option<&Failure> {
-        self.left_in_trouble.range(..order).next().map(|(_, trouble)| trouble)
+    fn failure_before(&self, sequence: Sequence) -> Option<&Failure> {
+        self.failing_rollbacks.range(..sequence).next().map(|(_, failure)| failure)
     }
 
-    /// A caller asks for all.
-    pub fn sent_for_all(&mut self, order: Sequence, now: Instant) {
-        self.asked += 1;
-        self.unanswered_since.get_or_insert(now);
-        let Some(caller) = self.callers.get_mut(&order) else { return };
-        let is_first = caller.question == caller.came;
-        (caller.is_called, caller.question) = (false, self.asked);
-        if is_first && caller.shares && self.trouble.is_none() {
-            self.standing.remove(&order);
+    /// Records that a call has sent an attempt on behalf of the queue.
+    pub fn sent_for_all(&mut self, sequence: Sequence, now: Instant) {
+        self.sent += 1;
+        self.in_flight_since.get_or_insert(now);
+        let Some(caller) = self.callers.get_mut(&sequence) else { return };
+        let is_first = caller.attempt == caller.joined_at;
+        (caller.is_requested, caller.attempt) = (false, self.sent);
+        if is_first && caller.shares && self.failure.is_none() {
+            self.blocking.remove(&sequence);
             self.wake_first();
         }
     }
 
-    /// The caller that asked for all was told that the lock is taken, which `took` so long. `waits`: it does not try only once.
-    pub fn found_busy(&mut self, order: Sequence, waits: bool, took: Duration, now: Instant) {
+    /// Records that an attempt found the lock busy, after a round trip of `took`. `waits`: the call
+    /// is not a try-once.
+    pub fn found_busy(&mut self, sequence: Sequence, waits: bool, took: Duration, now: Instant) {
         self.reply_received(now);
-        // One that is slow counts less with each that follows.
+        // A slow round trip decays with each later one.
         self.took = took.max(self.took * 7 / 8);
-        self.stands(order);
-        let question = self.callers.get(&order).map_or(0, |caller| caller.question);
-        self.answered = self.answered.max(question);
-        if waits || self.shares(order) {
-            self.answered_sharers = self.answered_sharers.max(question);
+        self.mark_blocking(sequence);
+        let attempt = self.callers.get(&sequence).map_or(0, |caller| caller.attempt);
+        self.last_busy = self.last_busy.max(attempt);
+        if waits || self.shares(sequence) {
+            self.last_busy_shared = self.last_busy_shared.max(attempt);
         }
-        // That is enough for them.
-        let (told, others): (BTreeSet<_>, _) =
-            self.listeners.iter().partition(|order| self.busy_replies(**order) > 0);
-        self.woken.extend(told);
-        self.listeners = others;
+        // One busy reply lets the calls that have timed out finish.
+        let (finished, others): (BTreeSet<_>, _) =
+            self.timed_out.iter().partition(|sequence| self.busy_replies(**sequence) > 0);
+        self.woken.extend(finished);
+        self.timed_out = others;
     }
 
-    /// The store has answered a caller. That it has the lock says nothing else to the others: they may share it.
+    /// Records a reply. A grant does not count as busy for the other calls, which may share the
+    /// lock.
     pub fn reply_received(&mut self, now: Instant) {
-        (self.unanswered_since, self.last_answer, self.trouble) = (None, Some(now), None);
+        (self.in_flight_since, self.last_reply, self.failure) = (None, Some(now), None);
     }
 
-    /// A caller had no answer. `trouble`: why, if it tries again.
-    pub fn failed(&mut self, order: Sequence, trouble: Option<Failure>) {
-        self.trouble = trouble.map(Box::new);
-        self.stands(order);
+    /// Records a failed attempt. `failure` is set if the call will retry.
+    pub fn failed(&mut self, sequence: Sequence, failure: Option<Failure>) {
+        self.failure = failure.map(Box::new);
+        self.mark_blocking(sequence);
     }
 
-    fn stands(&mut self, order: Sequence) {
-        if self.callers.contains_key(&order) {
-            self.standing.insert(order);
+    fn mark_blocking(&mut self, sequence: Sequence) {
+        if self.callers.contains_key(&sequence) {
+            self.blocking.insert(sequence);
         }
     }
 
-    /// The time of a caller is over: an answer to anybody's question is enough for it, so whoever asks for
-    /// all does so now.
-    pub fn await_any_reply(&mut self, order: Sequence) {
-        if self.callers.contains_key(&order) {
-            self.listeners.insert(order);
+    /// Records that a call has timed out and needs only one reply to any attempt. Requests that
+    /// attempt.
+    pub fn await_any_reply(&mut self, sequence: Sequence) {
+        if self.callers.contains_key(&sequence) {
+            self.timed_out.insert(sequence);
         }
         self.request_attempt();
     }
 
-    /// Calls the caller that asks for all to do so now.
+    /// Makes the head send an attempt now.
     pub fn request_attempt(&mut self) {
         if let Some(mut first) = self.callers.first_entry() {
-            first.get_mut().is_called = true;
+            first.get_mut().is_requested = true;
             self.wake_first();
         }
     }
 
-    /// Whether a caller was [called](Self::call) since it last asked.
-    pub fn is_attempt_requested(&self, order: Sequence) -> bool {
-        self.callers.get(&order).is_some_and(|caller| caller.is_called)
+    /// Whether an attempt was [requested](Self::request_attempt) since this call's last one.
+    pub fn is_attempt_requested(&self, sequence: Sequence) -> bool {
+        self.callers.get(&sequence).is_some_and(|caller| caller.is_requested)
     }
 
-    /// How many questions were answered of those that were asked for all since a caller came. The answer
-    /// to an earlier one says nothing about the present.
-    pub fn busy_replies(&self, order: Sequence) -> u64 {
-        let answered = if self.shares(order) { self.answered_sharers } else { self.answered };
-        self.callers.get(&order).map_or(0, |caller| answered.saturating_sub(caller.came))
+    /// The number of busy replies to attempts that were sent after this call joined. Replies to
+    /// earlier attempts may be outdated.
+    pub fn busy_replies(&self, sequence: Sequence) -> u64 {
+        let last_busy = if self.shares(sequence) { self.last_busy_shared } else { self.last_busy };
+        self.callers.get(&sequence).map_or(0, |caller| last_busy.saturating_sub(caller.joined_at))
     }
 
-    /// How many questions were asked for all from when a caller came to its own last one.
-    pub fn attempts(&self, order: Sequence) -> u64 {
-        self.callers.get(&order).map_or(0, |caller| caller.question - caller.came)
+    /// The number of attempts from when this call joined up to its own latest one.
+    pub fn attempts(&self, sequence: Sequence) -> u64 {
+        self.callers.get(&sequence).map_or(0, |caller| caller.attempt - caller.joined_at)
     }
 
-    /// Since when a question that was asked for all has had no answer.
+    /// Since when an attempt has had no reply.
     pub fn in_flight_since(&self) -> Option<Instant> {
-        self.unanswered_since
+        self.in_flight_since
     }
 
-    /// When such a question was last answered.
+    /// When the last reply arrived.
     pub fn last_reply(&self) -> Option<Instant> {
-        self.last_answer
+        self.last_reply
     }
 
-    /// How long it takes to be told that the lock is taken.
+    /// The recent round-trip time of a busy reply.
     pub fn round_trip(&self) -> Duration {
         self.took
     }
 
-    /// When the caller that asks for all tries again, if its own next try is due at `own`: those behind it may
-    /// want to hear sooner.
+    /// When the head should retry: at its `own` time, or earlier if a later call has a shorter
+    /// delay.
     pub fn next_try(&self, own: Instant) -> Instant {
         let shortest = self.delays.first_key_value().map(|(delay, _)| *delay);
-        let due = self.last_answer.zip(shortest).and_then(|(last, delay)| last.checked_add(delay));
+        let due = self.last_reply.zip(shortest).and_then(|(last, delay)| last.checked_add(delay));
         due.map_or(own, |due| due.min(own))
     }
 
-    /// What keeps the caller that asks for all from being answered.
+    /// The current failure of the head's attempts.
     pub fn failure(&self) -> Option<&Failure> {
-        self.trouble.as_deref()
+        self.failure.as_deref()
     }
 
-    /// Makes all look again.
+    /// Wakes all calls.
     pub fn wake_all(&mut self) {
         self.woken.extend(self.callers.keys());
     }
 
     fn wake_first(&mut self) {
-        self.woken.extend(self.standing.first());
+        self.woken.extend(self.blocking.first());
     }
 }
 
-/// Counts one less of these, and forgets them with the last.
-fn count_off<T: Ord>(counts: &mut BTreeMap<T, usize>, of: T) {
-    if let Entry::Occupied(mut count) = counts.entry(of) {
+/// Decrements a count, and removes it at zero.
+fn decrement<T: Ord>(counts: &mut BTreeMap<T, usize>, key: T) {
+    if let Entry::Occupied(mut count) = counts.entry(key) {
         *count.get_mut() -= 1;
         if *count.get() == 0 {
             count.remove();

@@ -1,13 +1,14 @@
-//! The waiters of this process: one beat per key serves all of them, and each grant finds its
-//! waiter.
+//! The waiters of this process: the local queue, its entries in the Redis queue, heartbeats and
+//! Pub/Sub.
 //!
-//! **The release grants.** One step of the script moves the lock from its holder to the first
-//! waiter, so there is no gap in which anybody could barge in, and a grant costs one command. A
-//! waiter in the releaser's process learns of it from the reply to the release, and has its whole ttl.
+//! Invariants:
 //!
-//! **A message grants nothing.** It may be late. And what is granted by message lasts for an _offer_ of 2 seconds, the most
-//! that a process that died unnoticed can cost. So whoever is named in a message asks, as after any other loss of its place,
-//! and has its whole ttl before its caller begins to work: a server that is busy soon after takes the lock from nobody.
+//! - A release hands the lock to the first waiter in the same script, so nobody can barge in
+//!   between. A waiter in the releasing process learns of it from the reply, and has its full TTL.
+//! - A Pub/Sub message alone never grants a lock, because it may be delayed. The grant behind it is
+//!   provisional and lasts 2 seconds, which limits the delay that a crashed process causes. The
+//!   waiter confirms it with an acquire, and has its full TTL before its caller starts to work.
+//! - A grant that no local waiter expects is rolled back.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,170 +37,174 @@ pub mod subscription;
 pub mod table;
 mod worker;
 
-use replay::Latest;
+use replay::RecentReleases;
 pub use rollback::RollbackDone;
 use subscription::Subscription;
 use table::Callers;
 
-/// The waiters of this process in one store, and the steps that may hand one of them the lock.
+/// The waiters of this process for one backend. Operations that can hand a lock off go through this
+/// type, so that the new holder is notified.
 #[derive(Debug)]
 pub struct Waiters<B: Backend> {
     backend: B,
-    patience: Duration,
-    holds: Arc<Leases>,
-    /// The callers of this process.
+    retry_limit: Duration,
+    leases: Arc<Leases>,
+    /// The pending acquire calls, by key.
     pub callers: Callers,
-    /// Whether the store was found to have no queue.
+    /// Whether the backend turned out to have no queue.
     has_no_queue: AtomicBool,
-    /// Whether messages reach this process.
+    /// The state of the Pub/Sub subscription.
     pub subscription: Subscription,
-    /// What was released last.
-    latest: Latest,
+    /// Recent releases, to replay after a failover.
+    recent_releases: RecentReleases,
 }
 
 impl<B: Backend> Waiters<B> {
-    /// Waiters in `backend`; a wait fails when it has had no answer for as long as `patience`.
-    pub fn new(backend: B, holds: Arc<Leases>, callers: Callers, patience: Duration) -> Self {
+    /// Creates the waiters for `backend`. A wait fails once failures have lasted for `retry_limit`.
+    pub fn new(backend: B, leases: Arc<Leases>, callers: Callers, retry_limit: Duration) -> Self {
         Waiters {
-            holds,
+            leases,
             backend,
-            patience,
+            retry_limit,
             callers,
             has_no_queue: AtomicBool::default(),
             subscription: Subscription::default(),
-            latest: Latest::default(),
+            recent_releases: RecentReleases::default(),
         }
     }
 
-    /// The store.
+    /// The backend.
     pub fn backend(&self) -> &B {
         &self.backend
     }
 
-    /// [`Backend::acquire`]; tells a waiter of this process if the answer says that it has the lock.
+    /// [`Backend::acquire`]. If the reply names a local waiter as the holder, that waiter is
+    /// notified.
     pub async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
         if wait == Wait::JoinQueue {
             self.callers.with(key, |callers| callers.entries.joining(&waiter.id));
         }
-        let answer = self.backend.acquire(key, waiter, wait).await?;
-        if let Acquired::Waiting(view, _) = &answer {
-            self.seen(key, view);
+        let result = self.backend.acquire(key, waiter, wait).await?;
+        if let Acquired::Waiting(view, _) = &result {
+            self.observe(key, view);
         }
-        Ok(answer)
+        Ok(result)
     }
 
-    /// [`Backend::release`]; tells the waiters of this process that got the lock by it.
+    /// [`Backend::release`]. Notifies the local waiters that the lock was handed off to.
     pub async fn release(self: &Arc<Self>, key: &SharedStr, id: &SharedStr) -> Result<bool> {
         let sent = BootInstant::now();
         Ok(self.released(key, id, self.backend.release(key, id).await?, sent))
     }
 
-    /// [`Backend::extend`], which is `sent` now.
+    /// [`Backend::extend`]. `sent` is the current time.
     pub async fn extend(
         self: &Arc<Self>,
         key: &SharedStr,
         id: &SharedStr,
-        lasts: Ttl,
+        ttl: Ttl,
         sent: BootInstant,
     ) -> Result<bool> {
-        Ok(self.handed_on(key, self.backend.extend(key, id, lasts).await?, sent))
+        Ok(self.dispatch_handoffs(key, self.backend.extend(key, id, ttl).await?, sent))
     }
 
-    /// What the answer to a release or an extension says of the lock.
-    pub fn outcome_of(&self, answer: &Result<bool>) -> UpdateOutcome {
-        match answer {
-            // Whatever keeps most of several stores from it, one may have done.
+    /// What the result of a release or an extension means for the lease.
+    pub fn outcome_of(&self, result: &Result<bool>) -> UpdateOutcome {
+        match result {
+            // Even if a majority failed, one node may have executed it.
             Err(_) if self.backend.is_quorum() => UpdateOutcome::Unknown,
             Ok(true) if self.backend.is_quorum() => UpdateOutcome::ExecutedByQuorum,
-            answer => UpdateOutcome::of(answer),
+            result => UpdateOutcome::of(result),
         }
     }
 
-    /// [`Backend::abandon`]; tells the waiters of this process that got the lock by it.
+    /// [`Backend::cancel`]. Notifies the local waiters that the lock was handed off to.
     pub async fn cancel(self: &Arc<Self>, key: &SharedStr, waiter: &Waiter) -> Result<bool> {
         let sent = BootInstant::now();
-        let answer = self.backend.cancel(key, waiter).await?;
+        let result = self.backend.cancel(key, waiter).await?;
         self.forget(key, &waiter.id);
-        if answer == Released::Yes {
-            // Who asked meanwhile was told that the lock is taken.
+        if result == Released::Yes {
+            // Local calls may have found the lock busy in the meantime.
             self.callers.request_attempt(key);
         }
-        Ok(self.released(key, &waiter.id, answer, sent))
+        Ok(self.released(key, &waiter.id, result, sent))
     }
 
-    /// Forgets a waiter that has what it waited for, or gave up. What is granted under its id from
-    /// now on is given back, unless it is held here.
+    /// Forgets a waiter that has the lock or gave up. A later grant to its id is rolled back,
+    /// unless this process holds that lock.
     pub fn forget(&self, key: &SharedStr, id: &SharedStr) {
         self.callers.with(key, |callers| callers.entries.forget(id));
     }
 
-    /// [`Backend::force`]; tells the waiters of this process that got the lock by it.
+    /// [`Backend::force_release`]. Notifies the local waiters that the lock was handed off to.
     pub async fn force_release(self: &Arc<Self>, key: &SharedStr) -> Result<bool> {
         let sent = BootInstant::now();
-        Ok(self.handed_on(key, self.backend.force_release(key).await?, sent))
+        Ok(self.dispatch_handoffs(key, self.backend.force_release(key).await?, sent))
     }
 
-    /// Whether a waiter may join the queue now.
+    /// Whether the Pub/Sub subscription is active, so that a waiter may join the Redis queue.
     pub fn is_subscribed(&self) -> bool {
         self.subscription.is_ready()
     }
 
-    /// Whether the store was found to have no queue.
+    /// Whether the backend turned out to have no queue.
     pub fn has_no_queue(&self) -> bool {
         self.has_no_queue.load(Ordering::Relaxed)
     }
 
-    /// Notes whether the store has a queue.
+    /// Records whether the backend has a queue.
     pub fn set_has_queue(&self, has_queue: bool) {
         self.has_no_queue.store(!has_queue, Ordering::Relaxed);
     }
 
-    /// Subscribes to messages in the background, if that has not begun yet.
+    /// Starts the Pub/Sub subscription in the background, unless it has been started.
     pub fn subscribe(&self) {
         if self.subscription.request() {
             self.callers.wake_worker();
         }
     }
 
-    /// Waits until it is known whether messages reach this process. Returns `false` if they do not,
-    /// for now or for good; if for now, subscribing goes on in the background.
+    /// Subscribes, and waits for the outcome. Returns `false` on failure; after a transient
+    /// failure, retries continue in the background.
     pub async fn subscribed(&self) -> bool {
         self.subscribe();
         let known = self.subscription.known_now();
-        timeout(self.patience.max(MIN_REPLY_TIMEOUT), known).await.unwrap_or(false)
+        timeout(self.retry_limit.max(MIN_REPLY_TIMEOUT), known).await.unwrap_or(false)
     }
 
-    /// The error for a call that has had no answer for as long as it `waited`. `asked`: something
-    /// may have been carried out for it.
-    pub fn timeout_error(&self, asked: bool, waited: Duration) -> Error {
-        self.failure(asked, Cause::timeout("no answer", waited))
+    /// The error for a call that has `waited` this long without a reply. `was_sent`: an operation
+    /// of the call may have executed.
+    pub fn timeout_error(&self, was_sent: bool, waited: Duration) -> Error {
+        self.failure(was_sent, Cause::timeout("no reply", waited))
     }
 
-    /// The same for any other `cause`.
-    pub fn failure(&self, asked: bool, cause: Cause) -> Error {
-        if asked && self.backend.is_connected() {
+    /// The error for a call without a reply: an unknown outcome if something `was_sent` on a live
+    /// connection, otherwise unreachable.
+    pub fn failure(&self, was_sent: bool, cause: Cause) -> Error {
+        if was_sent && self.backend.is_connected() {
             Error::Unknown(cause)
         } else {
             Error::Unreachable(cause)
         }
     }
 
-    /// Why no lock may be granted now, if the store [settles](Backend::settles_until).
+    /// The error to report during the [failover grace period](Backend::grace_period_end), if there
+    /// is one.
     pub fn grace_period_error(&self) -> Option<Error> {
         self.backend.grace_period_end().map(|until| Error::grace_period(until.remaining()))
     }
 
-    /// Why messages do not reach this process, if it is known that they do not.
+    /// Why the subscription failed, if it did.
     pub fn subscription_error(&self) -> Option<Error> {
         self.subscription.error()
     }
 
-    /// Adds the caller with this number, which has joined the queue for `key`, with what the store said. It would poll every
-    /// `delay` if nobody told it when the lock is free.
+    /// Records that a call has joined the Redis queue of `key` with this ticket. `delay` is its
+    /// polling interval behind a holder that publishes nothing.
     pub fn add_entry(
         &self,
         key: &SharedStr,
-        order: Sequence,
+        sequence: Sequence,
         waiter: &Waiter,
         (view, ticket): (&View, Ticket),
         delay: Duration,
@@ -207,26 +212,26 @@ impl<B: Backend> Waiters<B> {
         let next = Interval::of(waiter.ttl, delay).next_heartbeat(view, rand::random());
         let now = Instant::now();
         self.callers.with(key, |callers| {
-            callers.entries.queued(order, waiter, ticket, delay, now + next, now);
+            callers.entries.queued(sequence, waiter, ticket, delay, now + next, now);
         });
     }
 
-    /// Tells a waiter that it was granted the lock. If nobody here expects that, gives the lock back: a store
-    /// that has forgotten the last steps, as after a failover, may grant it to a waiter that has left, and
-    /// nobody would release it.
-    fn handed(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, how: GrantSource) {
-        let is_expected = self.callers.with(key, |callers| callers.entries.granted(id, how));
-        if !is_expected && !self.holds.is_in_use(id) {
+    /// Notifies a waiter of its grant, or rolls the grant back if no waiter expects it. After a
+    /// failover, Redis may grant a lock to a waiter that has already left, and nobody would release
+    /// it.
+    fn dispatch_grant(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, source: GrantSource) {
+        let is_expected = self.callers.with(key, |callers| callers.entries.granted(id, source));
+        if !is_expected && !self.leases.is_in_use(id) {
             self.roll_back(
                 key,
-                Waiter::with_id(id.clone(), self.patience.max(MIN_REPLY_TIMEOUT)),
+                Waiter::with_id(id.clone(), self.retry_limit.max(MIN_REPLY_TIMEOUT)),
                 false,
             );
         }
     }
 
-    /// Notes what the answer to a step says. If the holder is one of our waiters, it is told.
-    fn seen(&self, key: &SharedStr, view: &View) {
+    /// Processes the lock state in a reply. If the holder is a local waiter, notifies it.
+    fn observe(&self, key: &SharedStr, view: &View) {
         self.callers.with(key, |callers| {
             callers.entries.heartbeats.succeeded();
             if let Held::Ours(Handoff { id, .. }) = &view.held {
@@ -235,7 +240,7 @@ impl<B: Backend> Waiters<B> {
         });
     }
 
-    /// The same as [`handed_on`](Self::handed_on) for a step that releases the lock of this id.
+    /// Dispatches the handoffs of a release, and records the release for replay.
     fn released(
         self: &Arc<Self>,
         key: &SharedStr,
@@ -243,20 +248,25 @@ impl<B: Backend> Waiters<B> {
         released: Released,
         sent: BootInstant,
     ) -> bool {
-        let is_released = self.handed_on(key, released, sent);
+        let is_released = self.dispatch_handoffs(key, released, sent);
         if is_released {
-            self.latest.record(key, id);
+            self.recent_releases.record(key, id);
         }
         is_released
     }
 
-    fn handed_on(self: &Arc<Self>, key: &SharedStr, released: Released, sent: BootInstant) -> bool {
+    fn dispatch_handoffs(
+        self: &Arc<Self>,
+        key: &SharedStr,
+        released: Released,
+        sent: BootInstant,
+    ) -> bool {
         match released {
             Released::No => false,
             Released::Yes => true,
-            Released::HandedOff(handed) => {
-                for Handoff { id, token } in handed {
-                    self.handed(key, &id, GrantSource::Local(token, sent));
+            Released::HandedOff(handoffs) => {
+                for Handoff { id, token } in handoffs {
+                    self.dispatch_grant(key, &id, GrantSource::Local(token, sent));
                 }
                 true
             }

@@ -1,10 +1,8 @@
-//! What was released last, for a server that takes over.
+//! Replays recent releases after a failover.
 //!
-//! **A failover brings back what was released just before.** The new server may not have heard of that, and
-//! everybody would wait until those locks end by themselves. So they are released there once more.
-//!
-//! **But not at once.** Whoever had such a lock next may be unknown there, too, and must have heard of that before
-//! somebody else gets it.
+//! The new primary may have missed the latest releases, and waiters would then wait until those
+//! locks expire. The replay is delayed: the new primary may also have missed the next grant of such
+//! a lock, and that holder must detect its loss before anybody else acquires the lock.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -18,43 +16,44 @@ use crate::retry::MAX_ROLLBACK_TIME;
 use crate::task::in_background;
 use crate::task::lock;
 
-/// The most releases that are remembered: of a busy process, those of the second in which it hears of a new server.
-const REMEMBERED: usize = 1024;
+/// The maximum number of recorded releases: about one second's worth in a busy process, which is
+/// how long it takes to notice a failover.
+const MAX_RECORDED: usize = 1024;
 
-/// Releases that came this much earlier than the last one are forgotten: a server that takes over has most likely heard of
-/// them, and has enough to do, as all processes ask it at once.
-const KNOWN: Duration = Duration::from_secs(10);
+/// Releases this much older than the latest one are dropped. They have most likely been replicated,
+/// and a new primary is already busy with reconnecting clients.
+const MAX_AGE: Duration = Duration::from_secs(10);
 
-/// In this time, all holders have looked up their locks on the new server, also in a Cluster, whose nodes are looked at
-/// once a second.
-const LOOKED_UP: Duration = Duration::from_secs(2);
+/// The time within which all holders have checked their locks on the new primary. A Cluster's
+/// topology is refreshed once per second.
+const REPLAY_DELAY: Duration = Duration::from_secs(2);
 
-/// The keys and ids of the locks that were released last, and when.
+/// The key, id and time of each recent release.
 #[derive(Debug, Default)]
-pub struct Latest(Mutex<VecDeque<(SharedStr, SharedStr, Instant)>>);
+pub struct RecentReleases(Mutex<VecDeque<(SharedStr, SharedStr, Instant)>>);
 
-impl Latest {
-    /// Notes that the server said that it has released a lock.
+impl RecentReleases {
+    /// Records a successful release.
     pub fn record(&self, key: &SharedStr, id: &SharedStr) {
-        let (mut latest, now) = (lock(&self.0), Instant::now());
-        while latest.len() == REMEMBERED
-            || latest.front().is_some_and(|(_, _, released)| now - *released > KNOWN)
+        let (mut recent_releases, now) = (lock(&self.0), Instant::now());
+        while recent_releases.len() == MAX_RECORDED
+            || recent_releases.front().is_some_and(|(_, _, released)| now - *released > MAX_AGE)
         {
-            latest.pop_front();
+            recent_releases.pop_front();
         }
-        latest.push_back((key.clone(), id.clone(), now));
+        recent_releases.push_back((key.clone(), id.clone(), now));
     }
 }
 
 impl<B: Backend> Waiters<B> {
-    /// Another server took over: releases there what was released last, once all holders have heard of it. The next one
-    /// to take over may not know of that, either.
+    /// Replays the recent releases after [`REPLAY_DELAY`]. The record is kept, since another
+    /// failover may lose them again.
     pub fn replay_releases(self: &Arc<Self>) {
-        let (waiting, released) = (self.clone(), lock(&self.latest.0).clone());
+        let (waiters, released) = (self.clone(), lock(&self.recent_releases.0).clone());
         in_background(async move {
-            sleep(LOOKED_UP).await;
+            sleep(REPLAY_DELAY).await;
             for (key, id, _) in released {
-                waiting.roll_back(&key, Waiter::with_id(id, MAX_ROLLBACK_TIME), false);
+                waiters.roll_back(&key, Waiter::with_id(id, MAX_ROLLBACK_TIME), false);
             }
         });
     }

@@ -1,4 +1,5 @@
-//! Waiters that gave up: what they may have got is given back.
+//! Rolls back abandoned acquire attempts: removes the queue entry, and releases the lock if it was
+//! granted.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,73 +11,73 @@ use super::Waiters;
 use super::local_queue::Sequence;
 use super::table::next_sequence;
 use crate::backend::{Backend, SharedStr, Waiter};
-use crate::retry::Rollback;
-use crate::retry::{Failure, MIN_REPLY_TIMEOUT};
+use crate::retry::{Failure, MIN_REPLY_TIMEOUT, Rollback};
 use crate::task::in_background;
 
-/// Ends once nobody who asks from then on is told "taken" for what was given up.
+/// Resolves once the abandoned attempt can no longer make the lock appear busy to later calls.
 pub type RollbackDone = oneshot::Receiver<()>;
 
 impl<B: Backend> Waiters<B> {
-    /// Leaves the queue for `key`, and releases the lock if it was granted. This goes on in the
-    /// background until it is confirmed or the ttl is over.
+    /// Rolls back an attempt for `key` in the background, until Redis confirms it or the TTL has
+    /// passed.
     ///
-    /// `lost`: an attempt was never answered, so it may still be carried out after a step that found
-    /// nothing to undo, or after another attempt.
+    /// Pass `may_arrive_late` if an attempt got no reply, so that it may execute after the
+    /// rollback.
     pub fn roll_back(
         self: &Arc<Self>,
         key: &SharedStr,
         waiter: Waiter,
-        lost: bool,
+        may_arrive_late: bool,
     ) -> RollbackDone {
-        let undo = Rollback::new(waiter.ttl, lost);
-        self.roll_back_in_order(next_sequence(), key, waiter, undo)
+        let policy = Rollback::new(waiter.ttl, may_arrive_late);
+        self.roll_back_in_order(next_sequence(), key, waiter, policy)
     }
 
-    /// The same for the call with this number, and for as long as `undo` goes on: all later ones wait until it is done.
+    /// Rolls back an attempt with the given retry policy. Calls with a later sequence number wait
+    /// for it.
     pub fn roll_back_in_order(
         self: &Arc<Self>,
-        order: Sequence,
+        sequence: Sequence,
         key: &SharedStr,
         waiter: Waiter,
-        mut undo: Rollback,
+        mut policy: Rollback,
     ) -> RollbackDone {
-        let (waiting, key) = (self.clone(), key.clone());
-        let (tell, undone) = oneshot::channel::<()>();
-        let mut untried = Some(self.callers.unsent_rollbacks().subscribe());
-        let mut leaving = Some((self.callers.start_rollback(&key, order), tell));
+        let (waiters, key) = (self.clone(), key.clone());
+        let (done_sender, done) = oneshot::channel::<()>();
+        let mut unsent = Some(self.callers.unsent_rollbacks().subscribe());
+        let mut guard = Some((self.callers.start_rollback(&key, sequence), done_sender));
         in_background(async move {
             let since = Instant::now();
             loop {
-                let mut step = pin!(waiting.cancel(&key, &waiter));
-                let soon = timeout(MIN_REPLY_TIMEOUT, &mut step).await;
-                drop(untried.take());
-                let step = match soon {
-                    Ok(step) => step,
+                let mut cancel = pin!(waiters.cancel(&key, &waiter));
+                let in_time = timeout(MIN_REPLY_TIMEOUT, &mut cancel).await;
+                drop(unsent.take());
+                let cancel = match in_time {
+                    Ok(cancel) => cancel,
                     Err(_) => {
-                        if let Some((leaving, _)) = &leaving {
-                            leaving.failed(Failure {
+                        if let Some((guard, _)) = &guard {
+                            guard.failed(Failure {
                                 since,
-                                error: waiting.timeout_error(false, MIN_REPLY_TIMEOUT),
+                                error: waiters.timeout_error(false, MIN_REPLY_TIMEOUT),
                             });
                         }
-                        step.await
+                        cancel.await
                     }
                 };
-                // Whoever asks next waits until it is undone, but not for a store that refuses: it will refuse the
-                // next question, too.
-                match (&step, &leaving) {
-                    (Err(error), Some((leaving, _))) if error.is_transient() => {
-                        leaving.failed(Failure { since, error: error.clone() });
+                // Later calls wait during a transient failure, but not after a rejection: Redis
+                // will reject their requests too.
+                match (&cancel, &guard) {
+                    (Err(error), Some((guard, _))) if error.is_transient() => {
+                        guard.failed(Failure { since, error: error.clone() });
                     }
-                    _ => drop(leaving.take()),
+                    _ => drop(guard.take()),
                 }
-                if !undo.should_retry(step).await {
+                if !policy.should_retry(cancel).await {
                     break;
                 }
             }
-            waiting.forget(&key, &waiter.id);
+            waiters.forget(&key, &waiter.id);
         });
-        undone
+        done
     }
 }

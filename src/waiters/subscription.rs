@@ -1,12 +1,10 @@
-//! Whether messages reach this process.
+//! The state of this process's Pub/Sub subscription.
 //!
-//! **A request of the Web Locks API sends nothing before messages reach its process.** So it is in
-//! the queue from its first step on, and a lock that is released later is handed to it in the same
-//! step: once a request has resolved, the next ones hold their lock. Other calls for the same lock
-//! wait behind it. This costs the first request of a process 0.7 ms (5.2 instead of 4.5 ms, with a
-//! new connection to a server beside it); `acquire` does not promise that, and does not wait. A
-//! server that does not let messages through is waited for once, for a second at most; later
-//! attempts to subscribe hold up nobody.
+//! A Web Locks request sends nothing until the subscription is active, and later calls for the same
+//! lock wait behind it. Its first operation therefore joins the Redis queue, and a release hands
+//! the lock to it atomically, as that API requires. This adds one connection setup to the first
+//! request of a process; `acquire` makes no such guarantee and does not wait. If the server does
+//! not confirm the subscription, calls wait for it once, for one second at most.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -19,56 +17,56 @@ use crate::error::Error;
 use crate::task::lock;
 use crate::task::until;
 
-/// How long after a refusal a subscription may be tried again.
-const ASK_AGAIN: Duration = Duration::from_secs(30);
+/// How long after a rejection the subscription may be tried again.
+const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(30);
 
-/// How long callers wait for a subscription, which takes a few round trips. A server that has not
-/// answered by then may never do so.
-const EXPECTED: Duration = Duration::from_secs(1);
+/// How long calls wait for the subscription. It takes a few round trips, so a server that has not
+/// replied by then may never do so.
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// Whether messages reach this process, and who waits to know.
+/// The state of the subscription, and the tasks that wait for it.
 #[derive(Debug, Default)]
 pub struct Subscription {
     progress: Mutex<Progress>,
-    /// Wakes those who wait for the progress to change, in the order they came.
+    /// Wakes the tasks that wait for a state change, in FIFO order.
     changed: Notify,
-    /// Until when callers wait for the next attempt to subscribe, once the first has begun to.
+    /// The shared deadline of calls that wait for the subscription, set by the first of them.
     expected_until: Mutex<Option<Instant>>,
     missed: Notify,
     missed_until: Mutex<Option<BootInstant>>,
 }
 
-/// How far the subscription is.
+/// The state of the subscription.
 #[derive(Debug, Default)]
 pub enum Progress {
-    /// Nobody has needed messages yet.
+    /// No call has needed Pub/Sub yet.
     #[default]
     None,
-    /// Messages are needed, but do not reach us yet; with what went wrong, if anything did.
+    /// Subscribing is in progress. Contains the error of the last attempt, if it failed.
     Requested(Option<Error>),
-    /// Messages reach us.
+    /// The subscription is active.
     Ready,
-    /// The server does not let messages through: why, and when that was found out.
+    /// The server rejected the subscription, with this error and at this time.
     Refused(Error, Instant),
 }
 
 impl Subscription {
-    /// Whether messages reach us.
+    /// Whether the subscription is active.
     pub fn is_ready(&self) -> bool {
         matches!(*self.progress(), Progress::Ready)
     }
 
-    /// Whether messages are needed, but do not reach us yet.
+    /// Whether subscribing is in progress.
     pub fn is_requested(&self) -> bool {
         matches!(*self.progress(), Progress::Requested(_))
     }
 
-    /// Notes that messages are needed. Returns whether the task that subscribes has to be woken.
+    /// Requests the subscription. Returns whether the worker must be woken.
     pub fn request(&self) -> bool {
         let mut progress = self.progress();
         let is_new = match &*progress {
             Progress::None => true,
-            Progress::Refused(_, at) => at.elapsed() >= ASK_AGAIN,
+            Progress::Refused(_, at) => at.elapsed() >= RETRY_AFTER_REJECTION,
             Progress::Requested(_) | Progress::Ready => false,
         };
         if is_new {
@@ -77,15 +75,14 @@ impl Subscription {
         is_new
     }
 
-    /// Sets the progress, and wakes those who wait for that.
+    /// Sets the state, and wakes the tasks that wait for it.
     pub fn set(&self, progress: Progress) {
         *self.progress() = progress;
         *lock(&self.expected_until) = None;
         self.changed.notify_waiters();
     }
 
-    /// Waits until it is known whether messages reach us. Returns `false` if they do not, for now
-    /// or for good.
+    /// Waits for the outcome of subscribing. Returns `false` after any failure.
     pub async fn known(&self) -> bool {
         let known = || match &*self.progress() {
             Progress::Ready => Some(true),
@@ -95,48 +92,48 @@ impl Subscription {
         until(&self.changed, known).await
     }
 
-    /// The same, but a failure to connect counts only if the next attempt fails, too: it may be from an outage that is over.
-    /// After a silence, that would take too long.
+    /// Like [`known`](Self::known), but a connection failure counts only if the next attempt fails
+    /// too, since the outage may have ended. A timeout counts at once: another would take too long.
     pub async fn known_now(&self) -> bool {
-        let is_tried_again = |error: Error| {
+        let will_retry = |error: Error| {
             self.is_requested() && error.is_connection_failure() && !error.is_timeout()
         };
-        if !self.known().await && self.error().is_some_and(is_tried_again) {
+        if !self.known().await && self.error().is_some_and(will_retry) {
             self.changed.notified().await;
         }
         self.known().await
     }
 
-    /// Whether messages do not reach us yet, but may in a moment.
+    /// Whether the subscription is not active yet, but still worth waiting for.
     pub fn is_expected(&self) -> bool {
-        let is_open = matches!(*self.progress(), Progress::None | Progress::Requested(None));
-        is_open && lock(&self.expected_until).is_none_or(|until| Instant::now() < until)
+        let is_pending = matches!(*self.progress(), Progress::None | Progress::Requested(None));
+        is_pending && lock(&self.expected_until).is_none_or(|until| Instant::now() < until)
     }
 
-    /// Waits until it is known whether messages reach us, for `EXPECTED` at most: all callers together.
+    /// Waits for the outcome of subscribing, until a deadline that all calls share.
     pub async fn expected(&self) {
-        let until = *lock(&self.expected_until).get_or_insert_with(|| Instant::now() + EXPECTED);
+        let until = *lock(&self.expected_until).get_or_insert_with(|| Instant::now() + MAX_WAIT);
         let _ = timeout_at(until, self.known()).await;
     }
 
-    /// Nobody waits for messages from now on, until the progress is set again.
+    /// Stops calls from waiting for the subscription, until the state changes again.
     pub fn expect_none(&self) {
         *lock(&self.expected_until) = Some(Instant::now());
     }
 
-    /// Notes that messages may have been missed up to now.
+    /// Records that messages may have been missed up to now.
     pub fn may_have_missed(&self) {
         *lock(&self.missed_until) = Some(BootInstant::now());
         self.missed.notify_one();
     }
 
-    /// Waits until messages may have been missed, and returns until when.
+    /// Waits until messages may have been missed, and returns the end of that period.
     pub async fn missed(&self) -> BootInstant {
         self.missed.notified().await;
         lock(&self.missed_until).unwrap_or_else(BootInstant::now)
     }
 
-    /// Why messages do not reach us, if it is known that they do not.
+    /// The error of the last attempt to subscribe, if it failed.
     pub fn error(&self) -> Option<Error> {
         match &*self.progress() {
             Progress::Requested(error) => error.clone(),
@@ -157,12 +154,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn callers_that_give_up_sooner_do_not_each_wait_for_messages_anew() {
+    async fn calls_share_one_deadline_for_the_subscription() {
         let subscription = Subscription::default();
 
-        assert!(timeout(EXPECTED * 2 / 3, subscription.expected()).await.is_err());
+        assert!(timeout(MAX_WAIT * 2 / 3, subscription.expected()).await.is_err());
 
-        assert!(timeout(EXPECTED * 2 / 3, subscription.expected()).await.is_ok());
+        assert!(timeout(MAX_WAIT * 2 / 3, subscription.expected()).await.is_ok());
         assert!(!subscription.is_expected());
     }
 }

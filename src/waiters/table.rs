@@ -1,4 +1,7 @@
-//! The callers of this process for all locks, and when the next beat for any of them is due.
+//! The table of this process's pending acquire calls for all keys, with the heartbeat schedule.
+//!
+//! All changes go through [`Callers::with`], which wakes tasks only after it has unlocked the
+//! mutex.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,42 +18,42 @@ use crate::backend::{SharedStr, Waiter};
 use crate::retry::Failure;
 use crate::task::lock;
 
-/// The callers for one lock.
+/// The pending calls for one lock.
 #[derive(Debug, Default)]
 pub struct KeyWaiters {
-    /// Those without a place in the store's queue.
+    /// The calls without an entry in the Redis queue.
     pub local: LocalQueue,
-    /// Those who have one, or may have one.
+    /// The calls that have or may have an entry in the Redis queue.
     pub entries: Queue,
-    /// What wakes those of them who wait for a change.
+    /// The wakers of the calls that wait for a change.
     pub wakers: BTreeMap<Sequence, Waker>,
 }
 
-/// The callers for all locks. Cloning is shallow.
+/// The pending calls for all locks. Clones share the same table.
 #[derive(Debug, Clone, Default)]
 pub struct Callers(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     table: Mutex<Table>,
-    /// Wakes whoever looks after them.
+    /// Wakes the worker task.
     changed: Notify,
-    untried: watch::Sender<()>,
+    unsent_rollbacks: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Boxed, because a hash table has many empty places.
+    /// Boxed, because a hash table has many empty buckets.
     by_key: HashMap<SharedStr, Box<KeyWaiters>>,
     due: BTreeSet<(Instant, SharedStr)>,
-    /// When whoever looks after them does so without being woken, if ever.
+    /// When the worker task wakes up by itself, if ever.
     awake_by: Option<Instant>,
 }
 
-/// Numbers the callers of this process in the order of their calls.
+/// The next sequence number.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// The number of a call that is made now.
+/// The sequence number for a call that starts now.
 pub fn next_sequence() -> Sequence {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
@@ -62,28 +65,28 @@ impl KeyWaiters {
 
     fn woken(&mut self) -> Vec<Waker> {
         let woken = self.local.woken().into_iter().chain(self.entries.woken());
-        woken.filter_map(|order| self.wakers.remove(&order)).collect()
+        woken.filter_map(|sequence| self.wakers.remove(&sequence)).collect()
     }
 }
 
 impl Callers {
-    /// Changes what is known of the callers for `key`, and wakes those for whom something has changed.
+    /// Changes the state for `key`, then wakes the affected calls.
     pub fn with<T>(&self, key: &SharedStr, change: impl FnOnce(&mut KeyWaiters) -> T) -> T {
         let mut table = lock(&self.0.table);
         let Table { by_key, due, awake_by } = &mut *table;
-        // Most callers are alone, and leave nothing behind.
-        let mut alone = KeyWaiters::default();
+        // Most calls are uncontended and leave no state, so they cause no table insertion.
+        let mut fresh = KeyWaiters::default();
         let known = by_key.get_mut(key);
         let is_known = known.is_some();
-        let callers = known.map_or(&mut alone, |known| &mut **known);
+        let callers = known.map_or(&mut fresh, |known| &mut **known);
         let before = callers.entries.next_heartbeat();
         let changed = change(callers);
-        let planned = plan(due, key, before, callers.entries.next_heartbeat());
+        let planned = reschedule(due, key, before, callers.entries.next_heartbeat());
         let is_sooner = planned.is_some_and(|due| awake_by.is_none_or(|awake| due < awake));
         let woken = callers.woken();
         match (is_known, callers.is_empty()) {
             (true, true) => drop(by_key.remove(key)),
-            (false, false) => drop(by_key.insert(key.clone(), Box::new(alone))),
+            (false, false) => drop(by_key.insert(key.clone(), Box::new(fresh))),
             _ => {}
         }
         drop(table);
@@ -94,12 +97,12 @@ impl Callers {
         changed
     }
 
-    /// Has a receiver for everything that is to be undone and for which that was not tried yet.
+    /// A channel with one receiver for each rollback whose first attempt is not finished.
     pub fn unsent_rollbacks(&self) -> &watch::Sender<()> {
-        &self.0.untried
+        &self.0.unsent_rollbacks
     }
 
-    /// The copy of `key` that all its callers can share.
+    /// The table's own copy of `key`, so that all calls for it share one allocation.
     pub fn shared(&self, key: &SharedStr) -> SharedStr {
         lock(&self.0.table).by_key.get_key_value(key).map_or(key, |(known, _)| known).clone()
     }
@@ -110,18 +113,21 @@ impl Callers {
         keys.iter().for_each(|key| self.with(key, &mut change));
     }
 
-    /// Lets whoever asks for all callers in line for `key` do so now, because the lock may be free.
+    /// Makes the head of the local queue for `key` send an attempt now, because the lock may be
+    /// free.
     pub fn request_attempt(&self, key: &SharedStr) {
         self.with(key, |callers| callers.local.request_attempt());
     }
 
-    /// The caller with this number has left, and what it may have got is being undone until this is dropped.
-    pub fn start_rollback(&self, key: &SharedStr, order: Sequence) -> Leaving {
-        self.with(key, |callers| callers.local.rollback_started(order));
-        Leaving { callers: self.clone(), key: key.clone(), order }
+    /// Blocks later calls for `key` while a call's attempt is rolled back, until the guard is
+    /// dropped.
+    pub fn start_rollback(&self, key: &SharedStr, sequence: Sequence) -> RollbackGuard {
+        self.with(key, |callers| callers.local.rollback_started(sequence));
+        RollbackGuard { callers: self.clone(), key: key.clone(), sequence }
     }
 
-    /// Begins the beats that are due: for each lock, the first waiter, and how often it would poll.
+    /// Starts the heartbeats that are due. Returns the key, first waiter and polling interval of
+    /// each.
     pub fn start_heartbeats(&self) -> Vec<(SharedStr, Waiter, Duration)> {
         let now = Instant::now();
         let due: Vec<SharedStr> = {
@@ -135,8 +141,9 @@ impl Callers {
         due.into_iter().filter_map(begin).collect()
     }
 
-    /// When whoever sends the beats has to look again, unless something has [changed](Self::changed). That time stays though
-    /// its waiters have left: to be woken for each of the next costs more than to look once in vain.
+    /// When the worker must check again, unless it is [woken](Self::changed) earlier. The time
+    /// stays after its waiters have left: one useless check is cheaper than a wakeup for every new
+    /// waiter.
     pub fn next_check(&self) -> Option<Instant> {
         let mut table = lock(&self.0.table);
         let before = table.awake_by.filter(|awake| *awake > Instant::now());
@@ -144,19 +151,19 @@ impl Callers {
         table.awake_by
     }
 
-    /// Wakes whoever looks after them, because something is to be done earlier than before.
+    /// Wakes the worker, because something is due earlier than planned.
     pub fn wake_worker(&self) {
         self.0.changed.notify_one();
     }
 
-    /// Waits for that.
+    /// Waits for [`wake_worker`](Self::wake_worker).
     pub async fn changed(&self) {
         self.0.changed.notified().await;
     }
 }
 
-/// Notes when the next beat for `key` is due. Returns that time, if it is a new one.
-fn plan(
+/// Reschedules the heartbeat for `key`. Returns the new time if it has changed.
+fn reschedule(
     all: &mut BTreeSet<(Instant, SharedStr)>,
     key: &SharedStr,
     before: Option<Instant>,
@@ -169,24 +176,25 @@ fn plan(
     due.inspect(|due| _ = all.insert((*due, key.clone())))
 }
 
-/// The place of a caller that has left.
+/// Blocks later calls in the local queue while a rollback is pending.
 #[derive(Debug)]
-pub struct Leaving {
+pub struct RollbackGuard {
     callers: Callers,
     key: SharedStr,
-    order: Sequence,
+    sequence: Sequence,
 }
 
-impl Leaving {
-    /// Undoing it fails, and is tried again.
-    pub fn failed(&self, trouble: Failure) {
-        self.callers.with(&self.key, |callers| callers.local.rollback_failed(self.order, trouble));
+impl RollbackGuard {
+    /// Records that the rollback failed and will be retried.
+    pub fn failed(&self, failure: Failure) {
+        self.callers
+            .with(&self.key, |callers| callers.local.rollback_failed(self.sequence, failure));
     }
 }
 
-impl Drop for Leaving {
+impl Drop for RollbackGuard {
     fn drop(&mut self) {
-        self.callers.with(&self.key, |callers| callers.local.rollback_finished(self.order));
+        self.callers.with(&self.key, |callers| callers.local.rollback_finished(self.sequence));
     }
 }
 
@@ -197,7 +205,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_sends_the_beats_is_woken_only_for_one_that_is_due_before_the_next_look() {
+    async fn the_worker_is_woken_only_for_a_heartbeat_before_its_next_check() {
         let (callers, key, now) = (Callers::default(), SharedStr::from("k"), Instant::now());
         let waiter = Waiter::with_id("a".into(), Duration::from_secs(30));
         let at = |seconds| now + Duration::from_secs(seconds);
@@ -205,9 +213,9 @@ mod tests {
             callers
                 .with(&key, |all| all.entries.queued(0, &waiter, 1, Duration::ZERO, at(due), now));
             let is_woken = callers.changed().now_or_never().is_some();
-            let look = callers.next_check();
+            let check = callers.next_check();
             callers.with(&key, |all| all.entries.forget(&waiter.id));
-            assert_eq!(callers.next_check(), look, "it stays");
+            assert_eq!(callers.next_check(), check, "it stays");
             is_woken
         };
 

@@ -1,10 +1,8 @@
-//! Brings the waiters of this process their news, in one task.
+//! The background task that sends heartbeats, keeps the Pub/Sub subscription, and notifies waiters.
 //!
-//! **A message is only a hint.** One beat per process and key, every half offer, says that the
-//! process is alive, learns of a grant whose message was lost, and finds out if the queue forgot a
-//! waiter. The beat is what waiters rely on; messages only bring the news sooner. A beat asks for
-//! one waiter, so a process keeps its waiters in the store's order, by their tickets: the first in
-//! line is the first to be granted, whichever of them first heard that it is queued.
+//! Waiters rely on heartbeats; Pub/Sub only lowers their latency. One heartbeat per process and
+//! key, every half provisional TTL, shows that the process is alive, detects a grant whose message
+//! was lost, and detects that the queue has lost a waiter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,59 +21,59 @@ use crate::retry::Backoff;
 use crate::task::sleep_until_some;
 
 impl<B: Backend> Waiters<B> {
-    /// Looks after the waiters for as long as it is polled.
+    /// Runs the worker until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        let mut beats = FuturesUnordered::new();
+        let mut heartbeats = FuturesUnordered::new();
         let mut subscribing = FuturesUnordered::new();
         let mut messages: Option<Messages> = None;
-        let mut pause = Duration::ZERO;
+        let mut backoff = Duration::ZERO;
         let mut opened_at = Instant::now();
         loop {
             if self.subscription.is_requested() && subscribing.is_empty() {
-                subscribing.push(self.subscribe_after(pause));
-                pause = Backoff::DEFAULT.next(pause);
+                subscribing.push(self.subscribe_after(backoff));
+                backoff = Backoff::DEFAULT.next(backoff);
             }
             for (key, first, delay) in self.callers.start_heartbeats() {
-                beats.push(self.beat(key, first, delay));
+                heartbeats.push(self.send_heartbeat(key, first, delay));
             }
             let next = self.callers.next_check();
             select! {
                 message = next_of(&mut messages) => match message {
-                    Some(message) => self.hear(message),
+                    Some(message) => self.on_message(message),
                     None => {
                         messages = None;
                         // A server or proxy may accept each subscription, and then close it.
                         if opened_at.elapsed() >= Backoff::DEFAULT.max {
-                            pause = Duration::ZERO;
+                            backoff = Duration::ZERO;
                         }
-                        // The server may be gone: find out.
+                        // The server may be down, which a heartbeat will detect.
                         self.heartbeat_now();
                         self.subscription.set(Progress::Requested(None));
-                        if pause > Backoff::DEFAULT.initial {
+                        if backoff > Backoff::DEFAULT.initial {
                             self.subscription.expect_none();
                         }
-                        // Until messages come again, those who queue have to ask by themselves.
+                        // Until the subscription is restored, queued waiters have to poll.
                         self.callers.with_each(|callers| callers.entries.wake_all());
                     }
                 },
-                Some((key, first, answer)) = beats.next() => self.answered(&key, &first, answer),
-                Some(answer) = subscribing.next() => match answer {
+                Some((key, first, result)) = heartbeats.next() => self.on_heartbeat(&key, &first, result),
+                Some(result) = subscribing.next() => match result {
                     Ok(opened) => {
                         opened_at = Instant::now();
                         messages = Some(opened);
                         self.subscription.set(Progress::Ready);
                         self.callers.with_each(|callers| callers.local.wake_all());
-                        // Messages from before are lost.
+                        // Messages from before the subscription are lost.
                         self.heartbeat_now();
                         self.subscription.may_have_missed();
                     }
-                    Err(error) if self.subscribes_again(&error) => {
+                    Err(error) if self.should_resubscribe(&error) => {
                         self.subscription.set(Progress::Requested(Some(error)));
                     }
                     Err(error) => {
                         self.subscription.set(Progress::Refused(error, Instant::now()));
                         self.subscription.expect_none();
-                        pause = Duration::ZERO;
+                        backoff = Duration::ZERO;
                     }
                 },
                 () = sleep_until_some(next) => {}
@@ -84,68 +82,68 @@ impl<B: Backend> Waiters<B> {
         }
     }
 
-    /// Whether to go on after this failure, or to wait until a call needs messages. A holder was let in before and may
-    /// be again, but makes no such call.
-    fn subscribes_again(&self, error: &Error) -> bool {
-        error.is_retryable() || error.is_connection_failure() && self.holds.is_any_held()
+    /// Whether to retry the subscription in the background, or only when a call needs it. A holder
+    /// makes no such call, so it also retries after connection and authentication failures.
+    fn should_resubscribe(&self, error: &Error) -> bool {
+        error.is_retryable() || error.is_connection_failure() && self.leases.is_any_held()
     }
 
-    async fn subscribe_after(&self, pause: Duration) -> Result<Messages> {
-        sleep(pause).await;
+    async fn subscribe_after(&self, backoff: Duration) -> Result<Messages> {
+        sleep(backoff).await;
         self.backend.subscribe().await
     }
 
-    async fn beat(
+    async fn send_heartbeat(
         &self,
         key: SharedStr,
         first: Waiter,
         delay: Duration,
     ) -> (SharedStr, Waiter, Result<Heartbeat>) {
-        let answer = self.backend.heartbeat(&key, &first, delay).await;
-        (key, first, answer)
+        let result = self.backend.heartbeat(&key, &first, delay).await;
+        (key, first, result)
     }
 
-    /// Asks for all waiters as soon as possible.
+    /// Schedules a heartbeat for every key now.
     pub(crate) fn heartbeat_now(&self) {
         let now = Instant::now();
         self.callers.with_each(|callers| callers.entries.heartbeat_now(now));
     }
 
-    fn hear(self: &Arc<Self>, message: Message) {
+    fn on_message(self: &Arc<Self>, message: Message) {
         match message {
             Message::Granted(key, Handoff { id, token }) => {
-                self.handed(&key, &id, GrantSource::Published(token));
+                self.dispatch_grant(&key, &id, GrantSource::Published(token));
             }
             Message::Check(key) => {
                 self.callers.with(&key, |callers| callers.entries.heartbeat_now(Instant::now()));
             }
             Message::Missed => {
-                // Who polls at a node that was not heard may queue there again.
+                // Waiters that poll a node without a subscription may be able to queue there again.
                 self.set_has_queue(true);
                 self.callers.with_each(|callers| callers.local.wake_all());
                 self.heartbeat_now();
                 self.subscription.may_have_missed();
             }
-            Message::Revoked(lock) => self.holds.revoke(&lock),
+            Message::Revoked(lock) => self.leases.revoke(&lock),
         }
     }
 
-    /// Handles the answer to a beat for `key` whose first waiter was `first`.
-    fn answered(&self, key: &SharedStr, first: &Waiter, answer: Result<Heartbeat>) {
-        let (view, is_known) = match answer {
+    /// Handles the result of a heartbeat for `key` whose first waiter was `first`.
+    fn on_heartbeat(&self, key: &SharedStr, first: &Waiter, result: Result<Heartbeat>) {
+        let (view, is_known) = match result {
             Ok(Heartbeat::Known(view)) => (view, true),
             Ok(Heartbeat::Lost(view)) => (view, false),
-            Ok(Heartbeat::NoQueue) => return self.tell_all(key, &WaiterEvent::Requeue),
+            Ok(Heartbeat::NoQueue) => return self.notify_all(key, &WaiterEvent::Requeue),
             Err(error) => return self.failed(key, error),
         };
-        self.seen(key, &view);
-        // Several may have been given shares, but a beat tells of one: beat again for the next.
-        let is_granted = matches!(&view.held, Held::Ours(handed) if handed.id == first.id);
+        self.observe(key, &view);
+        // Several waiters may have been granted a shared lock, but a heartbeat reveals only one.
+        let is_granted = matches!(&view.held, Held::Ours(holder) if holder.id == first.id);
         self.callers.with(key, |callers| {
             if !is_known && callers.entries.has(&first.id) {
                 callers.entries.notify_all(&WaiterEvent::Requeue);
-            } else if let Some(rhythm) = callers.entries.interval() {
-                let next = rhythm.next_heartbeat(&view, rand::random());
+            } else if let Some(interval) = callers.entries.interval() {
+                let next = interval.next_heartbeat(&view, rand::random());
                 let next = if is_granted { Duration::ZERO } else { next };
                 callers.entries.heartbeats.ended(Instant::now(), next);
             }
@@ -153,16 +151,16 @@ impl<B: Backend> Waiters<B> {
     }
 
     fn failed(&self, key: &SharedStr, error: Error) {
-        // A server that does not write for a while still keeps the queue.
+        // A server that temporarily rejects writes still has the queue.
         if !error.is_retryable() {
-            return self.tell_all(key, &WaiterEvent::Failed(error));
+            return self.notify_all(key, &WaiterEvent::Failed(error));
         }
         let now = Instant::now();
-        self.callers.with(key, |callers| callers.entries.failed(error, self.patience, now));
+        self.callers.with(key, |callers| callers.entries.failed(error, self.retry_limit, now));
     }
 
-    fn tell_all(&self, key: &SharedStr, news: &WaiterEvent) {
-        self.callers.with(key, |callers| callers.entries.notify_all(news));
+    fn notify_all(&self, key: &SharedStr, event: &WaiterEvent) {
+        self.callers.with(key, |callers| callers.entries.notify_all(event));
     }
 }
 

@@ -1,4 +1,4 @@
-//! One attempt to get a majority, and what becomes of the rest.
+//! One attempt to acquire a lock on a majority of nodes, and its rollback.
 
 use std::sync::Arc;
 
@@ -8,32 +8,32 @@ use super::tally::{Tally, Verdict};
 use crate::backend::{Acquired, Backend, SharedStr, Waiter};
 use crate::error::{Error, Result};
 
-/// An attempt that is under way. Dropping it frees every vote that it was or will be granted,
-/// unless it won a majority.
+/// An attempt in flight. Unless it has won a majority, dropping it rolls back every vote that it
+/// has received or will receive.
 pub struct Attempt<B: Backend> {
-    members: Arc<[Arc<QuorumNode<B>>]>,
+    nodes: Arc<[Arc<QuorumNode<B>>]>,
     round: Option<Round<B, Acquired>>,
     key: SharedStr,
     waiter: Waiter,
-    /// The members that have answered, and what there is to free.
-    to_free: Vec<(usize, Vote)>,
+    /// The nodes that have replied and may hold a vote.
+    votes: Vec<(usize, Vote)>,
     is_won: bool,
 }
 
-/// What a member may hold for an attempt.
+/// A vote that a node may hold for an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Vote {
     Granted,
-    /// It may have granted it without our knowing, or do so yet.
-    Lost,
+    /// The reply was lost: the node may have granted the lock, or may still do so.
+    Unknown,
 }
 
 impl Vote {
-    fn of(answer: &Result<Acquired>) -> Option<Self> {
-        match answer {
-            // A member with too few replicas has granted it all the same.
+    fn of(result: &Result<Acquired>) -> Option<Self> {
+        match result {
+            // A node with too few replica acknowledgements has still granted the lock.
             Ok(Acquired::Held(_)) | Err(Error::NotReplicated { .. }) => Some(Vote::Granted),
-            Err(Error::Unknown(_)) => Some(Vote::Lost),
+            Err(Error::Unknown(_)) => Some(Vote::Unknown),
             _ => None,
         }
     }
@@ -44,55 +44,55 @@ impl Vote {
 pub enum Outcome {
     /// A majority granted it.
     Won,
-    /// No member granted it.
+    /// No node granted it.
     Busy,
-    /// Some members granted it, but no majority.
+    /// Some nodes granted it, but no majority.
     Partial,
 }
 
 impl<B: Backend> Attempt<B> {
-    /// An attempt by `waiter` to take `key`, about which the members were asked in `round`.
+    /// Tracks the acquire of `key` that was sent to the nodes in `round`.
     pub fn new(
-        members: Arc<[Arc<QuorumNode<B>>]>,
+        nodes: Arc<[Arc<QuorumNode<B>>]>,
         round: Round<B, Acquired>,
         key: SharedStr,
         waiter: Waiter,
     ) -> Self {
-        Attempt { members, round: Some(round), key, waiter, to_free: Vec::new(), is_won: false }
+        Attempt { nodes, round: Some(round), key, waiter, votes: Vec::new(), is_won: false }
     }
 
-    /// Waits until enough members have answered.
+    /// Waits until enough nodes have replied.
     pub async fn outcome(mut self) -> Result<Outcome> {
-        let mut ballot = Tally::new(self.members.len());
+        let mut tally = Tally::new(self.nodes.len());
         while let Some(round) = &mut self.round
-            && let Some((number, answer)) = round.next().await
+            && let Some((index, result)) = round.next().await
         {
-            // One that was given up may answer yet.
-            if let Some(vote) = Vote::of(&answer)
-                && !round.is_open(number)
+            // A node that timed out may still reply, and is then rolled back on drop.
+            if let Some(vote) = Vote::of(&result)
+                && !round.is_pending(index)
             {
-                self.to_free.push((number, vote));
+                self.votes.push((index, vote));
             }
-            // This very step may have found out that the store has forgotten locks. Then even "taken"
-            // does not count: that holder may be an attempt that is about to be undone, like this one.
-            let member = &self.members[number];
-            let answer = answer.map(|acquired| matches!(acquired, Acquired::Held(_)));
-            let answer = answer.and_then(|is_held| member.settled().map(|()| is_held));
-            ballot.count(member.name(), answer);
-            match ballot.verdict_on_attempt() {
+            // This operation itself may have detected a failover. Then even "busy" does not count:
+            // the holder may be another attempt that is about to be rolled back.
+            let node = &self.nodes[index];
+            let result = result.map(|acquired| matches!(acquired, Acquired::Held(_)));
+            let result = result.and_then(|is_held| node.check_grace_period().map(|()| is_held));
+            tally.count(node.name(), result);
+            match tally.verdict_on_attempt() {
                 Some(Verdict::Yes) => {
                     self.is_won = true;
                     return Ok(Outcome::Won);
                 }
                 Some(Verdict::No) => {
-                    let is_granted = self.to_free.iter().any(|(_, vote)| *vote == Vote::Granted);
+                    let is_granted = self.votes.iter().any(|(_, vote)| *vote == Vote::Granted);
                     return Ok(if is_granted { Outcome::Partial } else { Outcome::Busy });
                 }
-                // The error names all that failed.
+                // Wait for all nodes, so that the error lists every failure.
                 None => {}
             }
         }
-        Err(ballot.error(ballot.majority()))
+        Err(tally.error(tally.majority()))
     }
 }
 
@@ -100,17 +100,17 @@ impl<B: Backend> Drop for Attempt<B> {
     fn drop(&mut self) {
         let Some(round) = self.round.take() else { return };
         if self.is_won {
-            // Late grants are ours, too.
-            return round.leave(|_, _| {});
+            // Delayed grants belong to the same lock, and stay.
+            return round.detach(|_, _| {});
         }
         let (key, waiter) = (self.key.clone(), self.waiter.clone());
-        let free = move |member: &Arc<QuorumNode<B>>, vote| {
-            member.free(&key, &waiter.id, waiter.ttl, vote == Vote::Lost);
+        let roll_back = move |node: &Arc<QuorumNode<B>>, vote| {
+            node.roll_back(&key, &waiter.id, waiter.ttl, vote == Vote::Unknown);
         };
-        self.to_free.iter().for_each(|(number, vote)| free(&self.members[*number], *vote));
-        round.leave(move |member, answer| {
-            if let Some(vote) = Vote::of(&answer) {
-                free(member, vote);
+        self.votes.iter().for_each(|(index, vote)| roll_back(&self.nodes[*index], *vote));
+        round.detach(move |node, result| {
+            if let Some(vote) = Vote::of(&result) {
+                roll_back(node, vote);
             }
         });
     }

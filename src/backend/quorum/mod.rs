@@ -1,14 +1,15 @@
-//! Locks held with a majority of several independent stores (Redlock): they survive the loss of the
-//! others, and no store has to know of another.
+//! Redlock: locks held on a majority of independent servers, which survive the loss of a minority.
 //!
-//! A call answers as soon as enough stores have. There is no queue, since no store knows who
-//! came first, and there are no tokens, since each store counts for itself.
+//! A call returns as soon as enough nodes have replied. There is no queue, since no node knows the
+//! global order, and there are no fencing tokens, since each node counts separately.
 //!
-//! **With a majority of stores, each attempt has an id of its own.** An attempt without a majority
-//! is undone in all stores, even if its outcome is unknown. That may happen after the next attempt,
-//! and must not free what that one got. The quorum sees to that, because only it
-//! knows which stores granted it. Where a majority was won, an unknown outcome is left
-//! alone: to undo it later could take away a vote that an extension has counted.
+//! Invariants:
+//!
+//! - An attempt without a majority is rolled back on all nodes, even if its outcome is unknown. The
+//!   quorum does this itself, because only it knows which nodes granted the attempt.
+//! - Each attempt has its own id, because its rollback may execute after the next attempt.
+//! - After a majority was won, a node with an unknown outcome is not rolled back: that could remove
+//!   a vote that an extension has counted.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use super::{
     Acquired, AcquiredAll, AnyBackend, Backend, Heartbeat, Holder, Listing, LockMode, Messages,
-    Mode, Released, Settings as OfOne, SharedStr, Ttl, Wait, Waiter, read_each,
+    Mode, Released, Settings as NodeSettings, SharedStr, Ttl, Wait, Waiter, read_each,
 };
 use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
@@ -37,135 +38,142 @@ use node::QuorumNode;
 use round::Round;
 use tally::{Tally, Verdict};
 
-/// An acquire waits no longer than its ttl divided by this, so that most of the lease is left.
-const SHARE_OF_TTL: u32 = 5;
+/// An acquire waits at most its TTL divided by this, so that most of the lease remains.
+const TTL_FRACTION: u32 = 5;
 
-/// How long a member may take to go through its keys.
-const LONGEST_SCAN: Duration = Duration::from_secs(600);
+/// How long a node may take to scan its keys.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Why waiters have to poll, and why some calls are refused.
-const NO_QUEUE: &str = "several independent servers have no queue together";
+/// The reason why waiters poll and some operations are unsupported.
+const NO_QUEUE: &str = "a quorum of independent servers has no shared queue";
 
-/// The members of all quorums. One that is away outlives its quorum, to be told of releases when it is back, and the next
-/// quorum takes it over: a program may make a manager for each job, and each would go on trying to connect.
-static MEMBERS: LazyLock<Mutex<HashMap<Seat, Weak<QuorumNode<AnyBackend>>>>> =
+/// The nodes of all quorums. An unreachable node outlives its quorum, to send pending releases when
+/// it recovers, and the next equal quorum reuses it. Otherwise an application that creates a
+/// manager per job would accumulate reconnect loops.
+static NODES: LazyLock<Mutex<HashMap<NodeKey, Weak<QuorumNode<AnyBackend>>>>> =
     LazyLock::new(Mutex::default);
 
-/// A quorum, and the number of one of its members.
-type Seat = (Settings, usize);
+/// The settings of a quorum, and the index of one of its nodes.
+type NodeKey = (Settings, usize);
 
-/// Which stores, and how long to wait for one of them.
+/// The settings of a quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// The stores, each independent of the others.
-    pub nodes: Vec<OfOne>,
-    /// How long to wait for one of them while the others cannot decide.
+    /// The nodes, which must be independent of each other.
+    pub nodes: Vec<NodeSettings>,
+    /// How long to wait for a node whose reply is needed for a decision.
     pub node_timeout: Duration,
 }
 
-/// Locks held with a majority of several stores.
+/// A backend that holds locks on a majority of its nodes.
 #[derive(Debug)]
 pub struct Quorum<B: Backend> {
-    members: Arc<[Arc<QuorumNode<B>>]>,
+    nodes: Arc<[Arc<QuorumNode<B>>]>,
     node_timeout: Duration,
     process: SharedStr,
-    /// The longest ttl that a lock was given here, in milliseconds.
-    longest: AtomicU64,
+    /// The longest TTL that this quorum has set, in milliseconds.
+    longest_ttl: AtomicU64,
 }
 
 impl Quorum<AnyBackend> {
-    /// The stores that `settings` name, for the process with this name; nothing is connected before the first step.
+    /// Creates the quorum for `settings` and this process id. It connects on the first operation.
     pub fn open(process: SharedStr, settings: &Settings) -> Result<Self> {
-        let mut known = lock(&MEMBERS);
-        known.retain(|_, member| member.strong_count() > 0);
-        let open = |(number, of_one): (usize, &OfOne)| {
-            let known = known.entry((settings.clone(), number)).or_default();
-            if let Some(member) = known.upgrade() {
-                return Ok(member);
+        let mut known = lock(&NODES);
+        known.retain(|_, node| node.strong_count() > 0);
+        let open = |(index, node_settings): (usize, &NodeSettings)| {
+            let known = known.entry((settings.clone(), index)).or_default();
+            if let Some(node) = known.upgrade() {
+                return Ok(node);
             }
-            let store = AnyBackend::open(process.clone(), of_one)?;
-            let member = Arc::new(QuorumNode::new(of_one.to_string().into(), store));
-            *known = Arc::downgrade(&member);
-            Ok(member)
+            let backend = AnyBackend::open(process.clone(), node_settings)?;
+            let node = Arc::new(QuorumNode::new(node_settings.to_string().into(), backend));
+            *known = Arc::downgrade(&node);
+            Ok(node)
         };
-        let members = settings.nodes.iter().enumerate().map(open).collect::<Result<_>>()?;
+        let nodes = settings.nodes.iter().enumerate().map(open).collect::<Result<_>>()?;
         let node_timeout = settings.node_timeout;
-        Ok(Quorum { members, node_timeout, process, longest: AtomicU64::new(0) })
+        Ok(Quorum { nodes, node_timeout, process, longest_ttl: AtomicU64::new(0) })
     }
 }
 
 impl<B: Backend> Quorum<B> {
-    /// Locks held with a majority of `members`, which have names for people to read.
-    pub fn new(members: Vec<(SharedStr, B)>, node_timeout: Duration) -> Self {
-        let members =
-            members.into_iter().map(|(name, store)| Arc::new(QuorumNode::new(name, store)));
-        let (members, process) = (members.collect(), id::process());
-        Quorum { members, node_timeout, process, longest: AtomicU64::new(0) }
+    /// Creates a quorum of `nodes`, each with a name for error messages.
+    pub fn new(nodes: Vec<(SharedStr, B)>, node_timeout: Duration) -> Self {
+        let nodes =
+            nodes.into_iter().map(|(name, backend)| Arc::new(QuorumNode::new(name, backend)));
+        let (nodes, process) = (nodes.collect(), id::process());
+        Quorum { nodes, node_timeout, process, longest_ttl: AtomicU64::new(0) }
     }
 
-    /// Notes that a lock may last for this long.
-    fn lasts(&self, milliseconds: u64) {
-        self.longest.fetch_max(milliseconds, Ordering::Relaxed);
+    /// Records that a lock may live this long.
+    fn record_ttl(&self, milliseconds: u64) {
+        self.longest_ttl.fetch_max(milliseconds, Ordering::Relaxed);
     }
 
-    /// For how long to go on freeing a lock.
-    fn longest(&self) -> Duration {
-        Duration::from_millis(self.longest.load(Ordering::Relaxed)).max(MAX_ROLLBACK_TIME)
+    /// How long to retry a release on a node.
+    fn release_retry_limit(&self) -> Duration {
+        Duration::from_millis(self.longest_ttl.load(Ordering::Relaxed)).max(MAX_ROLLBACK_TIME)
     }
 
-    fn ask<T, F>(&self, limit: Duration, step: impl Fn(Arc<QuorumNode<B>>) -> F) -> Round<B, T>
+    fn broadcast<T, F>(
+        &self,
+        limit: Duration,
+        operation: impl Fn(Arc<QuorumNode<B>>) -> F,
+    ) -> Round<B, T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        Round::new(self.members.clone(), self.node_timeout, limit, step)
+        Round::new(self.nodes.clone(), self.node_timeout, limit, operation)
     }
 
-    /// Carries out `step` on all members, and returns what a majority of them answers. If that is
-    /// known although some members failed, calls `fails` for each of these. Without a majority, the
-    /// outcome is unknown if at least `enough` members [may have done it](Tally::error).
-    async fn agree<F>(
+    /// Runs `operation` on all nodes, and returns the result of the majority.
+    ///
+    /// If there is a majority, calls `on_failure` for each node that failed. Otherwise the outcome
+    /// is unknown if at least `enough` nodes [may have executed it](Tally::error).
+    async fn run_on_majority<F>(
         &self,
         enough: usize,
-        step: impl Fn(Arc<QuorumNode<B>>) -> F,
-        fails: impl Fn(&Arc<QuorumNode<B>>) + Send + 'static,
+        operation: impl Fn(Arc<QuorumNode<B>>) -> F,
+        on_failure: impl Fn(&Arc<QuorumNode<B>>) + Send + 'static,
     ) -> Result<Released>
     where
         F: Future<Output = Result<Released>> + Send + 'static,
     {
-        let mut round = self.ask(self.node_timeout, step);
-        let mut ballot = Tally::new(self.members.len());
+        let mut round = self.broadcast(self.node_timeout, operation);
+        let mut tally = Tally::new(self.nodes.len());
         let mut failed = Vec::new();
-        while let Some((number, answer)) = round.next().await {
-            let member = &self.members[number];
-            let answer = match answer {
-                // It still waits for a connection, and is sent once there is one.
-                Err(Error::Unreachable(cause)) if round.is_open(number) => {
+        while let Some((index, result)) = round.next().await {
+            let node = &self.nodes[index];
+            let result = match result {
+                // The operation is still waiting for a connection, and will be sent once there is
+                // one.
+                Err(Error::Unreachable(cause)) if round.is_pending(index) => {
                     Err(Error::Unknown(cause))
                 }
                 Err(error) if error.is_wrong_type() => Ok(Released::No),
-                answer => answer,
+                result => result,
             };
-            if answer.is_err() && !round.is_open(number) {
-                failed.push(member);
+            if result.is_err() && !round.is_pending(index) {
+                failed.push(node);
             }
-            ballot.count(member.name(), answer.map(|released| released != Released::No));
-            let released = match ballot.verdict() {
+            tally.count(node.name(), result.map(|released| released != Released::No));
+            let released = match tally.verdict() {
                 Some(Verdict::Yes) => Released::Yes,
                 Some(Verdict::No) => Released::No,
-                // Some members may have done it, and the error names all that failed.
+                // Wait for all nodes: some may have executed it, and the error lists every failure.
                 None => continue,
             };
-            failed.into_iter().for_each(&fails);
-            round.leave(move |member, answer| {
-                if answer.is_err() {
-                    fails(member);
+            failed.into_iter().for_each(&on_failure);
+            round.detach(move |node, result| {
+                if result.is_err() {
+                    on_failure(node);
                 }
             });
             return Ok(released);
         }
-        round.leave(|_, _| {});
-        Err(ballot.error(enough))
+        round.detach(|_, _| {});
+        Err(tally.error(enough))
     }
 }
 
@@ -174,20 +182,21 @@ impl<B: Backend> Backend for Quorum<B> {
         if waiter.mode != LockMode::Exclusive {
             return Err(unsupported());
         }
-        self.lasts(waiter.ttl.as_millis() as u64);
-        let limit = self.node_timeout.min(waiter.ttl / SHARE_OF_TTL);
-        let round = self.ask(limit, |member| {
+        self.record_ttl(waiter.ttl.as_millis() as u64);
+        let limit = self.node_timeout.min(waiter.ttl / TTL_FRACTION);
+        let round = self.broadcast(limit, |node| {
             let (key, waiter) = (key.clone(), waiter.clone());
-            async move { member.take(&key, &waiter).await }
+            async move { node.acquire(&key, &waiter).await }
         });
-        let attempt = Attempt::new(self.members.clone(), round, key.clone(), waiter.clone());
+        let attempt = Attempt::new(self.nodes.clone(), round, key.clone(), waiter.clone());
         match attempt.outcome().await? {
             Outcome::Won => Ok(Acquired::Held(None)),
-            // They may each have voted for another one, but to find out would cost every refusal a second round trip.
+            // The nodes may have voted for different callers, but checking would cost every busy
+            // result a second round trip.
             Outcome::Busy => Ok(Acquired::NoQueue),
             Outcome::Partial => match self.read(key).await {
                 Ok(Some(_)) => Ok(Acquired::NoQueue),
-                // Nobody has a majority, unless with a member that does not say.
+                // Nobody has a majority, except perhaps with a node that did not reply.
                 Ok(None) | Err(_) => Ok(Acquired::SplitVote),
             },
         }
@@ -206,23 +215,23 @@ impl<B: Backend> Backend for Quorum<B> {
     }
 
     async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
-        // A member that has many keys takes long to go through them, and is in no trouble.
-        let mut round = Round::new(self.members.clone(), LONGEST_SCAN, LONGEST_SCAN, |member| {
+        // A healthy node with many keys takes long to scan them, so `node_timeout` does not apply.
+        let mut round = Round::new(self.nodes.clone(), SCAN_TIMEOUT, SCAN_TIMEOUT, |node| {
             let prefix = SharedStr::from(prefix);
-            async move { member.send(member.backend().names(&prefix)).await }
+            async move { node.send(node.backend().names(&prefix)).await }
         });
-        let mut ballot = Tally::new(self.members.len());
+        let mut tally = Tally::new(self.nodes.len());
         let mut all = Vec::new();
-        while let Some((number, answer)) = round.next().await {
-            let answered = answer.as_ref().map(|_| true).map_err(Clone::clone);
-            ballot.count(self.members[number].name(), answered);
-            all.extend(answer.into_iter().flatten());
-            // What a majority holds is known to one of these, too.
-            if ballot.verdict() == Some(Verdict::Yes) {
+        while let Some((index, result)) = round.next().await {
+            let has_replied = result.as_ref().map(|_| true).map_err(Clone::clone);
+            tally.count(self.nodes[index].name(), has_replied);
+            all.extend(result.into_iter().flatten());
+            // Any two majorities overlap, so these nodes know every held lock.
+            if tally.verdict() == Some(Verdict::Yes) {
                 return Ok(all);
             }
         }
-        Err(ballot.error(usize::MAX))
+        Err(tally.error(usize::MAX))
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
@@ -234,26 +243,29 @@ impl<B: Backend> Backend for Quorum<B> {
     }
 
     async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
-        let step = |member: Arc<QuorumNode<B>>| {
+        let operation = |node: Arc<QuorumNode<B>>| {
             let (key, id) = (key.clone(), id.clone());
-            async move { member.send(member.backend().release(&key, &id)).await }
+            async move { node.send(node.backend().release(&key, &id)).await }
         };
         let (key, id) = (key.clone(), id.clone());
-        let longest = self.longest();
-        let fails = move |member: &Arc<QuorumNode<B>>| member.free_later(&key, &id, longest);
-        self.agree(1, step, fails).await
+        let longest_ttl = self.release_retry_limit();
+        let on_failure =
+            move |node: &Arc<QuorumNode<B>>| node.release_later(&key, &id, longest_ttl);
+        self.run_on_majority(1, operation, on_failure).await
     }
 
-    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
-        self.lasts(lasts.milliseconds() as u64);
-        let step = |member: Arc<QuorumNode<B>>| {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, ttl: Ttl) -> Result<Released> {
+        self.record_ttl(ttl.milliseconds() as u64);
+        let operation = |node: Arc<QuorumNode<B>>| {
             let (key, id) = (key.clone(), id.clone());
-            async move { member.extend(&key, &id, lasts).await }
+            async move { node.extend(&key, &id, ttl).await }
         };
-        let extended = self.agree(1, step, |_| {}).await?;
+        let extended = self.run_on_majority(1, operation, |_| {}).await?;
         if extended == Released::No {
-            // A minority may have extended it, and its holder has no reason to release it.
-            self.members.iter().for_each(|member| member.free_later(key, id, self.longest()));
+            // A minority may have extended the lock, and its holder has no reason to release it.
+            self.nodes
+                .iter()
+                .for_each(|node| node.release_later(key, id, self.release_retry_limit()));
         }
         Ok(extended)
     }
@@ -272,33 +284,35 @@ impl<B: Backend> Backend for Quorum<B> {
     }
 
     async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
-        let mut round = self.ask(self.node_timeout, |member| {
+        let mut round = self.broadcast(self.node_timeout, |node| {
             let key = key.clone();
-            async move { member.send(member.backend().read(&key)).await }
+            async move { node.send(node.backend().read(&key)).await }
         });
-        let mut ballot = Tally::new(self.members.len());
-        // The holders that members have named, each with how many did.
+        let mut tally = Tally::new(self.nodes.len());
+        // Each reported holder, with the number of nodes that reported it.
         let mut holders: Vec<(Holder, usize)> = Vec::new();
         let mut foreign = 0;
-        while let Some((number, answer)) = round.next().await {
-            let answer = match answer {
-                // That member has no such lock. If most say so, it is an error, as with one server.
+        while let Some((index, result)) = round.next().await {
+            let result = match result {
+                // That node has no such lock. If a majority agrees, it is an error, as with one
+                // server.
                 Err(error) if error.is_wrong_type() => {
                     foreign += 1;
-                    if foreign == ballot.majority() {
+                    if foreign == tally.majority() {
                         return Err(error);
                     }
                     Ok(None)
                 }
-                answer => answer,
+                result => result,
             };
-            let is_held = answer.as_ref().map(Option::is_some).map_err(Clone::clone);
-            ballot.count(self.members[number].name(), is_held);
-            if let Ok(Some(holder)) = answer {
+            let is_held = result.as_ref().map(Option::is_some).map_err(Clone::clone);
+            tally.count(self.nodes[index].name(), is_held);
+            if let Ok(Some(holder)) = result {
                 let known = holders.iter_mut().find(|(known, _)| known.id == holder.id);
                 match known {
                     Some((known, count)) => {
-                        // That long, all who have named it so far have it; unknown, if one does not say.
+                        // The time for which all of these nodes still have the lock; unknown if one
+                        // omits it.
                         known.ttl_left = known.ttl_left.min(holder.ttl_left);
                         *count += 1;
                     }
@@ -307,19 +321,19 @@ impl<B: Backend> Backend for Quorum<B> {
             }
             holders.sort_by_key(|(_, count)| Reverse(*count));
             let most = holders.first().map_or(0, |(_, count)| *count);
-            let said_nothing = ballot.pending() + ballot.failed();
+            let undecided = tally.pending() + tally.failed();
             let held = match () {
-                () if most >= ballot.majority() => holders.into_iter().next(),
-                () if foreign > 0 && foreign + ballot.pending() >= ballot.majority() => continue,
-                () if most + said_nothing < ballot.majority() => None,
+                () if most >= tally.majority() => holders.into_iter().next(),
+                () if foreign > 0 && foreign + tally.pending() >= tally.majority() => continue,
+                () if most + undecided < tally.majority() => None,
                 () => continue,
             };
-            round.leave(|_, _| {});
-            // The members' tokens cannot be compared.
+            round.detach(|_, _| {});
+            // Tokens of different nodes cannot be compared.
             return Ok(held.map(|(holder, _)| Holder { token: None, ..holder }));
         }
-        round.leave(|_, _| {});
-        Err(ballot.error(usize::MAX))
+        round.detach(|_, _| {});
+        Err(tally.error(usize::MAX))
     }
 
     async fn subscribe(&self) -> Result<Messages> {
@@ -327,23 +341,25 @@ impl<B: Backend> Backend for Quorum<B> {
     }
 
     async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
-        let step = |member: Arc<QuorumNode<B>>| async move {
-            member.send(member.backend().mode(None)).await.map(|_| Released::Yes)
+        let operation = |node: Arc<QuorumNode<B>>| async move {
+            node.send(node.backend().mode(None)).await.map(|_| Released::Yes)
         };
-        self.agree(usize::MAX, step, |_| {}).await.map(|_| Mode::Classic(NO_QUEUE.into()))
+        self.run_on_majority(usize::MAX, operation, |_| {})
+            .await
+            .map(|_| Mode::Classic(NO_QUEUE.into()))
     }
 
     fn is_connected(&self) -> bool {
-        let connected = self.members.iter().filter(|member| member.backend().is_connected());
-        connected.count() >= tally::majority(self.members.len())
+        let connected = self.nodes.iter().filter(|node| node.backend().is_connected());
+        connected.count() >= tally::majority(self.nodes.len())
     }
 
-    /// Until a majority has settled: the votes of the others do not count.
+    /// The time when a majority of nodes has left its grace period. The other votes do not count.
     fn grace_period_end(&self) -> Option<BootInstant> {
-        let settles = |member: &Arc<QuorumNode<B>>| member.backend().grace_period_end();
-        let mut ends: Vec<_> = self.members.iter().map(settles).collect();
+        let grace_end = |node: &Arc<QuorumNode<B>>| node.backend().grace_period_end();
+        let mut ends: Vec<_> = self.nodes.iter().map(grace_end).collect();
         ends.sort();
-        ends.into_iter().nth(tally::majority(self.members.len()) - 1)?
+        ends.into_iter().nth(tally::majority(self.nodes.len()) - 1)?
     }
 
     fn is_quorum(&self) -> bool {

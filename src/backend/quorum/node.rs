@@ -1,10 +1,11 @@
-//! One store of a quorum, and whether it is worth asking.
+//! One node of a quorum, with a circuit breaker.
 //!
-//! **A member in trouble is only asked to extend locks.** Whether it is down, hangs or answers too
-//! slowly, its vote counts as failed at once, and one look in the background at a time tells when
-//! it is back. So a dead server costs neither time nor a pile of steps. But if a firewall has
-//! forgotten all connections, the members are in trouble together, and an extension without an
-//! answer is what replaces a connection early enough to save the lock.
+//! While a node is down, hanging or too slow, its votes fail at once, and one background health
+//! check detects its recovery. A dead server therefore adds no latency and accumulates no requests.
+//!
+//! Extensions bypass the circuit breaker. If a firewall drops all connections, all nodes fail
+//! together, and only an extension that gets no reply replaces a connection early enough to save
+//! the lock.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -21,112 +22,132 @@ use crate::retry::Rollback;
 use crate::task::lock;
 use crate::task::{in_background, until};
 
-/// The most releases that wait for one store in the background. If a store is away for long,
-/// more would pile up than are worth remembering; the ttl ends the others.
-const MOST_FREED: usize = 4096;
+/// The maximum number of background releases that wait for one node. During a long outage, further
+/// locks expire by their TTL instead.
+const MAX_PENDING_RELEASES: usize = 4096;
 
-/// The key that is read to find out whether a store answers.
-const LOOKED_AT: &str = "dist-lock:quorum";
+/// The key that the health check reads.
+const HEALTH_CHECK_KEY: &str = "dist-lock:quorum";
 
-/// One store of a quorum. While it is in trouble, it is only asked to extend locks, so that it costs
-/// no time and is not hammered; it is checked in the background until it answers.
+/// One node of a quorum.
 #[derive(Debug)]
 pub struct QuorumNode<B: Backend> {
     name: SharedStr,
-    store: B,
-    trouble: Mutex<Option<Error>>,
-    /// Notified when the trouble is over.
+    backend: B,
+    failure: Mutex<Option<Error>>,
+    /// Notified when the node has recovered.
     recovered: Notify,
-    freed: Arc<Semaphore>,
+    release_permits: Arc<Semaphore>,
 }
 
 impl<B: Backend> QuorumNode<B> {
-    /// A store with a name for people to read.
-    pub fn new(name: SharedStr, store: B) -> Self {
-        let freed = Arc::new(Semaphore::new(MOST_FREED));
-        let (trouble, recovered) = Default::default();
-        QuorumNode { name, store, trouble, recovered, freed }
+    /// Wraps `backend`. The name appears in error messages.
+    pub fn new(name: SharedStr, backend: B) -> Self {
+        let release_permits = Arc::new(Semaphore::new(MAX_PENDING_RELEASES));
+        let (failure, recovered) = Default::default();
+        QuorumNode { name, backend, failure, recovered, release_permits }
     }
 
-    /// Its name.
+    /// The node's name for error messages.
     pub fn name(&self) -> &SharedStr {
         &self.name
     }
 
-    /// The store itself.
+    /// The node's backend.
     pub fn backend(&self) -> &B {
-        &self.store
+        &self.backend
     }
 
-    /// Carries out a step, unless the store is in trouble.
-    pub async fn send<T>(self: &Arc<Self>, step: impl Future<Output = Result<T>>) -> Result<T> {
-        if let Some(error) = self.trouble().clone() {
-            // This step was not sent, so its outcome is known.
+    /// Runs an operation, or fails at once if the node is unhealthy.
+    pub async fn send<T>(
+        self: &Arc<Self>,
+        operation: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        if let Some(error) = self.failure().clone() {
+            // This operation was not sent, so its outcome is known.
             return Err(match error {
                 Error::Unknown(cause) => Error::Unreachable(cause),
                 error => error,
             });
         }
-        self.heard(step.await)
+        self.record(operation.await)
     }
 
-    /// Notes what the outcome of a step says about the store.
-    fn heard<T>(self: &Arc<Self>, answer: Result<T>) -> Result<T> {
-        match &answer {
-            Err(error) if !is_answer(error) => self.fails(error.clone()),
-            _ => self.answers(),
+    /// Updates the node's health from the result of an operation.
+    fn record<T>(self: &Arc<Self>, result: Result<T>) -> Result<T> {
+        match &result {
+            Err(error) if !is_server_reply(error) => self.mark_unhealthy(error.clone()),
+            _ => self.mark_healthy(),
         }
-        answer
+        result
     }
 
-    /// Takes `key`, unless the store is known to settle.
-    pub async fn take(self: &Arc<Self>, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
-        self.settled()?;
-        self.send(self.store.acquire(key, waiter, Wait::No)).await
+    /// Acquires `key`, unless the node is known to be in its failover grace period.
+    pub async fn acquire(self: &Arc<Self>, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
+        self.check_grace_period()?;
+        self.send(self.backend.acquire(key, waiter, Wait::No)).await
     }
 
-    /// Sets the remaining time of `key`. Also sent to a store in trouble: only an extension without an answer
-    /// replaces a connection that is stuck in time to save the lock.
+    /// Sets the TTL of `key`, even if the node is unhealthy.
     pub async fn extend(
         self: &Arc<Self>,
         key: &SharedStr,
         id: &SharedStr,
-        lasts: Ttl,
+        ttl: Ttl,
     ) -> Result<Released> {
-        self.heard(self.store.extend(key, id, lasts).await)
+        self.record(self.backend.extend(key, id, ttl).await)
     }
 
-    /// Fails while the store may have forgotten who holds a lock: then its vote does not count.
-    pub fn settled(&self) -> Result<()> {
-        match self.store.grace_period_end() {
+    /// Fails during the failover grace period, when the node may have lost locks and must not vote.
+    pub fn check_grace_period(&self) -> Result<()> {
+        match self.backend.grace_period_end() {
             Some(until) => Err(Error::grace_period(until.remaining())),
             None => Ok(()),
         }
     }
 
-    /// Frees a vote in the background, trying for as long as it may last. Votes do not pile up, since a store in trouble
-    /// is not asked for any.
+    /// Rolls back a vote in the background, retrying for up to `ttl`. These tasks cannot
+    /// accumulate, since an unhealthy node gets no acquires.
     ///
-    /// `lost`: the attempt to take it was never answered, and may still be carried out.
-    pub fn free(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, ttl: Duration, lost: bool) {
-        in_background(self.clone().freeing(key.clone(), id.clone(), ttl, lost));
+    /// Pass `may_arrive_late` if the acquire got no reply and may still execute.
+    pub fn roll_back(
+        self: &Arc<Self>,
+        key: &SharedStr,
+        id: &SharedStr,
+        ttl: Duration,
+        may_arrive_late: bool,
+    ) {
+        in_background(self.clone().release_with_retries(
+            key.clone(),
+            id.clone(),
+            ttl,
+            may_arrive_late,
+        ));
     }
 
-    /// The same for a lock that has ended at the other stores, unless too many wait for this one.
-    pub fn free_later(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, ttl: Duration) {
-        let Ok(permit) = self.freed.clone().try_acquire_owned() else { return };
-        let freeing = self.clone().freeing(key.clone(), id.clone(), ttl, false);
-        in_background(freeing.map(|()| drop(permit)));
+    /// Releases, in the background, a lock that has ended on the other nodes. Does nothing if too
+    /// many releases are pending.
+    pub fn release_later(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, ttl: Duration) {
+        let Ok(permit) = self.release_permits.clone().try_acquire_owned() else { return };
+        let release_with_retries =
+            self.clone().release_with_retries(key.clone(), id.clone(), ttl, false);
+        in_background(release_with_retries.map(|()| drop(permit)));
     }
 
-    async fn freeing(self: Arc<Self>, key: SharedStr, id: SharedStr, ttl: Duration, lost: bool) {
-        let mut undo = Rollback::for_quorum_node(ttl, lost);
-        // After the ttl the lock has ended, whether or not the store is back.
+    async fn release_with_retries(
+        self: Arc<Self>,
+        key: SharedStr,
+        id: SharedStr,
+        ttl: Duration,
+        may_arrive_late: bool,
+    ) {
+        let mut rollback = Rollback::for_quorum_node(ttl, may_arrive_late);
+        // After the TTL the lock has expired, whether or not the node has recovered.
         let _ = timeout(ttl, async {
             loop {
-                self.is_well().await;
-                let released = self.send(self.store.release(&key, &id)).await;
-                if !undo.should_retry(released.map(|released| released != Released::No)).await {
+                self.wait_until_healthy().await;
+                let released = self.send(self.backend.release(&key, &id)).await;
+                if !rollback.should_retry(released.map(|released| released != Released::No)).await {
                     return;
                 }
             }
@@ -134,60 +155,60 @@ impl<B: Backend> QuorumNode<B> {
         .await;
     }
 
-    /// The error for a caller that has waited for `limit` without an answer.
+    /// The error for a caller that has waited for `limit` without a reply.
     pub fn timeout_error(&self, limit: Duration) -> Error {
-        let cause = Cause::timeout("no answer", limit);
-        if self.store.is_connected() { Error::Unknown(cause) } else { Error::Unreachable(cause) }
+        let cause = Cause::timeout("no reply", limit);
+        if self.backend.is_connected() { Error::Unknown(cause) } else { Error::Unreachable(cause) }
     }
 
-    /// Notes that the store has not answered within `limit`. It is left alone until it does.
+    /// Marks the node as unhealthy, because it has not replied within `limit`.
     pub fn mark_unresponsive(self: &Arc<Self>, limit: Duration) {
-        self.fails(self.timeout_error(limit));
+        self.mark_unhealthy(self.timeout_error(limit));
     }
 
-    fn fails(self: &Arc<Self>, error: Error) {
-        if self.trouble().replace(error).is_none() {
-            in_background(look_after(Arc::downgrade(self)));
+    fn mark_unhealthy(self: &Arc<Self>, error: Error) {
+        if self.failure().replace(error).is_none() {
+            in_background(check_health(Arc::downgrade(self)));
         }
     }
 
-    fn answers(&self) {
-        if self.trouble().take().is_some() {
+    fn mark_healthy(&self) {
+        if self.failure().take().is_some() {
             self.recovered.notify_waiters();
         }
     }
 
-    async fn is_well(&self) {
-        until(&self.recovered, || self.trouble().is_none().then_some(())).await
+    async fn wait_until_healthy(&self) {
+        until(&self.recovered, || self.failure().is_none().then_some(())).await
     }
 
-    fn trouble(&self) -> MutexGuard<'_, Option<Error>> {
-        lock(&self.trouble)
+    fn failure(&self) -> MutexGuard<'_, Option<Error>> {
+        lock(&self.failure)
     }
 }
 
-/// Checks a store in trouble until it answers or is no longer in use.
-async fn look_after<B: Backend>(member: Weak<QuorumNode<B>>) {
-    let mut patience = RetryBudget::new(Duration::MAX);
+/// Checks an unhealthy node, with backoff, until it replies or is dropped.
+async fn check_health<B: Backend>(node: Weak<QuorumNode<B>>) {
+    let mut backoff = RetryBudget::new(Duration::MAX);
     loop {
-        patience.wait().await;
-        let Some(member) = member.upgrade() else { return };
-        if member.trouble().is_none() {
+        backoff.wait().await;
+        let Some(node) = node.upgrade() else { return };
+        if node.failure().is_none() {
             return;
         }
-        match member.store.read(&LOOKED_AT.into()).await {
-            Err(error) if !is_answer(&error) => {
-                member.trouble().replace(error);
+        match node.backend.read(&HEALTH_CHECK_KEY.into()).await {
+            Err(error) if !is_server_reply(&error) => {
+                node.failure().replace(error);
             }
-            _ => return member.answers(),
+            _ => return node.mark_healthy(),
         }
     }
 }
 
-/// Whether the store itself answered with this error, rather than the network or a server that is
-/// not ready yet.
-fn is_answer(error: &Error) -> bool {
-    let is_said =
+/// Whether this error is the reply of a working server, rather than a network failure or a server
+/// that is not ready yet.
+fn is_server_reply(error: &Error) -> bool {
+    let is_reply =
         matches!(error, Error::Redis { .. } | Error::NotReplicated { .. } | Error::Unsupported(_));
-    is_said && !error.is_transient()
+    is_reply && !error.is_transient()
 }

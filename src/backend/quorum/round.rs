@@ -1,4 +1,4 @@
-//! One question to all members, whose answers come one by one.
+//! One operation sent to all nodes of a quorum, with the results in order of arrival.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -15,112 +15,112 @@ use crate::backend::Backend;
 use crate::error::Result;
 use crate::task::{deadline_passed, in_background};
 
-/// One question to all members. Dropping it forgets those that have not answered.
+/// One operation on all nodes. Dropping it cancels the operations that are still pending.
 pub struct Round<B: Backend, T> {
-    members: Arc<[Arc<QuorumNode<B>>]>,
-    /// Those that have not answered, each with its step.
-    asked: Vec<(usize, Answering<T>)>,
-    /// Answers that have not been returned yet.
-    answers: VecDeque<(usize, Result<T>)>,
-    /// How many of those that have not answered were reported as failed, because the time is over.
-    given_up: usize,
+    nodes: Arc<[Arc<QuorumNode<B>>]>,
+    /// The operations without a result, by node index.
+    pending: Vec<(usize, NodeFuture<T>)>,
+    /// Results that have not been returned yet.
+    results: VecDeque<(usize, Result<T>)>,
+    /// How many of the pending operations have been reported as timed out.
+    timed_out: usize,
     limit: Duration,
     node_timeout: Duration,
     started: Instant,
 }
 
-type Answering<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
+type NodeFuture<T> = Pin<Box<dyn Future<Output = Result<T>> + Send>>;
 
 impl<B: Backend, T: Send + 'static> Round<B, T> {
-    /// Carries out `step` on each of `members`. Waits for answers for as long as `limit`; a member
-    /// that takes longer than `node_timeout` is left alone for a while.
+    /// Starts `operation` on each node, and waits at most `limit` for results. A node that takes
+    /// longer than `node_timeout` is marked as unhealthy.
     pub fn new<F>(
-        members: Arc<[Arc<QuorumNode<B>>]>,
+        nodes: Arc<[Arc<QuorumNode<B>>]>,
         node_timeout: Duration,
         limit: Duration,
-        step: impl Fn(Arc<QuorumNode<B>>) -> F,
+        operation: impl Fn(Arc<QuorumNode<B>>) -> F,
     ) -> Self
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let ask = |(number, member): (usize, &Arc<QuorumNode<B>>)| -> (usize, Answering<T>) {
-            (number, Box::pin(step(member.clone())))
+        let start = |(index, node): (usize, &Arc<QuorumNode<B>>)| -> (usize, NodeFuture<T>) {
+            (index, Box::pin(operation(node.clone())))
         };
-        let asked = members.iter().enumerate().map(ask).collect();
-        let (answers, started) = (VecDeque::new(), Instant::now());
-        Round { members, asked, answers, given_up: 0, limit, node_timeout, started }
+        let pending = nodes.iter().enumerate().map(start).collect();
+        let (results, started) = (VecDeque::new(), Instant::now());
+        Round { nodes, pending, results, timed_out: 0, limit, node_timeout, started }
     }
 
-    /// The next answer, with the number of its member. When the time is over, members that have not
-    /// answered count as failed. `None`: there are no more answers.
+    /// The next result, with the index of its node. After the time limit, each pending node yields
+    /// a timeout error. Returns `None` when all nodes are accounted for.
     pub async fn next(&mut self) -> Option<(usize, Result<T>)> {
-        let ends = self.started + self.limit;
-        if self.given_up == 0
-            && let Some(answer) = self.answer_until(ends).await
+        let deadline = self.started + self.limit;
+        if self.timed_out == 0
+            && let Some(result) = self.next_before(deadline).await
         {
-            return answer;
+            return result;
         }
-        let (number, _) = self.asked.get(self.given_up)?;
-        self.given_up += 1;
-        let member = &self.members[*number];
+        let (index, _) = self.pending.get(self.timed_out)?;
+        self.timed_out += 1;
+        let node = &self.nodes[*index];
         if self.limit >= self.node_timeout {
-            member.mark_unresponsive(self.node_timeout);
+            node.mark_unresponsive(self.node_timeout);
         }
-        Some((*number, Err(member.timeout_error(self.limit))))
+        Some((*index, Err(node.timeout_error(self.limit))))
     }
 
-    /// The [next](Self::next) answer, if it is known until then.
-    async fn answer_until(&mut self, end: Instant) -> Option<Option<(usize, Result<T>)>> {
+    /// The [next](Self::next) result, or `None` if `end` passes first.
+    async fn next_before(&mut self, end: Instant) -> Option<Option<(usize, Result<T>)>> {
         select! {
             biased;
-            answer = poll_fn(|context| self.poll(context)) => Some(answer),
+            result = poll_fn(|context| self.poll(context)) => Some(result),
             () = deadline_passed(end) => None,
         }
     }
 
-    /// Whether the member may still answer.
-    pub fn is_open(&self, number: usize) -> bool {
-        self.asked.iter().any(|(asked, _)| *asked == number)
+    /// Whether the node may still reply.
+    pub fn is_pending(&self, index: usize) -> bool {
+        self.pending.iter().any(|(pending, _)| *pending == index)
     }
 
-    /// Stops waiting for the other answers; they are passed to `then` in the background.
-    pub fn leave(mut self, then: impl Fn(&Arc<QuorumNode<B>>, Result<T>) + Send + 'static) {
-        let members = self.members.clone();
-        let tell = move |(number, answer): (usize, _)| then(&members[number], answer);
-        if self.asked.is_empty() {
-            return self.answers.into_iter().for_each(tell);
+    /// Stops waiting. The remaining results are passed to `then` in the background.
+    pub fn detach(mut self, then: impl Fn(&Arc<QuorumNode<B>>, Result<T>) + Send + 'static) {
+        let nodes = self.nodes.clone();
+        let deliver = move |(index, result): (usize, _)| then(&nodes[index], result);
+        if self.pending.is_empty() {
+            return self.results.into_iter().for_each(deliver);
         }
         in_background(async move {
             let overdue = self.started + self.node_timeout;
             loop {
-                match self.answer_until(overdue).await {
-                    Some(Some(answer)) => tell(answer),
+                match self.next_before(overdue).await {
+                    Some(Some(result)) => deliver(result),
                     Some(None) => return,
                     None => break,
                 }
             }
-            for (number, _) in &self.asked {
-                self.members[*number].mark_unresponsive(self.node_timeout);
+            for (index, _) in &self.pending {
+                self.nodes[*index].mark_unresponsive(self.node_timeout);
             }
-            while let Some(answer) = poll_fn(|context| self.poll(context)).await {
-                tell(answer);
+            while let Some(result) = poll_fn(|context| self.poll(context)).await {
+                deliver(result);
             }
         });
     }
 
-    /// Polls every member before it returns an answer, so that all of them are asked.
+    /// Polls every node before it returns a result, so that the operation is sent to all of them.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<(usize, Result<T>)>> {
-        let Round { asked, answers, .. } = self;
-        asked.retain_mut(|(number, step)| match step.as_mut().poll(context) {
-            Poll::Ready(answer) => {
-                answers.push_back((*number, answer));
+        let Round { pending, results, .. } = self;
+        pending.retain_mut(|(index, operation)| match operation.as_mut().poll(context) {
+            Poll::Ready(result) => {
+                results.push_back((*index, result));
                 false
             }
             Poll::Pending => true,
         });
-        match answers.pop_front() {
-            None if !asked.is_empty() => Poll::Pending,
-            answer => Poll::Ready(answer),
+        match results.pop_front() {
+            None if !pending.is_empty() => Poll::Pending,
+            result => Poll::Ready(result),
         }
     }
 }

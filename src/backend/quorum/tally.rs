@@ -1,9 +1,9 @@
-//! Counting what the members said.
+//! Counts the votes of a quorum's nodes, and chooses the error when there is no majority.
 
 use crate::backend::SharedStr;
 use crate::error::{Cause, Error, Result};
 
-/// The answers to one question so far.
+/// The results of one operation so far.
 #[derive(Debug)]
 pub struct Tally {
     size: usize,
@@ -12,46 +12,46 @@ pub struct Tally {
     failures: Vec<(SharedStr, Error)>,
 }
 
-/// What the answers amount to.
+/// The decision of a quorum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// A majority said yes.
     Yes,
-    /// There is no majority, whatever the others would have said.
+    /// A majority is impossible, whatever the other nodes reply.
     No,
 }
 
 impl Tally {
-    /// A ballot of `size` members, none of which has answered.
+    /// An empty tally for `size` nodes.
     pub fn new(size: usize) -> Self {
         Tally { size, yes: 0, no: 0, failures: Vec::new() }
     }
 
-    /// Counts the answer of one member.
-    pub fn count(&mut self, name: &SharedStr, answer: Result<bool>) {
-        match answer {
+    /// Counts the result of one node.
+    pub fn count(&mut self, name: &SharedStr, result: Result<bool>) {
+        match result {
             Ok(true) => self.yes += 1,
             Ok(false) => self.no += 1,
             Err(error) => self.failures.push((name.clone(), error)),
         }
     }
 
-    /// How many are a majority.
+    /// The number of nodes that form a majority.
     pub fn majority(&self) -> usize {
         majority(self.size)
     }
 
-    /// How many have failed.
+    /// The number of nodes that have failed.
     pub fn failed(&self) -> usize {
         self.failures.len()
     }
 
-    /// How many have neither answered nor failed.
+    /// The number of nodes that have neither replied nor failed.
     pub fn pending(&self) -> usize {
         self.size - self.yes - self.no - self.failures.len()
     }
 
-    /// Whether a majority says yes, if that is decided.
+    /// The decision, or `None` if it is still open.
     pub fn verdict(&self) -> Option<Verdict> {
         if self.yes >= self.majority() {
             return Some(Verdict::Yes);
@@ -59,49 +59,51 @@ impl Tally {
         (self.no > self.size - self.majority()).then_some(Verdict::No)
     }
 
-    /// Whether an attempt to win a majority has succeeded. Once a majority has answered, members
-    /// that failed count as "no" here.
+    /// The decision on an acquire. Once a majority has replied, failed nodes count as "no".
     pub fn verdict_on_attempt(&self) -> Option<Verdict> {
         let cannot_win = self.yes + self.pending() < self.majority();
-        let most_answered = self.yes + self.no >= self.majority();
-        self.verdict().or((cannot_win && most_answered).then_some(Verdict::No))
+        let majority_replied = self.yes + self.no >= self.majority();
+        self.verdict().or((cannot_win && majority_replied).then_some(Verdict::No))
     }
 
-    /// The error if all have answered or failed, and there is no verdict. It says that the outcome is unknown if at least
-    /// `enough` members said yes, or may have done so without our knowing.
+    /// The error when all nodes are counted and there is no decision. The outcome is unknown if at
+    /// least `enough` nodes did or may have executed the operation.
     pub fn error(&self, enough: usize) -> Error {
         let errors = || self.failures.iter().map(|(_, error)| error);
-        let is_unproven = |error: &&Error| matches!(error, Error::NotReplicated { .. });
-        let is_done_perhaps =
-            |error: &&Error| matches!(error, Error::Unknown(_)) || is_unproven(error);
-        let is_final = |error: &&Error| !error.is_transient();
-        let is_refusal = |error: &&Error| is_final(error) && !is_unproven(error);
-        let is_said = |error: &&Error| error.is_transient() && error.redis_code().is_some();
-        let too_few = self.size - self.majority();
-        // An error that leaves no majority of other members is the error of the call. Where only
-        // some of them refused, others carried the step out, and the caller has to know that.
-        if errors().filter(is_refusal).count() > too_few
-            // Once one that may pass has passed, there may be a majority again.
-            && let Some(error) = errors().filter(is_refusal).min_by_key(|error| !error.is_retryable())
+        let is_unacknowledged = |error: &&Error| matches!(error, Error::NotReplicated { .. });
+        let may_have_executed =
+            |error: &&Error| matches!(error, Error::Unknown(_)) || is_unacknowledged(error);
+        let is_permanent = |error: &&Error| !error.is_transient();
+        let is_rejection = |error: &&Error| is_permanent(error) && !is_unacknowledged(error);
+        let is_transient_reply =
+            |error: &&Error| error.is_transient() && error.redis_code().is_some();
+        let max_failures = self.size - self.majority();
+        // A rejection that rules out a majority is the error of the call. If fewer nodes rejected
+        // the operation, others executed it, and the caller must learn that.
+        if errors().filter(is_rejection).count() > max_failures
+            // Prefer a retryable error: once it clears, a majority may be possible again.
+            && let Some(error) = errors().filter(is_rejection).min_by_key(|error| !error.is_retryable())
         {
             return self.explained(error);
         }
-        if errors().filter(is_final).count() > too_few
-            && let Some(error) = errors().find(is_unproven)
+        if errors().filter(is_permanent).count() > max_failures
+            && let Some(error) = errors().find(is_unacknowledged)
         {
             return self.explained(error);
         }
         let code = errors().cloned().find_map(|mut error| cause(&mut error)?.code);
         let cause = Cause { code, message: self.listed() };
-        let done_perhaps = self.yes + errors().filter(is_done_perhaps).count();
-        match errors().find(is_said) {
-            _ if done_perhaps >= enough => Error::Unknown(cause),
-            Some(error) if errors().filter(is_said).count() > too_few => self.explained(error),
+        let maybe_executed = self.yes + errors().filter(may_have_executed).count();
+        match errors().find(is_transient_reply) {
+            _ if maybe_executed >= enough => Error::Unknown(cause),
+            Some(error) if errors().filter(is_transient_reply).count() > max_failures => {
+                self.explained(error)
+            }
             _ => Error::Unreachable(cause),
         }
     }
 
-    /// The error of one member, with a list of all failures.
+    /// The error of one node, extended by a list of all failures.
     fn explained(&self, error: &Error) -> Error {
         let mut error = error.clone();
         match &mut error {
@@ -125,18 +127,17 @@ impl Tally {
             .failures
             .iter()
             .map(|(name, error)| {
-                let words = match error {
-                    // What to do about it is said once, behind the list.
+                let text = match error {
+                    // The remedy is appended once, after the list.
                     Error::Redis { code, message } => format!("{code} {message}"),
                     error => match cause(&mut error.clone()) {
                         Some(cause) => cause.to_string(),
                         None => error.to_string(),
                     },
                 };
-                // Where a connection failed, the cause names the server itself.
-                let is_named =
-                    words.strip_prefix(&**name).is_some_and(|rest| rest.starts_with(':'));
-                if is_named { words } else { format!("{name}: {words}") }
+                // The cause of a connection failure already names the server.
+                let is_named = text.strip_prefix(&**name).is_some_and(|rest| rest.starts_with(':'));
+                if is_named { text } else { format!("{name}: {text}") }
             })
             .collect();
         let count = failed.len();
@@ -144,12 +145,12 @@ impl Tally {
     }
 }
 
-/// How many of `size` are a majority.
+/// The majority of `size` nodes.
 pub fn majority(size: usize) -> usize {
     size / 2 + 1
 }
 
-/// Why this happened, if the error says so.
+/// The cause of an error, if it has one.
 fn cause(error: &mut Error) -> Option<&mut Cause> {
     match error {
         Error::Unreachable(cause)
@@ -174,11 +175,11 @@ fn cause(error: &mut Error) -> Option<&mut Cause> {
 mod tests {
     use super::*;
 
-    fn refused() -> Result<bool> {
+    fn rejected() -> Result<bool> {
         Err(Error::Redis { code: "NOREPLICAS".into(), message: "no".into() })
     }
 
-    fn unproven() -> Result<bool> {
+    fn unacknowledged() -> Result<bool> {
         Err(Error::NotReplicated { wanted: 1, got: 0, cause: Cause::new("none") })
     }
 
@@ -186,47 +187,47 @@ mod tests {
         Err(Error::Unreachable(Cause::new("down")))
     }
 
-    /// The code of the error after these answers to an extension.
-    fn code(answers: impl IntoIterator<Item = Result<bool>>) -> &'static str {
-        let answers: Vec<_> = answers.into_iter().collect();
-        let mut ballot = Tally::new(answers.len());
-        for answer in answers {
-            ballot.count(&"store".into(), answer);
+    /// The error code for an extension with these results.
+    fn code(results: impl IntoIterator<Item = Result<bool>>) -> &'static str {
+        let results: Vec<_> = results.into_iter().collect();
+        let mut tally = Tally::new(results.len());
+        for result in results {
+            tally.count(&"store".into(), result);
         }
-        assert_eq!(ballot.verdict(), None);
-        ballot.error(1).code()
+        assert_eq!(tally.verdict(), None);
+        tally.error(1).code()
     }
 
     #[test]
-    fn a_refusal_does_not_hide_that_others_carried_the_step_out() {
+    fn a_rejection_does_not_hide_that_other_nodes_executed_the_operation() {
         let not_replicated = "ERR_LOCK_NOT_REPLICATED";
 
-        assert_eq!(code([refused(), unproven(), Ok(true)]), not_replicated);
-        assert_eq!(code([unproven(), refused(), Ok(true)]), not_replicated);
-        assert_eq!(code([unproven(), unreachable(), unreachable()]), "ERR_LOCK_UNKNOWN");
-        assert_eq!(code([refused(), unreachable(), Ok(true)]), "ERR_LOCK_UNKNOWN");
+        assert_eq!(code([rejected(), unacknowledged(), Ok(true)]), not_replicated);
+        assert_eq!(code([unacknowledged(), rejected(), Ok(true)]), not_replicated);
+        assert_eq!(code([unacknowledged(), unreachable(), unreachable()]), "ERR_LOCK_UNKNOWN");
+        assert_eq!(code([rejected(), unreachable(), Ok(true)]), "ERR_LOCK_UNKNOWN");
     }
 
     #[test]
-    fn a_refusal_for_good_does_not_hide_one_that_may_pass() {
+    fn a_permanent_error_does_not_hide_a_retryable_one() {
         let untrusted = || Err(Error::Untrusted(Cause::new("expired")));
 
-        assert_eq!(code([untrusted(), refused(), Ok(true)]), "ERR_LOCK_REDIS");
+        assert_eq!(code([untrusted(), rejected(), Ok(true)]), "ERR_LOCK_REDIS");
     }
 
     #[test]
     fn each_server_that_failed_is_named_once() {
-        let mut ballot = Tally::new(2);
+        let mut tally = Tally::new(2);
         for cause in ["host:1: refused", "silent"] {
-            ballot.count(&"host:1".into(), Err(Error::Unreachable(Cause::new(cause))));
+            tally.count(&"host:1".into(), Err(Error::Unreachable(Cause::new(cause))));
         }
 
-        assert_eq!(ballot.listed(), "2 of 2 servers failed: host:1: refused; host:1: silent");
+        assert_eq!(tally.listed(), "2 of 2 servers failed: host:1: refused; host:1: silent");
     }
 
     #[test]
-    fn a_refusal_by_a_majority_is_the_answer_whatever_the_others_did() {
-        assert_eq!(code([unproven(), refused(), refused()]), "ERR_LOCK_REDIS");
-        assert_eq!(code([refused(), refused(), Ok(true)]), "ERR_LOCK_REDIS");
+    fn a_rejection_by_a_majority_is_always_the_result() {
+        assert_eq!(code([unacknowledged(), rejected(), rejected()]), "ERR_LOCK_REDIS");
+        assert_eq!(code([rejected(), rejected(), Ok(true)]), "ERR_LOCK_REDIS");
     }
 }
