@@ -106,8 +106,9 @@ export interface AcquireOptions extends Pick<
   permits?: number
 
   /**
-   * How long to wait for the lock, also during an outage. 0 makes one attempt, limited only by
-   * `connectTimeout` and `commandTimeout`.
+   * How long to wait for the lock. Without a connection, the call rejects after this or
+   * `connectTimeout`, whichever is shorter. 0 makes one attempt, limited only by `connectTimeout`
+   * and `commandTimeout`.
    * @default Infinity
    */
   timeout?: number

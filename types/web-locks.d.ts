@@ -14,7 +14,8 @@ export interface WebLocks {
    * - a `TimeoutError` if the lock is still busy after `timeout`;
    * - an `AbortError` as soon as the lock is lost, even though the callback may still be running;
    * - the reason of `signal`, if it aborts before the grant;
-   * - a {@link index.LockError} if Redis fails. A failed release is not reported.
+   * - a {@link index.LockError} if Redis fails. A failed release is not reported, but can delay
+   *   the result by up to `connectTimeout`.
    *
    * @example
    * ```js
@@ -62,8 +63,8 @@ export interface RequestOptions {
   permits?: number
 
   /**
-   * Does not wait: the callback receives `null` if the lock is busy. Cannot be combined with
-   * `signal`.
+   * The callback receives `null` at once if the lock is busy. An outage still rejects, after
+   * `timeout` or `connectTimeout`. Cannot be combined with `signal`.
    * @default false
    */
   ifAvailable?: boolean
