@@ -8,7 +8,7 @@ const { sharedRedis } = require('./redis.js')
 const { distLocks, VERSIONS } = require('./versions.js')
 
 /**
- * Runs the same tests on versions 2 and 3: what holds for one must hold for the other.
+ * Runs the same tests on versions 2 and 3, to check that they behave alike.
  *
  *     const { each, same, differs } = bothVersions()
  *
@@ -17,7 +17,7 @@ const { distLocks, VERSIONS } = require('./versions.js')
  *       assert.equal(await redis.command('TYPE', 'lock:a'), 'hash')
  *     })
  *
- * @typedef {object} World what a test gets: new for each run, with an empty Redis
+ * @typedef {object} World the context of a test, created for each run with an empty Redis
  * @property {import('node:test').TestContext} t
  * @property {'version 2' | 'version 3'} version
  * @property {import('./clients.js').ClientKind} kind
@@ -30,15 +30,15 @@ const { distLocks, VERSIONS } = require('./versions.js')
 
 const KINDS = ['redis-0.12', 'redis-3.1', 'ioredis-5']
 
-/** By default, ioredis waits 2 s for the server to hang up, which a finished test need not. */
+/** By default, ioredis waits 2 s for the server to close the connection. Tests need not wait. */
 const LIMITS = { disconnectTimeout: 20 }
 
 /**
  * Starts a Redis for the tests of a file, and returns three ways to define tests that run on it:
  *
- * - `each(claim, scenario)`: it holds for both versions
- * - `same(claim, scenario)`: both versions return equal values
- * - `differs(claim, scenario)`: it holds for version 3, but not for version 2
+ * - `each(title, scenario)`: the scenario passes on both versions
+ * - `same(title, scenario)`: both versions return equal values
+ * - `differs(title, scenario)`: version 2 behaves differently, so only version 3 is tested
  *
  * They run with all clients in `KINDS`, or those in `{ kinds }`.
  *
@@ -56,19 +56,19 @@ function bothVersions(options) {
     return { t, version, kind, redis, client, distLock, open, locks: distLock(client) }
   }
 
-  function each(claim, scenario, { kinds = KINDS, versions = VERSIONS, settings } = {}) {
+  function each(title, scenario, { kinds = KINDS, versions = VERSIONS, settings } = {}) {
     for (const kind of named(kinds)) {
       for (const version of versions) {
-        test(`${version} on ${kind.name}: ${claim}`, async (t) => {
+        test(`${version} on ${kind.name}: ${title}`, async (t) => {
           await scenario(await world(t, version, kind, settings))
         })
       }
     }
   }
 
-  function same(claim, scenario, { kinds = KINDS, settings } = {}) {
+  function same(title, scenario, { kinds = KINDS, settings } = {}) {
     for (const kind of named(kinds)) {
-      test(`both versions on ${kind.name}: ${claim}`, async (t) => {
+      test(`both versions on ${kind.name}: ${title}`, async (t) => {
         const results = []
         for (const version of VERSIONS) {
           const result = await scenario(await world(t, version, kind, settings))
@@ -81,8 +81,8 @@ function bothVersions(options) {
     }
   }
 
-  function differs(claim, scenario, options) {
-    each(claim, scenario, { ...options, versions: ['version 3'] })
+  function differs(title, scenario, options) {
+    each(title, scenario, { ...options, versions: ['version 3'] })
   }
 
   return { each, same, differs }
@@ -98,8 +98,8 @@ function callAsync(method, ...args) {
 }
 
 /**
- * Records everything that can be seen of a call from outside, as plain data to compare: what it returned or
- * threw, and every call of its callback.
+ * Records the observable behaviour of a call as comparable plain data: its return value or
+ * exception, and every invocation of its callback.
  *
  *     await recordCall((callback) => locks.acquire('a', callback))
  *
@@ -133,25 +133,25 @@ async function drainCallbacks() {
 }
 
 const ID = /^c[a-z0-9]{24}$/
-const REFUSALS =
+const REDIS_ERRORS =
   /\b(WRONGTYPE|READONLY|OOM|NOPERM|NOAUTH|value is not an integer|invalid expire time)\b/
 
-/** Describes a value in words that are the same in every run, such as only the first word of a refusal by Redis. */
+/** Replaces the parts of a value that vary between runs. A Redis error is reduced to its code. */
 function normalize(value) {
   if (value instanceof Error) {
-    const refusal = REFUSALS.exec(value.message)
-    if (refusal) return `refused by Redis: ${refusal[1]}`
+    const redisError = REDIS_ERRORS.exec(value.message)
+    if (redisError) return `refused by Redis: ${redisError[1]}`
     return `${value.constructor.name}: ${value.message}`
   }
   if (typeof value?.release !== 'function') return value
 
-  const told = Object.entries(value).map(([name, field]) => {
+  const fields = Object.entries(value).map(([name, field]) => {
     if (name === 'id' && ID.test(field)) return [name, 'an id']
     // Computed in version 2, measured in version 3.
     if (name === 'acquireDelay' && field >= 0) return [name, 'a time']
     return [name, typeof field === 'function' ? 'a function' : field]
   })
-  return { aLock: told }
+  return { aLock: fields }
 }
 
 module.exports = { bothVersions, callAsync, recordCall, normalize, drainCallbacks, ID, KINDS }

@@ -11,32 +11,32 @@ const path = require('node:path')
  * @typedef {{ cert: string, key: string, certFile: string, keyFile: string }} Certificate
  */
 
-let made
+let cached
 
 /**
- * Returns the certificates for TLS tests, made once per process in a temporary directory:
+ * Returns the certificates for TLS tests, created once per process in a temporary directory:
  *
  * - `ca`         signs `server`, `named` and `client`
  * - `server`     for localhost, 127.0.0.1 and ::1
  * - `named`      only for the name redis.test, so connecting to 127.0.0.1 needs `servername`
- * - `ancient`    of version 1 of X.509, which some libraries do not read
+ * - `ancient`    X.509 version 1, which some libraries cannot parse
  * - `client`     for clients, with the common name `client`
  * - `otherCa`    signs none of the servers' certificates
- * - `stranger`   a client certificate of `otherCa`
+ * - `stranger`   a client certificate signed by `otherCa`
  *
  * @returns {Record<'ca'|'server'|'named'|'ancient'|'client'|'otherCa'|'stranger', Certificate>}
  */
 function certificates() {
-  made ??= make()
-  return made
+  cached ??= generate()
+  return cached
 }
 
-function make() {
+function generate() {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
   process.on('exit', () => fs.rmSync(dir, { recursive: true, force: true }))
 
-  const ca = authority(dir, 'ca')
-  const otherCa = authority(dir, 'other-ca')
+  const ca = createCa(dir, 'ca')
+  const otherCa = createCa(dir, 'other-ca')
 
   return {
     ca,
@@ -51,7 +51,7 @@ function make() {
 
 const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1']
 
-function authority(dir, name) {
+function createCa(dir, name) {
   const certFile = path.join(dir, `${name}.crt`)
   const keyFile = path.join(dir, `${name}.key`)
   const extensions = ['basicConstraints=critical,CA:TRUE', 'keyUsage=critical,keyCertSign,cRLSign']
@@ -74,11 +74,11 @@ function signed(dir, name, ca, usage, names) {
 }
 
 /**
- * Makes a certificate. Without `by`, it signs itself; without `extensions`, it is of version 1 of X.509, which some
- * libraries do not read.
+ * Creates a certificate. Without `by`, it is self-signed. Without `extensions`, it is X.509 version
+ * 1, which some libraries cannot parse.
  *
  * @param {string} dir
- * @param {string} name   of its files, and its common name unless there is a `subject`
+ * @param {string} name   the file name, and the common name unless `subject` is set
  * @param {{ by?: Certificate, extensions?: string[], subject?: string, key?: string[] }} [options]
  * @returns {Certificate}
  */

@@ -8,10 +8,12 @@ const readline = require('node:readline')
 const { Worker, parentPort, workerData } = require('node:worker_threads')
 
 /** After this many milliseconds, a child is killed. */
-const LONGEST = 60000
+const TIMEOUT = 60000
 
-/** After two minutes of work the system ends it, which nobody else does if the test was killed while the child is busy. */
-const LIMITED = ['sh', '-c', 'ulimit -t 120; exec "$@"', 'sh']
+/**
+ * Limits a child to two minutes of CPU time, so that a busy child ends even if its test is killed.
+ */
+const WITH_CPU_LIMIT = ['sh', '-c', 'ulimit -t 120; exec "$@"', 'sh']
 
 /**
  * Runs a function as the main program of its own process, so that tests can see it crash, stay alive or use
@@ -21,40 +23,42 @@ const LIMITED = ['sh', '-c', 'ulimit -t 120; exec "$@"', 'sh']
  *       send('locked', (await distLock(url).acquire('a')).id)
  *     })
  *
- * The function is passed as text, so it sees only its arguments, nothing around it.
+ * The function is passed as source text, so it cannot use variables of the enclosing scope.
  *
  * @param {{ after(fn: () => unknown): void }} t kills the process when it ends
  * @param {Record<string, unknown>} data for the function, as JSON
- * @param {((here: any) => unknown) | string} main the function, or its text; gets `data`, `distLock`,
- *   `send(...words)`, `until(check)`, `waitFor(word)`, which waits for a word from `send`, and
+ * @param {((here: any) => unknown) | string} main the function, or its source; gets `data`, `distLock`,
+ *   `send(...words)`, `until(check)`, `waitFor(word)`, which waits for a message from the parent, and
  *   `thread(data, main)`, which starts a worker in the same way
  * @param {string[]} [flags] of Node
- * @param {string[]} [evaluator] the command that runs a program's text, if not Node
+ * @param {string[]} [evaluator] the command that runs a program's source, if not Node
  * @returns {Promise<{ code: number | null, signal: string | null, messages: any[][], errors: string }> &
  *   { waitFor(word: any): Promise<any[]>, send(word: string): void, kill(signal: string): Promise<void> }}
- *   `waitFor` waits for words that begin with `word`; `kill` waits until the signal has arrived
+ *   `waitFor` waits for a message that starts with `word`; `kill` waits for the signal's delivery
  */
 function runChild(t, data, main, flags = [], evaluator = [process.execPath, ...flags, '--eval']) {
-  const [command, ...args] = [...LIMITED, ...evaluator]
+  const [command, ...args] = [...WITH_CPU_LIMIT, ...evaluator]
   const child = spawn(command, [...args, program(main, 'mainProgram', data)], {
     cwd: path.join(__dirname, '../..'),
     stdio: ['pipe', 'pipe', 'pipe'],
   })
   const end = () => child.kill('SIGKILL')
-  const limit = setTimeout(end, LONGEST)
+  const limit = setTimeout(end, TIMEOUT)
   t.after(end)
   // The process may have ended.
   child.stdin.on('error', () => {})
 
-  const words = listen((hear) => {
-    readline.createInterface({ input: child.stdout }).on('line', (line) => hear(JSON.parse(line)))
+  const words = collectMessages((onMessage) => {
+    readline
+      .createInterface({ input: child.stdout })
+      .on('line', (line) => onMessage(JSON.parse(line)))
   })
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (chunk) => (errors += chunk))
 
   const ended = once(child, 'close').then(([code, signal]) => {
     clearTimeout(limit)
-    words.end(() => new Error(`it ended with ${signal ?? code}\n${errors}`))
+    words.end(() => new Error(`the child exited with ${signal ?? code}\n${errors}`))
     return { code, signal, messages: words.messages, errors }
   })
   const send = (word) => child.stdin.write(`${JSON.stringify([word])}\n`)
@@ -79,48 +83,48 @@ function program(main, kind, data = {}) {
   return `(${main})(${here})`
 }
 
-/** Collects what is said; `waitFor` waits for a word. */
-function listen(start) {
+/** Collects the messages of a child. `waitFor(word)` waits for one that starts with `word`. */
+function collectMessages(start) {
   const messages = []
   const waiting = new Set()
-  let ending
-  const look = () => {
+  let exitError
+  const settleWaiters = () => {
     for (const waiter of waiting) {
       const found = messages.find(([first]) => first === waiter.word)
       if (found) waiter.resolve(found)
-      else if (ending) waiter.reject(ending())
+      else if (exitError) waiter.reject(exitError())
     }
   }
   start((words) => {
     messages.push(words)
-    look()
+    settleWaiters()
   })
   return {
     messages,
     waitFor: (word) =>
       new Promise((resolve, reject) => {
         waiting.add({ word, resolve, reject })
-        look()
+        settleWaiters()
       }),
     end: (reason) => {
-      ending = reason
-      look()
+      exitError = reason
+      settleWaiters()
     },
   }
 }
 
 /** The argument of a main program. */
 function mainProgram(data) {
-  const say = (...words) => process.stdout.write(`${JSON.stringify(words)}\n`)
-  return { ...here(data, say), waitFor }
+  const sendToParent = (...words) => process.stdout.write(`${JSON.stringify(words)}\n`)
+  return { ...here(data, sendToParent), waitFor }
 }
 
 let input
 let awaited = 0
 
-/** Keeps the process alive while it waits for a word. */
+/** Waits for a message from the parent, and keeps the process alive meanwhile. */
 async function waitFor(word) {
-  input ??= listen(readWords)
+  input ??= collectMessages(readMessages)
   if (awaited++ === 0) process.stdin.ref()
   try {
     return await input.waitFor(word)
@@ -129,8 +133,10 @@ async function waitFor(word) {
   }
 }
 
-function readWords(hear) {
-  readline.createInterface({ input: process.stdin }).on('line', (line) => hear(JSON.parse(line)))
+function readMessages(onMessage) {
+  readline
+    .createInterface({ input: process.stdin })
+    .on('line', (line) => onMessage(JSON.parse(line)))
 }
 
 /** The argument of a thread's program. */
@@ -143,13 +149,13 @@ function here(data, send) {
 }
 
 /**
- * Starts a worker. `waitFor(word)` waits until it says that word.
+ * Starts a worker. `waitFor(word)` waits for a message from it that starts with `word`.
  *
  * @returns {Worker & { waitFor(word: any): Promise<any[]>, ended: Promise<number> }}
  */
 function thread(data, main) {
   const worker = new Worker(program(main, 'threadProgram'), { eval: true, workerData: data })
-  const words = listen((hear) => worker.on('message', hear))
+  const words = collectMessages((onMessage) => worker.on('message', onMessage))
   const ended = new Promise((resolve) => worker.once('exit', resolve)).then((code) => {
     words.end(() => new Error(`the worker ended with ${code}`))
     return code
@@ -157,11 +163,11 @@ function thread(data, main) {
   return Object.assign(worker, { waitFor: words.waitFor, ended })
 }
 
-/** Waits until `check` returns something true. */
+/** Polls until `check` returns a truthy value. */
 async function until(check, what = String(check)) {
   const end = Date.now() + 20000
   while (!(await check())) {
-    if (Date.now() > end) throw new Error(`it never came true: ${what}`)
+    if (Date.now() > end) throw new Error(`timed out waiting for: ${what}`)
     await new Promise((resolve) => setTimeout(resolve, 5))
   }
 }

@@ -8,7 +8,7 @@ require('./environment.js')
 const PROGRAM = path.join(__dirname, '../../bin/dist-lock.js')
 
 /** After this many milliseconds, the command is killed. */
-const LONGEST = 60000
+const TIMEOUT = 60000
 
 /**
  * Starts `dist-lock` with these arguments.
@@ -16,7 +16,7 @@ const LONGEST = 60000
  * @param {{ after(fn: () => unknown): void }} t kills the command when it ends
  * @param {string[]} args
  * @param {Record<string, string>} [env]
- * @param {string} [program] that of another version
+ * @param {string} [program] the entry point, to test another version
  * @returns {Promise<{ code: number | null, signal: string | null, stdout: string, stderr: string }> &
  *   { child: import('node:child_process').ChildProcess, waitForOutput(text: string | RegExp): Promise<void> }}
  *   `waitForOutput` waits until this text appears on either stream
@@ -25,7 +25,7 @@ function cli(t, args, env, program = PROGRAM) {
   return start(t, process.execPath, [program, ...args], env)
 }
 
-/** The same on a terminal, by script(1). Its output comes on stdout. */
+/** Like `cli`, but on a terminal provided by script(1). All output arrives on stdout. */
 function cliOnTerminal(t, args, env) {
   const quoted = [process.execPath, PROGRAM, ...args].map(
     (arg) => `'${arg.replaceAll("'", "'\\''")}'`,
@@ -33,7 +33,10 @@ function cliOnTerminal(t, args, env) {
   return onTerminal(t, quoted.join(' '), env)
 }
 
-/** Runs a script on a terminal, in a shell that controls jobs. In it, `run` is `dist-lock run`. */
+/**
+ * Runs a script on a terminal, in a shell with job control. The script can call `dist-lock run` as
+ * `run`.
+ */
 function shellOnTerminal(t, script, env) {
   const all = `run() { "$NODE" "$PROGRAM" run "$@"; }; ${script}`
   const ours = { NODE: process.execPath, PROGRAM, SCRIPT: all }
@@ -41,8 +44,8 @@ function shellOnTerminal(t, script, env) {
 }
 
 /**
- * script(1) starts the user's shell, which may be none. `exec`, because not every shell steps aside for its last
- * command, and one that waits would get Ctrl-C, too.
+ * Sets SHELL because script(1) starts the user's shell, which may be missing. Uses `exec` because
+ * not every shell execs its last command, and a waiting shell would receive Ctrl-C too.
  */
 function onTerminal(t, command, env) {
   const args = ['-qec', `exec ${command}`, '/dev/null']
@@ -53,14 +56,14 @@ const hasTerminals = spawnSync('script', ['-V']).status === 0
 
 function start(t, file, args, env) {
   const child = spawn(file, args, { env: { ...process.env, ...env } })
-  const limit = setTimeout(() => child.kill('SIGKILL'), LONGEST)
+  const limit = setTimeout(() => child.kill('SIGKILL'), TIMEOUT)
   t.after(() => child.kill('SIGKILL'))
   const output = { stdout: '', stderr: '' }
   const waiting = new Set()
   for (const name of ['stdout', 'stderr']) {
     child[name].setEncoding('utf8').on('data', (chunk) => {
       output[name] += chunk
-      for (const look of waiting) look()
+      for (const check of waiting) check()
     })
   }
   const all = () => output.stdout + output.stderr
@@ -70,20 +73,20 @@ function start(t, file, args, env) {
   })
   const waitForOutput = (text) =>
     new Promise((resolve, reject) => {
-      const look = () => {
+      const check = () => {
         if (!(text instanceof RegExp ? text.test(all()) : all().includes(text))) return
-        waiting.delete(look)
+        waiting.delete(check)
         resolve()
       }
-      waiting.add(look)
-      ended.then(() => reject(new Error(`it ended without ${text}:\n${all()}`)))
-      look()
+      waiting.add(check)
+      ended.then(() => reject(new Error(`the command exited without printing ${text}:\n${all()}`)))
+      check()
     })
   return Object.assign(ended, { child, waitForOutput })
 }
 
 /**
- * Carries out a command line in this process, which is quicker, one after the other.
+ * Runs a command line in this process, which is faster than spawning. Calls must not overlap.
  *
  * @param {string[]} args
  * @param {Record<string, string>} [env]

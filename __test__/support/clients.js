@@ -3,7 +3,7 @@
 const { once } = require('node:events')
 
 /**
- * The clients that people use, each behind the same interface, so that a test can loop over them.
+ * The supported Redis clients behind one interface, so that a test can loop over them.
  *
  *     for (const kind of clientKinds) {
  *       test(`${kind.name}: …`, async (t) => {
@@ -20,7 +20,7 @@ const { once } = require('node:events')
  * @property {(client, db: number) => Promise<void>} select
  * @property {(client, password: string, username?: string) => Promise<void>} auth
  * @property {(client, ...args: string[]) => Promise<any>} command
- * @property {Record<string, (client) => any>} closers all ways to close it for good
+ * @property {Record<string, (client) => any>} closers all methods that close the client permanently
  * @property {(client) => any} close
  *
  * @typedef {{ host?: string, port?: number, family?: number, path?: string, url?: string, db?: number,
@@ -126,7 +126,7 @@ const ioredis = {
   },
   command: (client, ...args) => client.call(...args),
   closers: {
-    // Rejects if the test ends before the answer.
+    // Rejects if the test ends before the reply arrives.
     quit: (client) => client.quit().catch(() => {}),
     disconnect: (client) => client.disconnect(),
     end: (client) => client.end(),
@@ -157,19 +157,22 @@ const allClientKinds = [
   kind('redis-client-6', redis5, ['lazy', ...ALL, ...USERS], 20),
 ].filter(({ node }) => node <= Number(process.versions.node.split('.')[0]))
 
-/** Each `redis` since 4 is the `@redis/client` of its version with some more commands, so most tests need only one of them. */
+/**
+ * Since version 4, `redis` is `@redis/client` plus more commands, so most tests need only one of
+ * the two.
+ */
 const clientKinds = allClientKinds.filter(({ name }) => !name.startsWith('redis-client'))
 
 /** `node`: the oldest Node that the client supports. */
-function kind(name, { create, ...words }, features, node = 18) {
+function kind(name, { create, ...methods }, features, node = 18) {
   return {
-    ...words,
+    ...methods,
     name,
     node,
     has: (what) => features.includes(what),
     open(t, settings) {
       const client = create(require(name), settings)
-      t.after(() => words.close(client))
+      t.after(() => methods.close(client))
       return client
     },
   }

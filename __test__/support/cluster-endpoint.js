@@ -5,18 +5,19 @@ const net = require('node:net')
 const { parse } = require('./connection.js')
 
 /**
- * Starts what a managed service puts in front of a Cluster: one address for all slots, behind which nobody sees the nodes.
- * Each command goes to the node that has its key, and to the first node if it has none. So a subscription is at that one.
+ * Starts a proxy like those of managed services: one address serves all slots of a Cluster and
+ * hides its nodes. Each command goes to the node that owns its key. Commands without a key,
+ * including subscriptions, go to the first node.
  *
  * @param {{ after(fn: () => unknown): void }} t closes it when it ends
  * @param {{ port: number }[]} nodes the primaries, on 127.0.0.1
- * @param {(refusal: string) => string} [say] how it words the errors of the nodes
- * @returns {Promise<{ url: string, port: number, closedConnections(text: string): number }>} `closedConnections`: how many connections
- *   were closed over which a text had come
+ * @param {(message: string) => string} [rewriteError] rewrites the error replies of the nodes
+ * @returns {Promise<{ url: string, port: number, closedConnections(text: string): number }>}
+ *   `closedConnections` counts the closed connections on which `text` was received
  */
-async function startClusterEndpoint(t, nodes, say = (refusal) => refusal) {
+async function startClusterEndpoint(t, nodes, rewriteError = (message) => message) {
   const sockets = new Set()
-  const said = new Map()
+  const received = new Map()
   const keep = (socket) => {
     sockets.add(socket)
     return socket.setNoDelay(true).on('error', () => {})
@@ -28,8 +29,8 @@ async function startClusterEndpoint(t, nodes, say = (refusal) => refusal) {
       return links.get(port)
     }
     keep(client).on('close', () => links.forEach(({ socket }) => socket.destroy()))
-    client.on('data', (chunk) => said.set(client, (said.get(client) ?? '') + chunk))
-    serve(client, linkTo, nodes[0].port, say)
+    client.on('data', (chunk) => received.set(client, (received.get(client) ?? '') + chunk))
+    serve(client, linkTo, nodes[0].port, rewriteError)
   })
   listener.listen(0, '127.0.0.1')
   t.after(() => {
@@ -39,37 +40,37 @@ async function startClusterEndpoint(t, nodes, say = (refusal) => refusal) {
   await once(listener, 'listening')
   const { port } = listener.address()
   const closedConnections = (text) =>
-    [...said].filter(([{ closed }, all]) => closed && all.includes(text)).length
+    [...received].filter(([{ closed }, all]) => closed && all.includes(text)).length
   return { port, url: `redis://127.0.0.1:${port}`, closedConnections }
 }
 
-/** Answers one command after the other. */
-function serve(client, linkTo, first, say) {
+/** Executes the commands of a client sequentially. */
+function serve(client, linkTo, first, rewriteError) {
   let commands = Buffer.alloc(0)
   let before = Promise.resolve()
   client.on('data', (chunk) => {
     commands = Buffer.concat([commands, chunk])
     for (let command; (command = parse(commands, 0));) {
       const bytes = commands.subarray(0, command.end)
-      // It speaks only version 2 of the protocol.
+      // The endpoint supports only RESP2.
       const isUnknown = /^(cluster|hello)$/i.test(command.value[0])
       commands = commands.subarray(command.end)
       before = before.then(async () => {
-        const answer = isUnknown ? '-ERR unknown command\r\n' : await ask(bytes)
-        client.write(answer)
+        const response = isUnknown ? '-ERR unknown command\r\n' : await request(bytes)
+        client.write(response)
       })
     }
   })
 
-  const ask = async (bytes) => {
-    const answer = await linkTo(first).ask(bytes)
-    const moved = /^-MOVED \d+ \S*:(\d+)\r\n$/.exec(answer)
-    if (moved) return linkTo(Number(moved[1])).ask(bytes)
-    return answer[0] === 0x2d ? say(answer.toString()) : answer
+  const request = async (bytes) => {
+    const response = await linkTo(first).request(bytes)
+    const moved = /^-MOVED \d+ \S*:(\d+)\r\n$/.exec(response)
+    if (moved) return linkTo(Number(moved[1])).request(bytes)
+    return response[0] === 0x2d ? rewriteError(response.toString()) : response
   }
 }
 
-/** A connection to a node. What it sends without being asked goes straight to the client. */
+/** A connection to a node. Pushed messages are forwarded directly to the client. */
 class Link {
   #replies = Buffer.alloc(0)
   #waiting = []
@@ -87,7 +88,7 @@ class Link {
     })
   }
 
-  ask(bytes) {
+  request(bytes) {
     this.socket.write(bytes)
     return new Promise((resolve) => this.#waiting.push(resolve))
   }

@@ -10,10 +10,10 @@ const SLOTS = 16384
  * Starts a private Redis Cluster and stops it when the test ends.
  *
  * @param {{ after(fn: () => unknown): void }} [t] stops the servers when it ends
- * @param {object} [options] those of `startRedis`, for each node, and
- * @param {number} [options.replicas] how many each primary has
- * @param {number} [options.nodeTimeout] how long a node may be silent before it counts as failed, in ms
- * @param {number} [options.spare] how many more nodes there are, with one slot each: the last ones
+ * @param {object} [options] the options of `startRedis` for each node, plus:
+ * @param {number} [options.replicas] replicas per primary
+ * @param {number} [options.nodeTimeout] `cluster-node-timeout`, in ms
+ * @param {number} [options.spare] extra nodes, each of which owns one of the last slots
  * @returns {Promise<Cluster>}
  */
 async function startCluster(t, options = {}) {
@@ -31,7 +31,7 @@ async function startCluster(t, options = {}) {
 }
 
 class Cluster {
-  /** @type {import('./redis.js').RedisServer[]} the nodes that have the slots at first */
+  /** @type {import('./redis.js').RedisServer[]} the initial owners of the slots */
   primaries
   standby
   spares
@@ -49,7 +49,7 @@ class Cluster {
     return { cluster: this.primaries.map(({ host, port }) => ({ host, port })) }
   }
 
-  /** Two managers with connections of their own, as in two processes. */
+  /** Two managers with separate connections, as if they were in two processes. */
   twoManagers(options) {
     return [
       distLock(this.source, options),
@@ -94,9 +94,9 @@ class Cluster {
   }
 
   /** Waits until all nodes report this in CLUSTER INFO. */
-  async settled(words, nodes = this.nodes) {
-    const says = async (node) => (await node.command('CLUSTER', 'INFO')).includes(words)
-    await eventually(async () => (await Promise.all(nodes.map(says))).every(Boolean), words)
+  async settled(text, nodes = this.nodes) {
+    const reports = async (node) => (await node.command('CLUSTER', 'INFO')).includes(text)
+    await eventually(async () => (await Promise.all(nodes.map(reports))).every(Boolean), text)
   }
 
   /** The slot of a key, as a server computes it. */
@@ -113,13 +113,13 @@ class Cluster {
     return (await Promise.all(roles)).flat()
   }
 
-  /** The node that says it has a key. After a change, nodes may disagree for a moment. */
+  /** The node that claims to own a key. After a slot migration, nodes may briefly disagree. */
   async ownerOf(key, nodes = this.nodes) {
     let owner
     const isFound = async () => {
       for (const node of nodes) {
-        const answer = await node.command('EXISTS', key).catch(() => undefined)
-        if (answer !== undefined) owner = node
+        const reply = await node.command('EXISTS', key).catch(() => undefined)
+        if (reply !== undefined) owner = node
       }
       return owner !== undefined
     }
@@ -170,7 +170,7 @@ class Cluster {
     return (await Promise.all(nodes.map((node) => node.lockKeys()))).flat().sort()
   }
 
-  /** For each of these nodes, the name of a lock whose key, with this prefix, is there. */
+  /** Returns one lock name per node, such that the node owns the key `prefix + name`. */
   async namesOn(nodes, prefix = 'lock:') {
     const names = []
     for (const node of nodes) {

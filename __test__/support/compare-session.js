@@ -3,7 +3,8 @@
 const { toSource } = require('../../lib/config/source.js')
 
 /**
- * The database and the user of a client, as the server has them, and as we do; and the number of its connection.
+ * Returns a client's database and user according to the server (`theirs`) and to dist-lock
+ * (`ours`), and its connection id.
  *
  * @param {any} client   connected
  * @param {import('./clients.js').ClientKind} kind

@@ -4,13 +4,15 @@ const { certificates } = require('./certificates.js')
 
 let isOn = false
 
-/** From now on, the `url` of each server and proxy means TLS. Programs that are started trust them, too. */
+/**
+ * Enables TLS for the `url` of every later server and proxy. Child processes trust the test CA too.
+ */
 function encrypt() {
   isOn = true
   process.env.NODE_EXTRA_CA_CERTS = certificates().ca.certFile
 }
 
-/** Whether that is so. */
+/** Whether `encrypt()` has been called. */
 const isEncrypted = () => isOn
 
 module.exports = { encrypt, isEncrypted }

@@ -1,7 +1,7 @@
 'use strict'
 
-// Takes the user's settings out of the environment, so that no program that a test starts has them. `node --test`
-// on a terminal sets FORCE_COLOR.
+// Removes the user's settings from the environment, so that child processes do not inherit them.
+// `node --test` sets FORCE_COLOR on a terminal.
 
 const SETTINGS = /^(DIST_LOCK_.*|REDIS_URL|FORCE_COLOR|NO_COLOR|NODE_ENV)$/
 

@@ -5,7 +5,7 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 
-/** An addon that is a function: it runs the event loop once, as packages such as deasync do. */
+/** An addon that exports one function, which runs the event loop once, as deasync does. */
 const SOURCE = `
 #include <stddef.h>
 
@@ -32,7 +32,7 @@ Value napi_register_module_v1(Env env, Value exports) {
 `
 
 /**
- * Builds it; `undefined` where there is no C compiler.
+ * Builds the addon. Returns `undefined` if there is no C compiler.
  *
  * @param {{ after(fn: () => unknown): void }} t removes it when it ends
  * @returns {string | undefined} its file, for `require`
@@ -41,7 +41,7 @@ function buildLoopRunner(t) {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-loop-'))
   t.after(() => fs.rmSync(directory, { recursive: true }))
   const file = path.join(directory, 'run.node')
-  // What it calls is in Node itself.
+  // The addon's symbols are resolved against Node at load time.
   const flags = process.platform === 'darwin' ? ['-undefined', 'dynamic_lookup'] : []
   const args = ['-shared', '-fPIC', ...flags, '-x', 'c', '-', '-o', file]
   const { status } = spawnSync('cc', args, { input: SOURCE, stdio: ['pipe', 'inherit', 'inherit'] })

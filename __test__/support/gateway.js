@@ -50,7 +50,7 @@ async function startGateway(t, server, refuse) {
   return gateway
 }
 
-/** Passes on one command at a time, so that replies keep the order of the commands. */
+/** Forwards one command at a time, so that replies keep the order of the commands. */
 function serve(client, target, refuse) {
   let commands = Buffer.alloc(0)
   let replies = Buffer.alloc(0)
@@ -76,7 +76,7 @@ function serve(client, target, refuse) {
   })
   target.on('data', (chunk) => {
     replies = Buffer.concat([replies, chunk])
-    // A reply that no command waits for is a message.
+    // A reply without a pending command is a Pub/Sub message.
     for (let reply; (reply = parse(replies, 0)); isWaiting = false) {
       client.write(replies.subarray(0, reply.end))
       replies = replies.subarray(reply.end)
@@ -85,7 +85,7 @@ function serve(client, target, refuse) {
   })
 }
 
-/** A command as a client sends it. */
+/** Encodes a command in RESP. */
 function encode(words) {
   const bulk = (word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`
   return `*${words.length}\r\n${words.map(bulk).join('')}`

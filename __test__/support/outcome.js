@@ -7,7 +7,14 @@ const { LockError, LockLostError } = require('../../index.js')
 /** How much a loaded machine may add to any duration, in milliseconds. */
 const TIMING_SLACK = 3000
 
-/** The four calls, each with a promise and with a callback, on a `resource` that no other uses. */
+/** The key terms that distinguish the two causes in the message of a LockLostError. */
+const REVOKED_MESSAGE = /deleted/
+const EXPIRED_MESSAGE = /expired/
+
+/**
+ * The four basic methods, each with a promise and with a callback. Each call has its own
+ * `resource`.
+ */
 const CALLS = Object.entries({
   acquire: (locks, resource, ...callback) => locks.acquire(resource, ...callback),
   releaseLock: (locks, resource, ...callback) =>
@@ -17,12 +24,12 @@ const CALLS = Object.entries({
   getAcquiredLock: (locks, resource, ...callback) => locks.getAcquiredLock(resource, ...callback),
 }).flatMap(([method, call]) => [
   {
-    name: `${method} over a promise`,
+    name: `${method} with a promise`,
     resource: `${method}-promise`,
     start: (locks) => call(locks, `${method}-promise`),
   },
   {
-    name: `${method} over a callback`,
+    name: `${method} with a callback`,
     resource: `${method}-callback`,
     start: (locks) => fromCallback((callback) => call(locks, `${method}-callback`, callback)),
   },
@@ -44,7 +51,7 @@ function fromCallback(start) {
  * Waits for a call to fail, and returns its error. A value fails the test.
  *
  * @param {Promise<unknown>} call
- * @param {number} limit milliseconds within which it must end, plus `NOISE`
+ * @param {number} limit milliseconds within which it must end, plus `TIMING_SLACK`
  */
 async function failure(call, limit) {
   const started = performance.now()
@@ -57,10 +64,10 @@ async function failure(call, limit) {
   ])
   const elapsed = Math.round(performance.now() - started)
 
-  assert.ok(!('value' in outcome), `it answered ${outcome.value} instead of failing`)
+  assert.ok(!('value' in outcome), `the call returned ${outcome.value} instead of failing`)
   assert.ok(
     !outcome.late && elapsed <= limit + TIMING_SLACK,
-    `it took ${elapsed} ms and had ${limit}`,
+    `the call took ${elapsed} ms; the limit is ${limit} ms`,
   )
   return outcome.error
 }
@@ -76,12 +83,12 @@ function assertLockError(error, { code, redisCode, cause, resource }) {
   assert.equal(error.code, code, error.message)
   assert.equal(error.redisCode, redisCode)
   assert.equal(error.resource, resource)
-  assert.ok(error.cause instanceof Error, 'it has no cause')
+  assert.ok(error.cause instanceof Error, 'the error has no cause')
   if (cause instanceof RegExp) assert.match(error.cause.message, cause)
   else assert.equal(error.cause.code, cause, error.cause.message)
 }
 
-/** Asserts that `reason` says that the lock on `resource` was lost. */
+/** Asserts that `reason` is a LockLostError for `resource`. */
 function assertLost(reason, resource = 'a') {
   assert.ok(reason instanceof LockLostError, String(reason))
   assert.ok(reason instanceof LockError)
@@ -91,10 +98,10 @@ function assertLost(reason, resource = 'a') {
 }
 
 /**
- * Waits until `check` returns something true, and returns that.
+ * Polls until `check` returns a truthy value, and returns that value.
  *
  * @param {() => unknown} check
- * @param {string} what the test waits for, for the message if it does not come
+ * @param {string} what describes the condition in the timeout message
  * @param {number} [within] milliseconds
  */
 async function eventually(check, what, within = 15000) {
@@ -111,6 +118,8 @@ module.exports = {
   fromCallback,
   CALLS,
   TIMING_SLACK,
+  REVOKED_MESSAGE,
+  EXPIRED_MESSAGE,
   failure,
   assertLockError,
   assertLost,

@@ -9,23 +9,23 @@ const { packMain, packAddon, addonName, tarballName } = require('../../scripts/t
 require('./environment.js')
 
 /**
- * Packs what is published: the main package and the one with the addon for this platform. Where they are about to be
- * published, `TARBALLS` names their folder, and they themselves are tested.
+ * Packs the main package and the addon package for this platform. During a release, `TARBALLS`
+ * names the folder of the real tarballs, which are tested instead.
  *
  * @param {string} directory
  * @returns {{ main: string, addon: string }} their tarballs
  */
 function packAll(directory) {
-  const { TARBALLS: made } = process.env
-  if (!made) {
-    // A fixture: it has the addon under test, which may be a debug build.
+  const { TARBALLS: releaseFolder } = process.env
+  if (!releaseFolder) {
+    // A fixture with the addon under test, which may be a debug build.
     const addon = path.join(__dirname, '../..', `dist-lock.${platformName()}.node`)
     return {
       main: packMain(directory, { isForRegistry: true }),
       addon: packAddon(directory, platformName(), addon),
     }
   }
-  const find = (name) => path.resolve(made, tarballName(name))
+  const find = (name) => path.resolve(releaseFolder, tarballName(name))
   return { main: find(manifest.name), addon: find(addonName(platformName())) }
 }
 
@@ -42,7 +42,10 @@ function filesIn(tarball) {
     .sort()
 }
 
-/** Makes a new project with these tarballs, without using a registry. The main package is `dist-lock` there, whatever its name. */
+/**
+ * Creates a project and installs the tarballs offline. The main package is installed as
+ * `dist-lock`, whatever its name.
+ */
 function install(directory, main, ...addons) {
   const tarballs = [`dist-lock@file:${main}`, ...addons]
   fs.mkdirSync(directory)
@@ -52,7 +55,7 @@ function install(directory, main, ...addons) {
 
 /** @returns {string} what npm prints */
 function npm(directory, ...command) {
-  // Not everybody has a home that can be written to.
+  // The home directory may not be writable.
   const args = [...command, '--cache', path.join(path.dirname(directory), 'npm-cache')]
   const program = process.env.npm_execpath ?? ''
   const options = { cwd: directory, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }

@@ -11,8 +11,8 @@ const { freePort, sharedRedis } = require('./redis.js')
 
 const ROOT = path.join(__dirname, '../..')
 
-/** Functions that examples use but do not define: whatever a program does under a lock. */
-const LEFT_OUT = {
+/** Stubs for the application functions that examples use but do not define. */
+const STUBS = {
   backup: 'async () => {}',
   charge: 'async () => {}',
   encode: 'async () => {}',
@@ -24,9 +24,9 @@ const LEFT_OUT = {
 }
 
 /**
- * Tests that every example of a page runs as written and prints what its comments say. `dist-lock` is this tree,
- * `LEFT_OUT` defines what examples leave out, and each has its own database. A block that begins with
- * ```js no-run is only parsed: it needs what a test does not have.
+ * Tests that every example on a page runs as written and prints what its comments say. `dist-lock`
+ * resolves to this repository, `STUBS` defines what examples omit, and each example has its own
+ * database. A block marked `js no-run` needs something that tests lack, and is only parsed.
  */
 function testExamples(page) {
   const redis = sharedRedis({ args: ['--databases', '100'] })
@@ -46,18 +46,18 @@ function testExamples(page) {
   after(() => fs.rmSync(dir, { recursive: true, force: true }))
 
   describe(page, { concurrency: 2 }, () => {
-    for (const [index, [, isRead, code]] of examples.entries()) {
+    for (const [index, [, isParseOnly, code]] of examples.entries()) {
       const first = code.trim().split('\n')[0]
-      if (isRead) {
-        test(`example ${index + 1} is JavaScript: ${first}`, () =>
-          assert.deepEqual(faults(code), []))
+      if (isParseOnly) {
+        test(`example ${index + 1} is valid JavaScript: ${first}`, () =>
+          assert.deepEqual(syntaxErrors(code), []))
         continue
       }
-      test(`example ${index + 1} runs and prints what it says: ${first}`, async () => {
+      test(`example ${index + 1} runs and prints the documented output: ${first}`, async () => {
         const { code: exitCode, stdout, stderr } = await run(code, index)
 
         assert.equal(exitCode, 0, stderr)
-        for (const text of announced(code)) {
+        for (const text of expectedOutput(code)) {
           assert.ok(stdout.split('\n').includes(text), `${text}\nis not among\n${stdout}${stderr}`)
         }
       })
@@ -72,13 +72,15 @@ function testExamples(page) {
     const isModule = /^import /m.test(code)
     const file = path.join(dir, `example-${index}.${isModule ? 'mjs' : 'js'}`)
     const program = isModule
-      ? `${given(code)}\n${code}`
-      : `${given(code)}\nasync function main() {\n${code}\n}\nmain()`
+      ? `${preamble(code)}\n${code}`
+      : `${preamble(code)}\nasync function main() {\n${code}\n}\nmain()`
     const server = `127.0.0.1:${redis.port}/${index}`
-    // Where an example wants no server, somebody might have one at the port that it names.
-    const nowhere = `127.0.0.1:${await freePort()}`
-    const here = program.replaceAll('localhost:6379', server).replace(/localhost:1\b/g, nowhere)
-    fs.writeFileSync(file, runnable(here))
+    // Examples use port 1 for an unreachable server, but something might be listening there.
+    const unreachable = `127.0.0.1:${await freePort()}`
+    const source = program
+      .replaceAll('localhost:6379', server)
+      .replace(/localhost:1\b/g, unreachable)
+    fs.writeFileSync(file, runnable(source))
     return new Promise((resolve) => {
       const options = { timeout: 20000, env: { ...process.env, REDIS_URL: `redis://${server}` } }
       execFile(process.execPath, [file], options, (error, stdout, stderr) => {
@@ -93,27 +95,28 @@ function read(page) {
 }
 
 /** Defines what an example uses but does not define. */
-function given(code) {
+function preamble(code) {
   const uses = (name) => new RegExp(`\\b${name}\\b`).test(code)
-  const makes = (name) => new RegExp(`(?:\\b${name} = |(?:function|import) ${name}\\b)`).test(code)
-  const lines = Object.entries(LEFT_OUT)
-    .filter(([name]) => uses(name) && !makes(name))
+  const defines = (name) =>
+    new RegExp(`(?:\\b${name} = |(?:function|import) ${name}\\b)`).test(code)
+  const lines = Object.entries(STUBS)
+    .filter(([name]) => uses(name) && !defines(name))
     .map(([name, value]) => `const ${name} = ${value}`)
-  if (uses('distLock') && !makes('distLock')) lines.push(`const distLock = require('dist-lock')`)
-  if (uses('locks') && !makes('locks')) {
+  if (uses('distLock') && !defines('distLock')) lines.push(`const distLock = require('dist-lock')`)
+  if (uses('locks') && !defines('locks')) {
     lines.push(`const locks = require('dist-lock')('redis://localhost:6379')`)
   }
   return lines.join('\n')
 }
 
-/** Translates `await using` for older versions of Node, which do not know it. */
+/** Transpiles `await using` for Node versions that do not support it. */
 function runnable(program) {
   if (!program.includes('await using')) return program
   const compilerOptions = { target: ts.ScriptTarget.ES2022, module: ts.ModuleKind.CommonJS }
   return ts.transpileModule(program, { compilerOptions }).outputText
 }
 
-function faults(code) {
+function syntaxErrors(code) {
   const { diagnostics } = ts.transpileModule(`async function main() {\n${code}\n}`, {
     reportDiagnostics: true,
     fileName: 'example.js',
@@ -121,8 +124,8 @@ function faults(code) {
   return diagnostics.map(({ messageText }) => messageText)
 }
 
-/** What an example says it prints: the comments after, or below, its `console.log`. */
-function announced(code) {
+/** The expected output of an example: the comment after or below each `console.log`. */
+function expectedOutput(code) {
   return [...code.matchAll(/console\.log\([^\n]*\)+\s*\/\/ ([^\n]*)/g)].map(([, text]) => text)
 }
 

@@ -32,14 +32,15 @@ function runProgram(t, options, main) {
   return runChild(t, { options }, `({ options }) => (${main})(${here})`)
 }
 
-/** Makes the argument of a program, in the program's own process. */
+/** Builds the argument of `main`. Runs in the child process. */
 function here({ version, kind, port, closer, ...rest }) {
-  const ofKind = clientKinds.find(({ name }) => name === kind)
-  const open = () => ofKind.open({ after() {} }, { host: '127.0.0.1', port, disconnectTimeout: 20 })
+  const clientKind = clientKinds.find(({ name }) => name === kind)
+  const open = () =>
+    clientKind.open({ after() {} }, { host: '127.0.0.1', port, disconnectTimeout: 20 })
   const distLock = distLocks[version]
   const client = open()
   const send = (...words) => void process.stdout.write(`${JSON.stringify(words)}\n`)
-  const close = () => ofKind.closers[closer](client)
+  const close = () => clientKind.closers[closer](client)
   return { ...rest, client, close, distLock, open, send, locks: distLock(client) }
 }
 

@@ -8,7 +8,7 @@ const { certificates } = require('./certificates.js')
 const { isEncrypted } = require('./encryption.js')
 
 /**
- * Starts a proxy in front of a redis-server, for a network that fails on request.
+ * Starts a proxy in front of a redis-server that injects network faults.
  *
  *     const proxy = await startProxy(t, redis)
  *     const locks = distLock(proxy.url)
@@ -41,11 +41,11 @@ class Proxy extends EventEmitter {
   port = 0
   mode = 'pass'
   /**
-   * How many milliseconds bytes take to the server and to the client; or a promise, which holds up the bytes that
-   * arrive from now on until it resolves.
+   * The latency to the server and to the client, in ms. A promise holds back newly arriving bytes
+   * until it resolves.
    */
   delay = { request: 0, reply: 0 }
-  /** How many bytes get through at once. */
+  /** The maximum number of bytes per write. */
   piece = Infinity
   /** How many connections there have been since the proxy started. */
   connections = 0
@@ -92,7 +92,7 @@ class Proxy extends EventEmitter {
     }
   }
 
-  /** Closes the open connections on the server's side only: the client writes into the void. */
+  /** Closes the open connections on the server's side only. The client's writes are dropped. */
   halfOpen() {
     for (const pair of this.#pairs) {
       pair.isHalfOpen = true
@@ -116,17 +116,17 @@ class Proxy extends EventEmitter {
     const pair = { client, server, isHalfOpen: false }
     this.#pairs.add(pair)
     client.once('close', () => this.#pairs.delete(pair))
-    this.#carry(pair, client, server, 'request')
-    this.#carry(pair, server, client, 'reply')
+    this.#forward(pair, client, server, 'request')
+    this.#forward(pair, server, client, 'reply')
   }
 
-  #carry(pair, from, to, kind) {
+  #forward(pair, from, to, kind) {
     let delivered = Promise.resolve()
     from.setNoDelay(true)
     from.on('error', () => {})
     from.on('data', (chunk) => {
       if (this.mode === 'hang up') this.hangUp()
-      else if (!this.#loses(pair, kind)) {
+      else if (!this.#drops(pair, kind)) {
         delivered = this.#deliver(delivered, to, chunk, this.delay[kind])
       }
       this.emit(kind, chunk)
@@ -137,7 +137,7 @@ class Proxy extends EventEmitter {
     })
   }
 
-  #loses({ isHalfOpen }, kind) {
+  #drops({ isHalfOpen }, kind) {
     if (isHalfOpen || this.mode === 'blackhole') return true
     return this.mode === 'swallow replies' && kind === 'reply'
   }

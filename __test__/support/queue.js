@@ -10,18 +10,21 @@ const range = (count) => Array.from({ length: count }, (_, index) => index)
 /** The key of a resource's queue. */
 const queueKey = (resource) => `dist-lock:queue:{lock:${resource}}`
 
-/** A manager that shares no connection with those made from the server's URL, so messages tell its waiters. */
+/**
+ * A manager that shares no connection with those created from the server's URL, so its waiters are
+ * notified through Pub/Sub.
+ */
 const separateManager = ({ path }, options) => distLock(`unix://${path}`, options)
 
-/** Waits until `count` callers wait for a resource. */
+/** Waits until a resource has `count` waiters in its queue. */
 function queued(server, count, resource = 'a') {
   const isThere = async () => {
     return (await server.command('ZCOUNT', queueKey(resource), 0, '+inf')) === count
   }
-  return eventually(isThere, `${count} wait for ${resource}`)
+  return eventually(isThere, `${count} waiters for ${resource}`)
 }
 
-/** Waits for a lock, notes its turn and hands the lock on. */
+/** Waits for a lock, appends `name` to `order` and releases the lock. */
 async function recordAndRelease(order, name, waiting) {
   const lock = await waiting
   order.push(name)

@@ -45,7 +45,8 @@ async function startRedis(t, options) {
 }
 
 /**
- * The same for a server that all tests of a file share. Hooks that come before all tests run at once, so they wait for it:
+ * Like `startRedis`, for a server that all tests of a file share. Top-level `before` hooks run
+ * concurrently, so they must await `started`:
  *
  *     const redis = sharedRedis()
  *     before(async () => {
@@ -64,8 +65,8 @@ function sharedRedis(options) {
 }
 
 /**
- * Finds a port of 127.0.0.1 on which nobody listens, outside the range that the system uses for outgoing
- * connections: one of those could take the port while a server restarts.
+ * Finds an unused port on 127.0.0.1 outside the ephemeral range, because an outgoing connection
+ * could take an ephemeral port while a server restarts.
  */
 async function freePort() {
   for (;;) {
@@ -94,7 +95,7 @@ class RedisServer {
   port
   tlsPort
   busPort
-  /** Resolves once a shared server answers. */
+  /** Resolves once a shared server is ready. */
   started
   #options
   #dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-redis-'))
@@ -116,15 +117,15 @@ class RedisServer {
     return this.#process?.pid
   }
 
-  /** Its URL, for clients that accept one: `redis://127.0.0.1:port`, unless all is encrypted. */
+  /** The server's URL: `redis://127.0.0.1:port`, or a `rediss:` URL after `encrypt()`. */
   get url() {
     if (isEncrypted()) return `rediss://${this.host}:${this.tlsPort}`
     return `redis://${this.host}:${this.port}`
   }
 
-  /** Finds free ports and starts it on them. */
+  /** Starts the server on free ports. */
   async startAnywhere() {
-    // Somebody else may take a free port before the server does.
+    // Another process may take a free port before the server binds it.
     for (let attempt = 1; ; attempt++) {
       this.port = await freePort()
       if (this.#options.tls) this.tlsPort = await freePort()
@@ -140,13 +141,13 @@ class RedisServer {
     }
   }
 
-  /** Starts an empty server on its ports; resolves once it answers. */
+  /** Starts an empty server on its ports, and resolves once it replies to PING. */
   async start() {
     const child = spawn(redisServer(), this.#args(), {
       stdio: ['ignore', 'pipe', 'pipe'],
     })
     this.#process = child
-    if (child.pid) outlive(child, this.#dir)
+    if (child.pid) startWatchdog(child, this.#dir)
 
     let log = ''
     await new Promise((resolve, reject) => {
@@ -181,7 +182,7 @@ class RedisServer {
     await this.start()
   }
 
-  /** Freezes the process: it keeps its connections and answers nothing until `resume()`. */
+  /** Freezes the process: it keeps its connections but does not reply until `resume()`. */
   async pause() {
     process.kill(this.pid, 'SIGSTOP')
     // The signal arrives a moment after kill() has returned.
@@ -216,7 +217,9 @@ class RedisServer {
     return keys.filter((key) => !isSideKey(key)).sort()
   }
 
-  /** Waits until the remaining time of a key becomes longer, as by a renewal; fails if the key is gone. */
+  /**
+   * Waits until the TTL of a key increases, as after a renewal. Fails if the key no longer exists.
+   */
   async renewed(key) {
     for (let before = Infinity; ;) {
       const left = await this.command('PTTL', key)
@@ -275,7 +278,7 @@ class RedisServer {
     this.kill()
   }
 
-  /** Does the same without waiting, for when the process exits. */
+  /** Like `close()`, but synchronous, for use at process exit. */
   kill() {
     running.delete(this)
     this.#process?.kill('SIGKILL')
@@ -285,19 +288,19 @@ class RedisServer {
   #args() {
     const { password, users, tls, replicaOf, cluster, config, args = [] } = this.#options
     const file = path.join(this.#dir, 'redis.conf')
-    // From then on, the server itself may write there what it has become.
+    // Written only once, because the server may rewrite the file to persist its role.
     if (config && !fs.existsSync(file)) fs.writeFileSync(file, config)
     const all = [
       ...(config ? [file] : []),
       ...['--port', this.port, '--bind', '127.0.0.1', '-::1', '--unixsocket', this.path],
       ...['--save', '', '--appendonly', 'no', '--dir', this.#dir, '--daemonize', 'no'],
-      // Without this, a replica waits 5 s for its copy, in case that others want one, too.
+      // Otherwise a primary delays a full sync by 5 s to wait for more replicas.
       ...['--repl-diskless-sync-delay', 0],
     ]
     if (password !== undefined) all.push('--requirepass', password)
     if (users) {
-      const everybody = { ...users, [ADMINISTRATOR]: `on >${ADMINISTRATOR} ~* &* +@all` }
-      for (const [name, rules] of Object.entries(everybody))
+      const allUsers = { ...users, [ADMINISTRATOR]: `on >${ADMINISTRATOR} ~* &* +@all` }
+      for (const [name, rules] of Object.entries(allUsers))
         all.push('--user', name, ...rules.split(' '))
     }
     if (cluster) all.push('--cluster-enabled', 'yes', '--cluster-port', this.busPort)
@@ -328,10 +331,10 @@ function isStopped(pid) {
 }
 
 /**
- * Kills the server even if the test process itself is killed: a shell notices the end of its input, unless the
- * server has ended before.
+ * Kills the server even if the test process is killed. A watchdog shell does so when its stdin
+ * closes, unless the server has already exited.
  */
-function outlive(child, dir) {
+function startWatchdog(child, dir) {
   const script = 'read -r ended || { kill -9 "$1"; rm -rf "$2"; }'
   const shell = spawn('sh', ['-c', script, 'sh', child.pid, dir], {
     stdio: ['pipe', 'ignore', 'ignore'],

@@ -2,10 +2,13 @@
 
 const { runChild } = require('./child.js')
 
-/** Would be renewed, and so known to be lost, only after the longest time that a child may take. */
+/** So long that a child times out before a renewal could detect a lost lock. */
 const LONG_TTL = 240_000
 
-/** A process that requests a lock, says when it holds it, and lets go of it when it is told to. */
+/**
+ * Starts a process that requests the lock `a`, sends 'holds' when it is granted, and releases it on
+ * 'release'.
+ */
 function requester(t, source, options) {
   const data = { source, options: { ttl: LONG_TTL, ...options } }
   return runChild(t, data, async ({ distLock, send, waitFor, source, options }) => {
@@ -13,9 +16,9 @@ function requester(t, source, options) {
     const locks = distLock(source, { ttl })
     const requested = locks.request('a', request, () => {
       send('holds')
-      return waitFor('let go')
+      return waitFor('release')
     })
-    send('asked', locks.clientId)
+    send('requested', locks.clientId)
     await requested.then(
       () => send('released'),
       (error) => send('failed', error.name, error instanceof DOMException, error.cause?.code),

@@ -4,27 +4,30 @@ const { inspect } = require('node:util')
 const { Random } = require('../faults/random.js')
 
 const LETTERS = [...'abcdefghijkmnpqrstuvwxyzABCDEFGHJKLMNPQRSTUVWXYZ23456789']
-/** What has a meaning in a URL, a shell, a file or a certificate. */
+/** Characters with a special meaning in URLs, shells, files or certificates. */
 const SPECIAL = [...'/?#@:%&= +"\'\\\n,[.ä', '://', '']
 
 /**
- * Passwords with every special character, the same ones for the same seed.
+ * Generates one password for each special character, deterministically for a seed.
  *
  * @param {number} seed
  * @returns {Secret[]}
  *
- * @typedef {{ text: string, traces: string[] }} Secret   each trace in an output gives it away
+ * @typedef {{ text: string, traces: string[] }} Secret   any trace in an output is a leak
  */
 function secrets(seed) {
-  const chance = new Random(seed)
-  const word = () => Array.from({ length: 9 }, () => chance.oneOf(LETTERS)).join('')
+  const random = new Random(seed)
+  const word = () => Array.from({ length: 9 }, () => random.oneOf(LETTERS)).join('')
   return SPECIAL.map((special) => {
     const parts = [word(), word()]
     return { text: parts.join(special), traces: parts.flatMap(tracesOf) }
   })
 }
 
-/** A part of a secret as text, in base64, and as a list of bytes. (In a URL, its letters stay as they are.) */
+/**
+ * A part of a secret as text, in base64 and as a list of bytes. URL encoding leaves its letters
+ * unchanged.
+ */
 function tracesOf(part) {
   const bytes = [...Buffer.from(part)]
   const inHex = bytes.map((byte) => byte.toString(16))
@@ -32,22 +35,25 @@ function tracesOf(part) {
   return [part, ...encoded, inHex.join(''), inHex.join(), bytes.join()]
 }
 
-/** What base64 makes of a text behind so many other bytes, without the letters that depend on its neighbours. */
+/**
+ * The base64 form of a text at byte offset `before`, without the characters that depend on adjacent
+ * bytes.
+ */
 function inBase64(text, before) {
   const encoded = Buffer.from('_'.repeat(before) + text).toString('base64')
   return encoded.slice(before === 0 ? 0 : 4, Math.floor((before + text.length) / 3) * 4)
 }
 
-const EVERYTHING = {
+const INSPECT_OPTIONS = {
   depth: 9,
   showHidden: true,
   maxStringLength: Infinity,
   maxArrayLength: Infinity,
 }
 
-/** All that could be printed or logged of a value, with a comma between the items of each list. */
+/** Everything that could be printed or logged for a value, with whitespace normalized to commas. */
 function outputOf(value) {
-  const texts = [inspect(value, EVERYTHING)]
+  const texts = [inspect(value, INSPECT_OPTIONS)]
   for (let error = value; error instanceof Error; error = error.cause) {
     texts.push(error.message, error.stack, JSON.stringify(error))
   }

@@ -18,7 +18,7 @@ const NAME = 'mymaster'
  * @param {object} [options]
  * @param {number} [options.replicas]
  * @param {number} [options.sentinels]
- * @param {number} [options.downAfter] milliseconds of silence after which a server counts as down
+ * @param {number} [options.downAfter] `down-after-milliseconds`
  * @param {object} [options.server] options of `startRedis` for primary and replicas
  * @param {object} [options.sentinel] options of `startRedis` for the sentinels
  * @param {string} [options.masterauth] the password of `server`
@@ -31,7 +31,7 @@ async function startSentinels(t, options = {}) {
 
   const auth = masterauth ? ['--masterauth', masterauth] : []
   const args = [...auth, ...(server.args ?? [])]
-  // In their files, sentinels note who replicates whom. One that is started again must know that.
+  // Sentinel persists each server's role in its config file, so that the role survives a restart.
   const config = '# a primary'
   const primary = await startRedis(undefined, { ...server, args, config })
   started.servers.push(primary)
@@ -92,7 +92,7 @@ class Sentinels {
       try {
         return await this.sentinels[0].command('SENTINEL', 'FAILOVER', NAME)
       } catch (error) {
-        // A failover is already going on, or no replica is good enough yet.
+        // A failover is in progress, or no replica is eligible yet.
         if (/INPROG|NOGOODSLAVE/.test(error.message)) return false
         throw error
       }
@@ -100,7 +100,7 @@ class Sentinels {
     return this.switchedFrom(before)
   }
 
-  /** Cuts a replica off from its primary, however often it reconnects. */
+  /** Disconnects a replica from its primary and keeps it from reconnecting. */
   async cut(replica) {
     await replica.command('CONFIG', 'SET', 'masteruser', 'nobody', 'masterauth', 'nothing')
     const primary = await this.primary()
@@ -108,11 +108,11 @@ class Sentinels {
     await until(async () => /master_link_status:down/.test(await replica.command('INFO')))
   }
 
-  /** Tells `note` all that the sentinels announce from now on. */
-  async watch(note) {
+  /** Calls `listener` with every event that the sentinels publish from now on. */
+  async watch(listener) {
     const subscribe = async (sentinel, number) => {
       const connection = await sentinel.connect()
-      connection.onPush = ([, , event, text]) => note({ number, event, text })
+      connection.onPush = ([, , event, text]) => listener({ number, event, text })
       await connection.command('PSUBSCRIBE', '*')
     }
     await Promise.all(this.sentinels.map(subscribe))
@@ -126,7 +126,7 @@ class Sentinels {
     })
   }
 
-  /** Whether all sentinels name the same primary, which is well, and are not about to replace it. */
+  /** Whether all sentinels report the same healthy primary, with no failover in progress. */
   async agree() {
     const known = await Promise.all(
       this.sentinels.map((sentinel) => sentinel.command('SENTINEL', 'MASTER', NAME)),
@@ -141,9 +141,9 @@ class Sentinels {
   /** Waits until each sentinel knows that many replicas and sentinels. */
   async know(replicas, sentinels) {
     for (const sentinel of this.sentinels) {
-      // Otherwise, sentinels take seconds to find each other. Older versions do not have this command.
-      const often = ['INFO-PERIOD', 500, 'PUBLISH-PERIOD', 200]
-      await sentinel.command('SENTINEL', 'DEBUG', ...often).catch(() => {})
+      // Speeds up discovery, which otherwise takes seconds. Older versions lack this command.
+      const periods = ['INFO-PERIOD', 500, 'PUBLISH-PERIOD', 200]
+      await sentinel.command('SENTINEL', 'DEBUG', ...periods).catch(() => {})
     }
     await until(async () => {
       const known = await Promise.all(
@@ -169,7 +169,7 @@ async function until(condition) {
   for (;;) {
     const found = await condition()
     if (found) return found
-    if (Date.now() > end) throw new Error(`this did not come true: ${condition}`)
+    if (Date.now() > end) throw new Error(`timed out waiting for: ${condition}`)
     await sleep(20)
   }
 }

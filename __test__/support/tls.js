@@ -9,12 +9,12 @@ const release = Number.parseInt(process.versions.node, 10)
 /** Whether this Node has the option `allowPartialTrustChain`. */
 const supportsPartialChains = release >= 20
 
-/** Whether the `servername` may be an address for this Node. It always may for us. */
+/** Whether this Node accepts an IP address as `servername`. dist-lock always does. */
 const supportsIpServername = release < 26
 
 /**
- * Opens a port that speaks TLS with these options of `tls.createServer`, in front of a Redis that does not: a process
- * for each certificate would take long.
+ * Starts a TLS terminator with these `tls.createServer` options in front of a plaintext Redis. This
+ * is faster than starting a server for each certificate.
  *
  * @param {{ after(fn: () => unknown): void }} t closes the port when it ends
  * @param {{ port: number }} redis
@@ -23,11 +23,11 @@ const supportsIpServername = release < 26
  */
 async function startTlsProxy(t, redis, options) {
   const sockets = new Set()
-  const server = tls.createServer(options, (near) => {
-    const far = net.connect(redis.port, '127.0.0.1')
+  const server = tls.createServer(options, (client) => {
+    const upstream = net.connect(redis.port, '127.0.0.1')
     for (const [socket, other] of [
-      [near, far],
-      [far, near],
+      [client, upstream],
+      [upstream, client],
     ]) {
       sockets.add(socket)
       socket.on('error', () => {}).on('close', () => other.destroy())
@@ -45,8 +45,8 @@ async function startTlsProxy(t, redis, options) {
 }
 
 /**
- * Whether Redis answers Node itself over a connection with these options of `tls.connect`. With TLS 1.3, a server
- * refuses a client only after the handshake.
+ * Whether Node itself gets a reply from Redis with these `tls.connect` options. It sends a PING
+ * because with TLS 1.3 a server rejects a client only after the handshake.
  */
 async function nodeCanConnect(options) {
   try {

@@ -2,7 +2,7 @@
 
 const { Random } = require('../faults/random.js')
 
-/** What somebody may put into a name or an owner, so that it shows something else or commands the terminal. */
+/** Strings that could make a name or an owner display misleadingly, or control the terminal. */
 const UNSAFE_STRINGS = {
   'clearing the screen': '\x1b[2J',
   'a title': '\x1b]0;title\x07',
@@ -37,22 +37,22 @@ const UNSAFE_STRINGS = {
   'a wide gap of other spaces': '\u3000\u2003\xa0',
 }
 
-// Said in another way than in lib/format/sanitize.js, on purpose.
+// Deliberately written independently of lib/format/sanitize.js.
 const FORBIDDEN = [
   // eslint-disable-next-line no-control-regex
   /[\x00-\x1f\x7f-\x9f\xad\u061c\u115f\u1160\u180e\u2028-\u202e\u2060-\u206f\u3164\ufeff\uffa0\uffff]/,
   /[\u200b\u200c\u200e\u200f]|[\u{e0000}-\u{e0fff}]|[\ud800-\udfff]|\u034f/u,
-  // A joiner, or a choice of look, that does not follow an emoji.
+  // A joiner or variation selector that does not follow an emoji.
   /(?<![\u00a9-\u3299\u{1f000}-\u{1faff}]\ufe0f?)\u200d|(?<![#*\d\u00a9-\u3299\u{1f000}-\u{1faff}])[\ufe00-\ufe0f]/u,
   /\p{M}{6}/u,
 ]
 
-/** Whether a text shows on one line what it says. */
+/** Whether a string is displayed faithfully on one line. */
 function isSafe(text) {
   return isSafeInJson(text) && !/\s\s/.test(text)
 }
 
-/** The same where spaces do no harm, as in JSON. */
+/** Like `isSafe`, but allows runs of spaces, which are harmless in JSON. */
 function isSafeInJson(text) {
   return !FORBIDDEN.some((expression) => expression.test(text))
 }
@@ -76,12 +76,12 @@ const LETTERS = [
   '1️⃣',
 ]
 
-/** Random texts of letters and tricks, the same ones each time. */
+/** Random strings of ordinary and unsafe characters, deterministic for a seed. */
 function randomStrings(count, seed = 1) {
-  const chance = new Random(seed)
+  const random = new Random(seed)
   const parts = [...LETTERS, ...Object.values(UNSAFE_STRINGS)]
   const text = () => {
-    return Array.from({ length: chance.between(1, 9) }, () => chance.oneOf(parts)).join('')
+    return Array.from({ length: random.between(1, 9) }, () => random.oneOf(parts)).join('')
   }
   return Array.from({ length: count }, text)
 }

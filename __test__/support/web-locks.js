@@ -5,16 +5,16 @@ const distLock = require('../..')
 const { sharedRedis } = require('./redis.js')
 
 /**
- * Tests of the Web Locks API on a Redis of their own. (Those in memory are answered by the same code, over a store that
- * tests/redis/conformance.rs compares with Redis.)
+ * Runs Web Locks API tests on their own Redis. The memory backend needs no separate run: it uses
+ * the same code, and tests/redis/conformance.rs compares it with Redis.
  *
  *     onRedis(({ open }) => {
- *       test('a request resolves with what the callback does', async () => {
+ *       test('a request resolves with the result of its callback', async () => {
  *         assert.equal(await open().request('a', () => 'value'), 'value')
  *
  * @param {(store: { open: (options?: object) => any, openTwo: () => any[], source: () => string }) => void} tests
- *   `open` makes a manager that shares no names with others, `openTwo` two that share theirs; `source` returns a source
- *   for several managers
+ *   `open` creates a manager with a unique key prefix, `openTwo` creates two that share one, and
+ *   `source` returns the server's URL
  */
 function onRedis(tests) {
   const redis = sharedRedis()
@@ -39,7 +39,10 @@ function deferred() {
   return parts
 }
 
-/** Requests a lock and resolves once it is held, which it is until `open` is called; `done` is the request. */
+/**
+ * Requests a lock and resolves once it is held. `open` ends the callback; `done` is the request's
+ * promise.
+ */
 async function hold(locks, name, options = {}) {
   const held = deferred()
   const end = deferred()
