@@ -17,35 +17,35 @@ const source = declarations('types/source.d.ts')
 const diagnostics = declarations('types/diagnostics.d.ts')
 const web = declarations('types/web-locks.d.ts')
 
-test('every export in index.d.ts exists, and no other', () => {
+test('index.d.ts declares exactly the exports of the package', () => {
   assert.deepEqual(members(index, 'DistLockFactory'), Object.keys(distLock).sort())
 })
 
-test('every method of a manager in index.d.ts exists, and no other', () => {
+test('index.d.ts declares exactly the methods of a manager', () => {
   const locks = distLock('memory:')
 
   assert.deepEqual(members(index, 'DistLock'), Object.keys(locks).sort())
   assert.equal(typeof locks[asyncDispose], 'function')
 })
 
-test('every property of a lock in index.d.ts exists, and no other', async () => {
+test('index.d.ts declares exactly the properties of a lock', async () => {
   const locks = distLock('memory:')
 
   const lock = await locks.acquire('properties')
   const details = await locks.getAcquiredLock('properties')
   await lock.release()
 
-  const beside = Object.getOwnPropertyNames(Object.getPrototypeOf(lock))
-  assert.deepEqual(members(index, 'Lock'), [...Object.keys(lock), ...beside].sort())
+  const inherited = Object.getOwnPropertyNames(Object.getPrototypeOf(lock))
+  assert.deepEqual(members(index, 'Lock'), [...Object.keys(lock), ...inherited].sort())
   assert.equal(typeof lock[asyncDispose], 'function')
-  const beyond = ['fencingToken', 'remaining', 'resource']
-  assert.deepEqual(members(index, 'LockDetails'), [...Object.keys(details), ...beyond].sort())
+  const getters = ['fencingToken', 'remaining', 'resource']
+  assert.deepEqual(members(index, 'LockDetails'), [...Object.keys(details), ...getters].sort())
   assert.equal(details.resource, 'properties')
   assert.equal(details.fencingToken, lock.fencingToken)
   assert.ok(details.remaining > 0 && details.remaining <= 30000)
 })
 
-test('every option of request in web-locks.d.ts is read, and no other', async () => {
+test('web-locks.d.ts declares exactly the options that request reads', async () => {
   const options = recorder()
 
   await distLock('memory:').request('options', options.proxy, () => {})
@@ -53,15 +53,15 @@ test('every option of request in web-locks.d.ts is read, and no other', async ()
   assert.deepEqual(members(web, 'RequestOptions'), options.names())
 })
 
-test('every property of a lock that request gives is in web-locks.d.ts, and no other', async () => {
+test('web-locks.d.ts declares exactly the properties of the lock that request passes', async () => {
   await distLock('memory:').request('properties', (lock) => {
     const names = Object.getOwnPropertyNames(Object.getPrototypeOf(lock))
-    const described = members(web, 'WebLock')
-    assert.deepEqual(described, names.filter((name) => name !== 'constructor').sort())
+    const declared = members(web, 'WebLock')
+    assert.deepEqual(declared, names.filter((name) => name !== 'constructor').sort())
   })
 })
 
-test('every property of what query tells is in web-locks.d.ts, and no other', async () => {
+test('web-locks.d.ts declares exactly the properties that query returns', async () => {
   const locks = distLock('memory:')
   const [held, waits] = [{ permits: 1 }, { permits: 1, timeout: 20_000 }]
   const lock = await locks.acquire('a', held)
@@ -77,17 +77,17 @@ test('every property of what query tells is in web-locks.d.ts, and no other', as
   assert.deepEqual(members(web, 'PendingLock'), Object.keys(snapshot.pending[0]).sort())
 })
 
-test('every state of a lock in index.d.ts is one', () => {
+test('index.d.ts declares exactly the four lock states', () => {
   const state = index.checker
     .getDeclaredTypeOfSymbol(index.symbols.get('Lock'))
     .getProperty('state')
   const { types } = index.checker.getTypeOfSymbol(state)
 
-  const described = types.map(({ value }) => value).sort()
-  assert.deepEqual(described, ['held', 'lost', 'released', 'suspect'])
+  const declared = types.map(({ value }) => value).sort()
+  assert.deepEqual(declared, ['held', 'lost', 'released', 'suspect'])
 })
 
-test('every count in diagnostics.d.ts is told, and no other', () => {
+test('diagnostics.d.ts declares exactly the fields of stats()', () => {
   const stats = distLock('memory:').stats()
 
   assert.deepEqual(members(diagnostics, 'Stats'), Object.keys(stats).sort())
@@ -95,11 +95,11 @@ test('every count in diagnostics.d.ts is told, and no other', () => {
     assert.deepEqual(members(diagnostics, 'Histogram'), Object.keys(histogram).sort())
 })
 
-test('every property of a message in diagnostics.d.ts is told, and no other', async (t) => {
-  const told = {}
+test('diagnostics.d.ts declares exactly the fields of each published message', async (t) => {
+  const published = {}
   for (const name of ['grant', 'release', 'extend', 'lost', 'connection', 'tracing']) {
     const channel = name === 'tracing' ? 'tracing:dist-lock:acquire:asyncEnd' : `dist-lock:${name}`
-    const listen = (message) => Object.assign((told[name] ??= {}), message)
+    const listen = (message) => Object.assign((published[name] ??= {}), message)
     channels.subscribe(channel, listen)
     t.after(() => channels.unsubscribe(channel, listen))
   }
@@ -107,15 +107,15 @@ test('every property of a message in diagnostics.d.ts is told, and no other', as
 
   const lock = await locks.acquire('a', { ttl: 60000 })
   await lock.extend(50)
-  await eventually(() => told.lost, 'a loss')
+  await eventually(() => published.lost, 'a loss')
   await lock.release()
   await locks.close()
   await assert.rejects(locks.acquire('a'))
   await assert.rejects(locks.extendLock('a', 'id', 1))
   await assert.rejects(locks.releaseLock('a', 'id'))
-  const nowhere = distLock(`redis://127.0.0.1:${await freePort()}`, { connectTimeout: 10 })
-  await assert.rejects(nowhere.acquire('a'))
-  await eventually(() => told.connection, 'no connection')
+  const offline = distLock(`redis://127.0.0.1:${await freePort()}`, { connectTimeout: 10 })
+  await assert.rejects(offline.acquire('a'))
+  await eventually(() => published.connection, 'no connection')
 
   const types = {
     grant: 'GrantMessage',
@@ -126,10 +126,10 @@ test('every property of a message in diagnostics.d.ts is told, and no other', as
     tracing: 'AcquireContext',
   }
   for (const [name, type] of Object.entries(types))
-    assert.deepEqual(members(diagnostics, type), Object.keys(told[name]).sort(), name)
+    assert.deepEqual(members(diagnostics, type), Object.keys(published[name]).sort(), name)
 })
 
-test('every option of close in index.d.ts is read, and no other', async () => {
+test('index.d.ts declares exactly the options that close reads', async () => {
   const options = recorder()
 
   await distLock('memory:').close(options.proxy)
@@ -137,7 +137,7 @@ test('every option of close in index.d.ts is read, and no other', async () => {
   assert.deepEqual(members(index, 'CloseOptions'), options.names())
 })
 
-test('every property of what info tells in index.d.ts is one', async () => {
+test('index.d.ts declares every property that info returns', async () => {
   const names = members(index, 'Info')
 
   for (const name of Object.keys(await distLock('memory:').info())) assert.ok(names.includes(name))
@@ -161,18 +161,18 @@ test('every property of a LockError in index.d.ts exists', () => {
   for (const name of members(index, 'LockError')) assert.notEqual(error[name], undefined, name)
 })
 
-test('the codes in index.d.ts are those in the code', () => {
+test('index.d.ts declares exactly the error codes in the source', () => {
   const files = ['lib', 'src'].flatMap((directory) => sources(path.join(ROOT, directory)))
   const text = files.map((file) => fs.readFileSync(file, 'utf8')).join()
   const used = new Set(text.match(/\bERR_LOCK_[A-Z]+(_[A-Z]+)*\b/g))
 
   const { types } = index.checker.getDeclaredTypeOfSymbol(index.symbols.get('LockErrorCode'))
-  const described = types.map(({ value }) => value)
+  const declared = types.map(({ value }) => value)
 
-  assert.deepEqual(described.sort(), [...used].sort())
+  assert.deepEqual(declared.sort(), [...used].sort())
 })
 
-test('every option in index.d.ts is read, and no other', async () => {
+test('index.d.ts declares exactly the options that a manager and acquire read', async () => {
   const options = recorder()
   const own = recorder()
 
@@ -183,7 +183,7 @@ test('every option in index.d.ts is read, and no other', async () => {
   assert.deepEqual(members(index, 'AcquireOptions'), own.names())
 })
 
-test('the defaults in index.d.ts are those that options are filled in with', () => {
+test('the defaults in index.d.ts match those written into the options', () => {
   const options = {}
   distLock('memory:', options)
 
@@ -192,7 +192,7 @@ test('the defaults in index.d.ts are those that options are filled in with', () 
   }
 })
 
-test('every setting in source.d.ts is one, and no other is', () => {
+test('every setting in source.d.ts is accepted, and an unknown one is rejected', () => {
   const names = new Set([...members(source, 'HostSettings'), ...members(source, 'SocketSettings')])
   const open = (name) => distLock({ [name]: undefined, host: 'localhost' })
   const openCluster = (name) => distLock({ [name]: undefined, cluster: ['localhost'] })
@@ -204,7 +204,7 @@ test('every setting in source.d.ts is one, and no other is', () => {
   assert.throws(() => distLock({ another: 1, host: 'localhost' }), TypeError)
 })
 
-test('every TLS option in source.d.ts is read, and none is refused', () => {
+test('every TLS option in source.d.ts is read and accepted', () => {
   const files = fs
     .readdirSync(path.join(ROOT, 'lib/config/tls'))
     .map((file) => `lib/config/tls/${file}`)
@@ -219,7 +219,7 @@ test('every TLS option in source.d.ts is read, and none is refused', () => {
   }
 })
 
-/** What a file declares by name. */
+/** The exported symbols of a declaration file, by name. */
 function declarations(file) {
   const name = path.join(ROOT, file)
   const program = ts.createProgram([name], { types: [], target: ts.ScriptTarget.ES2022 })
@@ -230,7 +230,7 @@ function declarations(file) {
   return { checker, symbols: new Map(exported.map((symbol) => [symbol.name, symbol])) }
 }
 
-/** The names of its properties, without those that are symbols. */
+/** The sorted property names of a type, without symbol keys. */
 function members({ checker, symbols }, type) {
   return checker
     .getDeclaredTypeOfSymbol(symbols.get(type))
@@ -250,7 +250,7 @@ function inspect(value) {
   return typeof value === 'string' ? `'${value}'` : String(value)
 }
 
-/** An object that remembers which of its properties were asked for. */
+/** An object that records which of its properties were read. */
 function recorder() {
   const names = new Set()
   const proxy = new Proxy(

@@ -1,7 +1,7 @@
 'use strict'
 
-// Runs the SQL of docs/recipes.md: with the token a late write is refused, without it an update is
-// lost.
+// Runs the SQL of docs/recipes.md: with the fencing token a stale write is rejected, and without it
+// an update is lost.
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
@@ -22,7 +22,7 @@ const [addColumn, reads, writes] = [...page.matchAll(/```sql\n(.*?)\n```/gs)].ma
   ([, code]) => code,
 )
 
-/** A table that was in use before it got its column for tokens. */
+/** A table that was in use before its token column was added. */
 async function openAccounts() {
   const { Database } = await initSql()
   const database = new Database()
@@ -32,7 +32,10 @@ async function openAccounts() {
   return database
 }
 
-/** Two holders each add 10 to a balance; the first is paused until the other has read. Returns whose writes count. */
+/**
+ * Two holders each add 10 to a balance, and the first is paused until the second has read. Returns
+ * which writes were accepted.
+ */
 async function addTwice(reading) {
   const database = await openAccounts()
   const read = ({ fencingToken }) => database.exec(reading, [fencingToken, 42])[0].values[0][0]
@@ -51,17 +54,17 @@ async function addTwice(reading) {
   return accepted
 }
 
-test('the statements in the recipe refuse the write of a holder that was paused', async () => {
+test('the statements in the recipe reject the write of a paused holder', async () => {
   assert.deepEqual(await addTwice(reads), { paused: false, other: true })
 })
 
-test('with a read that does not note the token, both write, and one update is lost', async () => {
+test('if the read does not record the token, both holders write and one update is lost', async () => {
   const plain = 'SELECT balance FROM accounts WHERE $1 AND id = $2'
 
   assert.deepEqual(await addTwice(plain), { paused: true, other: true })
 })
 
-test('a holder that was not overtaken may write as often as it likes', async () => {
+test('the current holder can write repeatedly', async () => {
   const database = await openAccounts()
   const locks = distLock(`redis://127.0.0.1:${redis.port}`)
   const lock = await locks.acquire('account')

@@ -31,7 +31,7 @@ describe('every link points to an existing file and heading', () => {
   for (const page of PAGES) {
     test(page, () =>
       assert.deepEqual(
-        links(page).filter((link) => !leadsSomewhere(page, link)),
+        links(page).filter((link) => !targetExists(page, link)),
         [],
       ),
     )
@@ -91,7 +91,7 @@ function links(page) {
   return targets.filter((target) => !/^https?:/.test(target))
 }
 
-function leadsSomewhere(page, link) {
+function targetExists(page, link) {
   const [file, heading] = link.split('#')
   const target = file ? path.join(path.dirname(page), file) : page
   if (!fs.existsSync(path.join(ROOT, target))) return false

@@ -25,7 +25,7 @@ before(() => {
 })
 after(() => fs.rmSync(folder, { recursive: true, force: true }))
 
-test('the first example runs as pasted into a file of the name that the page gives it', () => {
+test('the first example runs when saved under the file name that the README gives', () => {
   const [, name] = page.match(/Save this as `(.+?)`, and run `node \1`/)
 
   assert.deepEqual(run(save(name, first)), printed)
@@ -38,15 +38,15 @@ test('the first example runs as CommonJS with the line in its comment', () => {
   assert.deepEqual(run(save('first.cjs', code)), printed)
 })
 
-test('the first example is TypeScript, too', () => {
+test('the first example also compiles and runs as TypeScript', () => {
   const file = save('typed.mts', first)
   const options = { strict: true, module: ts.ModuleKind.NodeNext, types: [], skipLibCheck: true }
   const program = ts.createProgram([file], options)
 
-  const faults = [...ts.getPreEmitDiagnostics(program), ...program.emit().diagnostics]
+  const diagnostics = [...ts.getPreEmitDiagnostics(program), ...program.emit().diagnostics]
 
   assert.deepEqual(
-    faults.map(({ messageText }) => messageText),
+    diagnostics.map(({ messageText }) => messageText),
     [],
   )
   assert.deepEqual(run(path.join(folder, 'typed.mjs')), printed)

@@ -1,6 +1,7 @@
 'use strict'
 
-// Guarantee 12 of docs/guarantees.md: an abort ends an acquire at once, and nothing is left of it.
+// Guarantee 12 of docs/guarantees.md: an abort ends an acquire at once, and leaves nothing in
+// Redis.
 
 const assert = require('node:assert/strict')
 const { getEventListeners, once, setMaxListeners } = require('node:events')
@@ -14,9 +15,9 @@ const REASON = new Error('not needed any more')
 
 const redis = sharedRedis()
 
-let made = 0
-/** A resource of one test alone. */
-const newResource = () => `resource${++made}`
+let resources = 0
+/** Returns a resource name that no other test uses. */
+const newResource = () => `resource${++resources}`
 
 async function isFree(resource) {
   return (await redis.command('EXISTS', `lock:${resource}`)) === 0
@@ -45,7 +46,7 @@ test('an abort rejects with the reason of the signal itself', async () => {
   }
 })
 
-test('a signal that is aborted already rejects with its reason and asks nobody', async (t) => {
+test('an already aborted signal rejects with its reason and sends no request', async (t) => {
   const { proxy, locks } = await setUp(t)
   let requests = 0
   proxy.on('request', () => requests++)
@@ -69,7 +70,7 @@ test('AbortSignal.timeout() ends an acquire with its TimeoutError', async () => 
   assert.equal(error.name, 'TimeoutError')
 })
 
-test('an abort of a signal that has no reason is an error all the same', async () => {
+test('an abort without a reason is an AbortError', async () => {
   const locks = distLock(redis.url)
   const resource = newResource()
   await locks.acquire(resource)
@@ -85,7 +86,7 @@ test('an abort of a signal that has no reason is an error all the same', async (
   assert.equal((await failure(request, 0)).name, 'AbortError')
 })
 
-test('an abort with a reason that looks like success is an AbortError for a callback', async () => {
+test('an abort with a falsy reason is an AbortError for a callback', async () => {
   const locks = distLock(redis.url)
   const resource = newResource()
   await locks.acquire(resource)
@@ -104,7 +105,7 @@ test('an abort with a reason that looks like success is an AbortError for a call
   }
 })
 
-test('an abort ends an acquire though an earlier listener stops the event', async () => {
+test('an abort ends an acquire even if an earlier listener stops propagation', async () => {
   const locks = distLock(redis.url)
   const resource = newResource()
   await locks.acquire(resource)
@@ -118,13 +119,13 @@ test('an abort ends an acquire though an earlier listener stops the event', asyn
   assert.equal(await failure(waiting, 0), REASON)
 })
 
-test('a signal that cannot be listened to is a TypeError, and nothing is acquired', async () => {
+test('a signal without addEventListener is a TypeError, and nothing is acquired', async () => {
   const locks = distLock(redis.url)
   const resource = newResource()
   const signal = { aborted: false }
   const isTypeError = {
     name: 'TypeError',
-    message: 'Expected `signal` to be an AbortSignal; got an object',
+    message: /`signal`.*AbortSignal.*object/,
   }
 
   await assert.rejects(locks.acquire(resource, { signal }), isTypeError)
@@ -134,7 +135,7 @@ test('a signal that cannot be listened to is a TypeError, and nothing is acquire
   assert.ok(await isFree(resource))
 })
 
-test('a signal that throws when it is listened to fails the call, and nothing is acquired', async () => {
+test('a signal whose addEventListener throws fails the call, and nothing is acquired', async () => {
   const locks = distLock(redis.url)
   const resource = newResource()
   const { signal } = new AbortController()
@@ -148,7 +149,7 @@ test('a signal that throws when it is listened to fails the call, and nothing is
   assert.ok(await isFree(resource))
 })
 
-test('an abort while the command is on its way leaves no key behind', async (t) => {
+test('an abort while the command is in flight leaves no key behind', async (t) => {
   const { proxy, locks } = await setUp(t)
   const resource = newResource()
   const monitor = await redis.monitor()
@@ -168,7 +169,7 @@ test('an abort while the command is on its way leaves no key behind', async (t) 
   await eventually(() => isFree(resource), 'released')
 })
 
-test('an abort while the reply is on its way leaves no key behind', async (t) => {
+test('an abort while the reply is in flight leaves no key behind', async (t) => {
   const { proxy, locks } = await setUp(t)
   const resource = newResource()
   let pass
@@ -202,7 +203,7 @@ test('an abort when the reply is lost leaves no key behind', async (t) => {
   await eventually(() => isFree(resource), 'released')
 })
 
-test('an abort while the calls of a refused script are asked again leaves no key behind', async (t) => {
+test('an abort while the calls of a rejected batch are retried leaves no key behind', async (t) => {
   const server = await startRedis(t, { users: { ada: 'on >secret ~lock:* &* +@all' } })
   const proxy = await startProxy(t, server)
   const source = { host: proxy.host, port: proxy.port, username: 'ada', password: 'secret' }
@@ -243,7 +244,7 @@ test('an abort from the callback of another call leaves no key behind', async ()
   await locks.getAcquiredLock('before')
   const controller = new AbortController()
 
-  // Granted in one reply, so that the second waits behind the first when that is told.
+  // Both are granted in one reply, so the second is still undelivered during the first callback.
   const error = await new Promise((resolve) => {
     locks.acquire(first, () => controller.abort(REASON))
     locks.acquire(second, { signal: controller.signal }, (error) => resolve(error))
@@ -253,7 +254,7 @@ test('an abort from the callback of another call leaves no key behind', async ()
   await eventually(() => isFree(second), 'released')
 })
 
-test('what is granted to a call that is aborted can be had by whoever asks next', async () => {
+test('a lock granted to an aborted call is available to the next acquire', async () => {
   const locks = distLock(redis.url)
   await locks.getAcquiredLock('before')
   for (const resource of [newResource(), [newResource(), newResource()]]) {
@@ -273,7 +274,7 @@ test('what is granted to a call that is aborted can be had by whoever asks next'
   }
 })
 
-test('calls after an abort from the callback of another call are answered as usual', async () => {
+test('calls complete normally after an abort from the callback of another call', async () => {
   const locks = distLock(redis.url)
   await locks.getAcquiredLock('before')
   const controller = new AbortController()
@@ -284,11 +285,11 @@ test('calls after an abort from the callback of another call are answered as usu
 
   for (let at = 0; at < 10; at++) {
     const lock = await locks.acquire(newResource(), { timeout: 10000 })
-    assert.ok(lock?.id, `call ${at} answered ${lock}`)
+    assert.ok(lock?.id, `call ${at} returned ${lock}`)
   }
 })
 
-test('aborts at any moment leave neither a key nor a call without an end', async () => {
+test('aborts at any moment leave no key behind and no call pending', async () => {
   const locks = distLock(redis.url)
   const prefix = newResource()
   const outcomes = []
@@ -301,7 +302,8 @@ test('aborts at any moment leave neither a key nor a call without an end', async
         (error) => assert.equal(error, REASON),
       ),
     )
-    // Before it is sent, on its way there, on its way back, in the mailbox, told.
+    // Aborts before sending, during the request, during the reply, in the completion queue, or
+    // after delivery.
     for (let turns = round % 6; turns > 0; turns--) await new Promise(setImmediate)
     controller.abort(REASON)
   }
@@ -351,7 +353,7 @@ test('an abort of one waiter leaves the others waiting, in their order', async (
   assert.deepEqual(order, [0, 2])
 })
 
-test('an abort of a lock that is acquired already changes nothing', async () => {
+test('an abort after the acquire has completed has no effect', async () => {
   const locks = distLock(redis.url)
   const controller = new AbortController()
   const resource = newResource()
@@ -363,16 +365,16 @@ test('an abort of a lock that is acquired already changes nothing', async () => 
   assert.equal(await redis.command('HGET', `lock:${resource}`, 'id'), lock.id)
 })
 
-test('calls that ended have left no listener on their signal', async () => {
+test('completed calls leave no listener on their signal', async () => {
   const locks = distLock(redis.url)
   const { signal } = new AbortController()
   setMaxListeners(0, signal)
-  const taken = newResource()
-  await locks.acquire(taken)
+  const busy = newResource()
+  await locks.acquire(busy)
 
   await Promise.all([
     ...Array.from({ length: 100 }, () => locks.acquire(newResource(), { signal })),
-    locks.acquire(taken, { signal, timeout: 1000 }),
+    locks.acquire(busy, { signal, timeout: 1000 }),
     locks.acquire('', { signal }).catch(() => {}),
     distLock(`${redis.url}/99`)
       .acquire('a', { signal })

@@ -16,7 +16,7 @@ const redis = sharedRedis()
 
 const isFree = async (name) => (await redis.command('EXISTS', `lock:${name}`)) === 0
 
-test('a reply that does not come in time is an unknown outcome, and the connection is given up', async (t) => {
+test('a reply timeout is an unknown outcome, and the connection is replaced', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { commandTimeout: 600, connectTimeout: 1000 })
   const lock = await locks.acquire('silent')
@@ -29,7 +29,7 @@ test('a reply that does not come in time is an unknown outcome, and the connecti
   assert.equal(await locks.getAcquiredLock('silent'), null)
 })
 
-test('an extension is in time though its connection falls silent', async (t) => {
+test('an extend on a half-open connection succeeds before the lease expires', async (t) => {
   const proxy = await startProxy(t, redis)
   const lock = await distLock(proxy.url).acquire('a', { ttl: 2000 })
   proxy.halfOpen()
@@ -53,7 +53,7 @@ for (const count of [1, 100]) {
   })
 }
 
-test('a connection that falls silent right after it opened is given up, however long that took', async (t) => {
+test('a connection that stops replying right after a slow handshake times out', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.delay.reply = 100
   proxy.on('request', (bytes) => {
@@ -68,7 +68,7 @@ test('a connection that falls silent right after it opened is given up, however 
   assert.equal((await child.waitFor('failed'))[1], 'ERR_LOCK_UNKNOWN')
 })
 
-test('a silent connection is given up even if a test has replaced the timers', async (t) => {
+test('a silent connection times out under fake timers', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.on('request', (bytes) => {
     if (bytes.includes('lock:silent')) proxy.mode = 'swallow replies'
@@ -122,7 +122,7 @@ test('operations in flight are retried when the server closes the connection', a
   assert.equal(await locks.getAcquiredLock('after'), null)
 })
 
-test('an abort of an acquire that is under way ends it at once and gives the lock back', async (t) => {
+test('an abort of an acquire in flight ends it at once and rolls back the lock', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   await locks.getAcquiredLock('before')
@@ -144,7 +144,7 @@ test('an abort of an acquire that is under way ends it at once and gives the loc
   assert.equal(proxy.connections, 1)
 })
 
-test('a worker that ends with an acquire under way leaves no lock behind', async (t) => {
+test('a worker terminated with an acquire in flight leaves no lock behind', async (t) => {
   const proxy = await startProxy(t, redis)
   const child = runChild(t, { url: proxy.url }, async ({ thread, send, waitFor, url }) => {
     const worker = thread({ url }, async ({ distLock, send, url }) => {

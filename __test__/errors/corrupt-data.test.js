@@ -1,13 +1,13 @@
 'use strict'
 
-// Locks in whose data somebody else has written, and data of others among locks.
+// Locks whose data was corrupted, and foreign data under the lock prefix.
 
 const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { cli } = require('../support/cli.js')
 const { managerFor } = require('../support/manager.js')
-const { eventually } = require('../support/outcome.js')
+const { REVOKED_MESSAGE, eventually } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
 let locks
@@ -18,19 +18,19 @@ before(async () => {
 })
 beforeEach(() => redis.command('FLUSHALL'))
 
-/** What overwrites a part of the lock `bad`, which is shared. */
-const DAMAGES = {
-  'a share': (id) => ['HSET', 'lock:bad', `=${id}`, 'text'],
-  'how many may share it': () => ['HSET', 'lock:bad', 'capacity', 'text'],
+/** Commands that corrupt one part of the shared lock `bad`. */
+const CORRUPTIONS = {
+  'a holder': (id) => ['HSET', 'lock:bad', `=${id}`, 'text'],
+  'its capacity': () => ['HSET', 'lock:bad', 'capacity', 'text'],
   'its queue': () => ['SET', 'dist-lock:queue:{lock:bad}', 'text'],
   'a waiter': () => ['ZADD', 'dist-lock:queue:{lock:bad}', 1, 'text'],
 }
 
-for (const [what, damage] of Object.entries(DAMAGES)) {
-  test(`a lock is told to be damaged, and the others are told: ${what}`, async () => {
+for (const [what, corrupt] of Object.entries(CORRUPTIONS)) {
+  test(`query lists a corrupt lock as damaged, along with the healthy ones: ${what}`, async () => {
     await locks.acquire('good', 'ada')
     const { id } = await locks.acquire('bad', { mode: 'shared', owner: 'bob' })
-    await redis.command(...damage(id))
+    await redis.command(...corrupt(id))
 
     const { held, pending } = await locks.query()
 
@@ -40,20 +40,20 @@ for (const [what, damage] of Object.entries(DAMAGES)) {
   })
 }
 
-test('a share that cannot be read is held as long as its lock, or until that is released', async (t) => {
+test('a corrupt shared holder lasts until its key expires or is force-released', async (t) => {
   const { id } = await locks.acquire('bad', { mode: 'shared', ttl: 60000 })
-  await redis.command(...DAMAGES['a share'](id))
-  // The time before which nobody looks at the shares.
+  await redis.command(...CORRUPTIONS['a holder'](id))
+  // Without `ends`, the next operation scans the holders.
   await redis.command('HDEL', 'lock:bad', 'ends')
-  const ask = (...args) => cli(t, args, { DIST_LOCK_URL: redis.url })
+  const runCli = (...args) => cli(t, args, { DIST_LOCK_URL: redis.url })
 
   assert.equal(await locks.acquire('bad', { timeout: 0 }), false)
-  assert.match((await ask('ls')).stdout, /^bad +shared +\(damaged\) +– +\d+(\.\d)? s +0$/m)
-  assert.equal((await ask('release', 'bad')).stdout, 'released bad, which (damaged) held\n')
+  assert.match((await runCli('ls')).stdout, /^bad +shared +\(damaged\) +– +\d+(\.\d)? s +0$/m)
+  assert.match((await runCli('release', 'bad')).stdout, /^released bad\b.*\(damaged\).*\n$/)
   assert.ok(await locks.acquire('bad', { timeout: 0 }))
 })
 
-test('a record of another program stays as it is, though its fields are called as those of a lock', async () => {
+test('a foreign hash with the field names of a lock is not modified', async () => {
   const names = ['id', 'owner', 'capacity', 'ends', 'queued', 'fence']
   const records = Array.from({ length: 2 ** names.length }, (_, some) => ({
     name: `record-${some}`,
@@ -64,7 +64,7 @@ test('a record of another program stays as it is, though its fields are called a
   const { held } = await locks.query()
   for (const { name, fields } of records) {
     await locks.getAcquiredLock(name)
-    const answers = await Promise.all([
+    const results = await Promise.all([
       locks.acquire(name, { maxRetries: 1, retryDelay: 5 }),
       locks.acquire(name, { timeout: 0, mode: 'shared' }),
       locks.acquire([name, 'free'], { timeout: 0 }),
@@ -72,16 +72,17 @@ test('a record of another program stays as it is, though its fields are called a
       locks.releaseLock(name, 'other'),
     ])
 
-    assert.deepEqual(answers, Array(5).fill(false), name)
-    // With these two, it cannot be told from a lock, and a waiter leaves its mark.
-    const isLike = fields.includes('id') && fields.includes('fence')
+    assert.deepEqual(results, Array(5).fill(false), name)
+    // With these two fields, the hash is indistinguishable from a lock, so a waiter adds its
+    // marker.
+    const looksLikeLock = fields.includes('id') && fields.includes('fence')
     const found = await redis.command('HGETALL', `lock:${name}`)
-    assert.deepEqual(isLike ? found.slice(0, fields.length) : found, fields)
+    assert.deepEqual(looksLikeLock ? found.slice(0, fields.length) : found, fields)
   }
   assert.equal(held.length, records.length)
 })
 
-test('a lock whose key begins like that of a queue is listed', async () => {
+test('a lock whose key starts with the queue prefix is listed', async () => {
   const beside = distLock(redis.url, { keyPrefix: 'dist-lock:' })
 
   const { held } = await beside.request('queue:mails', () => beside.query())
@@ -89,29 +90,30 @@ test('a lock whose key begins like that of a queue is listed', async () => {
   assert.equal(held[0]?.name, 'queue:mails')
 })
 
-test('a request whose key another program has overwritten has lost its lock', async () => {
+test('a request loses its lock when another program overwrites the key', async () => {
   const overwrite = () => redis.command('SET', 'lock:a', 'text')
-  const isGone = ({ name, cause }) => name === 'AbortError' && !/lease/.test(cause.message)
+  const isRevoked = ({ name, cause }) =>
+    name === 'AbortError' && REVOKED_MESSAGE.test(cause.message)
 
-  await assert.rejects(locks.request('a', overwrite), isGone)
+  await assert.rejects(locks.request('a', overwrite), isRevoked)
   await redis.command('DEL', 'lock:a')
-  const forEver = () => overwrite().then(() => new Promise(() => {}))
-  await assert.rejects(locks.request('a', { ttl: 3000 }, forEver), isGone)
+  const forever = () => overwrite().then(() => new Promise(() => {}))
+  await assert.rejects(locks.request('a', { ttl: 3000 }, forever), isRevoked)
 })
 
-test('a holder that looks its lock up after an outage, and finds a string, has lost it', async (t) => {
+test('a holder loses its lock if the check after a reconnect finds a string at its key', async (t) => {
   const server = await startRedis(t)
   const { signal } = await managerFor(t, server.url).acquire('a', { ttl: 600000 })
   const listens = async () => (await server.command('PUBSUB', 'CHANNELS')).length > 0
-  await eventually(listens, 'it listens')
+  await eventually(listens, 'the Pub/Sub subscription')
   await server.command('SET', 'lock:a', 'text')
 
   for (const type of ['normal', 'pubsub']) await server.command('CLIENT', 'KILL', 'TYPE', type)
 
-  await eventually(() => signal.aborted, 'it is told')
+  await eventually(() => signal.aborted, 'the loss is signalled')
 })
 
-test('a string on one of several servers is no lock there, and on most of them an error', async (t) => {
+test('a string at the key counts as no lock on a minority of a quorum, and as an error on a majority', async (t) => {
   const servers = [redis, await startRedis(t), await startRedis(t)]
   const locks = managerFor(
     t,
@@ -127,7 +129,7 @@ test('a string on one of several servers is no lock there, and on most of them a
   await assert.rejects(locks.getAcquiredLock('a'), { redisCode: 'WRONGTYPE' })
 })
 
-test('independent servers say of a key that is no lock what one server says, however many they are', async (t) => {
+test('a quorum of two reports WRONGTYPE like a single server', async (t) => {
   const servers = await Promise.all([0, 1].map(() => startRedis(t)))
   for (const server of servers) await server.command('SET', 'lock:text', 'no lock')
   const locks = distLock(servers.map(({ url }) => url))

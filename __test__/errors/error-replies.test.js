@@ -1,6 +1,7 @@
 'use strict'
 
-// Redis says no, ERR_LOCK_REDIS, with `redisCode`; and yes again once the reason is gone.
+// An error reply from Redis is ERR_LOCK_REDIS with `redisCode`. Calls succeed again once the cause
+// is fixed.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -13,56 +14,59 @@ const { freePort, startRedis } = require('../support/redis.js')
 const LIMITS = { connectTimeout: 1500, commandTimeout: 1000 }
 const PORTLESS = 'redis://127.0.0.1'
 
-/** Each: how the server is started, what the URL is, what is said, and how the reason goes away. */
-const REFUSALS = [
+/**
+ * Each case has the server options, the URL, the expected Redis code, and a function that fixes the
+ * cause.
+ */
+const CASES = [
   {
     name: 'a wrong password',
     server: { password: 'right' },
     url: ({ port }) => `redis://:wrong@127.0.0.1:${port}`,
     redisCode: 'WRONGPASS',
-    mend: (redis) => redis.command('CONFIG', 'SET', 'requirepass', 'wrong'),
+    fix: (redis) => redis.command('CONFIG', 'SET', 'requirepass', 'wrong'),
   },
   {
     name: 'a user who does not exist',
     server: {},
     url: ({ port }) => `redis://nobody:wrong@127.0.0.1:${port}`,
     redisCode: 'WRONGPASS',
-    mend: (redis) => redis.command('ACL', 'SETUSER', 'nobody', 'on', '>wrong', '~*', '+@all'),
+    fix: (redis) => redis.command('ACL', 'SETUSER', 'nobody', 'on', '>wrong', '~*', '+@all'),
   },
   {
     name: 'no password where one is needed',
     server: { password: 'right' },
     url: ({ port }) => `${PORTLESS}:${port}`,
     redisCode: 'NOAUTH',
-    mend: (redis) => redis.command('CONFIG', 'SET', 'requirepass', ''),
+    fix: (redis) => redis.command('CONFIG', 'SET', 'requirepass', ''),
   },
   {
     name: 'no password where the default user is off',
     server: { users: { default: 'off' } },
     url: ({ port }) => `${PORTLESS}:${port}`,
     redisCode: 'NOAUTH',
-    mend: (redis) => redis.command('ACL', 'SETUSER', 'default', 'on', 'nopass', 'allkeys', '+@all'),
+    fix: (redis) => redis.command('ACL', 'SETUSER', 'default', 'on', 'nopass', 'allkeys', '+@all'),
   },
   {
     name: 'a user who was turned off',
     server: { users: { ada: 'off >secret ~* &* +@all' } },
     url: ({ port }) => `redis://ada:secret@127.0.0.1:${port}`,
     redisCode: 'WRONGPASS',
-    mend: (redis) => redis.command('ACL', 'SETUSER', 'ada', 'on'),
+    fix: (redis) => redis.command('ACL', 'SETUSER', 'ada', 'on'),
   },
   {
     name: 'a user who may not run scripts',
     server: { users: { ada: 'on >secret ~* &* +@all -@scripting -hmget' } },
     url: ({ port }) => `redis://ada:secret@127.0.0.1:${port}`,
     redisCode: 'NOPERM',
-    mend: (redis) => redis.command('ACL', 'SETUSER', 'ada', '+@all'),
+    fix: (redis) => redis.command('ACL', 'SETUSER', 'ada', '+@all'),
   },
   {
     name: 'a user who may not use these keys',
     server: { users: { ada: 'on >secret ~other:* &* +@all' } },
     url: ({ port }) => `redis://ada:secret@127.0.0.1:${port}`,
     redisCode: 'NOPERM',
-    mend: (redis) => redis.command('ACL', 'SETUSER', 'ada', 'allkeys'),
+    fix: (redis) => redis.command('ACL', 'SETUSER', 'ada', 'allkeys'),
   },
   {
     name: 'a database that does not exist',
@@ -72,8 +76,8 @@ const REFUSALS = [
   },
 ]
 
-for (const { name, server, url, redisCode, mend } of REFUSALS) {
-  test(`${name}: each call fails at once and says ${redisCode}`, async (t) => {
+for (const { name, server, url, redisCode, fix } of CASES) {
+  test(`${name}: each call fails at once with ${redisCode}`, async (t) => {
     const locks = distLock(url(await startRedis(t, server)))
 
     const errors = await Promise.all(CALLS.map(({ start }) => failure(start(locks), 500)))
@@ -84,14 +88,14 @@ for (const { name, server, url, redisCode, mend } of REFUSALS) {
     }
   })
 
-  if (!mend) continue
+  if (!fix) continue
 
-  test(`${name}: calls succeed as soon as it is mended`, async (t) => {
+  test(`${name}: calls succeed as soon as the cause is fixed`, async (t) => {
     const redis = await startRedis(t, server)
     const locks = distLock(url(redis))
     await failure(locks.acquire('a'), 500)
 
-    await mend(redis)
+    await fix(redis)
 
     const lock = await locks.acquire('a')
     assert.equal((await locks.getAcquiredLock('a')).id, lock.id)
@@ -102,8 +106,8 @@ for (const { name, server, url, redisCode, mend } of REFUSALS) {
 for (const login of ['', 'default:secret@']) {
   const how = login ? 'with a password' : 'without a password'
 
-  test(`protected mode is said at once, ${how}`, async (t) => {
-    // A server in that mode answers whoever comes from another host like this.
+  test(`protected mode is reported at once, ${how}`, async (t) => {
+    // A server in protected mode sends this reply to clients on other hosts.
     const server = net.createServer((socket) => {
       socket.on('error', () => {})
       socket.end('-DENIED Redis is running in protected mode because no password is set.\r\n')
@@ -118,7 +122,7 @@ for (const login of ['', 'default:secret@']) {
     assertLockError(error, { code: 'ERR_LOCK_REDIS', ...details })
   })
 
-  test(`a server with too many clients is waited for, ${how}, and is named`, async (t) => {
+  test(`a call waits for a server at maxclients and reports that cause, ${how}`, async (t) => {
     const server = await startRedis(t, { users: { default: 'on nopass ~* &* +@all' } })
     await server.command('CONFIG', 'SET', 'maxclients', 1)
     const url = `redis://${login}127.0.0.1:${server.port}`
@@ -127,14 +131,14 @@ for (const login of ['', 'default:secret@']) {
     const waiting = distLock(url).acquire('b')
     await server.command('CONFIG', 'SET', 'maxclients', 100)
 
-    // What Redis says may be cut off by its hanging up.
-    const cause = /max number of clients|hung up|reset|broken pipe/i
+    // The error reply may be lost when Redis closes the connection.
+    const cause = /max number of clients|closed|reset|broken pipe/i
     assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause, resource: 'a' })
     assert.equal(await (await waiting).release(), true)
   })
 }
 
-test('a refusal of one key does not reach calls for other keys of the same tick', async (t) => {
+test('NOPERM for one key does not fail calls for other keys in the same tick', async (t) => {
   const redis = await startRedis(t, { users: { ada: 'on >secret ~lock:* &* +@all' } })
   const url = `redis://ada:secret@127.0.0.1:${redis.port}`
   const allowed = distLock(url, LIMITS)
@@ -152,7 +156,7 @@ test('a refusal of one key does not reach calls for other keys of the same tick'
   assert.equal(after.reason, undefined)
 })
 
-test('a primary that becomes a replica refuses to write, and is asked again once it is a primary', async (t) => {
+test('calls fail with READONLY on a demoted primary, and succeed once it is promoted again', async (t) => {
   const redis = await startRedis(t)
   const locks = distLock(redis.url, LIMITS)
   const [released, extended] = await Promise.all([locks.acquire('r'), locks.acquire('e')])
@@ -176,11 +180,11 @@ test('a primary that becomes a replica refuses to write, and is asked again once
   assert.equal((await locks.acquire('a')).owner, '')
 })
 
-test('a read-only replica lets look, and refuses the rest at once, saying READONLY', async (t) => {
+test('a read-only replica allows reads, and fails all other calls at once with READONLY', async (t) => {
   const primary = await startRedis(t)
   const replica = await startRedis(t, { replicaOf: primary })
-  const isInStep = async () => /master_link_status:up/.test(await replica.command('INFO'))
-  await eventually(isInStep, 'in step with its primary')
+  const isSynced = async () => /master_link_status:up/.test(await replica.command('INFO'))
+  await eventually(isSynced, 'the initial sync')
   const lock = await distLock(primary.url).acquire('held')
   const locks = distLock(replica.url, LIMITS)
 
@@ -192,12 +196,12 @@ test('a read-only replica lets look, and refuses the rest at once, saying READON
   await eventually(seen, 'the lock in the replica')
   for (const call of [
     () => locks.releaseLock('held', lock.id),
-    // The primary would say "no" to these. But a replica may be behind.
+    // The primary would return `false` for these, but a replica may be stale.
     () => locks.releaseLock('held', 'another'),
     () => locks.extendLock('held', 'another', 5000),
     () => locks.acquire('held', { timeout: 0 }),
     () => locks.acquire(['held', 'b'], { timeout: 0 }),
-    // Nobody can wait there.
+    // A replica cannot queue waiters.
     () => locks.info(),
   ]) {
     assert.equal((await failure(call(), 500)).redisCode, 'READONLY')
@@ -206,7 +210,7 @@ test('a read-only replica lets look, and refuses the rest at once, saying READON
   assert.equal(await lock.release(), true)
 })
 
-test('a server that is out of memory refuses to lock, and still lets go', async (t) => {
+test('an out-of-memory server rejects an acquire but allows a release', async (t) => {
   const redis = await startRedis(t)
   const locks = distLock(redis.url, LIMITS)
   const lock = await locks.acquire('held')
@@ -224,14 +228,14 @@ test('a server that is out of memory refuses to lock, and still lets go', async 
   assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
 })
 
-test('a busy server says BUSY and works again', async (t) => {
+test('a server that runs a long script fails calls with BUSY, and then recovers', async (t) => {
   const redis = await startRedis(t)
   await redis.command('CONFIG', 'SET', 'busy-reply-threshold', '1')
   const locks = distLock(redis.url, { connectTimeout: 1000, commandTimeout: 5000 })
   await locks.getAcquiredLock('before')
   const other = await redis.connect()
   const looping = other.command('EVAL', 'while true do end', 0).catch(() => {})
-  await eventually(() => says(redis, /BUSY/), 'busy')
+  await eventually(() => repliesWith(redis, /BUSY/), 'busy')
 
   const outcome = locks.acquire('a', { timeout: 2000 })
   const error = await failure(outcome, 2000)
@@ -244,22 +248,22 @@ test('a busy server says BUSY and works again', async (t) => {
   assert.equal((await locks.acquire('a')).owner, '')
 })
 
-/** Makes the server load its data, for some seconds, and waits until it does. */
+/** Makes the server reload its data for about `seconds`, and waits until it reports LOADING. */
 async function startLoading(redis, seconds) {
   await redis.command('CONFIG', 'SET', 'loading-process-events-interval-bytes', '1024')
   const fill = 'for i = 1, 4000 do redis.call("SET", "filler" .. i, string.rep("x", 200)) end'
   await redis.command('EVAL', fill, 0)
   await redis.command('CONFIG', 'SET', 'key-load-delay', (seconds * 1e6) / 4000)
   const own = await redis.connect()
-  const over = own.command('DEBUG', 'RELOAD').finally(() => own.close())
-  await eventually(() => says(redis, /LOADING/), 'loading')
-  return { over }
+  const done = own.command('DEBUG', 'RELOAD').finally(() => own.close())
+  await eventually(() => repliesWith(redis, /LOADING/), 'loading')
+  return { done }
 }
 
-/** Whether the server answers with such an error. */
-function says(redis, pattern) {
-  const answered = redis.command('GET', 'x')
-  return answered.then(
+/** Whether the server replies with an error that matches `pattern`. */
+function repliesWith(redis, pattern) {
+  const reply = redis.command('GET', 'x')
+  return reply.then(
     () => false,
     (error) => pattern.test(error.message),
   )
@@ -278,10 +282,10 @@ test('a server that loads its data for too long is ERR_LOCK_REDIS with LOADING',
   for (const error of errors) {
     assert.deepEqual([error.code, error.redisCode], ['ERR_LOCK_REDIS', 'LOADING'])
   }
-  await loading.over
+  await loading.done
 })
 
-test('a call waits for a server that loads its data, new connection or not', async (t) => {
+test('a call waits for a loading server, on a new or an existing connection', async (t) => {
   const redis = await startRedis(t, LOADABLE)
   const connected = distLock(redis.url)
   const held = await connected.acquire('held')

@@ -21,7 +21,7 @@ const CALLS = {
   request: (locks, name) => locks.request(name, { ifAvailable: true }, Boolean),
   'a permit': (locks, name) => locks.acquire(name, { permits: 5, maxRetries: 3 }),
   'a multi-lock': (locks, name) => locks.acquire([name, `${name}+`], { maxRetries: 3 }),
-  'classic mode': (_, name) => {
+  'polling mode': (_, name) => {
     const settings = { host: redis.host, port: redis.port, username: 'classic', password: 'secret' }
     return distLock(settings, { keyPrefix: '' }).acquire(name, { maxRetries: 1 })
   },

@@ -1,7 +1,7 @@
 'use strict'
 
-// Callers that wait for one resource are told the truth, whoever of them asks:
-// being taken is an answer, never an error; an error is never turned into `false`.
+// Every caller in a local queue gets the right outcome, whichever of them sends the request: a busy
+// lock returns `false`, and a failure throws.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -12,42 +12,42 @@ const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
 
-/** Shorter than the time to the next question, and long enough for an answer under load. */
-const TIMES = [0, 1500, 2000]
+/** Timeouts that are shorter than the polling interval, but long enough for a reply under load. */
+const TIMEOUTS = [0, 1500, 2000]
 const retryDelay = 20000
 
-test('who comes late and has little time is told that the lock is taken', async (t) => {
+test('a later caller with a short timeout gets false for a busy lock', async (t) => {
   const locks = distLock(redis.url, { retryDelay })
   const held = await locks.acquire('late')
   const controller = new AbortController()
   const first = locks.acquire('late', { signal: controller.signal }).catch(() => {})
   t.after(() => controller.abort())
-  // Now the first has asked, and will not ask again for a while.
+  // After this round trip, the first caller has made its attempt and is waiting.
   await locks.getAcquiredLock('a round trip')
 
-  const late = TIMES.flatMap((timeout) => [
+  const late = TIMEOUTS.flatMap((timeout) => [
     locks.acquire('late', { timeout }),
     locks.acquire('late', { maxRetries: 0 }),
     locks.acquire('late', { maxRetries: 1, retryDelay: timeout || 1 }),
   ])
-  for (const answer of await Promise.all(late)) assert.equal(answer, false)
+  for (const result of await Promise.all(late)) assert.equal(result, false)
   controller.abort()
   await Promise.all([first, held.release()])
 })
 
-test('each of many callers whose time is short is told that the lock is taken', async () => {
+test('each of many callers with a short timeout gets false for a busy lock', async () => {
   const locks = distLock(redis.url, { retryDelay })
   const held = await locks.acquire('short')
 
   const calls = Array.from({ length: 500 }, (_, at) => {
-    return locks.acquire('short', { timeout: TIMES[1] + (at % 40) })
+    return locks.acquire('short', { timeout: TIMEOUTS[1] + (at % 40) })
   })
 
-  for (const answer of await Promise.all(calls)) assert.equal(answer, false)
+  for (const result of await Promise.all(calls)) assert.equal(result, false)
   await held.release()
 })
 
-test('memory: always answers, however little the time', async () => {
+test('the memory backend returns false for a busy lock, however short the timeout', async () => {
   const locks = distLock('memory:', { retryDelay: 200 })
   const held = await locks.acquire('little')
 
@@ -55,11 +55,11 @@ test('memory: always answers, however little the time', async () => {
     return locks.acquire('little', { timeout: 1 + (at % 40) })
   })
 
-  for (const answer of await Promise.all(calls)) assert.equal(answer, false)
+  for (const result of await Promise.all(calls)) assert.equal(result, false)
   await held.release()
 })
 
-test('who waits in line fails as the first does when Redis goes away', async (t) => {
+test('all queued callers fail when Redis becomes unreachable', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { commandTimeout: 200, connectTimeout: 5000 })
   await redis.command('HSET', 'lock:gone', 'id', 'another', 'owner', '')
@@ -73,7 +73,7 @@ test('who waits in line fails as the first does when Redis goes away', async (t)
   for (const { code } of errors) assert.match(code, /^ERR_LOCK_(UNREACHABLE|UNKNOWN)$/)
 })
 
-test('an outage that is over in time is not told to anybody in line', async (t) => {
+test('a short outage fails no queued caller', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { commandTimeout: 200, retryDelay: 20 })
   const held = await distLock(redis.url).acquire('over')
@@ -81,16 +81,16 @@ test('an outage that is over in time is not told to anybody in line', async (t) 
   await locks.getAcquiredLock('a round trip')
   proxy.mode = 'hang up'
   proxy.hangUp()
-  await eventually(() => proxy.connections >= 3, 'tries to connect')
+  await eventually(() => proxy.connections >= 3, 'connection attempts')
 
   proxy.mode = 'pass'
   await held.release()
 
   const released = calls.map(async (call) => (await call).release())
-  for (const answer of await Promise.all(released)) assert.equal(answer, true)
+  for (const result of await Promise.all(released)) assert.equal(result, true)
 })
 
-test('the first of a line that runs out of time during an outage does not end the others', async (t) => {
+test('a timeout of the first queued caller during an outage does not fail the others', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { commandTimeout: 200, connectTimeout: 20000 })
   proxy.mode = 'hang up'

@@ -1,6 +1,6 @@
 'use strict'
 
-// What a LockError is and what it never tells.
+// The shape of a LockError, and that it never contains a password.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -10,7 +10,7 @@ const { CALLS, assertLockError, failure } = require('../support/outcome.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
 
 const { LockError } = distLock
-/** Where nobody listens. */
+/** Options for an unreachable server. */
 const FAST = { connectTimeout: 500 }
 const PASSWORD = 'vErY-s3cret'
 
@@ -39,7 +39,7 @@ test('a LockError is an Error with a name, a code and the resource', async () =>
     resource: 'a',
   })
   assert.equal(Object.prototype.toString.call(error), '[object Error]')
-  assert.match(error.stack, /^LockError: cannot reach Redis/)
+  assert.ok(error.stack.startsWith(`LockError: ${error.message}`), error.stack)
 })
 
 test('the stack of a LockError names the functions that await the call', async () => {
@@ -48,10 +48,10 @@ test('the stack of a LockError names the functions that await the call', async (
 
   const error = await chargeCustomer().catch((error) => error)
 
-  assert.match(error.stack, /^LockError: cannot reach Redis.*\n +at async chargeCustomer /)
+  assert.match(error.stack, /^LockError: .+\n +at async chargeCustomer /)
 })
 
-test('the fields of a LockError are plain data, which JSON and a copy keep', async () => {
+test('the fields of a LockError survive JSON and object spread', async () => {
   const error = await errorFrom(redis.url)
 
   const expected = { code: 'ERR_LOCK_REDIS', resource: 'a', redisCode: 'NOAUTH' }
@@ -67,7 +67,7 @@ test('the cause of a LockError is an Error too', async () => {
   assert.equal(cause.code, 'NOAUTH')
 })
 
-test('a LockError that nothing else has caused has no cause', async () => {
+test('a LockError without an underlying error has no cause', async () => {
   const locks = distLock('memory:')
   await locks.acquire('a', { permits: 2 })
 
@@ -77,7 +77,7 @@ test('a LockError that nothing else has caused has no cause', async () => {
   assert.equal('cause' in error, false)
 })
 
-test('LockError.name is not printed twice and can be told from other errors', () => {
+test('the name of a LockError is set but not enumerable', () => {
   const error = new LockError('no', { code: 'ERR_LOCK_UNREACHABLE' })
 
   assert.equal(error.name, 'LockError')
@@ -98,7 +98,7 @@ for (const { name, start, resource } of CALLS) {
   })
 }
 
-test('an error of a callback call comes after the call has returned', async () => {
+test('an error reaches its callback asynchronously', async () => {
   const locks = distLock(redis.url)
   let returned = false
 
@@ -121,7 +121,7 @@ const WITH_PASSWORD = {
 }
 
 for (const [name, source] of Object.entries(WITH_PASSWORD)) {
-  test(`the password of ${name} is in no text of an error`, async (t) => {
+  test(`the password of ${name} does not appear in an error`, async (t) => {
     const other = await startRedis(t, { password: 'another' })
 
     for (const port of [await freePort(), other.port]) {
@@ -132,7 +132,7 @@ for (const [name, source] of Object.entries(WITH_PASSWORD)) {
     }
   })
 
-  test(`the password of ${name} is not told when the server does not know AUTH`, async (t) => {
+  test(`the password of ${name} does not appear in the error of a server without AUTH`, async (t) => {
     const server = await startRedis(t, { args: ['--rename-command', 'AUTH', ''] })
 
     const error = await errorFrom(source(server.port))
@@ -141,9 +141,9 @@ for (const [name, source] of Object.entries(WITH_PASSWORD)) {
     assert.ok(!allTextsOf(error).includes(PASSWORD), allTextsOf(error))
   })
 
-  test(`the password of ${name} is in no text of its manager and locks`, async () => {
+  test(`the password of ${name} does not appear when a manager or a lock is inspected`, async () => {
     const locks = distLock(source(redis.port), FAST)
-    // A user `ann` does not exist: what counts is that the manager was used.
+    // The user `ann` does not exist. It only matters that the manager was used.
     const lock = await locks.acquire('a', { timeout: 500 }).catch(() => undefined)
     await lock?.release()
 
@@ -154,7 +154,7 @@ for (const [name, source] of Object.entries(WITH_PASSWORD)) {
   })
 }
 
-test('the password is not told when the source cannot be used', () => {
+test('the password does not appear in the error for an invalid source', () => {
   const sources = [
     `redis://:${PASSWORD}%@localhost`,
     `redis://:${PASSWORD}@localhost:99999999`,

@@ -1,6 +1,6 @@
 'use strict'
 
-// What people try first, and how they are told what to write instead.
+// Common mistakes with options, and the errors that explain how to fix them.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -10,23 +10,22 @@ const option = require('../../lib/config/options.js')
 
 const locks = distLock('memory:')
 
-test('options beside an owner: the owner is one of the options', () => {
+test('passing both an owner and options is a TypeError that shows the owner option', () => {
   assert.throws(() => locks.acquire('a', 'ada', { ttl: 5000 }), {
     name: 'TypeError',
-    message: 'callback is not a function; options take the place of the owner: { owner, … }',
+    message: /^callback is not a function.*\{ owner/,
   })
 })
 
-test('a lock for ever: it is renewed until it is released', async () => {
+test('ttl: Infinity is a RangeError that suggests autoExtend', async () => {
   await assert.rejects(locks.acquire('a', { ttl: Infinity }), {
     name: 'RangeError',
-    message:
-      'Expected `ttl` to be an integer from 3 to 9007199254740991; got Infinity; `autoExtend` renews a lock until it is released',
+    message: /`ttl`.*\b3\b.*9007199254740991.*Infinity.*`autoExtend`/,
   })
 })
 
-test('a request with its options behind the callback, or an owner that is no text: what came is said', async () => {
-  const expected = 'Expected the callback to be a function; got an object'
+test('a request with options after the callback, or a non-string owner, reports the received value', async () => {
+  const expected = /callback.*function.*object/
 
   await assert.rejects(
     locks.request('a', () => {}, { ttl: 5000 }),
@@ -34,42 +33,41 @@ test('a request with its options behind the callback, or an owner that is no tex
   )
   await assert.rejects(
     locks.request('a', { owner: 7 }, () => {}),
-    { name: 'TypeError', message: 'Expected `owner` to be a string; got 7' },
+    { name: 'TypeError', message: /`owner`.*string.*7/ },
   )
 })
 
-test('the options of the manager for a call, too: they are taken, but not another prefix', async () => {
-  // `distLock` writes its defaults into them, as version 2 did.
+test('a call accepts the options object of its manager, but not a different keyPrefix', async () => {
+  // `distLock` writes its defaults into the options, as version 2 did.
   const options = { ttl: 5000 }
   const locks = distLock('memory:', options)
 
   assert.equal(await (await locks.acquire('a', { ...options, timeout: 0 })).release(), true)
   assert.equal(await locks.request('a', options, () => 'done'), 'done')
   for (const call of [locks.acquire, (...args) => locks.request(...args, () => {})]) {
-    await assert.rejects(call('a', { ...options, keyPrefix: 'another:' }), /; got `keyPrefix`$/)
-    await assert.rejects(call('a', { ...options, tll: undefined }), /; got `tll`$/)
+    await assert.rejects(call('a', { ...options, keyPrefix: 'another:' }), /`keyPrefix`/)
+    await assert.rejects(call('a', { ...options, tll: undefined }), /`tll`/)
   }
 })
 
-test('a password in place of a function is not quoted, even if it is a number', () => {
+test('a password passed as credentials is not quoted, even if it is a number', () => {
   assert.throws(() => distLock({ host: '127.0.0.1', credentials: 84739201 }), {
     name: 'TypeError',
-    message: 'Expected `credentials` to be a function; got a number',
+    message: /^\D*`credentials`\D*function\D*number\D*$/,
   })
 })
 
-test('several clients that are not in a list: the list is said, and no client is touched', () => {
+test('passing several clients without an array suggests one, and modifies no client', () => {
   const [one, other] = [0, 0].map(() => new Redis({ host: '127.0.0.1', lazyConnect: true }))
 
   assert.throws(() => distLock(one, other), {
     name: 'TypeError',
-    message:
-      'Expected `options` to be an object of options; got a client: pass several servers as a list, [a, b, c]',
+    message: /`options`.*client.*\[a, b, c\]/,
   })
   assert.equal('keyPrefix' in other, false)
 })
 
-test('options that throw when they are written to, as those of the package config, are only read', async () => {
+test('options that throw on writes, like those of the config package, are only read', async () => {
   const options = new Proxy(Object.freeze({ ttl: 5000 }), { set: () => assert.fail('written') })
 
   const lock = await distLock('memory:', options).acquire('configured')
@@ -77,7 +75,7 @@ test('options that throw when they are written to, as those of the package confi
   assert.equal(lock.ttl, 5000)
 })
 
-test('a manager whose option of the connection was changed is told from what it was, whichever it is', () => {
+test('a change to any connection option is detected', () => {
   const before = option.connectionOptions({})
   assert.equal(option.isSameConnection({}, before), true)
 

@@ -1,6 +1,6 @@
 'use strict'
 
-// An outage costs neither the processor nor the network much, however many wait.
+// An outage causes little CPU load and few connection attempts, however many callers wait.
 
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
@@ -11,14 +11,14 @@ const { freePort, startRedis } = require('../support/redis.js')
 const CALLERS = 100
 const SECOND = 1000
 
-/** Has 100 callers wait for a server, and says what a second of that cost the process, in milliseconds. */
+/** Starts callers that wait for a server, and reports the CPU milliseconds used per second. */
 async function waitingCallers({ distLock, send, url, sameResource, callers, second, options }) {
   const locks = distLock(url, { connectTimeout: 60000, ...options })
   for (let at = 0; at < callers; at++) {
     locks.acquire(sameResource ? 'a' : `a${at}`).catch(() => {})
     if (at % 10 === 0) locks.getAcquiredLock(`a${at}`).catch(() => {})
   }
-  // The first failures, and what a process does once, are behind it.
+  // Skips the first failures and the one-time startup work.
   await new Promise((resolve) => setTimeout(resolve, 300))
 
   const before = process.cpuUsage()
@@ -26,38 +26,38 @@ async function waitingCallers({ distLock, send, url, sameResource, callers, seco
   send('measuring')
   await new Promise((resolve) => setTimeout(resolve, second))
   const { user, system } = process.cpuUsage(before)
-  // It may have been longer.
+  // The timer may have fired late.
   const seconds = (performance.now() - started) / second
   send('measured', (user + system) / 1000 / seconds)
   process.exit()
 }
 
 const OUTAGES = {
-  'nobody listens': async () => ({ url: `redis://127.0.0.1:${await freePort()}` }),
+  'connections are refused': async () => ({ url: `redis://127.0.0.1:${await freePort()}` }),
   'every connection is closed': async (t) => {
     const proxy = await startProxy(t, { port: await freePort() })
     proxy.mode = 'hang up'
     return { url: proxy.url, proxy }
   },
-  'connections are accepted and never answered': async (t) => {
+  'connections are accepted but get no reply': async (t) => {
     const proxy = await startProxy(t, await startRedis(t))
     proxy.mode = 'blackhole'
     return { url: proxy.url, proxy }
   },
-  'commands are never answered': async (t) => {
+  'commands get no reply': async (t) => {
     const proxy = await startProxy(t, await startRedis(t))
     proxy.mode = 'swallow replies'
     return { url: proxy.url, proxy, options: { commandTimeout: 200, connectTimeout: 200 } }
   },
 }
 
-// Each counts its own processor time, and needs next to none.
-describe('while a server is away', { concurrency: true }, () => {
+// The tests can run concurrently, because each measures its own CPU time and uses very little.
+describe('while a server is unavailable', { concurrency: true }, () => {
   for (const [name, begin] of Object.entries(OUTAGES)) {
     for (const sameResource of [true, false]) {
       const which = sameResource ? 'one resource' : 'as many resources'
 
-      test(`${name}: ${CALLERS} callers of ${which} cost little while they wait`, async (t) => {
+      test(`${name}: ${CALLERS} waiting callers of ${which} cause little load`, async (t) => {
         const { url, proxy, options } = await begin(t)
         const data = { url, sameResource, callers: CALLERS, second: SECOND, options }
 
@@ -71,8 +71,8 @@ describe('while a server is away', { concurrency: true }, () => {
 
         assert.equal(code, 0, errors)
         assert.ok(milliseconds < 200, `${milliseconds} ms of processor time in a second`)
-        if (!proxy) return // Nobody counts the connections.
-        // One in 50 ms.
+        if (!proxy) return // Only a proxy can count connections.
+        // About one attempt per 50 ms.
         const connections = (proxy.connections - before) / seconds
         assert.ok(connections <= 25, `${connections} connections in a second`)
       })

@@ -16,27 +16,31 @@ before(async () => {
 })
 beforeEach(() => redis.command('FLUSHALL'))
 
-/** The arguments of the callback of one call. */
-function told(call) {
+/** Resolves with the arguments that a call passes to its callback. */
+function callbackArgs(call) {
   return new Promise((resolve) => call((...args) => resolve(args)))
 }
 
-const isTaken = { maxRetries: 1 }
+const oneRetry = { maxRetries: 1 }
 
-test('acquired: the lock', async () => {
+test('a successful acquire returns the lock', async () => {
   const lock = await locks.acquire('a', 'me')
   assert.deepEqual([lock.key, lock.owner], ['lock:a', 'me'])
 
-  const [error, other] = await told((callback) => locks.acquire('b', { owner: 'me' }, callback))
+  const [error, other] = await callbackArgs((callback) =>
+    locks.acquire('b', { owner: 'me' }, callback),
+  )
   assert.deepEqual([error, other.key, other.owner], [null, 'lock:b', 'me'])
 })
 
-test('not acquired within maxRetries or timeout: false', async () => {
+test('an acquire returns false when maxRetries or timeout is exhausted', async () => {
   await locks.acquire('a')
 
-  const both = [isTaken, { timeout: 1000 }]
+  const both = [oneRetry, { timeout: 1000 }]
   const promises = both.map((options) => locks.acquire('a', options))
-  const callbacks = both.map((options) => told((callback) => locks.acquire('a', options, callback)))
+  const callbacks = both.map((options) =>
+    callbackArgs((callback) => locks.acquire('a', options, callback)),
+  )
   assert.deepEqual(await Promise.all(promises), [false, false])
   assert.deepEqual(await Promise.all(callbacks), [
     [null, false],
@@ -44,17 +48,17 @@ test('not acquired within maxRetries or timeout: false', async () => {
   ])
 })
 
-test('extended and released: true', async () => {
+test('a successful extend or release returns true', async () => {
   const lock = await locks.acquire('a')
   assert.equal(await locks.extendLock('a', lock.id, 1000), true)
-  assert.deepEqual(await told((callback) => lock.extend(1000, callback)), [null, true])
+  assert.deepEqual(await callbackArgs((callback) => lock.extend(1000, callback)), [null, true])
   assert.equal(await locks.releaseLock('a', lock.id), true)
 
   const other = await locks.acquire('b')
-  assert.deepEqual(await told((callback) => other.release(callback)), [null, true])
+  assert.deepEqual(await callbackArgs((callback) => other.release(callback)), [null, true])
 })
 
-test('not ours any more: false', async () => {
+test('extend and release return false for a lock that is no longer held', async () => {
   const lock = await locks.acquire('a')
   await lock.release()
   await locks.acquire('a')
@@ -62,17 +66,20 @@ test('not ours any more: false', async () => {
   assert.equal(await lock.extend(1000), false)
   assert.equal(await lock.release(), false)
   assert.equal(await locks.releaseLock('a', lock.id), false)
-  assert.deepEqual(await told((callback) => lock.extend(1000, callback)), [null, false])
-  assert.deepEqual(await told((callback) => lock.release(callback)), [null, false])
+  assert.deepEqual(await callbackArgs((callback) => lock.extend(1000, callback)), [null, false])
+  assert.deepEqual(await callbackArgs((callback) => lock.release(callback)), [null, false])
   assert.equal(await redis.command('EXISTS', 'lock:a'), 1)
 })
 
-test('nobody holds it: null', async () => {
+test('getAcquiredLock returns null for a free lock', async () => {
   assert.equal(await locks.getAcquiredLock('a'), null)
-  assert.deepEqual(await told((callback) => locks.getAcquiredLock('a', callback)), [null, null])
+  assert.deepEqual(await callbackArgs((callback) => locks.getAcquiredLock('a', callback)), [
+    null,
+    null,
+  ])
 })
 
-const BAD = {
+const INVALID = {
   'a name': [
     () => locks.acquire(''),
     (callback) => locks.acquire('', callback),
@@ -105,9 +112,9 @@ const BAD = {
   ],
 }
 
-for (const [what, [asPromise, asCallback, message]] of Object.entries(BAD)) {
-  test(`${what} that is bad: the same Error to both`, async () => {
-    const [error, ...others] = await told(asCallback)
+for (const [what, [asPromise, asCallback, message]] of Object.entries(INVALID)) {
+  test(`invalid input gives the same Error to a promise and a callback: ${what}`, async () => {
+    const [error, ...others] = await callbackArgs(asCallback)
     assert.deepEqual([error.constructor, error.message, others], [Error, message, []])
 
     let promise
@@ -116,44 +123,44 @@ for (const [what, [asPromise, asCallback, message]] of Object.entries(BAD)) {
   })
 }
 
-test('Redis refuses: a LockError that says how', async () => {
+test('a Redis error reply is a LockError with its redisCode', async () => {
   await redis.command('SET', 'lock:a', 'text')
-  const refusal = { name: 'LockError', code: 'ERR_LOCK_REDIS', redisCode: 'WRONGTYPE' }
+  const wrongType = { name: 'LockError', code: 'ERR_LOCK_REDIS', redisCode: 'WRONGTYPE' }
 
-  await assert.rejects(locks.getAcquiredLock('a'), refusal)
-  await assert.rejects(locks.releaseLock('a', 'id'), refusal)
-  const args = await told((callback) => locks.extendLock('a', 'id', 1000, callback))
+  await assert.rejects(locks.getAcquiredLock('a'), wrongType)
+  await assert.rejects(locks.releaseLock('a', 'id'), wrongType)
+  const args = await callbackArgs((callback) => locks.extendLock('a', 'id', 1000, callback))
   assert.equal(args.length, 1)
   assert.ok(args[0] instanceof LockError)
   assert.equal(args[0].redisCode, 'WRONGTYPE')
 })
 
-test('Redis cannot be reached: ERR_LOCK_UNREACHABLE, and never false', async () => {
-  const nowhere = distLock(`redis://127.0.0.1:${await freePort()}`, { connectTimeout: 100 })
+test('an unreachable Redis is ERR_LOCK_UNREACHABLE, never false', async () => {
+  const offline = distLock(`redis://127.0.0.1:${await freePort()}`, { connectTimeout: 100 })
   const unreachable = { name: 'LockError', code: 'ERR_LOCK_UNREACHABLE' }
 
   await Promise.all([
-    assert.rejects(nowhere.acquire('a'), unreachable),
-    assert.rejects(nowhere.acquire('a', { maxRetries: 0 }), unreachable),
-    assert.rejects(nowhere.acquire('a', { timeout: 20 }), unreachable),
-    assert.rejects(nowhere.getAcquiredLock('a'), unreachable),
-    assert.rejects(nowhere.releaseLock('a', 'id'), unreachable),
-    assert.rejects(nowhere.extendLock('a', 'id', 1000), unreachable),
+    assert.rejects(offline.acquire('a'), unreachable),
+    assert.rejects(offline.acquire('a', { maxRetries: 0 }), unreachable),
+    assert.rejects(offline.acquire('a', { timeout: 20 }), unreachable),
+    assert.rejects(offline.getAcquiredLock('a'), unreachable),
+    assert.rejects(offline.releaseLock('a', 'id'), unreachable),
+    assert.rejects(offline.extendLock('a', 'id', 1000), unreachable),
   ])
-  const args = await told((callback) => nowhere.acquire('a', callback))
+  const args = await callbackArgs((callback) => offline.acquire('a', callback))
   assert.deepEqual([args.length, args[0].code], [1, 'ERR_LOCK_UNREACHABLE'])
 })
 
-test('the outcome is unknown: ERR_LOCK_UNKNOWN, and never false', async () => {
-  const hasty = distLock(redis.url, { commandTimeout: 800, connectTimeout: 800 })
-  const lock = await hasty.acquire('a')
+test('an unknown outcome is ERR_LOCK_UNKNOWN, never false', async () => {
+  const shortTimeouts = distLock(redis.url, { commandTimeout: 800, connectTimeout: 800 })
+  const lock = await shortTimeouts.acquire('a')
   await redis.pause()
   const unknown = { name: 'LockError', code: 'ERR_LOCK_UNKNOWN' }
   try {
     await Promise.all([
-      assert.rejects(hasty.acquire('b'), unknown),
-      assert.rejects(hasty.acquire('c', { maxRetries: 0 }), unknown),
-      assert.rejects(hasty.releaseLock('a', lock.id), unknown),
+      assert.rejects(shortTimeouts.acquire('b'), unknown),
+      assert.rejects(shortTimeouts.acquire('c', { maxRetries: 0 }), unknown),
+      assert.rejects(shortTimeouts.releaseLock('a', lock.id), unknown),
     ])
   } finally {
     redis.resume()
@@ -163,16 +170,16 @@ test('the outcome is unknown: ERR_LOCK_UNKNOWN, and never false', async () => {
 const REASONS = [new Error('enough'), 'a text', 0, null, '', false, { an: 'object' }]
 
 for (const reason of REASONS) {
-  test(`aborted with the reason ${JSON.stringify(reason)}: that very reason`, async () => {
+  test(`an abort with the reason ${JSON.stringify(reason)} fails the call with that reason`, async () => {
     await locks.acquire('a')
     const controller = new AbortController()
     const { signal } = controller
     const promise = outcomeOf(locks.acquire('a', { signal }))
-    const callback = told((callback) => locks.acquire('a', { signal }, callback))
+    const callback = callbackArgs((callback) => locks.acquire('a', { signal }, callback))
 
     controller.abort(reason)
     const late = outcomeOf(locks.acquire('a', { signal }))
-    const lateCallback = told((callback) => locks.acquire('a', { signal }, callback))
+    const lateCallback = callbackArgs((callback) => locks.acquire('a', { signal }, callback))
 
     for (const outcome of [await promise, await late]) {
       assert.deepEqual(outcome, { status: 'rejected', reason })
@@ -180,7 +187,7 @@ for (const reason of REASONS) {
     }
     for (const args of [await callback, await lateCallback]) {
       assert.equal(args.length, 1)
-      // A callback would take the others for "no error".
+      // A callback would mistake a falsy reason for success.
       if (reason) assert.equal(args[0], reason)
       else assert.equal(args[0].name, 'AbortError')
     }
@@ -192,14 +199,14 @@ async function outcomeOf(promise) {
   return outcome
 }
 
-test('aborted while it is granted: the lock or the reason, and nothing stays locked', async () => {
+test('an abort that races with the grant yields the lock or the reason, and leaks no lock', async () => {
   for (let round = 0; round < 30; round++) {
     const controller = new AbortController()
     const lock = await locks.acquire('a')
     const waiting = outcomeOf(locks.acquire('a', { signal: controller.signal }))
     await locks.getAcquiredLock('a')
 
-    // Both cross on their way, and from round to round at another place.
+    // The release and the abort race, with different timing in each round.
     const released = lock.release()
     for (let turn = 0; turn < round % 6; turn++) await new Promise(setImmediate)
     controller.abort()
@@ -208,14 +215,14 @@ test('aborted while it is granted: the lock or the reason, and nothing stays loc
 
     if (status === 'fulfilled') await value.release()
     else assert.equal(reason, controller.signal.reason)
-    // Were it locked by nobody, it would be for 30 seconds.
+    // A leaked lock would block this acquire for 30 seconds.
     const next = await locks.acquire('a', { timeout: 10000 })
     assert.notEqual(next, false)
     await next.release()
   }
 })
 
-test('without a callback each method returns a promise, and with one undefined', async () => {
+test('each method returns a promise without a callback, and undefined with one', async () => {
   const { id } = await locks.acquire('a')
 
   for (const call of [
@@ -230,12 +237,12 @@ test('without a callback each method returns a promise, and with one undefined',
     if (value.key === 'lock:b') await value.release()
 
     let returned = 'nothing yet'
-    await told((callback) => (returned = call(callback)))
+    await callbackArgs((callback) => (returned = call(callback)))
     assert.equal(returned, undefined)
   }
 })
 
-test('a time that Redis refuses is refused by memory, too, in the same words', async () => {
+test('the memory backend rejects an invalid ttl with the same message as Redis', async () => {
   const outcomes = [redis.url, 'memory:outcomes'].map(async (url) => {
     const lock = await distLock(url).acquire('a')
     const extend = (milliseconds) => lock.extend(milliseconds).catch(({ message }) => message)

@@ -1,7 +1,7 @@
 'use strict'
 
-// What each call says to each way in which Redis can fail, by when it says
-// so, and that nobody has to do anything once the failure is over.
+// For each way in which Redis can fail: the error of each call, its deadline, and automatic
+// recovery.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -20,19 +20,19 @@ const { startProxy } = require('../support/proxy.js')
 const { freePort, startRedis } = require('../support/redis.js')
 
 const LIMITS = { connectTimeout: 800, commandTimeout: 500 }
-/** A command that is not answered, then no connection. */
+/** A reply timeout followed by a connect timeout. */
 const LONGEST = LIMITS.connectTimeout + LIMITS.commandTimeout
 
 /**
- * Each is given a server, a proxy in front of it and a manager that goes through the proxy, breaks
- * something, and returns how to mend it. `used`: the manager was connected before.
+ * Each fault gets a server and a proxy in front of it, breaks something, and returns a function
+ * that repairs it. `used` means that the manager has connected before the fault.
  */
 const FAULTS = [
   {
     name: 'a server that is down from the start',
     code: 'ERR_LOCK_UNREACHABLE',
     cause: 'ECONNREFUSED',
-    happens({ proxy }) {
+    inject({ proxy }) {
       proxy.refuse()
       proxy.hangUp()
       return () => proxy.accept()
@@ -43,27 +43,27 @@ const FAULTS = [
     used: true,
     code: 'ERR_LOCK_UNREACHABLE',
     cause: 'ECONNREFUSED',
-    happens({ proxy }) {
+    inject({ proxy }) {
       proxy.refuse()
       proxy.hangUp()
       return () => proxy.accept()
     },
   },
   {
-    name: 'a server that hangs up on everybody',
+    name: 'a server that closes every connection',
     code: 'ERR_LOCK_UNREACHABLE',
     cause: 'ECONNRESET',
-    happens({ proxy }) {
+    inject({ proxy }) {
       proxy.mode = 'hang up'
       return () => (proxy.mode = 'pass')
     },
   },
   {
-    name: 'a server that accepts and never says a word',
-    swallows: true,
+    name: 'a server that accepts connections but never replies',
+    dropsBytes: true,
     code: 'ERR_LOCK_UNREACHABLE',
     cause: 'ETIMEDOUT',
-    happens({ proxy }) {
+    inject({ proxy }) {
       proxy.mode = 'blackhole'
       return () => (proxy.mode = 'pass')
     },
@@ -72,38 +72,38 @@ const FAULTS = [
     name: 'a server that hangs from the start',
     code: 'ERR_LOCK_UNREACHABLE',
     cause: 'ETIMEDOUT',
-    async happens({ redis }) {
+    async inject({ redis }) {
       await redis.pause()
       return () => redis.resume()
     },
   },
   {
-    name: 'a server that hangs while it is asked',
+    name: 'a server that hangs during a call',
     used: true,
     code: 'ERR_LOCK_UNKNOWN',
     cause: 'ETIMEDOUT',
-    async happens({ redis }) {
+    async inject({ redis }) {
       await redis.pause()
       return () => redis.resume()
     },
   },
   {
     name: 'a server whose replies are lost',
-    swallows: true,
+    dropsBytes: true,
     used: true,
     code: 'ERR_LOCK_UNKNOWN',
     cause: 'ETIMEDOUT',
-    happens({ proxy }) {
+    inject({ proxy }) {
       proxy.mode = 'swallow replies'
       return () => (proxy.mode = 'pass')
     },
   },
   {
-    name: 'a server that went away without a word and refuses new connections',
+    name: 'a server that vanished silently and refuses new connections',
     used: true,
     code: 'ERR_LOCK_UNKNOWN',
     cause: 'ETIMEDOUT',
-    happens({ proxy }) {
+    inject({ proxy }) {
       proxy.halfOpen()
       proxy.refuse()
       return () => proxy.accept()
@@ -115,23 +115,23 @@ async function setUp(t, fault) {
   const redis = await startRedis(t)
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { ...LIMITS, retryDelay: 20 })
-  // The limits are too short for a machine that stands still.
+  // Retries, because the timeouts are too short for a stalled machine.
   const isConnected = () =>
     locks.getAcquiredLock('before').then(
       () => true,
       () => false,
     )
   if (fault.used) await eventually(isConnected, 'it is connected')
-  const mend = await fault.happens({ redis, proxy })
-  return { redis, proxy, locks, mend }
+  const repair = await fault.inject({ redis, proxy })
+  return { redis, proxy, locks, repair }
 }
 
 for (const fault of FAULTS) {
   const { code, cause } = fault
 
   describe(fault.name, { concurrency: true }, () => {
-    test(`${fault.name}: each call fails by its deadline and says why`, async (t) => {
-      const { locks, mend } = await setUp(t, fault)
+    test(`${fault.name}: each call fails by its deadline with the cause`, async (t) => {
+      const { locks, repair } = await setUp(t, fault)
 
       const failures = CALLS.map(({ start }) => failure(start(locks), LONGEST))
       const errors = await Promise.all(failures)
@@ -139,37 +139,37 @@ for (const fault of FAULTS) {
       for (const [at, { resource }] of CALLS.entries()) {
         assertLockError(errors[at], { code, cause, resource })
       }
-      await mend()
+      await repair()
     })
 
     test(`${fault.name}: \`timeout\` ends an acquire on time`, async (t) => {
-      const { redis, proxy, mend } = await setUp(t, fault)
-      const patient = distLock(proxy.url)
+      const { redis, proxy, repair } = await setUp(t, fault)
+      const manager = distLock(proxy.url)
 
-      const error = await failure(patient.acquire('a', { timeout: 200 }), 200)
+      const error = await failure(manager.acquire('a', { timeout: 200 }), 200)
 
       assertLockError(error, { code: error.code, cause: error.cause.code, resource: 'a' })
       assert.match(error.code, /^ERR_LOCK_(UNREACHABLE|UNKNOWN)$/)
-      await mend()
+      await repair()
       await redis.command('PING')
     })
 
     test(`${fault.name}: maxRetries × retryDelay end an acquire on time`, async (t) => {
-      const { proxy, mend } = await setUp(t, fault)
-      const patient = distLock(proxy.url, { maxRetries: 4, retryDelay: 50 })
+      const { proxy, repair } = await setUp(t, fault)
+      const manager = distLock(proxy.url, { maxRetries: 4, retryDelay: 50 })
 
-      // A reply that may be on its way is given a second.
-      const error = await failure(patient.acquire('a'), 200 + 1000)
+      // A reply that may be in flight gets one more second.
+      const error = await failure(manager.acquire('a'), 200 + 1000)
 
       assert.match(error.code, /^ERR_LOCK_(UNREACHABLE|UNKNOWN)$/)
-      await mend()
+      await repair()
     })
 
-    test(`${fault.name}: everything works again by itself once it is over`, async (t) => {
-      const { locks, mend } = await setUp(t, fault)
+    test(`${fault.name}: calls recover automatically after the fault`, async (t) => {
+      const { locks, repair } = await setUp(t, fault)
       await failure(locks.acquire('a'), LONGEST)
 
-      await mend()
+      await repair()
 
       const lock = await eventually(() => locks.acquire('b').catch(() => undefined), 'acquired')
       assert.equal((await locks.getAcquiredLock('b')).id, lock.id)
@@ -177,18 +177,19 @@ for (const fault of FAULTS) {
       assert.equal(await lock.release(), true)
     })
 
-    // What a blackhole has swallowed does not come back, so that connecting takes its time there.
-    if (fault.swallows) return
+    // Dropped bytes are never delivered, so a pending connection attempt would have to time out
+    // first.
+    if (fault.dropsBytes) return
 
-    test(`${fault.name}: a call that waits meanwhile succeeds once it is over`, async (t) => {
-      const { redis, proxy, mend } = await setUp(t, fault)
-      const patient = distLock(proxy.url, { commandTimeout: 500, connectTimeout: 30000 })
-      const acquired = patient.acquire('a')
-      const read = patient.getAcquiredLock('nobody')
-      // Both have felt it by now: a call of their kind has failed.
-      await failure(patient.acquire('c', { timeout: 600 }), 600)
+    test(`${fault.name}: a waiting call succeeds after the fault`, async (t) => {
+      const { redis, proxy, repair } = await setUp(t, fault)
+      const manager = distLock(proxy.url, { commandTimeout: 500, connectTimeout: 30000 })
+      const acquired = manager.acquire('a')
+      const read = manager.getAcquiredLock('nobody')
+      // Once a later call has failed, both earlier calls have hit the fault too.
+      await failure(manager.acquire('c', { timeout: 600 }), 600)
 
-      await mend()
+      await repair()
 
       const { id } = await acquired
       assert.equal(await redis.command('HGET', 'lock:a', 'id'), id)
@@ -197,8 +198,8 @@ for (const fault of FAULTS) {
   })
 }
 
-test('a host that has no address is unreachable, and the cause names it', async () => {
-  // No part of a name may be that long, so no DNS server is asked.
+test('an unresolvable host is unreachable, and the cause names it', async () => {
+  // The label exceeds the DNS limit, so no DNS query is sent.
   const host = `${'a'.repeat(64)}.invalid`
   const locks = distLock(`redis://${host}`, LIMITS)
 
@@ -210,7 +211,7 @@ test('a host that has no address is unreachable, and the cause names it', async 
   }
 })
 
-test('a unix socket that is not there is unreachable, with the code ENOENT', async () => {
+test('a missing unix socket is unreachable, with the code ENOENT', async () => {
   const locks = distLock({ path: '/nonexistent/redis.sock' }, LIMITS)
 
   const error = await failure(locks.acquire('a'), LONGEST)
@@ -218,7 +219,7 @@ test('a unix socket that is not there is unreachable, with the code ENOENT', asy
   assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: 'ENOENT', resource: 'a' })
 })
 
-test('a server killed while it is asked leaves the outcome unknown, and a new one is used', async (t) => {
+test('a server killed during a call leaves the outcome unknown, and later calls use its replacement', async (t) => {
   const redis = await startRedis(t)
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { ...LIMITS, commandTimeout: 5000 })
@@ -238,10 +239,10 @@ test('a server killed while it is asked leaves the outcome unknown, and a new on
   assert.equal(await redis.command('HGET', 'lock:b', 'id'), lock.id)
 })
 
-test('connectTimeout is the whole time without a connection, also where connecting hangs', async (t) => {
+test('connectTimeout limits the total time without a connection, even if connecting hangs', async (t) => {
   const proxy = await startProxy(t, await startRedis(t))
   proxy.mode = 'blackhole'
-  // Twice that would be too late, noise included.
+  // Long enough that twice the timeout exceeds the limit plus TIMING_SLACK.
   const connectTimeout = TIMING_SLACK + 100
   const locks = distLock(proxy.url, { connectTimeout })
 
@@ -250,7 +251,7 @@ test('connectTimeout is the whole time without a connection, also where connecti
   assert.equal(error.code, 'ERR_LOCK_UNREACHABLE')
 })
 
-test('one connection that is never answered does not use up connectTimeout', async (t) => {
+test('one hung connection attempt does not use up connectTimeout', async (t) => {
   const proxy = await startProxy(t, await startRedis(t))
   proxy.mode = 'blackhole'
   const acquired = distLock(proxy.url, { connectTimeout: 8000 }).acquire('a')
@@ -274,7 +275,7 @@ test('many callers of one resource fail together, not one after the other', asyn
 test('thousands of callers that cannot connect fail together, not in batches', async (t) => {
   const proxy = await startProxy(t, await startRedis(t))
   proxy.mode = 'blackhole'
-  // Three batches, one after the other, would take longer than any busy machine.
+  // Long enough that three sequential batches exceed the limit plus TIMING_SLACK.
   const connectTimeout = 2500
   const locks = distLock(proxy.url, { connectTimeout })
 
@@ -285,7 +286,7 @@ test('thousands of callers that cannot connect fail together, not in batches', a
   for (const { code } of await Promise.all(calls)) assert.equal(code, 'ERR_LOCK_UNREACHABLE')
 })
 
-test('answers that came while the process stood still count', async (t) => {
+test('replies that arrive while the process is stopped do not time out', async (t) => {
   const redis = await startRedis(t)
   const proxy = await startProxy(t, redis)
   const limit = 1000
@@ -294,7 +295,7 @@ test('answers that came while the process stood still count', async (t) => {
     { url: proxy.url, limit },
     async ({ distLock, send, waitFor, url, limit }) => {
       const locks = distLock(url, { connectTimeout: limit, commandTimeout: limit })
-      // So many that the tokio thread asks for them.
+      // Enough calls to form a batch.
       const acquireAll = (name) => {
         const names = Array.from({ length: 40 }, (_, number) => `${name}:${number}`)
         return Promise.all(names.map((name) => locks.acquire(name, { maxRetries: 0 })))

@@ -1,6 +1,6 @@
 'use strict'
 
-// Passwords and keys in every place where somebody may put one, right or wrong: no error and no warning shows them.
+// No error or warning reveals a password or key, wherever a user puts it, correctly or not.
 
 const assert = require('node:assert/strict')
 const diagnostics = require('node:diagnostics_channel')
@@ -14,19 +14,19 @@ const { sharedRedis } = require('../support/redis.js')
 const { outputOf, secrets, leaksSecret } = require('../support/secrets.js')
 
 const SECRETS = secrets(1)
-const chance = new Random(1)
+const random = new Random(1)
 const LIMITS = { connectTimeout: 300, commandTimeout: 300 }
 
 const redis = sharedRedis({ password: 'another' })
 
-/** All that was thrown, warned of or published since the last look. */
+/** Everything that was thrown, emitted as a warning or published during the current test. */
 let outputs = []
-const note = (value) => outputs.push(outputOf(value))
-process.on('warning', note)
-diagnostics.subscribe('dist-lock:connection', note)
+const record = (value) => outputs.push(outputOf(value))
+process.on('warning', record)
+diagnostics.subscribe('dist-lock:connection', record)
 
 afterEach(() => {
-  assert.ok(outputs.length > 0, 'nothing went wrong')
+  assert.ok(outputs.length > 0, 'no error was recorded')
   for (const secret of SECRETS) {
     const output = outputs.find((output) => leaksSecret(output, secret))
     assert.equal(output, undefined, `this shows ${JSON.stringify(secret.text)}`)
@@ -34,28 +34,28 @@ afterEach(() => {
   outputs = []
 })
 
-/** Returns what a call does, and notes its error. */
+/** Returns the result of a call, or records its error. */
 async function attempt(call) {
   try {
     return await call()
   } catch (error) {
-    note(error)
+    record(error)
   }
 }
 
-/** Reads a source, and connects if it leads to our server and nowhere else. */
+/** Parses a source, and connects only if all its addresses are those of the test server. */
 async function use(source) {
   const settings = await attempt(() => toSource(source).settings())
   if (!settings || settings.memory !== undefined) return
   const { addresses } = settings.cluster ?? settings.sentinels ?? { addresses: [settings] }
   if (addresses.some(({ host, port }) => host !== '127.0.0.1' || port !== redis.port)) return
-  // Callers of one lock stand in line, and would be refused one after the other.
+  // Unique names, because callers of one lock share a local queue and would fail sequentially.
   await attempt(() => distLock(source, LIMITS).acquire(`lock ${++used}`))
 }
 
 let used = 0
 
-/** Ways to write a URL, right and wrong. */
+/** Valid and malformed URLs. */
 const URLS = [
   (secret, at) => `redis://:${secret}@${at}`,
   (secret, at) => `redis://${secret}@${at}`,
@@ -66,7 +66,7 @@ const URLS = [
   (secret, at) => `redis://${at}/0?${secret}`,
   (secret, at) => `redis://${at}/0#${secret}`,
   (secret, at) => `redis://${at}?family=${secret}`,
-  // The name of the user and the beginning of the password look like an address.
+  // The user name and the start of the password look like an address.
   (secret, at) => `redis://${at}/${secret}@${at}`,
   (secret, at) => `redis://${at}?${secret}@${at}`,
   (secret, at) => `redis://${at}?a=${secret}@${at}`,
@@ -92,9 +92,9 @@ test('a secret in a URL is not shown', async () => {
   await Promise.all(urls.map(use))
 })
 
-/** The secret in something that people may pass where something else belongs. */
+/** Wraps a secret in a random value of the wrong type or shape. */
 function disguised({ text }) {
-  return chance.oneOf([
+  return random.oneOf([
     text,
     [text],
     { host: '127.0.0.1', port: text },
@@ -120,7 +120,7 @@ test('a secret in place of any setting is not shown', async () => {
     for (const name of [...SETTINGS, ...SETTINGS, secret.text]) {
       const settings = { ...server, [name]: disguised(secret) }
       const sentinels = { sentinels: [settings], name: 'm' }
-      wrong.push(chance.oneOf([settings, { socket: settings }, { cluster: [settings] }, sentinels]))
+      wrong.push(random.oneOf([settings, { socket: settings }, { cluster: [settings] }, sentinels]))
     }
     return wrong
   })
@@ -128,20 +128,20 @@ test('a secret in place of any setting is not shown', async () => {
   await Promise.all(sources.map(use))
 })
 
-const OF_TLS = [
+const TLS_OPTIONS = [
   ...['ca', 'cert', 'key', 'passphrase', 'pfx', 'servername', 'ciphers', 'minVersion', 'host'],
   ...['rejectUnauthorized', 'checkServerIdentity', 'secureContext', 'unknown'],
 ]
 
-test('a secret in place of any TLS option, and a private key that is damaged, is not shown', async () => {
+test('a secret in place of any TLS option, or in a damaged private key, is not shown', async () => {
   const { cert, key } = certificates().client
   const pem = (kind, text, end) => `-----BEGIN ${kind}-----${end}${text}${end}-----END ${kind}-----`
   const kinds = ['PRIVATE KEY', 'ENCRYPTED PRIVATE KEY', 'RSA PRIVATE KEY', 'CERTIFICATE']
   const sources = SECRETS.flatMap((secret) =>
-    OF_TLS.map((name) => {
-      const damaged = pem(chance.oneOf(kinds), secret.text, chance.oneOf(['\n', '\\n', ' ', '']))
-      const value = chance.oneOf([disguised(secret), damaged, Buffer.from(damaged)])
-      const tls = { ...chance.oneOf([{}, { cert, key }]), [name]: value }
+    TLS_OPTIONS.map((name) => {
+      const damaged = pem(random.oneOf(kinds), secret.text, random.oneOf(['\n', '\\n', ' ', '']))
+      const value = random.oneOf([disguised(secret), damaged, Buffer.from(damaged)])
+      const tls = { ...random.oneOf([{}, { cert, key }]), [name]: value }
       return { host: '127.0.0.1', port: redis.port, tls }
     }),
   )
@@ -154,7 +154,7 @@ test('a secret in place of any option is not shown', async () => {
   const names = [...Object.keys(DEFAULTS), 'timeout', 'signal', 'mode', 'permits', 'inTurn']
   for (const secret of SECRETS) {
     for (const name of [...names, secret.text]) {
-      // The prefix is a part of each lock's key, and no secret.
+      // The prefix is part of every key, so it is not a secret.
       if (name === 'keyPrefix') continue
       const options = { [name]: disguised(secret) }
       await attempt(() => distLock('memory:', { maxRetries: 0, ...options }).acquire('a'))

@@ -1,7 +1,7 @@
 'use strict'
 
-// Guarantees 5 and 12 of docs/guarantees.md: a call whose reply was lost is safe to
-// retry, and one that failed has locked nobody out.
+// Guarantees 5 and 12 of docs/guarantees.md: a call whose reply was lost is safe to retry, and a
+// failed call leaves no lock behind.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -39,8 +39,8 @@ async function grants(monitor) {
   return writes.map((line) => /"(c[a-z0-9]{24})"/.exec(line)[1])
 }
 
-test('a lock granted to a call that timed out is released, though no reply ever comes', async (t) => {
-  // The connection is not given up before.
+test('a lock granted to a call that timed out is rolled back, although no reply ever arrives', async (t) => {
+  // A long commandTimeout keeps the connection open until the call times out.
   const { redis, proxy, locks } = await setUp(t, { commandTimeout: 5000 })
   const monitor = await redis.monitor()
   proxy.mode = 'swallow replies'
@@ -52,7 +52,7 @@ test('a lock granted to a call that timed out is released, though no reply ever 
   await eventually(isFree(redis), 'released')
 })
 
-test('a lock granted to a call that failed is released once Redis can be reached again', async (t) => {
+test('a lock granted to a failed call is rolled back once Redis is reachable again', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   const lost = loseNextReply(proxy)
   const acquired = locks.acquire('a', { timeout: 800 })
@@ -66,7 +66,7 @@ test('a lock granted to a call that failed is released once Redis can be reached
   await eventually(isFree(redis), 'released')
 })
 
-test('a lock granted after its call has failed is released', async (t) => {
+test('a lock granted after its call has failed is rolled back', async (t) => {
   const { redis, locks } = await setUp(t, { commandTimeout: 5000 })
   const monitor = await redis.monitor()
   await redis.pause()
@@ -78,7 +78,7 @@ test('a lock granted after its call has failed is released', async (t) => {
   await eventually(isFree(redis), 'released')
 })
 
-test('an acquire that reaches Redis after its release found nothing is released as well', async (t) => {
+test('an acquire that reaches Redis after its own rollback is rolled back again', async (t) => {
   const { redis, proxy, locks } = await setUp(t, { commandTimeout: 600 })
   const monitor = await redis.monitor()
   let pass
@@ -90,7 +90,7 @@ test('an acquire that reaches Redis after its release found nothing is released 
   await failure(acquired, 700)
   await proxy.accept()
   const released = async () => (await monitor.lines()).some((line) => /"abandon"/.test(line))
-  await eventually(released, 'released in vain')
+  await eventually(released, 'the first rollback')
   assert.deepEqual(await grants(monitor), [], 'it arrived too early to test anything')
 
   pass()
@@ -99,7 +99,7 @@ test('an acquire that reaches Redis after its release found nothing is released 
   await eventually(isFree(redis), 'released')
 })
 
-test('a long outage does not make the release of a lost grant wait for as long again', async (t) => {
+test('the rollback of an unacknowledged grant runs soon after a long outage', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   const lost = loseNextReply(proxy)
   const acquired = locks.acquire('a', { timeout: 800 })
@@ -107,7 +107,7 @@ test('a long outage does not make the release of a lost grant wait for as long a
   proxy.mode = 'hang up'
   await failure(acquired, 800)
   const before = proxy.connections
-  await eventually(() => proxy.connections > before + 6, 'some tries to release')
+  await eventually(() => proxy.connections > before + 6, 'several rollback attempts')
   assert.ok(await redis.command('EXISTS', 'lock:a'), 'nothing was granted, so nothing was tested')
 
   proxy.mode = 'pass'
@@ -115,7 +115,7 @@ test('a long outage does not make the release of a lost grant wait for as long a
   await eventually(isFree(redis), 'released', 3000)
 })
 
-test('a call that failed locks nobody out', async (t) => {
+test('a failed acquire does not block other callers', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   proxy.mode = 'swallow replies'
   await failure(locks.acquire('a', { timeout: 800 }), 800)
@@ -126,7 +126,7 @@ test('a call that failed locks nobody out', async (t) => {
   assert.ok(lock, 'somebody else could not acquire')
 })
 
-test('an acquire whose reply was lost succeeds by its next try, under the same id', async (t) => {
+test('an acquire whose reply was lost succeeds on retry with the same id', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   const monitor = await redis.monitor()
   const lost = loseNextReply(proxy)
@@ -140,7 +140,7 @@ test('an acquire whose reply was lost succeeds by its next try, under the same i
   assert.ok((await redis.command('PTTL', 'lock:a')) > 29000, 'the ttl was not renewed')
 })
 
-test('an acquire that tries once only is not locked out by its lost reply', async (t) => {
+test('a single-attempt acquire is not blocked by its own unacknowledged grant', async (t) => {
   const { proxy, locks } = await setUp(t)
   const lost = loseNextReply(proxy)
 
@@ -150,7 +150,7 @@ test('an acquire that tries once only is not locked out by its lost reply', asyn
   assert.equal(await lock.release(), true)
 })
 
-test('each of many acquires whose replies were lost together gets its lock, once', async (t) => {
+test('each of many acquires whose replies were lost together gets its lock', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   const lost = loseNextReply(proxy)
 
@@ -163,7 +163,7 @@ test('each of many acquires whose replies were lost together gets its lock, once
   }
 })
 
-test('a release whose reply was lost has released and never says `false`', async (t) => {
+test('a release whose reply was lost releases the lock and never returns `false`', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   const lock = await locks.acquire('a')
   const lost = loseNextReply(proxy)
@@ -189,7 +189,7 @@ test('a release whose reply was lost does not touch the next holder', async (t) 
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), next.id)
 })
 
-test('an extend whose reply was lost extends and says so', async (t) => {
+test('an extend whose reply was lost extends the lock and returns true', async (t) => {
   const { redis, proxy, locks } = await setUp(t)
   const lock = await locks.acquire('a')
   const lost = loseNextReply(proxy)
@@ -201,7 +201,7 @@ test('an extend whose reply was lost extends and says so', async (t) => {
   assert.ok((await redis.command('PTTL', 'lock:a')) > 80000)
 })
 
-test('a read whose reply was lost is answered by its next try', async (t) => {
+test('a read whose reply was lost succeeds on retry', async (t) => {
   const { proxy, locks } = await setUp(t)
   const lock = await locks.acquire('a')
   const lost = loseNextReply(proxy)
@@ -212,7 +212,7 @@ test('a read whose reply was lost is answered by its next try', async (t) => {
   assert.equal(id, lock.id)
 })
 
-test('a grant whose reply comes later than the ttl is not returned as held', async (t) => {
+test('a grant that expired on arrival is not returned', async (t) => {
   const ttl = 1500
   const { redis, proxy, locks } = await setUp(t, { ttl, commandTimeout: 5000 })
   proxy.delay.reply = sleep(ttl + 100)
@@ -223,13 +223,13 @@ test('a grant whose reply comes later than the ttl is not returned as held', asy
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), lock.id)
 })
 
-test('when every grant comes later than the ttl no lock is returned, and none is left', async (t) => {
+test('if every grant expires on arrival, no lock is returned or left behind', async (t) => {
   const { redis, proxy, locks } = await setUp(t, { ttl: 100, commandTimeout: 5000 })
   proxy.delay.reply = 200
 
   const [outcome] = await Promise.allSettled([locks.acquire('a', { timeout: 700 })])
 
-  assert.ok(!outcome.value, 'a lock whose ttl was over was returned')
+  assert.ok(!outcome.value, 'an expired lock was returned')
   proxy.delay.reply = 0
   await eventually(isFree(redis), 'released')
 })

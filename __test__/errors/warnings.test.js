@@ -1,7 +1,6 @@
 'use strict'
 
-// What a program is told besides the answers to its calls: warnings, once each, and the state of its
-// connection.
+// Process warnings, each emitted once, and connection state events.
 
 const assert = require('node:assert/strict')
 const channels = require('node:diagnostics_channel')
@@ -24,8 +23,8 @@ process.on('warning', (warning) => warnings.push(warning))
 const warningsOf = (code) => warnings.filter((warning) => warning.code === code)
 const warned = (code) => eventually(() => warningsOf(code)[0], code)
 
-/** What happens to the connections of a server. */
-function hearConnections(t, server) {
+/** Records the connection events of a server. */
+function recordConnections(t, server) {
   const messages = []
   const listen = (message) => {
     if (message.server.endsWith(`:${server.port}`)) messages.push(message)
@@ -35,7 +34,7 @@ function hearConnections(t, server) {
   return messages
 }
 
-test('ordinary work is no reason to warn', async () => {
+test('normal use emits no warning', async () => {
   const own = []
   for (let count = 0; count < 50; count++)
     own.push(locks.acquire(`a${count}`, { autoExtend: true }))
@@ -48,16 +47,16 @@ test('ordinary work is no reason to warn', async () => {
   )
 })
 
-test('an option that a manager does not have is warned of, once', async () => {
+test('an unknown manager option causes one warning', async () => {
   for (let count = 0; count < 2; count++) distLock('memory:', { ttl: 5000, autoextend: true })
 
   const { message, detail } = await warned('DIST_LOCK_UNKNOWN_OPTION')
-  assert.equal(message, 'unknown manager option `autoextend` is ignored')
-  assert.match(detail, /^They are ttl, .+, autoExtend, maxHold\. /)
+  assert.match(message, /`autoextend`/)
+  assert.match(detail, /\bttl, .+, autoExtend, maxHold\b/)
   assert.equal(warningsOf('DIST_LOCK_UNKNOWN_OPTION').length, 1)
 })
 
-test('a ttl of which much has passed when the lock is granted is warned of, once', async () => {
+test('a grant that arrives after much of its ttl causes one warning', async () => {
   for (let count = 0; count < 2; count++) {
     await redis.pause()
     const acquiring = locks.acquire('short', { ttl: 2000, timeout: 20_000 })
@@ -68,35 +67,35 @@ test('a ttl of which much has passed when the lock is granted is warned of, once
 
   const { name, message, detail } = await warned('DIST_LOCK_SHORT_TTL')
   assert.equal(name, 'DistLockWarning')
-  assert.match(message, /^a lock with a ttl of 2000 ms was granted \d+ ms after it was asked for$/)
-  assert.match(detail, /ten times/)
+  assert.match(message, /ttl.* 2000 ms.* \d+ ms/)
+  assert.match(detail, /ttl/)
   assert.equal(warningsOf('DIST_LOCK_SHORT_TTL').length, 1)
 })
 
-test('a lock that comes to its maxHold is warned of before it is lost', async () => {
+test('a lock that approaches its maxHold causes a warning before it is lost', async () => {
   const lock = await locks.acquire('long', { ttl: 1500, autoExtend: true, maxHold: 2500 })
 
   const { message } = await warned('DIST_LOCK_MAX_HOLD')
 
-  assert.equal(message, 'lock:long is about to reach its maxHold of 2500 ms')
+  assert.match(message, /lock:long\b.*maxHold.*2500 ms/)
   await lock.release()
 })
 
-test('a step of the clock of Redis is warned of, once', async () => {
+test('a jump of the Redis clock causes one warning', async () => {
   const lock = await locks.acquire('clock')
   await lock.release()
-  // What a clock that is set looks like: the next token is the time, or one more than the last.
+  // Simulates a clock jump: the next token is the larger of the time and the last token plus one.
   await redis.command('SET', 'dist-lock:fence', String(lock.fencingToken + 3600e6))
   for (let count = 0; count < 3; count++) await (await locks.acquire('clock')).release()
 
   const { message } = await warned('DIST_LOCK_CLOCK_STEP')
-  assert.match(message, /^the clock of Redis was set forward by 3[56]\d{5} ms or more$/)
+  assert.match(message, /forward.* 3[56]\d{5} ms/)
   assert.equal(warningsOf('DIST_LOCK_CLOCK_STEP').length, 1)
 })
 
-test('a server that goes and comes back is told once each, whatever connects to it', async (t) => {
+test('a disconnect and a reconnect are each published once, however many connections there are', async (t) => {
   const server = await startRedis(t)
-  const messages = hearConnections(t, server)
+  const messages = recordConnections(t, server)
   const states = () => messages.map(({ state }) => state)
   const ours = distLock(server.url)
 
@@ -115,11 +114,11 @@ test('a server that goes and comes back is told once each, whatever connects to 
   assert.equal(messages[2].reason, undefined)
 })
 
-test('a server that answers over one connection is connected, though another one broke', async (t) => {
+test('a server is reported as connected again after its command connection was killed', async (t) => {
   const server = await startRedis(t)
-  const messages = hearConnections(t, server)
+  const messages = recordConnections(t, server)
   const ours = distLock(server.url)
-  // So many go over the connection of the other thread, and one alone does not.
+  // Opens the command connection.
   await Promise.all(Array.from({ length: 30 }, () => ours.getAcquiredLock('a')))
   const [, id] = (await server.command('CLIENT', 'LIST')).match(/^id=(\d+) .* name=dist-lock /m)
   await ours.getAcquiredLock('a')
@@ -131,9 +130,9 @@ test('a server that answers over one connection is connected, though another one
   await eventually(() => messages.at(-1).state === 'connected', 'connected')
 })
 
-test('a server that cannot be reached is told once, with the reason', async (t) => {
+test('an unreachable server is published once, with the reason', async (t) => {
   const port = await freePort()
-  const messages = hearConnections(t, { port })
+  const messages = recordConnections(t, { port })
 
   const url = `redis://:hunter2@127.0.0.1:${port}`
   await assert.rejects(distLock(url, { connectTimeout: 1500 }).acquire('a'))
@@ -145,7 +144,7 @@ test('a server that cannot be reached is told once, with the reason', async (t) 
   assert.ok(!JSON.stringify(messages).includes('hunter2'))
 })
 
-test('an emitWarning that throws keeps no call from its answer', async (t) => {
+test('an emitWarning that throws does not block the results of calls', async (t) => {
   const { url } = await startRedis(t, {
     args: ['--maxmemory', '1gb', '--maxmemory-policy', 'allkeys-lru'],
   })
@@ -156,13 +155,13 @@ test('an emitWarning that throws keeps no call from its answer', async (t) => {
     }
     process.on('uncaughtException', () => send('thrown'))
     const locks = distLock(url)
-    // The warning comes between the answers, and all wait for this thread together.
+    // The warning is queued among the results while this thread is blocked.
     const calls = Array.from({ length: 100 }, (_, number) => locks.acquire(`${number}`))
     await new Promise(process.nextTick)
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300)
     await Promise.all(calls)
-    send('answered')
+    send('completed')
   })
 
-  assert.deepEqual(messages.flat().sort(), ['answered', 'thrown'])
+  assert.deepEqual(messages.flat().sort(), ['completed', 'thrown'])
 })

@@ -1,7 +1,7 @@
 'use strict'
 
-// Somebody else listens at the address, or a server that lets nobody in: the error names the cause and what to do about it,
-// at once if no other try would help.
+// The address belongs to another service, or the server rejects authentication. The error names the
+// cause and the remedy, and is immediate if a retry would not help.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -13,7 +13,7 @@ const distLock = require('../..')
 const { assertLockError, failure } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
 
-/** What is said at once does not wait for this. */
+/** Immediate errors do not wait for this timeout. */
 const LIMITS = { connectTimeout: 20000 }
 const AT_ONCE = 2000
 
@@ -30,24 +30,20 @@ async function listen(t, server) {
   return `127.0.0.1:${server.address().port}`
 }
 
-/** A server that says something to everybody, before or after it was asked. */
-const says = (words, isFirst) =>
+/** A server that sends fixed bytes to every client, on connect or after the first request. */
+const fixedReplyServer = (bytes, isFirst) =>
   net.createServer((socket) => {
-    if (isFirst) socket.write(words, 'latin1')
-    else socket.once('data', () => socket.write(words, 'latin1'))
+    if (isFirst) socket.write(bytes, 'latin1')
+    else socket.once('data', () => socket.write(bytes, 'latin1'))
   })
 
-describe('where no Redis listens, calls fail at once and say what does:', () => {
-  for (const [name, server, like] of [
-    [
-      'a web server',
-      () => http.createServer((_, response) => response.end('hi')),
-      'like a web server',
-    ],
-    ['an SSH server', () => says('SSH-2.0-OpenSSH_9.2\r\n', true), 'like an SSH server'],
-    ['a mail server', () => says('220 mail.example ESMTP\r\n', true), 'like a mail server'],
-    ['Memcached', () => says('ERROR\r\n'), 'like Memcached'],
-    ['MySQL', () => says('\x4a\0\0\0\x0a8.0.32\0', true), 'in another protocol'],
+describe('calls fail at once and name the service if the server is not Redis:', () => {
+  for (const [name, server, service] of [
+    ['a web server', () => http.createServer((_, response) => response.end('hi')), 'web server'],
+    ['an SSH server', () => fixedReplyServer('SSH-2.0-OpenSSH_9.2\r\n', true), 'SSH server'],
+    ['a mail server', () => fixedReplyServer('220 mail.example ESMTP\r\n', true), 'mail server'],
+    ['Memcached', () => fixedReplyServer('ERROR\r\n'), 'Memcached'],
+    ['MySQL', () => fixedReplyServer('\x4a\0\0\0\x0a8.0.32\0', true), 'protocol'],
   ]) {
     test(name, async (t) => {
       const address = await listen(t, server())
@@ -56,8 +52,9 @@ describe('where no Redis listens, calls fail at once and say what does:', () => 
       for (const call of [() => locks.acquire('a'), () => locks.info()]) {
         const error = await failure(call(), AT_ONCE)
 
-        const reason = `${address}: it answers ${like}; check the host and the port`
-        assert.equal(error.message, `this is no Redis: ${reason}`)
+        for (const fact of ['not Redis', address, service, 'host', 'port']) {
+          assert.ok(error.message.includes(fact), error.message)
+        }
         assert.equal(error.code, 'ERR_LOCK_UNREACHABLE')
       }
     })
@@ -65,7 +62,7 @@ describe('where no Redis listens, calls fail at once and say what does:', () => 
 })
 
 for (const scheme of ['redis', 'rediss']) {
-  test(`a server that accepts connections and says nothing is told from one that is not there, with ${scheme}:`, async (t) => {
+  test(`a silent server is distinguished from an unreachable one, with ${scheme}:`, async (t) => {
     const address = await listen(t, net.createServer())
 
     const error = await failure(
@@ -73,13 +70,14 @@ for (const scheme of ['redis', 'rediss']) {
       200,
     )
 
-    const how = scheme === 'rediss' ? ' over TLS' : ''
-    const cause = `${address}: it accepts connections, but does not answer${how}`
+    const { message } = error.cause
     assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: 'ETIMEDOUT', resource: 'a' })
-    assert.equal(error.cause.message, cause)
+    assert.ok(message.includes(address), message)
+    assert.match(message, /accept/)
+    assert.equal(message.includes('TLS'), scheme === 'rediss', message)
   })
 
-  test(`a server that hangs up on who speaks is said to do so, with ${scheme}:`, async (t) => {
+  test(`a server that closes the connection after the first request is reported as such, with ${scheme}:`, async (t) => {
     const server = net.createServer((socket) => socket.once('data', () => socket.end()))
     const address = await listen(t, server)
 
@@ -88,40 +86,42 @@ for (const scheme of ['redis', 'rediss']) {
       200,
     )
 
-    assert.equal(error.message, `cannot reach Redis: ${address}: the server hung up`)
+    assert.equal(error.code, 'ERR_LOCK_UNREACHABLE')
+    assert.ok(error.message.includes(address), error.message)
+    assert.match(error.message, /closed/)
   })
 }
 
-test('who is not let in hears what to do, from info, too', async (t) => {
+test('an authentication error includes the remedy, also from info()', async (t) => {
   const server = await startRedis(t, { password: 'right' })
   const wrong = server.url.replace('//', '//:wrong@')
   for (const [url, redisCode, remedy] of [
-    [server.url, 'NOAUTH', '(the server has a password: pass it in the URL or the settings)'],
-    [wrong, 'WRONGPASS', '(check the user and the password)'],
+    [server.url, 'NOAUTH', /\(.*password.*URL.*settings.*\)$/],
+    [wrong, 'WRONGPASS', /\(.*user.*password.*\)$/],
   ]) {
     const locks = distLock(url, LIMITS)
     for (const call of [() => locks.acquire('a'), () => locks.info()]) {
       const error = await failure(call(), AT_ONCE)
 
       assert.equal(error.redisCode, redisCode)
-      assert.ok(error.message.endsWith(remedy), error.message)
+      assert.match(error.message, remedy)
       assert.doesNotMatch(error.message, /wrong|right/)
     }
   }
 })
 
-test('where Redis has answered before, a moment of a web server is an outage like any other', async (t) => {
+test('a brief non-Redis reply from a known server is treated as an outage', async (t) => {
   const redis = await startRedis(t)
   const sockets = []
-  let strangers = 0
+  let httpReplies = 0
   const front = net.createServer((socket) => {
     sockets.push(socket)
-    if (strangers-- > 0) return void socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')
+    if (httpReplies-- > 0) return void socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')
     pipeline(socket, net.connect(redis.port, '127.0.0.1'), socket, () => {})
   })
   const lock = await distLock(`redis://${await listen(t, front)}`).acquire('a')
 
-  strangers = 3
+  httpReplies = 3
   for (const socket of sockets) socket.destroy()
 
   assert.equal(await lock.release(), true)

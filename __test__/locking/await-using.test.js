@@ -8,11 +8,11 @@ const distLock = require('../..')
 
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')
 
-let stores = 0
-/** Two managers of the same locks. */
+let backends = 0
+/** Two managers on the same backend. */
 const openTwo = () => {
-  const store = `memory:await-using-${++stores}`
-  return [distLock(store), distLock(store)]
+  const url = `memory:await-using-${++backends}`
+  return [distLock(url), distLock(url)]
 }
 
 test('a lock is released at the end of an `await using` block', async () => {
@@ -25,7 +25,7 @@ test('a lock is released at the end of an `await using` block', async () => {
   assert.equal(lock.state, 'released')
 })
 
-test('a lock that is lost by the end of an `await using` block is no error', async () => {
+test('disposing of a lost lock does not throw', async () => {
   const [locks, other] = openTwo()
   const lock = await locks.acquire('a')
   await other.forceRelease('a')
@@ -33,7 +33,7 @@ test('a lock that is lost by the end of an `await using` block is no error', asy
   assert.equal(await lock[asyncDispose](), undefined)
 })
 
-test('a release that fails at the end of an `await using` block does not replace its result', async () => {
+test('a failed release at the end of an `await using` block does not throw', async () => {
   const [locks] = openTwo()
   const lock = await locks.acquire('a')
   locks.releaseLock = () => Promise.reject(new Error('Redis is down'))
@@ -52,7 +52,7 @@ test('a manager is closed at the end of an `await using` block', async () => {
   assert.equal((await other.getAcquiredLock('a')).id, lock.id)
 })
 
-test('asyncDispose is no property that shows', async () => {
+test('asyncDispose is not enumerable', async () => {
   const [locks] = openTwo()
   const lock = await locks.acquire('a')
 

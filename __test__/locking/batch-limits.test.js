@@ -19,7 +19,7 @@ async function countCalls(redis, work) {
   return { scans: calls('hgetall'), scripts: calls('eval') + calls('evalsha') }
 }
 
-test('a script scans the holders of one large shared lock at most', async (t) => {
+test('a script scans the holders of at most one large shared lock', async (t) => {
   const redis = await startRedis(t)
   const locks = distLock(redis.url, { ttl: 600_000 })
   const names = ['a', 'b', 'c']
@@ -27,7 +27,7 @@ test('a script scans the holders of one large shared lock at most', async (t) =>
   for (const name of names) {
     oldest.push((await times(2100, () => locks.acquire(name, { mode: 'shared' })))[0].id)
   }
-  // Ends the checks of the held locks, which scan them too.
+  // Stops the periodic checks of the held locks, which also scan the holders.
   await locks.close()
   const reader = distLock(redis.url, { connectTimeout: 9001 })
   await reader.info()

@@ -40,7 +40,7 @@ test('an acquire never overtakes an earlier release, at any load', async () => {
   await lock.release()
 })
 
-test('many calls do not overtake a release that is on its way', async (t) => {
+test('a large batch does not overtake a release in flight', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const many = (name) =>
@@ -59,14 +59,14 @@ test('many calls do not overtake a release that is on its way', async (t) => {
 })
 
 for (const resources of ['between', ['between', 'beside']]) {
-  const what = Array.isArray(resources) ? 'several locks' : 'a lock'
-  test(`an acquire of ${what} that does not wait comes behind a release, with a request between them`, async (t) => {
+  const what = Array.isArray(resources) ? 'a multi-lock' : 'a lock'
+  test(`a non-waiting acquire of ${what} runs after an earlier release, with a request between them`, async (t) => {
     const proxy = await startProxy(t, redis)
     const locks = distLock(proxy.url)
     const lock = await locks.acquire('between')
     let pass
     proxy.delay.request = new Promise((resolve) => (pass = resolve))
-    locks.getAcquiredLock('something is under way')
+    locks.getAcquiredLock('in flight')
     await once(proxy, 'request')
     proxy.delay.request = 0
 
@@ -84,14 +84,14 @@ for (const resources of ['between', ['between', 'beside']]) {
   })
 }
 
-test('an acquire that does not wait comes behind a release that follows a request', async (t) => {
+test('a non-waiting acquire runs after a release that follows a request', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const lock = await locks.acquire('other way')
   let pass
   let reply
   proxy.delay.reply = new Promise((resolve) => (reply = resolve))
-  const read = locks.getAcquiredLock('something is under way')
+  const read = locks.getAcquiredLock('in flight')
   await once(proxy, 'reply')
   proxy.delay.reply = 0
   proxy.delay.request = new Promise((resolve) => (pass = resolve))
@@ -109,21 +109,21 @@ test('an acquire that does not wait comes behind a release that follows a reques
   assert.deepEqual(await Promise.all([released, request]), [true, 'done'])
 })
 
-test('who does not wait gets no lock that was requested before, though its release is on its way', async () => {
+test('an ifAvailable request does not overtake an earlier request while a release is in flight', async () => {
   // The first request on a connection waits for the Pub/Sub subscription.
   const locks = distLock(redis.url, { connectTimeout: 9002 })
   const lock = await locks.acquire('requested')
 
   const released = lock.release()
   const request = locks.request('requested', () => 'done')
-  const isTaken = await locks.request('requested', { ifAvailable: true }, (lock) => lock === null)
+  const isBusy = await locks.request('requested', { ifAvailable: true }, (lock) => lock === null)
 
-  assert.equal(isTaken, true)
+  assert.equal(isBusy, true)
   assert.equal(await request, 'done')
   assert.equal(await released, true)
 })
 
-test('of acquires in one tick the first gets the lock, for any number of calls', async () => {
+test('the first acquire of a tick gets the lock, for any number of calls', async () => {
   const [one, another] = [distLock(redis.url), distLock(redis.url)]
   for (const count of [2, 8, 9, 70, 200]) {
     const locks = await Promise.all(
@@ -140,27 +140,27 @@ test('of acquires in one tick the first gets the lock, for any number of calls',
   }
 })
 
-test('a request comes before an acquire that another manager makes after it in one tick', async () => {
+test('a request runs before a later acquire by another manager in the same tick', async () => {
   // The first request on a connection waits for the Pub/Sub subscription.
   const [one, another] = [1, 2].map(() => distLock(redis.url, { connectTimeout: 9001 }))
-  const told = []
+  const order = []
 
-  one.getAcquiredLock('something is under way')
-  const request = one.request('in turn', () => void told.push('request'))
+  one.getAcquiredLock('in flight')
+  const request = one.request('in turn', () => void order.push('request'))
   const acquire = another.acquire('in turn').then((lock) => {
-    told.push('acquire')
+    order.push('acquire')
     return lock.release()
   })
   await Promise.all([request, acquire])
 
-  assert.deepEqual(told, ['request', 'acquire'])
+  assert.deepEqual(order, ['request', 'acquire'])
 })
 
-test('a release comes behind an extension of the tick before, next to a first request', async () => {
+test('a release runs after an extend from the previous tick, alongside the first request', async () => {
   for (let round = 0; round < 10; round++) {
     const locks = distLock(redis.url, { connectTimeout: 9200 + round })
     const lock = await locks.acquire('behind')
-    const others = [locks.getAcquiredLock('looked at'), locks.request('requested', () => {})]
+    const others = [locks.getAcquiredLock('looked up'), locks.request('requested', () => {})]
 
     const extended = lock.extend(9000)
     await new Promise(process.nextTick)
@@ -171,7 +171,7 @@ test('a release comes behind an extension of the tick before, next to a first re
   }
 })
 
-test('a script that Redis forgot is sent again, before what was asked for later', async () => {
+test('a call that is resent after SCRIPT FLUSH runs before later calls', async () => {
   const locks = distLock(redis.url)
   const lock = await locks.acquire('forgotten')
   await redis.command('SCRIPT', 'FLUSH')

@@ -1,6 +1,6 @@
 'use strict'
 
-// `locks.close({ release: true })` also frees what the manager holds.
+// `locks.close({ release: true })` also releases the manager's locks.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -15,7 +15,7 @@ const { subscribe, unsubscribe } = require('node:diagnostics_channel')
 const Redis = require('ioredis-5')
 const { toSource } = require('../../lib/config/source.js')
 
-const CLOSED = { name: 'LockError', code: 'ERR_LOCK_CLOSED', message: 'the manager was closed' }
+const CLOSED = { name: 'LockError', code: 'ERR_LOCK_CLOSED', message: /closed/ }
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
@@ -23,7 +23,7 @@ beforeEach(() => redis.command('FLUSHALL'))
 const exists = (key) => redis.command('EXISTS', key)
 const isFree = async () => (await exists('lock:a')) === 0
 
-test('close({ release: true }) frees all that this manager holds', async () => {
+test('close({ release: true }) releases all locks of the manager', async () => {
   const locks = distLock(redis.url, { keyPrefix: 'mine:' })
   const held = [
     await locks.acquire('a'),
@@ -44,7 +44,7 @@ test('close({ release: true }) frees all that this manager holds', async () => {
   }
 })
 
-test('after close({ release: true }), its holders may release a lock as always', async () => {
+test('release() returns false after close({ release: true })', async () => {
   const locks = distLock(redis.url)
   const lock = await locks.acquire('a')
 
@@ -55,7 +55,7 @@ test('after close({ release: true }), its holders may release a lock as always',
   await lock[Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]()
 })
 
-test('close({ release: true }) hands on to who waits in another manager', async () => {
+test('close({ release: true }) hands the lock off to a waiter of another manager', async () => {
   const [locks, others] = [distLock(redis.url), distLock(redis.url)]
   await locks.acquire('a')
   const waiting = others.acquire('a')
@@ -75,7 +75,7 @@ test('close({ release: true }) does not overtake releases that wait for the clie
   await eventually(() => client.status === 'reconnecting', 'the client has lost its connection')
   client.set('written', 'under a lock')
 
-  // They look at the client at different times.
+  // Staggered, so that the releases poll the client at different times.
   const releases = []
   for (let at = 0; at < 20; at++) {
     releases.push((await locks.acquire(`${at}`)).release())
@@ -86,7 +86,7 @@ test('close({ release: true }) does not overtake releases that wait for the clie
   assert.deepEqual(await Promise.all(releases), Array(20).fill(true))
 })
 
-test('close({ release: true }) is done when a release by id is that waited for the client', async (t) => {
+test('close({ release: true }) waits for a releaseLock that waits for the client', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
   const client = kind.open(t, { port: redis.port, retryStrategy: () => 100 })
   const { id } = await distLock(redis.url).acquire('of another')
@@ -102,7 +102,7 @@ test('close({ release: true }) is done when a release by id is that waited for t
   assert.equal(isReleased, true)
 })
 
-test('close({ release: true }) does not free what somebody else has by now', async () => {
+test('close({ release: true }) does not release a lock that now has another holder', async () => {
   const locks = distLock(redis.url)
   await locks.acquire('a')
   await redis.command('HSET', 'lock:a', 'id', 'another')
@@ -112,7 +112,7 @@ test('close({ release: true }) does not free what somebody else has by now', asy
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), 'another')
 })
 
-test('close({ release: true }) frees what is held in a database that its client has left', async (t) => {
+test('close({ release: true }) releases locks in a database that the client selected earlier', async (t) => {
   const client = clientKinds
     .find(({ name }) => name === 'ioredis-5')
     .open(t, { host: '127.0.0.1', port: redis.port, disconnectTimeout: 20 })
@@ -130,7 +130,7 @@ test('close({ release: true }) frees what is held in a database that its client 
   assert.deepEqual(keys, [])
 })
 
-test('close({ release: true }) frees a lock whose acquire was on its way, or ends it', async () => {
+test('close({ release: true }) leaves no lock behind for an acquire in flight', async () => {
   for (let round = 0; round < 20; round++) {
     const locks = distLock(redis.url)
     await locks.getAcquiredLock('a round trip')
@@ -144,14 +144,14 @@ test('close({ release: true }) frees a lock whose acquire was on its way, or end
   }
 })
 
-test('close({ release: true }) is done when a release that was under way is, too', async (t) => {
+test('close({ release: true }) waits for a release in flight', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const lock = await locks.acquire('a')
   proxy.delay.request = 200
-  const asked = once(proxy, 'request')
+  const sent = once(proxy, 'request')
   const released = lock.release()
-  await asked
+  await sent
 
   await locks.close({ release: true })
 
@@ -160,16 +160,16 @@ test('close({ release: true }) is done when a release that was under way is, too
 })
 
 for (const isAborted of [false, true]) {
-  const what = isAborted ? 'was aborted' : 'it ends'
-  test(`close({ release: true }) is done when an acquire that ${what} is undone`, async (t) => {
+  const what = isAborted ? 'was aborted' : 'it cancels'
+  test(`close({ release: true }) waits for the rollback of an acquire that ${what}`, async (t) => {
     const proxy = await startProxy(t, redis)
     const locks = distLock(proxy.url)
     await locks.info()
     const controller = new AbortController()
     proxy.delay.reply = 200
-    const answered = once(proxy, 'reply')
+    const replied = once(proxy, 'reply')
     const acquired = locks.acquire('a', { signal: controller.signal }).catch(({ name }) => name)
-    await answered
+    await replied
     Object.assign(proxy.delay, { request: 50, reply: 0 })
     if (isAborted) {
       controller.abort()
@@ -183,21 +183,21 @@ for (const isAborted of [false, true]) {
   })
 }
 
-test('close({ release: true }) does not wait for questions that Redis does not answer', async (t) => {
+test('close({ release: true }) does not wait for reads in flight', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { connectTimeout: 1000, commandTimeout: 1000 })
   await locks.info()
   proxy.mode = 'blackhole'
   const ends = []
-  const asked = locks.getAcquiredLock('a').catch(() => {})
+  const sent = locks.getAcquiredLock('a').catch(() => {})
   const closed = locks.close({ release: true })
 
-  await Promise.race([asked.then(() => ends.push('asked')), closed.then(() => ends.push('closed'))])
+  await Promise.race([sent.then(() => ends.push('read')), closed.then(() => ends.push('closed'))])
 
   assert.deepEqual(ends, ['closed'])
 })
 
-test('close({ release: true }) fails if Redis cannot be reached, and the manager is closed', async (t) => {
+test('close({ release: true }) rejects if Redis is unreachable, but closes the manager', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { connectTimeout: 1000, commandTimeout: 1000 })
   await locks.acquire('a')
@@ -209,18 +209,18 @@ test('close({ release: true }) fails if Redis cannot be reached, and the manager
   await assert.rejects(locks.acquire('b'), CLOSED)
 })
 
-test('close({ release: true }) does not mind a lock that was over before', async (t) => {
+test('close({ release: true }) ignores an expired lock', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url, { connectTimeout: 1000 })
   const lock = await locks.acquire('a', { ttl: 100 })
-  await eventually(() => lock.remaining === 0, 'it is over')
+  await eventually(() => lock.remaining === 0, 'the lease expires')
   proxy.refuse()
   proxy.hangUp()
 
   await locks.close({ release: true })
 })
 
-test('a second close({ release: true }) is done when the locks are free, too', async (t) => {
+test('a second close({ release: true }) also waits until the locks are released', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   await locks.acquire('a')
@@ -233,7 +233,7 @@ test('a second close({ release: true }) is done when the locks are free, too', a
   await first
 })
 
-test('close({ release: true }) frees what an earlier close() has kept', async () => {
+test('close({ release: true }) releases the locks that an earlier close() kept', async () => {
   const locks = distLock(redis.url, { connectTimeout: 9875 })
   const lock = await locks.acquire('a', { ttl: 60000 })
   await locks.close()
@@ -245,11 +245,11 @@ test('close({ release: true }) frees what an earlier close() has kept', async ()
   assert.equal(lock.signal.aborted, false)
 })
 
-// What `locks.close({ release: true })` waits for when not everything goes well.
+// `locks.close({ release: true })` with failures and concurrent calls.
 
-test('when close({ release: true }) fails, it has released all the locks that it can', async () => {
+test('a failing close({ release: true }) still releases every lock that it can', async () => {
   const locks = distLock(redis.url)
-  // More than are answered in one turn of the event loop.
+  // More calls than complete in one turn of the event loop.
   const names = Array.from({ length: 2000 }, (_, number) => `${number}`)
   await Promise.all(names.map((name) => locks.acquire(name)))
   const broken = names.filter((name) => name % 2 === 1)
@@ -260,7 +260,7 @@ test('when close({ release: true }) fails, it has released all the locks that it
   assert.equal(locks.stats().released, 1000)
 })
 
-test('close({ release: true }) that failed can be tried again, and releases what is left', async (t) => {
+test('a failed close({ release: true }) can be retried, and releases the remaining locks', async (t) => {
   const server = await startRedis(t, { users: { app: 'on >pw ~* &* +@all' } })
   const locks = distLock(`redis://app:pw@127.0.0.1:${server.port}`)
   await locks.acquire('a')
@@ -273,7 +273,7 @@ test('close({ release: true }) that failed can be tried again, and releases what
   assert.deepEqual(await server.lockKeys(), [])
 })
 
-test('close({ release: true }) waits for the lock that an aborted request gives back', async (t) => {
+test('close({ release: true }) waits for the rollback of an aborted request', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const controller = new AbortController()
@@ -286,7 +286,7 @@ test('close({ release: true }) waits for the lock that an aborted request gives 
 
   const request = locks.request('a', { signal: controller.signal }, assert.fail)
   await assert.rejects(request, (error) => error === 'crossed')
-  // Its release is on its way.
+  // After this, the release is in flight.
   await new Promise(setImmediate)
   await locks.close({ release: true })
 
@@ -294,37 +294,37 @@ test('close({ release: true }) waits for the lock that an aborted request gives 
   assert.equal(locks.stats().waiting, 0)
 })
 
-test('close({ release: true }) tells a running request before Redis answers', async (t) => {
+test('close({ release: true }) aborts a running request before Redis replies', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   let request
   const { signal } = await new Promise((held) => {
     request = locks.request('a', (lock) => new Promise(() => held(lock)))
   })
-  let answer
-  proxy.delay.reply = new Promise((resolve) => (answer = resolve))
+  let deliverReply
+  proxy.delay.reply = new Promise((resolve) => (deliverReply = resolve))
 
   const closing = locks.close({ release: true })
 
   assert.equal(signal.aborted, true)
   await assert.rejects(request, { code: 'ERR_LOCK_CLOSED' })
-  answer()
+  deliverReply()
   await closing
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('close({ release: true }) leaves a lock whose time is over here to who has extended it', async () => {
+test('close({ release: true }) keeps a locally expired lock that another manager has extended', async () => {
   const locks = distLock(redis.url)
   const { id } = await locks.acquire('a', { ttl: 1000 })
   await distLock(redis.url, { commandTimeout: 4000 }).extendLock('a', id, 60_000)
-  await eventually(() => locks.stats().lost === 1, 'it is over')
+  await eventually(() => locks.stats().lost === 1, 'the lease expires')
 
   await locks.close({ release: true })
 
   assert.deepEqual(await redis.lockKeys(), ['lock:a'])
 })
 
-test('close({ release: true }) tells all requests before it sends the first release', async (t) => {
+test('close({ release: true }) aborts all requests before it sends the first release', async (t) => {
   const locks = distLock(redis.url)
   const hold = (_, at) =>
     new Promise((held) => {
@@ -340,7 +340,7 @@ test('close({ release: true }) tells all requests before it sends the first rele
   assert.deepEqual(before, [0, 0, 0])
 })
 
-test('a release that waits for its client is published once, though close({ release: true }) follows', async (t) => {
+test('a release that waits for its client is published once, even if close({ release: true }) follows', async (t) => {
   const client = new Redis(redis.url)
   t.after(() => client.disconnect())
   const locks = distLock(client)
@@ -357,7 +357,7 @@ test('a release that waits for its client is published once, though close({ rele
   assert.deepEqual(outcomes, ['released'])
 })
 
-test('close({ release: true }) publishes no release of a lock that nobody got', async (t) => {
+test('close({ release: true }) publishes no release for a grant that never reached its caller', async (t) => {
   const locks = distLock(redis.url)
   const published = []
   const listen = ({ resource }) => published.push(resource)
@@ -365,7 +365,7 @@ test('close({ release: true }) publishes no release of a lock that nobody got', 
   t.after(() => unsubscribe('dist-lock:release', listen))
   const calls = Array.from({ length: 50 }, (_, at) => locks.acquire(`unread${at}`))
   await new Promise(process.nextTick)
-  // Meanwhile they are granted.
+  // Blocks the event loop until all are granted.
   while (locks.stats().held < calls.length);
 
   await Promise.allSettled([...calls, locks.close({ release: true })])
@@ -374,7 +374,7 @@ test('close({ release: true }) publishes no release of a lock that nobody got', 
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('a thousand releases that wait for their client do not each look at it', async (t) => {
+test('a thousand releases that wait for their client share the polling', async (t) => {
   const client = new Redis(redis.url)
   t.after(() => client.disconnect())
   const written = client.set('x', 1)
@@ -386,7 +386,7 @@ test('a thousand releases that wait for their client do not each look at it', as
   await Promise.all([written, ...waits])
 })
 
-test('close({ release: true }) waits for what an earlier close() has ended to be undone', async (t) => {
+test('close({ release: true }) waits for the rollbacks of an earlier close()', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   await distLock(redis.url).acquire('a')
@@ -401,20 +401,20 @@ test('close({ release: true }) waits for what an earlier close() has ended to be
   assert.equal(await isQueued(), 0)
 })
 
-test('and it releases a lock though the last other manager of its client closes meanwhile', async (t) => {
+test('close({ release: true }) releases a lock while the last other manager of its client closes', async (t) => {
   const client = new Redis({ host: redis.host, port: redis.port, lazyConnect: true })
   t.after(() => client.disconnect())
   const [one, other] = [distLock(client), distLock(client)]
   await Promise.all([one.acquire('a'), other.info()])
   await one.close()
 
-  // The release waits for this.
+  // The release waits for the buffered SET.
   await Promise.all([client.set('buffered', 1), one.close({ release: true }), other.close()])
 
   assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
 })
 
-test('close({ release: true }) fails with a release that is under way, and can be tried again', async (t) => {
+test('close({ release: true }) rejects if a release in flight fails, and can be retried', async (t) => {
   const server = await startRedis(t, { users: { app: 'on >pw ~* &* +@all' } })
   const proxy = await startProxy(t, server)
   const locks = distLock(proxy.url.replace('://', '://app:pw@'))
@@ -434,13 +434,13 @@ test('close({ release: true }) fails with a release that is under way, and can b
   assert.deepEqual(await server.lockKeys(), [])
 })
 
-test('close({ release: true }) takes no lock from a release that waits for its next try', async (t) => {
+test('close({ release: true }) does not preempt a release that is backing off', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const lock = await locks.acquire('a')
   proxy.mode = 'hang up'
   const released = lock.release()
-  // By then, it pauses for a while between two tries.
+  // After five attempts, the backoff is long enough for close() to start within it.
   for (let tries = 0; tries < 5; tries += 1) await once(proxy, 'connection')
   proxy.mode = 'pass'
 

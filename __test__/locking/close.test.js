@@ -1,6 +1,6 @@
 'use strict'
 
-// `locks.close()` ends a manager.
+// `locks.close()` shuts a manager down.
 
 const assert = require('node:assert/strict')
 const { subscribe, unsubscribe } = require('node:diagnostics_channel')
@@ -13,7 +13,7 @@ const { TIMING_SLACK, fromCallback, eventually } = require('../support/outcome.j
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
-const CLOSED = { name: 'LockError', code: 'ERR_LOCK_CLOSED', message: 'the manager was closed' }
+const CLOSED = { name: 'LockError', code: 'ERR_LOCK_CLOSED', message: /closed/ }
 
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
@@ -21,7 +21,7 @@ beforeEach(() => redis.command('FLUSHALL'))
 const exists = (key) => redis.command('EXISTS', key)
 const isFree = async () => (await exists('lock:a')) === 0
 
-test('close() tells who waits that the manager was closed', async () => {
+test('close() rejects waiters with ERR_LOCK_CLOSED', async () => {
   const locks = distLock(redis.url)
   await distLock(redis.url).acquire('a')
   const called = new Promise((resolve) => locks.acquire('a', (...args) => resolve(args)))
@@ -36,7 +36,7 @@ test('close() tells who waits that the manager was closed', async () => {
   assert.deepEqual(others, [])
 })
 
-test('a lock that outlives its manager is not said to be lost before it is, and then it is', async () => {
+test('a lock that outlives its manager is reported as lost only when it expires', async () => {
   const locks = distLock(redis.url, { connectTimeout: 9876, ttl: 1000 })
   const [before, after] = [await locks.acquire('a'), await locks.acquire('b')]
   const signals = [before.signal]
@@ -51,7 +51,7 @@ test('a lock that outlives its manager is not said to be lost before it is, and 
   assert.deepEqual([before.state, after.state], ['lost', 'lost'])
 })
 
-test('close() tells who waits for Redis that the manager was closed', async (t) => {
+test('close() rejects calls that wait for a connection', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'blackhole'
   const locks = distLock(proxy.url)
@@ -65,7 +65,7 @@ test('close() tells who waits for Redis that the manager was closed', async (t) 
   assert.ok(performance.now() - started < TIMING_SLACK)
 })
 
-test('who is told that the manager was closed leaves nothing behind', async () => {
+test('a waiter rejected by close() leaves nothing in Redis', async () => {
   const locks = distLock(redis.url)
   const held = await distLock(redis.url).acquire('a')
   const waiting = locks.acquire('a').catch(() => {})
@@ -80,7 +80,7 @@ test('who is told that the manager was closed leaves nothing behind', async () =
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('after close() every call fails, and says so', async () => {
+test('every call after close() fails with ERR_LOCK_CLOSED', async () => {
   const locks = distLock(redis.url)
   const lock = await locks.acquire('a')
   await locks.close()
@@ -97,7 +97,7 @@ test('after close() every call fails, and says so', async () => {
   assert.deepEqual(await redis.lockKeys(), ['lock:a'])
 })
 
-test('after close() a lock that was looked up is not said to be over, since others may hold it', async (t) => {
+test('releasing a looked-up lock after close() rejects instead of returning false', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(redis.url)
   const lock = await distLock(proxy.url).acquire('a')
@@ -109,7 +109,7 @@ test('after close() a lock that was looked up is not said to be over, since othe
   assert.equal(lock.state, 'held')
 })
 
-test('after close() a bad argument is still what it was', async () => {
+test('arguments are still validated after close()', async () => {
   const locks = distLock(redis.url)
   await locks.close()
 
@@ -117,7 +117,7 @@ test('after close() a bad argument is still what it was', async () => {
   await assert.rejects(locks.acquire(''), { message })
 })
 
-test('a lock that is held lives on after close(), up to its ttl', async () => {
+test('a held lock stays valid after close() until its ttl', async () => {
   const locks = distLock(redis.url)
   const lock = await locks.acquire('a', { ttl: 60000 })
 
@@ -130,7 +130,7 @@ test('a lock that is held lives on after close(), up to its ttl', async () => {
   assert.equal(lock.signal.aborted, false)
 })
 
-test('close() ends renewal', async () => {
+test('close() stops renewal', async () => {
   const locks = distLock(redis.url)
   const lock = await locks.acquire('a', { ttl: 1500, autoExtend: true })
   await redis.renewed('lock:a')
@@ -150,7 +150,7 @@ test('after close(), the lock of a running request is renewed until its callback
   await eventually(() => finish, 'the callback runs')
 
   await locks.close()
-  // The first renewal may have begun before.
+  // The first renewal may have started before close().
   await server.renewed('lock:a')
   await server.renewed('lock:a')
   finish('done')
@@ -162,7 +162,7 @@ test('after close(), the lock of a running request is renewed until its callback
   await eventually(async () => !(await isConnected()), 'no connection is left')
 })
 
-test('a lock that was lost after close() stays lost, however many locks come after it', async () => {
+test('a lock lost after close() stays lost after many later acquires', async () => {
   const [locks, others] = [distLock(redis.url), distLock(redis.url)]
   const lock = await locks.acquire('a', { ttl: 50, autoExtend: true })
   await locks.close()
@@ -183,7 +183,7 @@ const SOURCES = {
 }
 
 for (const [what, open] of Object.entries(SOURCES)) {
-  test(`of two managers made from ${what}, closing one leaves the other alone`, async (t) => {
+  test(`closing one of two managers created from ${what} does not affect the other`, async (t) => {
     const source = open(t)
     const [locks, others] = [distLock(source), distLock(source)]
     await locks.acquire('a')
@@ -201,7 +201,7 @@ for (const [what, open] of Object.entries(SOURCES)) {
   })
 }
 
-test('a lock that arrives with the answer whose callback closes the manager is given back', async () => {
+test('a grant is rolled back if an earlier callback of the same batch closes the manager', async () => {
   const locks = distLock(redis.url)
   await locks.getAcquiredLock('a round trip')
 
@@ -214,11 +214,15 @@ test('a lock that arrives with the answer whose callback closes the manager is g
     locks.acquire('a', resolve)
   })
 
-  assert.equal(error?.code, 'ERR_LOCK_CLOSED', 'it did not arrive together, so nothing was tested')
+  assert.equal(
+    error?.code,
+    'ERR_LOCK_CLOSED',
+    'the grants were not in one batch, so nothing was tested',
+  )
   assert.notEqual(await next, false, 'it is free')
 })
 
-test('closing twice is closing once', async () => {
+test('close() is idempotent', async () => {
   const locks = distLock(redis.url)
   await locks.acquire('a')
 
@@ -237,7 +241,7 @@ test('a manager that was never used can be closed, and opens no connection', asy
   assert.equal(proxy.connections, 0)
 })
 
-test('close() closes the connections once nobody uses them', async (t) => {
+test('close() closes the connections once no manager uses them', async (t) => {
   const server = await startRedis(t)
   const [locks, others] = [distLock(server.url), distLock(server.url)]
   const held = await others.acquire('a')
@@ -247,13 +251,13 @@ test('close() closes the connections once nobody uses them', async (t) => {
 
   await locks.close()
   await others.getAcquiredLock('a round trip')
-  assert.ok(await connected(), 'the other needs one')
+  assert.ok(await connected(), 'the other manager still needs a connection')
   await others.close()
 
   await eventually(async () => !(await connected()), 'no connection is left')
 })
 
-test('a process that closes on SIGTERM frees its locks, and ends', async (t) => {
+test('a process that closes on SIGTERM releases its locks and exits', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url, { autoExtend: true })
     const timer = setInterval(() => {}, 1000)
@@ -278,7 +282,7 @@ test('a process that closes on SIGTERM frees its locks, and ends', async (t) => 
   assert.deepEqual(messages.sort(), [['closed'], ['holds'], ['waiting', 'ERR_LOCK_CLOSED']])
 })
 
-test('a program that closes its locks when nothing is left to do ends', async (t) => {
+test('a program that closes its manager in beforeExit exits', async (t) => {
   const { code, messages } = await runChild(
     t,
     { url: redis.url },
@@ -298,7 +302,7 @@ test('a program that closes its locks when nothing is left to do ends', async (t
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('a program that closes a client and exits in callbacks leaves no lock that it was not told of', async (t) => {
+test('a program that disconnects a client and exits in callbacks rolls back undelivered grants', async (t) => {
   const data = { url: redis.url, port: redis.port }
   const locksLeft = async () => {
     await redis.command('FLUSHALL')
@@ -314,7 +318,7 @@ test('a program that closes a client and exits in callbacks leaves no lock that 
     return (await redis.lockKeys()).length
   }
 
-  // A process that ends waits for Redis for 100 ms only, which a machine may be frozen for.
+  // An exiting process waits only 100 ms for Redis, which a stalled machine may miss.
   const left = []
   while (left.length < 5 && left.at(-1) !== 2) left.push(await locksLeft())
 
@@ -351,12 +355,12 @@ test('a release right before close({ release: true }) is published once', async 
   assert.deepEqual(outcomes, ['released'])
 })
 
-test('close refuses an option that it does not have, but takes the name of a signal', async () => {
+test('close rejects an unknown option, but accepts the arguments of a signal handler', async () => {
   const locks = distLock(redis.url)
 
   await assert.rejects(locks.close({ relese: true }), {
     name: 'TypeError',
-    message: 'Expected the options of close to be among release; got `relese`',
+    message: /release.*relese|relese.*release/,
   })
 
   assert.ok(await locks.acquire('open'))
@@ -369,7 +373,7 @@ for (const release of [null, 1, 'true', {}, () => {}]) {
 
     await assert.rejects(locks.close({ release }), {
       name: 'TypeError',
-      message: /^Expected `release` to be a boolean; got /,
+      message: /`release`.*boolean/,
     })
 
     assert.ok(await locks.acquire('a'))

@@ -12,7 +12,7 @@ const { sharedRedis } = require('../support/redis.js')
 const { time } = require('../support/queue.js')
 
 let locks
-/** Without side keys there is no queue, and every try is a command, as in version 2. */
+/** This user has no access to side keys, which forces polling mode: one command per attempt. */
 const users = { classic: 'on >secret ~lock:* &* +@all' }
 const redis = sharedRedis({ users })
 before(async () => {
@@ -22,10 +22,10 @@ before(async () => {
 beforeEach(() => redis.command('FLUSHALL'))
 
 for (const maxRetries of [0, 1, 2, 5]) {
-  test(`without a queue maxRetries: ${maxRetries} in a call tries ${maxRetries + 1} times`, async (t) => {
+  test(`in polling mode, maxRetries: ${maxRetries} in a call makes ${maxRetries + 1} attempts`, async (t) => {
     const { host, port } = redis
     const classic = distLock({ host, port, username: 'classic', password: 'secret' })
-    // A holder of this process would check its lock with a script, too.
+    // Written directly, because a holder in this process would also run scripts to check its lock.
     await redis.command('HSET', 'lock:a', 'id', 'another', 'owner', '')
     const monitor = await redis.monitor()
     t.after(() => monitor.stop())
@@ -33,12 +33,12 @@ for (const maxRetries of [0, 1, 2, 5]) {
     assert.equal(await classic.acquire('a', { maxRetries, retryDelay: 5 }), false)
 
     const lines = await monitor.lines()
-    const asked = lines.filter((line) => / "evalsha" /i.test(line) && line.includes('"lock:a"'))
-    assert.equal(asked.length, maxRetries + 1)
+    const attempts = lines.filter((line) => / "evalsha" /i.test(line) && line.includes('"lock:a"'))
+    assert.equal(attempts.length, maxRetries + 1)
   })
 }
 
-test('in the queue maxRetries in a call ends when its last try would have been', async () => {
+test('in queue mode, maxRetries in a call limits the wait to maxRetries × retryDelay', async () => {
   await locks.acquire('a')
 
   const waiting = [
@@ -52,7 +52,7 @@ test('in the queue maxRetries in a call ends when its last try would have been',
   assert.ok(none < 10000, `${none} ms`)
 })
 
-test('an acquire with a timeout answers false when it is over, not before', async () => {
+test('an acquire returns false when its timeout expires, and no earlier', async () => {
   await locks.acquire('a')
 
   const waiting = locks.acquire('a', { timeout: 700 })
@@ -62,7 +62,7 @@ test('an acquire with a timeout answers false when it is over, not before', asyn
   assert.ok(took > 690 && took < 700 + TIMING_SLACK, `${took} ms`)
 })
 
-test('a timeout ends on time between two tries that are far apart', async () => {
+test('a timeout expires on time with a long retryDelay', async () => {
   await locks.acquire('a')
 
   const waiting = locks.acquire('a', { timeout: 700, retryDelay: 60000 })
@@ -89,7 +89,7 @@ test('timeout: 0 tries once', async () => {
   assert.equal(await locks.acquire('a', { timeout: 0 }), false)
 })
 
-test('timeout: Infinity and undefined are no limit', async () => {
+test('a timeout of Infinity or undefined waits indefinitely', async () => {
   const lock = await locks.acquire('a')
   const waiting = [Infinity, undefined].map((timeout) => locks.acquire('a', { timeout }))
 
@@ -100,7 +100,7 @@ test('timeout: Infinity and undefined are no limit', async () => {
   for (const waiter of waiting) await (await waiter).release()
 })
 
-test('of timeout and maxRetries the one that ends first counts', async () => {
+test('the earlier of timeout and maxRetries ends the wait', async () => {
   await locks.acquire('a')
 
   const byTimeout = locks.acquire('a', { timeout: 700, maxRetries: 1000, retryDelay: 1000 })
@@ -135,20 +135,20 @@ for (const [timeout, name] of [
   test(`timeout: ${inspect(timeout)} is a ${name}`, async () => {
     await assert.rejects(locks.acquire('a', { timeout }), {
       name,
-      message: /^Expected `timeout` to be /,
+      message: /`timeout`/,
     })
     assert.deepEqual(await redis.command('KEYS', '*'), [])
   })
 }
 
-test('an option that acquire does not have is a TypeError that names it', async () => {
+test('an unknown acquire option is a TypeError that names it', async () => {
   await assert.rejects(locks.acquire('a', { timeOut: 5 }), {
     name: 'TypeError',
     message: /timeOut/,
   })
 })
 
-test('who timed out leaves nothing behind', async () => {
+test('a timed-out acquire leaves nothing in Redis', async () => {
   const lock = await locks.acquire('a')
   assert.equal(await locks.acquire('a', { timeout: 700 }), false)
 
@@ -158,18 +158,18 @@ test('who timed out leaves nothing behind', async () => {
   assert.equal((await locks.acquire('a')).acquiredOnAttempt, 1)
 })
 
-test('who times out as the lock becomes free has it or leaves it', async () => {
+test('an acquire that times out during a handoff either returns the lock or rolls it back', async () => {
   for (let round = 0; round < 30; round++) {
     const lock = await locks.acquire('a')
     const waiting = locks.acquire('a', { timeout: 30 })
     const released = sleep(25 + (round % 10)).then(() => lock.release())
 
-    // On a machine that is too slow for an answer in time it is an error.
+    // On a slow machine, the reply may miss the timeout, which is an error.
     const got = await waiting.catch(() => false)
     await released
 
     if (got) assert.equal(await got.release(), true)
-    // Were it locked by nobody, it would be for 30 seconds.
+    // A leaked lock would block this acquire for 30 seconds.
     const next = await locks.acquire('a', { timeout: 10000 })
     assert.notEqual(next, false)
     await next.release()

@@ -1,6 +1,6 @@
 'use strict'
 
-// What others hear of the locks: the channels, and the counts of `locks.stats()`.
+// The diagnostics channels and the counters of `locks.stats()`.
 
 const assert = require('node:assert/strict')
 const { AsyncLocalStorage } = require('node:async_hooks')
@@ -19,8 +19,8 @@ beforeEach(async () => {
   locks = distLock(redis.url)
 })
 
-/** Hears a channel until the test ends. */
-function hear(t, name) {
+/** Records the messages of a channel until the test ends. */
+function record(t, name) {
   const messages = []
   const listen = (message) => messages.push(message)
   channels.subscribe(name, listen)
@@ -30,7 +30,7 @@ function hear(t, name) {
 
 const EVENTS = ['start', 'end', 'asyncStart', 'asyncEnd', 'error']
 
-/** Hears the tracing channel: the names of the events in turn, and their contexts. */
+/** Records the tracing channel: the event names in order, and their context. */
 function trace(t) {
   const events = []
   for (const event of EVENTS) {
@@ -44,8 +44,8 @@ function trace(t) {
 
 const aborted = (signal) => (signal.aborted ? undefined : once(signal, 'abort'))
 
-test('a grant is told with all but the id', async (t) => {
-  const grants = hear(t, 'dist-lock:grant')
+test('a grant is published without the lock id', async (t) => {
+  const grants = record(t, 'dist-lock:grant')
 
   const lock = await locks.acquire('a', { owner: 'ada', ttl: 5000 })
 
@@ -55,8 +55,8 @@ test('a grant is told with all but the id', async (t) => {
   assert.ok(!JSON.stringify(grants).includes(lock.id))
 })
 
-test('a release is told with the key of the grant, though the prefix has changed', async (t) => {
-  const [releases, options] = [hear(t, 'dist-lock:release'), {}]
+test('a release is published with the key of its grant after keyPrefix has changed', async (t) => {
+  const [releases, options] = [record(t, 'dist-lock:release'), {}]
   const lock = await distLock(redis.url, options).acquire('a')
   options.keyPrefix = 'other:'
 
@@ -65,8 +65,8 @@ test('a release is told with the key of the grant, though the prefix has changed
   assert.equal(releases[0].key, 'lock:a')
 })
 
-test('a release is told with the token of the grant and the time between the two', async (t) => {
-  const releases = hear(t, 'dist-lock:release')
+test('a release is published with the fencing token and the hold time', async (t) => {
+  const releases = record(t, 'dist-lock:release')
   const lock = await locks.acquire('a')
   await sleep(30)
 
@@ -82,8 +82,8 @@ test('a release is told with the token of the grant and the time between the two
   assert.deepEqual(second, { ...about, fencingToken, held: undefined, outcome: 'over' })
 })
 
-test('a release that fails is told with its error', async (t) => {
-  const releases = hear(t, 'dist-lock:release')
+test('a failed release is published with its error', async (t) => {
+  const releases = record(t, 'dist-lock:release')
   const lock = await locks.acquire('a')
   await redis.command('DEL', 'lock:a')
   await redis.command('SET', 'lock:a', 'no hash')
@@ -96,8 +96,8 @@ test('a release that fails is told with its error', async (t) => {
   assert.equal(releases[0].error, error)
 })
 
-test('an extend is told with the new ttl', async (t) => {
-  const extends_ = hear(t, 'dist-lock:extend')
+test('an extend is published with the new ttl', async (t) => {
+  const extends_ = record(t, 'dist-lock:extend')
   const lock = await locks.acquire('a')
 
   await lock.extend(60000)
@@ -111,16 +111,16 @@ test('an extend is told with the new ttl', async (t) => {
   await lock.release()
 })
 
-test('of locks that were acquired together each is told for itself', async (t) => {
-  const [grants, losses] = [hear(t, 'dist-lock:grant'), hear(t, 'dist-lock:lost')]
+test('each lock of a multi-lock is published separately', async (t) => {
+  const [grants, losses] = [record(t, 'dist-lock:grant'), record(t, 'dist-lock:lost')]
 
   const both = await locks.acquire(['a', 'b'], { owner: 'ada' })
   await locks.forceRelease('b')
   await eventually(() => losses.length > 0, 'a loss')
   await both.release()
 
-  const told = grants.map(({ resource, key, owner }) => [resource, key, owner])
-  assert.deepEqual(told, [
+  const published = grants.map(({ resource, key, owner }) => [resource, key, owner])
+  assert.deepEqual(published, [
     ['a', 'lock:a', 'ada'],
     ['b', 'lock:b', 'ada'],
   ])
@@ -130,12 +130,12 @@ test('of locks that were acquired together each is told for itself', async (t) =
   )
 })
 
-test('a lock that is lost is told once, and one that is released is not', async (t) => {
-  const losses = hear(t, 'dist-lock:lost')
+test('a lost lock is published as lost once, and a released lock never', async (t) => {
+  const losses = record(t, 'dist-lock:lost')
   const kept = await locks.acquire('kept', { ttl: 1000 })
   await kept.release()
 
-  // Its lease ends after that of the other would have.
+  // This lease expires after the released lock's would have.
   const lock = await locks.acquire('a', { owner: 'ada', ttl: 1100 })
   await eventually(() => losses.length > 0, 'a loss')
   await lock.release()
@@ -146,14 +146,14 @@ test('a lock that is lost is told once, and one that is released is not', async 
   assert.deepEqual(losses, [{ ...about, held, reason: 'over' }])
 })
 
-test('a lock that was released after its manager was closed is not told as lost', async (t) => {
-  const losses = hear(t, 'dist-lock:lost')
+test('a lock released after its manager was closed is not published as lost', async (t) => {
+  const losses = record(t, 'dist-lock:lost')
   const closed = distLock(redis.url, { connectTimeout: 9871 })
   const lock = await closed.acquire('a', { ttl: 1000 })
   await closed.close()
   await closed.close({ release: true })
 
-  // Its lease ends after that of the other would have.
+  // This lease expires after the released lock's would have.
   await locks.acquire('b', { ttl: 1100 })
   await eventually(() => losses.length > 0, 'a loss')
 
@@ -166,8 +166,8 @@ test('a lock that was released after its manager was closed is not told as lost'
   assert.deepEqual([held, lost], [0, 0])
 })
 
-test('a lock that somebody deleted is told as taken when it is renewed', async (t) => {
-  const losses = hear(t, 'dist-lock:lost')
+test('a deleted lock is published as lost with the reason "gone"', async (t) => {
+  const losses = record(t, 'dist-lock:lost')
   const lock = await locks.acquire('a', { ttl: 3000, autoExtend: true })
 
   await redis.command('DEL', 'lock:a')
@@ -177,7 +177,7 @@ test('a lock that somebody deleted is told as taken when it is renewed', async (
   assert.equal(lock.state, 'lost')
 })
 
-test('an acquire over a promise is traced as Node traces promises', async (t) => {
+test('an acquire with a promise is traced like tracePromise', async (t) => {
   const { names, context } = trace(t)
 
   const acquiring = locks.acquire('a', { owner: 'ada', ttl: 5000 })
@@ -190,7 +190,7 @@ test('an acquire over a promise is traced as Node traces promises', async (t) =>
   assert.ok(!JSON.stringify(context()).includes(lock.id))
 })
 
-test('an acquire of several resources is one trace, with all the locks as its result', async (t) => {
+test('a multi-lock acquire is one trace, with all locks as its result', async (t) => {
   const { context } = trace(t)
 
   await locks.acquire(['a', 'b'])
@@ -225,7 +225,7 @@ test('the wait of a request is traced, and ends before its callback begins', asy
   assert.deepEqual([resource, owner], ['a', 'ada'])
 })
 
-test('an acquire over a callback is traced around the callback', async (t) => {
+test('an acquire with a callback is traced around the callback', async (t) => {
   const { names } = trace(t)
 
   const seen = await new Promise((resolve) => {
@@ -238,7 +238,7 @@ test('an acquire over a callback is traced around the callback', async (t) => {
   assert.deepEqual(names(), ['start', 'end', 'asyncStart', 'asyncEnd'])
 })
 
-test('being taken is a result in a trace, and a failure is an error', async (t) => {
+test('a trace reports a busy lock as a result and a failure as an error', async (t) => {
   await locks.acquire('a')
   const taken = trace(t)
   await locks.acquire('a', { timeout: 0 })
@@ -253,7 +253,7 @@ test('being taken is a result in a trace, and a failure is an error', async (t) 
   assert.equal(failing.context().error, error)
 })
 
-test('a callback that is aborted with a strange reason gets it, traced or not', async (t) => {
+test('tracing does not change the error of a callback that is aborted with a null reason', async (t) => {
   await locks.acquire('a')
   const outcome = async () => {
     const controller = new AbortController()
@@ -288,7 +288,7 @@ test('a store bound to the tracing channel is entered', async (t) => {
   assert.deepEqual(stores, ['span of a'])
 })
 
-test('every call of acquire is counted as what came of it', async () => {
+test('every acquire is counted by its outcome', async () => {
   const lock = await locks.acquire('a')
   await locks.acquire('a', { timeout: 0 })
   const controller = new AbortController()
@@ -313,12 +313,12 @@ test('locks are counted as held, released, extended or lost, also after closing'
   const [a, b, c] = await Promise.all(['a', 'b', 'c'].map((name) => locks.acquire(name)))
   const short = await locks.acquire('d', { ttl: 500 })
   await aborted(short.signal)
-  await locks.acquire('e', { ttl: 500 }) // nobody looks at it
+  await locks.acquire('e', { ttl: 500 }) // its state is never read
   await eventually(() => locks.stats().lost === 2, 'both losses')
-  // Redis counts a little longer than their holder may.
-  await eventually(async () => !(await redis.command('EXISTS', 'lock:e')), 'it is gone')
+  // The key expires slightly later than the holder's lease.
+  await eventually(async () => !(await redis.command('EXISTS', 'lock:e')), 'the key expires')
   await a.extend(5000)
-  await a.extend(2) // less than any lock can have
+  await a.extend(2) // below the minimum ttl
   await redis.command('DEL', 'lock:b')
   assert.equal(await b.release(), false)
 
@@ -330,12 +330,12 @@ test('locks are counted as held, released, extended or lost, also after closing'
   assert.equal(c.state, 'released')
 })
 
-test('a thousand locks that nobody released are counted as lost, however they are forgotten', async () => {
+test('a thousand expired locks are counted as lost after their records are pruned', async () => {
   const names = Array.from({ length: 1000 }, (_, index) => `n${index}`)
   await Promise.all(names.map((name) => locks.acquire(name, { ttl: 1000 })))
-  await eventually(() => locks.stats().held === 0, 'all are over')
+  await eventually(() => locks.stats().held === 0, 'all leases expire')
 
-  // Makes room for more.
+  // More acquires prune the expired records.
   const others = await Promise.all(names.map((name) => locks.acquire(name)))
 
   const { held, lost } = locks.stats()
@@ -343,7 +343,7 @@ test('a thousand locks that nobody released are counted as lost, however they ar
   await Promise.all(others.map((lock) => lock.release()))
 })
 
-test('managers that share a connection are counted apart', async () => {
+test('managers that share a connection are counted separately', async () => {
   const other = distLock(redis.url)
   const lock = await locks.acquire('a')
 
@@ -354,7 +354,7 @@ test('managers that share a connection are counted apart', async () => {
   assert.deepEqual([locks.stats().held, locks.stats().lost], [0, 0])
 })
 
-test('waits and holds are in the bucket that their time says', async () => {
+test('wait and hold times are counted in the matching histogram bucket', async () => {
   const lock = await locks.acquire('a')
   const waiting = locks.acquire('a')
   await sleep(60)
@@ -376,10 +376,10 @@ test('waits and holds are in the bucket that their time says', async () => {
   }
 })
 
-test('a lock that its caller did not want any more counts as aborted only', async () => {
+test('a grant that is aborted before delivery counts only as aborted', async () => {
   const controller = new AbortController()
   const { signal } = controller
-  // Both answers come together, so the second is there when the first aborts it.
+  // Both results arrive in one batch, so the second is already granted when the first aborts it.
   const first = new Promise((resolve) => {
     locks.acquire('a', (error, lock) => {
       controller.abort()
@@ -389,7 +389,7 @@ test('a lock that its caller did not want any more counts as aborted only', asyn
   await assert.rejects(locks.acquire('b', { signal }), { name: 'AbortError' })
   await (await first).release()
 
-  await eventually(async () => (await redis.command('EXISTS', 'lock:b')) === 0, 'given back')
+  await eventually(async () => (await redis.command('EXISTS', 'lock:b')) === 0, 'rolled back')
   const { acquired, aborted, released, held, lost } = locks.stats()
   assert.deepEqual([acquired, aborted, released, held, lost], [1, 1, 1, 0, 0])
 })

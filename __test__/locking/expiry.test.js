@@ -1,6 +1,6 @@
 'use strict'
 
-// A Redis that stands still within a PEXPIRE for longer than its time deletes the key at once, in the middle of a script.
+// If Redis stalls inside a PEXPIRE for longer than the TTL, it deletes the key in mid-script.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -12,41 +12,41 @@ const { queued } = require('../support/queue.js')
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
-/** It stands still whenever it is to set this time. */
+/** The patched server simulates a stall whenever a script sets this TTL. */
 const ttl = 1234
 
-const STANDS_STILL = `
+const STALL = `
   local key, time = ...
   if command == 'PEXPIRE' and tonumber(time) == ${ttl} then return call('DEL', key) end
   return call(command, ...)`
 
 async function slowLocks(t) {
-  const { url } = await startPatchedRedis(t, redis, STANDS_STILL)
+  const { url } = await startPatchedRedis(t, redis, STALL)
   const locks = distLock(url)
   t.after(() => locks.close())
   return locks
 }
 
-/** Has so many calls wait for the lock. */
-async function waiting(locks, count, options) {
+/** Queues `count` waiters for the lock. */
+async function queueWaiters(locks, count, options) {
   for (let made = 0; made < count; made++) locks.acquire('a', options).catch(() => {})
   await queued(redis, count)
 }
 
-const MODES = { alone: {}, shared: { mode: 'shared' }, 'with a permit': { permits: 1 } }
+const MODES = { exclusive: {}, shared: { mode: 'shared' }, semaphore: { permits: 1 } }
 
 for (const [how, mode] of Object.entries(MODES)) {
-  test(`a lock that is handed on to be held ${how} is not left without an expiry`, async (t) => {
+  test(`${how}: a stall during a handoff leaves no key without an expiry`, async (t) => {
     const locks = await slowLocks(t)
     const lock = await locks.acquire('a')
-    await waiting(locks, 2, { ...mode, ttl })
+    await queueWaiters(locks, 2, { ...mode, ttl })
 
     await lock.release()
 
     assert.notEqual(await redis.command('PTTL', 'lock:a'), -1)
   })
 
-  test(`nor is one that is held ${how} and extended`, async (t) => {
+  test(`${how}: a stall during an extend leaves no key without an expiry`, async (t) => {
     const lock = await (await slowLocks(t)).acquire('a', { ...mode, ttl: 1000 })
 
     await lock.extend(ttl)
@@ -55,10 +55,10 @@ for (const [how, mode] of Object.entries(MODES)) {
   })
 }
 
-test('nor is one that is stolen while others wait', async (t) => {
+test('a stall during a steal with waiters leaves no key without an expiry', async (t) => {
   const locks = await slowLocks(t)
   await locks.acquire('a')
-  await waiting(locks, 1)
+  await queueWaiters(locks, 1)
   let left
 
   await Promise.allSettled([
@@ -72,7 +72,7 @@ test('nor is one that is stolen while others wait', async (t) => {
   assert.ok(left === -2 || left > 0, `${left}`)
 })
 
-test('a share that is shortened does not take the others with it', async (t) => {
+test('a stall while one shared holder shortens its lease does not remove the other holders', async (t) => {
   const locks = await slowLocks(t)
   const [long, short] = await Promise.all([1, 2].map(() => locks.acquire('a', MODES.shared)))
 

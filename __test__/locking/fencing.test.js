@@ -1,7 +1,7 @@
 'use strict'
 
-// Guarantee 4 of docs/guarantees.md: each new holder's token is larger than all before it, while the
-// data of Redis or its clock survives.
+// Guarantee 4 of docs/guarantees.md: each holder's fencing token is larger than all earlier ones,
+// as long as either the data or the clock of Redis survives.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -28,23 +28,23 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const numbers = (count) => Array.from({ length: count }, (_, index) => index)
 
-/** The token of a holder that is gone at once. */
-async function token(of = locks, name = 'a') {
-  const lock = await of.acquire(name)
+/** Acquires and releases a lock, and returns its fencing token. */
+async function token(manager = locks, name = 'a') {
+  const lock = await manager.acquire(name)
   await lock.release()
   return lock.fencingToken
 }
 
-function assertGrowing(tokens) {
+function assertIncreasing(tokens) {
   for (const [at, token] of tokens.entries()) {
     assert.ok(Number.isSafeInteger(token), `${token}`)
     assert.ok(at === 0 || token > tokens[at - 1], `${tokens[at - 1]} was followed by ${token}`)
   }
 }
 
-/** What changes or removes what tokens are counted with. */
-const LOSSES = {
-  'nothing happened': () => {},
+/** Events that may reset the fencing counter. */
+const RESETS = {
+  'no event': () => {},
   FLUSHALL: (server) => server.command('FLUSHALL'),
   'DEL dist-lock:fence': async (server) => {
     assert.equal(await server.command('DEL', 'dist-lock:fence'), 1)
@@ -53,7 +53,7 @@ const LOSSES = {
   'a restart': (server) => server.restart(),
 }
 
-test('what cannot be the last token is not counted up, but forgotten', async () => {
+test('an invalid fencing counter is discarded', async () => {
   for (const wrong of ['9007199254740991', '99999999999999999999', 'inf', '1e300', 'a text', '']) {
     await redis.command('SET', 'dist-lock:fence', wrong)
     const tokens = [await token(), await token()]
@@ -62,30 +62,30 @@ test('what cannot be the last token is not counted up, but forgotten', async () 
     tokens.push(...together.map(({ fencingToken }) => fencingToken))
     await Promise.all(together.map((lock) => lock.release()))
 
-    assertGrowing(tokens)
+    assertIncreasing(tokens)
   }
 })
 
-for (const [what, happens] of Object.entries(LOSSES)) {
-  test(`a token is larger than the one before, though ${what} lay between`, async (t) => {
+for (const [what, reset] of Object.entries(RESETS)) {
+  test(`tokens increase after ${what}`, async (t) => {
     const server = await startRedis(t)
     const manager = distLock(server.url)
     const before = await token(manager)
 
-    await happens(server)
+    await reset(server)
 
-    assertGrowing([before, await token(manager)])
+    assertIncreasing([before, await token(manager)])
   })
 }
 
-test('tokens grow with each of many holders', async () => {
+test('tokens increase with each of many holders', async () => {
   const tokens = []
   for (let turn = 0; turn < 50; turn++) tokens.push(await token())
 
-  assertGrowing(tokens)
+  assertIncreasing(tokens)
 })
 
-test('tokens grow with those who are handed the lock, in one process and over two', async () => {
+test('tokens increase across handoffs within and between connections', async () => {
   const managers = [locks, distLock(`unix://${redis.path}`)]
   const held = await locks.acquire('a')
   const tokens = [held.fencingToken]
@@ -100,10 +100,10 @@ test('tokens grow with those who are handed the lock, in one process and over tw
   await Promise.all(turns)
 
   assert.equal(tokens.length, 21)
-  assertGrowing(tokens)
+  assertIncreasing(tokens)
 })
 
-test('tokens grow from process to process', async (t) => {
+test('tokens increase across processes', async (t) => {
   const tokens = [await token()]
   for (let turn = 0; turn < 2; turn++) {
     const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
@@ -116,34 +116,34 @@ test('tokens grow from process to process', async (t) => {
     tokens.push(theirs, await token())
   }
 
-  assertGrowing(tokens)
+  assertIncreasing(tokens)
 })
 
-test('tokens grow over resources, too', async () => {
-  assertGrowing([await token(locks, 'a'), await token(locks, 'b'), await token(locks, 'a')])
+test('tokens increase across resources', async () => {
+  assertIncreasing([await token(locks, 'a'), await token(locks, 'b'), await token(locks, 'a')])
 })
 
-test('tokens of locks that are taken in one tick differ', async () => {
+test('locks acquired in one tick have distinct tokens', async () => {
   const held = await Promise.all(numbers(200).map((index) => locks.acquire(`a${index}`)))
 
   assert.equal(new Set(held.map(({ fencingToken }) => fencingToken)).size, 200)
 })
 
-test('a token grows after a holder whose ttl ended', async () => {
+test('tokens increase after a lock has expired', async () => {
   const { fencingToken } = await locks.acquire('a', { ttl: 50 })
 
-  assertGrowing([fencingToken, await token()])
+  assertIncreasing([fencingToken, await token()])
 })
 
-test('a token grows after a lock that was deleted by hand', async () => {
+test('tokens increase after a lock key is deleted', async () => {
   const { fencingToken } = await locks.acquire('a')
   const waiting = token()
   await redis.command('DEL', 'lock:a')
 
-  assertGrowing([fencingToken, await waiting])
+  assertIncreasing([fencingToken, await waiting])
 })
 
-test('a token grows over a holder of version 2', async (t) => {
+test('tokens increase after a version 2 holder', async (t) => {
   const before = await token()
   const kind = clientKinds.find(({ name }) => name === 'redis-3.1')
   const old = distLock2(kind.open(t, { host: '127.0.0.1', port: redis.port }))
@@ -152,10 +152,10 @@ test('a token grows over a holder of version 2', async (t) => {
 
   await promisify(theirs.release)()
 
-  assertGrowing([before, await waiting])
+  assertIncreasing([before, await waiting])
 })
 
-test('extending a lock leaves its token', async () => {
+test('extending a lock keeps its token', async () => {
   const lock = await locks.acquire('a')
   const before = lock.fencingToken
 
@@ -165,7 +165,7 @@ test('extending a lock leaves its token', async () => {
   assert.equal(await redis.command('HGET', 'lock:a', 'fence'), String(before))
 })
 
-test('renewing a lock leaves its token', async () => {
+test('renewing a lock keeps its token', async () => {
   const lock = await locks.acquire('a', { ttl: 1500, autoExtend: true })
   const { fencingToken } = lock
 
@@ -176,7 +176,7 @@ test('renewing a lock leaves its token', async () => {
   await lock.release()
 })
 
-test('a released lock still tells its token', async () => {
+test('a released lock still reports its token', async () => {
   const lock = await locks.acquire('a')
   const before = lock.fencingToken
 
@@ -199,20 +199,20 @@ test('an acquire whose reply was lost has the token that is in Redis', async (t)
   assert.equal(String((await acquired).fencingToken), granted)
 })
 
-test('memory: has tokens that grow', async () => {
+test('tokens increase in the memory backend', async () => {
   const memory = distLock('memory:fencing')
 
-  assertGrowing([await token(memory), await token(memory), await token(memory)])
+  assertIncreasing([await token(memory), await token(memory), await token(memory)])
 })
 
-test('without a queue there are no tokens', async () => {
+test('polling mode has no tokens', async () => {
   const { host, port } = redis
   const classic = distLock({ host, port, username: 'classic', password: 'secret' })
 
   assert.equal(await token(classic), undefined)
 })
 
-test('fencingToken is no property of its own', async () => {
+test('fencingToken is not an own property', async () => {
   const lock = await locks.acquire('a')
 
   assert.ok('fencingToken' in lock)
@@ -220,11 +220,12 @@ test('fencingToken is no property of its own', async () => {
   assert.ok(!JSON.stringify(lock).includes(String(lock.fencingToken)))
 })
 
-// A Redis that has kept its data, and whose clock has begun anew: its time has fewer digits than the last token.
+// Simulates a Redis whose data survived a clock reset: its time has fewer digits than the last
+// token.
 
 const IN_2000 = `return command == 'TIME' and { '946684800', '0' } or call(command, ...)`
 
-test('tokens grow, of a lock that is free and of one that is handed on', async (t) => {
+test('tokens increase after a clock reset, for an uncontended lock and for a handoff', async (t) => {
   const redis = await startRedis(t)
   const { url } = await startPatchedRedis(t, redis, IN_2000)
   const locks = distLock(url)

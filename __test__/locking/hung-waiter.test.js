@@ -11,7 +11,7 @@ const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
 
-/** Starts a process with three calls that wait for `name`. Its event loop then hangs until it is told anything. */
+/** Starts a process with three waiters for `name`. Its event loop then blocks until `resume()`. */
 async function startHungWaiters(t, name, method, options) {
   const data = { url: redis.url, name, method, options }
   const child = runChild(t, data, async ({ distLock, send, until, url, name, method, options }) => {

@@ -1,6 +1,6 @@
 'use strict'
 
-// Who holds and who waits, where there are more locks, waiters or letters than fit into one answer.
+// `query()` with more locks, waiters or bytes than fit into one reply.
 
 const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
@@ -25,13 +25,13 @@ function fill(count) {
   return redis.command('EVAL', script, 0, count)
 }
 
-/** How often a command was carried out since CONFIG RESETSTAT. */
+/** How often a command was executed since CONFIG RESETSTAT. */
 async function calls(command) {
   const stats = await redis.command('INFO', 'commandstats')
   return Number(new RegExp(`cmdstat_${command}:calls=(\\d+)`).exec(stats)?.[1] ?? 0)
 }
 
-test('up to 500 locks are looked at in one moment, and of more a few at a time', async () => {
+test('query reads up to 500 locks in one script, and more in batches', async () => {
   for (const [count, scripts] of [
     [500, 1],
     [2000, 20],
@@ -47,7 +47,7 @@ test('up to 500 locks are looked at in one moment, and of more a few at a time',
   }
 })
 
-test('all who wait for one lock are listed in order, but not by one script', async () => {
+test('query lists 600 waiters of one lock in order', async () => {
   const lock = await locks.acquire('a', 'first')
   const owners = Array.from({ length: 600 }, (_, number) => `${number}`)
   const waiting = owners.map((owner) => locks.acquire('a', { owner, timeout: 60000 }))
@@ -67,7 +67,7 @@ test('all who wait for one lock are listed in order, but not by one script', asy
   for (const next of waiting) await (await next).release()
 })
 
-test('long names are looked for a few at a time, too', async () => {
+test('query reads long names in smaller batches', async () => {
   const script = `for i = 1, ARGV[1] do redis.call('HSET', 'lock:' .. string.rep(i .. ' ', 5e4), 'id', i) end`
   await redis.command('EVAL', script, 0, 40)
   await redis.command('CONFIG', 'RESETSTAT')
@@ -75,12 +75,12 @@ test('long names are looked for a few at a time, too', async () => {
   const { held } = await locks.query()
 
   assert.equal(held.length, 40)
-  // It would take 4 if letters did not count.
+  // It would take 4 calls if the length of the names were ignored.
   assert.ok((await calls('scan')) > 5)
   assert.ok((await calls('eval')) > 8)
 })
 
-test('names and owners may be longer than all that crosses into JavaScript at once', async () => {
+test('query returns names and owners that exceed the buffer of one native call', async () => {
   const names = Array.from({ length: 5 }, (_, number) => `${number}${'é🔒'.repeat(2e5)}`)
   for (const name of names) await locks.acquire(name, { owner: name })
   await locks.acquire('short')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Guarantees 2 and 6 of docs/guarantees.md: what a holder may believe, and for how long.
+// Guarantees 2 and 6 of docs/guarantees.md: how long a holder may assume that it owns a lock.
 //
 // Known limits, too rare for docs/limitations.md:
 // - If a proxy delivers a shorter `extend` more than a second after its connection was abandoned, it
@@ -19,7 +19,7 @@ const { before, beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
-const { assertLost, eventually } = require('../support/outcome.js')
+const { REVOKED_MESSAGE, assertLost, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
@@ -31,7 +31,7 @@ before(async () => {
 })
 beforeEach(() => redis.command('FLUSHALL'))
 
-/** A process does nothing else meanwhile. */
+/** Blocks the event loop. */
 function block(milliseconds) {
   const end = performance.now() + milliseconds
   while (performance.now() < end);
@@ -39,7 +39,7 @@ function block(milliseconds) {
 
 const aborted = (signal) => (signal.aborted ? undefined : once(signal, 'abort'))
 
-// What a lock tells.
+// The state of a lock.
 
 test('a lock that was just acquired is held for a little less than its ttl', async () => {
   const lock = await locks.acquire('a', { ttl: 10000 })
@@ -49,10 +49,10 @@ test('a lock that was just acquired is held for a little less than its ttl', asy
   assert.equal(lock.resource, 'a')
   assert.ok(lock.remaining < 10000 && lock.remaining > 5000, `${lock.remaining}`)
   const left = await redis.command('PTTL', 'lock:a')
-  assert.ok(lock.remaining <= left, 'it says more than Redis')
+  assert.ok(lock.remaining <= left, 'remaining exceeds the TTL in Redis')
 })
 
-test('what remains of a lock gets less', async () => {
+test('remaining decreases over time', async () => {
   const lock = await locks.acquire('a')
   const before = lock.remaining
 
@@ -61,7 +61,7 @@ test('what remains of a lock gets less', async () => {
   assert.ok(lock.remaining <= before - 5)
 })
 
-test('extending a lock changes what remains of it and its ttl', async () => {
+test('extend updates remaining and ttl', async () => {
   const lock = await locks.acquire('a', { ttl: 10000 })
 
   await lock.extend(60000)
@@ -77,12 +77,12 @@ const RELEASES = {
   'lock.release()': (lock) => lock.release(),
   'lock.release(callback)': (lock) => new Promise((resolve) => lock.release(resolve)),
   'locks.releaseLock()': (lock) => locks.releaseLock('a', lock.id),
-  'the lock that was looked up': async () => (await locks.getAcquiredLock('a')).release(),
+  'a looked-up lock': async () => (await locks.getAcquiredLock('a')).release(),
   'a negative extend': (lock) => lock.extend(-1),
 }
 
 for (const [how, release] of Object.entries(RELEASES)) {
-  test(`a lock that was released by ${how} says so, and is not lost`, async () => {
+  test(`a lock released by ${how} is reported as released, not lost`, async () => {
     const lock = await locks.acquire('a')
 
     await release(lock)
@@ -94,7 +94,7 @@ for (const [how, release] of Object.entries(RELEASES)) {
   })
 }
 
-test('a lock that was extended and released by its id is not lost when its first ttl is over', async () => {
+test('a lock extended and released by id is not lost after its original ttl', async () => {
   const lock = await locks.acquire('a', { ttl: 1000 })
   await locks.extendLock('a', lock.id, 60000)
   block(1000)
@@ -104,7 +104,7 @@ test('a lock that was extended and released by its id is not lost when its first
   assert.deepEqual([lock.state, lock.signal.aborted], ['released', false])
 })
 
-test('a lock whose ttl is over is lost', async () => {
+test('an expired lock is lost', async () => {
   const lock = await locks.acquire('a', { ttl: 50 })
 
   await eventually(() => lock.remaining === 0, 'nothing remains')
@@ -113,7 +113,7 @@ test('a lock whose ttl is over is lost', async () => {
   assertLost(lock.signal.reason)
 })
 
-test('a lock that was shortened is lost when its time is over, however many others there were since', async () => {
+test('a shortened lock stays lost after its expiry and many later acquires', async () => {
   const lock = await locks.acquire('a')
   await lock.extend(1000)
   await eventually(() => lock.remaining === 0, 'nothing remains')
@@ -125,7 +125,7 @@ test('a lock that was shortened is lost when its time is over, however many othe
   assertLost(lock.signal.reason)
 })
 
-test('a lock that was looked up tells its new end when it is shortened', async (t) => {
+test('a looked-up lock updates remaining when it is shortened', async (t) => {
   const proxy = await startProxy(t, redis)
   await distLock(proxy.url).acquire('a')
   const seen = await locks.getAcquiredLock('a')
@@ -135,18 +135,18 @@ test('a lock that was looked up tells its new end when it is shortened', async (
   assert.ok(seen.remaining <= 5000, `${seen.remaining}`)
 })
 
-test('a look at a lock of this process tells what Redis says, and does not end its lease', async () => {
+test('getAcquiredLock reports the TTL in Redis for a lock of this process, and does not end its lease', async () => {
   const { id } = await locks.acquire('a', { ttl: 1500 })
   await redis.command('PEXPIRE', 'lock:a', 60000)
   const details = await locks.getAcquiredLock('a')
 
-  await eventually(() => details.remaining < 58000, 'the first ttl is over')
+  await eventually(() => details.remaining < 58000, 'the first ttl expires')
 
   assert.ok(details.remaining > 30000)
   assert.equal(await locks.extendLock('a', id, 60000), true)
 })
 
-test('a lock that is found to be gone by a release is lost', async () => {
+test('a lock is lost if release finds its key deleted', async () => {
   const lock = await locks.acquire('a')
   await redis.command('DEL', 'lock:a')
 
@@ -156,14 +156,14 @@ test('a lock that is found to be gone by a release is lost', async () => {
   assert.equal(lock.remaining, 0)
 })
 
-test('an extension that Redis refuses leaves a lock as it was', async () => {
+test('an extend that Redis rejects leaves the lock unchanged', async () => {
   const lock = await locks.acquire('a', { ttl: 60000 })
   const { signal } = lock
 
   for (let turn = 0; turn < 10; turn++) {
     await assert.rejects(lock.extend(0.5), { code: 'ERR_LOCK_REDIS' })
   }
-  // Were its end told, it would be by now.
+  // Gives a wrong loss notification time to arrive.
   await locks.getAcquiredLock('a round trip')
 
   assert.equal(signal.aborted, false)
@@ -174,15 +174,15 @@ test('an extension that Redis refuses leaves a lock as it was', async () => {
   assert.equal(await lock.release(), true)
 })
 
-test('whoever asks why a lock is lost as soon as it is known to be is told the truth', async () => {
+test('the loss reason is available as soon as release has detected the loss', async () => {
   const lock = await locks.acquire('a')
   await redis.command('DEL', 'lock:a')
   assert.equal(await lock.release(), false)
 
-  assert.match(lock.signal.reason.message, /Redis does not know it any more/)
+  assert.match(lock.signal.reason.message, REVOKED_MESSAGE)
 })
 
-test('a lock that is found to be gone by an extend is lost, and its signal fires', async () => {
+test('a lock is lost, and its signal fires, if extend finds its key deleted', async () => {
   const lock = await locks.acquire('a')
   const fired = aborted(lock.signal)
   await redis.command('DEL', 'lock:a')
@@ -191,25 +191,25 @@ test('a lock that is found to be gone by an extend is lost, and its signal fires
 
   await fired
   assertLost(lock.signal.reason)
-  assert.match(lock.signal.reason.message, /does not know it/)
+  assert.match(lock.signal.reason.message, REVOKED_MESSAGE)
   assert.equal(lock.state, 'lost')
 })
 
-test('what a lock tells is not enumerable, and may be written as any property', async () => {
+test('the getters of a lock are not enumerable, and can be overwritten', async () => {
   const lock = await locks.acquire('a')
-  const told = ['resource', 'ttl', 'fencingToken', 'remaining', 'state', 'signal']
+  const getters = ['resource', 'ttl', 'fencingToken', 'remaining', 'state', 'signal']
 
-  for (const name of told) {
+  for (const name of getters) {
     assert.ok(name in lock, name)
     assert.ok(!Object.keys(lock).includes(name), name)
   }
-  for (const name of told) lock[name] = 'mine'
-  for (const name of told) assert.equal(lock[name], 'mine', name)
+  for (const name of getters) lock[name] = 'mine'
+  for (const name of getters) assert.equal(lock[name], 'mine', name)
 })
 
 // A blocked event loop.
 
-test('right after the event loop was blocked beyond the lease a lock says that it is lost', async () => {
+test('a lock is reported as lost right after the event loop was blocked past its lease', async () => {
   const lock = await locks.acquire('a', { ttl: 1200 })
   const watched = await locks.acquire('b', { ttl: 1200 })
   const { signal } = watched
@@ -224,9 +224,9 @@ test('right after the event loop was blocked beyond the lease a lock says that i
   assert.equal(watched.signal, signal)
 })
 
-test('a lock whose time was over while the machine slept is lost, however many others there were since', async (t) => {
+test('a lock that expired during system suspend stays lost after many later acquires', async (t) => {
   const { messages } = await runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
-    // Node's clock stands still in that time, and that of the leases does not.
+    // During suspend, Node's clock stops but the lease clock does not.
     const { performance } = require('node:perf_hooks')
     const began = performance.now()
     performance.now = () => began
@@ -240,10 +240,10 @@ test('a lock whose time was over while the machine slept is lost, however many o
   assert.deepEqual(messages, [['lost', true, 'held']])
 })
 
-test('who hears of an extension when the lock is over again is told that it is over', async () => {
+test('extend returns false if the new lease expires before the result is delivered', async () => {
   const held = await Promise.all(Array.from({ length: 20 }, (_, at) => locks.acquire(`a${at}`)))
   const extending = held.map((lock) => lock.extend(300))
-  // After these have been sent.
+  // Blocks after the calls have been submitted.
   process.nextTick(block, 1000)
 
   const extended = await Promise.all(extending)
@@ -251,25 +251,25 @@ test('who hears of an extension when the lock is over again is told that it is o
   assert.deepEqual(new Set(extended), new Set([false]))
 })
 
-test('a lock that was looked up before the event loop was blocked has less left', async (t) => {
+test('remaining of a looked-up lock accounts for a blocked event loop', async (t) => {
   const other = distLock((await startProxy(t, redis)).url)
   await Promise.all([other.acquire('a'), other.acquire('b', { ttl: 1000 })])
-  const [a, looking] = [await locks.getAcquiredLock('a'), locks.getAcquiredLock('b')]
+  const [a, lookup] = [await locks.getAcquiredLock('a'), locks.getAcquiredLock('b')]
   const extending = a.extend(1000)
-  // After these have been sent.
+  // Blocks after the calls have been submitted.
   process.nextTick(block, 1050)
 
-  const b = await looking
+  const b = await lookup
   await extending
 
   assert.deepEqual([a.remaining, b.remaining], [0, 0])
 })
 
-test('a lock that ended long ago here stays lost, though its extension finds that another process kept it', async () => {
+test('a locally expired lock stays lost even if extend finds that another process kept it alive', async () => {
   const lock = await locks.acquire('a', { ttl: 500 })
   await redis.command('PEXPIRE', 'lock:a', 60000)
   await sleep(1600)
-  // They make it forgotten.
+  // Many acquires prune the expired record.
   await Promise.all(Array.from({ length: 3000 }, (_, at) => locks.acquire(`other ${at}`)))
 
   await lock.extend(500)
@@ -277,44 +277,44 @@ test('a lock that ended long ago here stays lost, though its extension finds tha
   assert.deepEqual([lock.state, lock.signal.aborted], ['lost', true])
 })
 
-test('who gets a lock after the event loop was blocked holds it', async () => {
-  const asked = []
+test('a lock delivered after a blocked event loop is held', async () => {
+  const calls = []
   for (let at = 0; at < 20; at++) {
-    asked.push(locks.acquire(`waits${at}`, { ttl: 1200 }))
-    asked.push(locks.acquire(`asks once${at}`, { ttl: 1200, timeout: 0 }))
+    calls.push(locks.acquire(`waits${at}`, { ttl: 1200 }))
+    calls.push(locks.acquire(`tries once${at}`, { ttl: 1200, timeout: 0 }))
   }
-  asked.push(locks.acquire(['both', 'of them'], { ttl: 1200 }))
-  // After these have been sent.
+  calls.push(locks.acquire(['both', 'of them'], { ttl: 1200 }))
+  // Blocks after the calls have been submitted.
   process.nextTick(block, 2150)
 
-  const states = (await Promise.all(asked)).map((lock) => lock && lock.state)
+  const states = (await Promise.all(calls)).map((lock) => lock && lock.state)
 
   assert.deepEqual(new Set(states), new Set(['held']))
 })
 
-test('who is handed a lock in time and hears of it when both their times are over holds it', async () => {
-  // With other settings, it is another process to Redis.
+test('a timely handoff yields a held lock even if it is delivered after its ttl and the timeout', async () => {
+  // Different settings give it its own connection, like another process.
   const other = distLock(redis.url, { connectTimeout: 4000 })
-  const asked = []
+  const calls = []
   const limits = [{ timeout: 1500 }, { maxRetries: 30, retryDelay: 50 }]
   for (const [at, limit] of [...limits, ...limits].entries()) {
-    const held = await other.acquire(`handed on${at}`)
+    const held = await other.acquire(`handoff${at}`)
     const autoExtend = at < limits.length
-    const waiting = locks.acquire(`handed on${at}`, { ttl: 600, autoExtend, ...limit })
-    asked.push({ held, waiting })
+    const waiting = locks.acquire(`handoff${at}`, { ttl: 600, autoExtend, ...limit })
+    calls.push({ held, waiting })
   }
-  const queues = asked.map((_, at) => `dist-lock:queue:{lock:handed on${at}}`)
+  const queues = calls.map((_, at) => `dist-lock:queue:{lock:handoff${at}}`)
   await eventually(async () => (await redis.command('EXISTS', ...queues)) === 4, 'in the queues')
-  for (const { held } of asked) held.release()
-  // After these have been sent.
+  for (const { held } of calls) held.release()
+  // Blocks after the releases have been submitted.
   process.nextTick(block, 2150)
 
-  const states = (await Promise.all(asked.map(({ waiting }) => waiting))).map(({ state }) => state)
+  const states = (await Promise.all(calls.map(({ waiting }) => waiting))).map(({ state }) => state)
 
   assert.deepEqual(new Set(states), new Set(['held']))
 })
 
-test('who comes too late for a lock gets it though others give up all the time', async (t) => {
+test('an acquire whose grant expired on arrival succeeds while other calls keep aborting', async (t) => {
   const proxy = await startProxy(t, redis)
   await locks.acquire('taken')
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
@@ -327,27 +327,27 @@ test('who comes too late for a lock gets it though others give up all the time',
       locks.acquire('taken', { signal: controller.signal }).catch(() => {})
       setTimeout(() => controller.abort(), 5)
     })
-    const asked = Array.from({ length: 20 }, (_, at) => locks.acquire(`late${at}`, { ttl: 500 }))
-    // After these have been sent.
+    const calls = Array.from({ length: 20 }, (_, at) => locks.acquire(`late${at}`, { ttl: 500 }))
+    // Blocks after the calls have been submitted.
     process.nextTick(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 700))
 
     setTimeout(process.exit, 10_000)
-    await Promise.all(asked)
+    await Promise.all(calls)
     clearInterval(others)
     send('granted')
   })
   await child.waitFor('connected')
 
-  // There is always something to undo that was not answered yet.
+  // With this delay, a rollback is always in flight.
   proxy.delay.reply = 100
   child.send('slow')
 
   await child.waitFor('granted')
 })
 
-test('who comes too late for a lock again and again gets none that is lost', async () => {
+test('an acquire whose grants keep expiring on arrival never returns a lost lock', async () => {
   const stateOrCode = ({ state, code }) => state ?? code
-  const asked = Array.from({ length: 20 }, (_, at) =>
+  const calls = Array.from({ length: 20 }, (_, at) =>
     locks.acquire(`late${at}`, { ttl: 100 }).then(stateOrCode, stateOrCode),
   )
   let isBusy = true
@@ -356,16 +356,16 @@ test('who comes too late for a lock again and again gets none that is lost', asy
     if (isBusy) setImmediate(busy)
   })
 
-  const answers = await Promise.all(asked)
+  const results = await Promise.all(calls)
   isBusy = false
 
   assert.deepEqual(
-    answers.filter((answer) => answer !== 'held' && answer !== 'ERR_LOCK_UNKNOWN'),
+    results.filter((result) => result !== 'held' && result !== 'ERR_LOCK_UNKNOWN'),
     [],
   )
 })
 
-test('a lock that was released by its id still says so when its time is over', async () => {
+test('a lock released by id is still reported as released after its ttl', async () => {
   const locks = distLock('memory:released by id')
   const lock = await locks.acquire('a', { ttl: 1000 })
 

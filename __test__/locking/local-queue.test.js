@@ -1,6 +1,6 @@
 'use strict'
 
-// The callers of one lock in one process stand in one line, whatever their threads and connections do.
+// All callers of one lock in a process share one local queue, whatever their threads are doing.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -18,23 +18,25 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const tick = () => new Promise(process.nextTick)
 
-/** What happens to a proxy next, if anything does. */
+/** Waits up to 30 s for the next event of a proxy. */
 const next = (proxy, event) => once(proxy, event, { signal: AbortSignal.timeout(30000) })
 
-/** Returns what waits until a proxy has heard of a lock so many times from now on. */
-function hearingOf(proxy, name) {
-  let heard = 0
-  // Each step names the lock's queue once.
-  proxy.on('request', (bytes) => (heard += `${bytes}`.split(`${name}}`).length - 1))
+/**
+ * Returns a function that waits until the proxy has seen a given number of operations on a lock.
+ */
+function countOperations(proxy, name) {
+  let seen = 0
+  // Each operation names the lock's queue key once.
+  proxy.on('request', (bytes) => (seen += `${bytes}`.split(`${name}}`).length - 1))
   return async (times) => {
-    while (heard < times) await next(proxy, 'request')
+    while (seen < times) await next(proxy, 'request')
   }
 }
 
-test('a later call does not pass an earlier one over another connection', async (t) => {
+test('a later acquire does not overtake an earlier one that is delayed in the network', async (t) => {
   const proxy = await startProxy(t, redis)
   const [holder, locks, memory] = [redis.url, proxy.url, 'memory:'].map((url) => distLock(url))
-  // Messages reach this process, over a connection that is not the one for lone calls.
+  // Opens the Pub/Sub connection.
   await locks.request('before', () => {})
 
   for (let round = 0; round < 20; round++) {
@@ -55,7 +57,7 @@ test('a later call does not pass an earlier one over another connection', async 
     await tick()
     const later = wait('later')
     await next(proxy, 'request')
-    // What gets through has arrived by then.
+    // These round trips give any undelayed request time to arrive.
     for (let trips = 0; trips < 20; trips++) await redis.command('PING')
     letThrough()
     await eventually(async () => (await holder.query()).pending.length === 2, 'both wait')
@@ -66,7 +68,7 @@ test('a later call does not pass an earlier one over another connection', async 
   }
 })
 
-test('a later call for several locks does not pass an earlier one over another connection', async (t) => {
+test('a later multi-lock acquire does not overtake an earlier one that is delayed in the network', async (t) => {
   const proxy = await startProxy(t, redis)
   const [locks, memory] = [proxy.url, 'memory:several'].map((url) => distLock(url))
   await locks.request('before', () => {})
@@ -87,7 +89,7 @@ test('a later call for several locks does not pass an earlier one over another c
     memory.acquire(`something else ${round}`)
     await tick()
     const later = take(['one', 'another'])
-    // What gets through has arrived by then.
+    // These round trips give any undelayed request time to arrive.
     for (let trips = 0; trips < 20; trips++) await redis.command('PING')
     letThrough()
     await Promise.all([earlier, later])
@@ -96,7 +98,7 @@ test('a later call for several locks does not pass an earlier one over another c
   }
 })
 
-test('a lock that nobody has is not taken because the call before was aborted', async () => {
+test('a free lock is not reported as busy after an aborted acquire', async () => {
   const locks = distLock(redis.url)
   await (await locks.acquire('before')).release()
 
@@ -115,7 +117,7 @@ test('a lock that nobody has is not taken because the call before was aborted', 
   }
 })
 
-test('a lock that nobody has is not taken because a call was aborted between two of its locks', async () => {
+test('a free lock is not reported as busy after a sequential multi-lock is aborted midway', async () => {
   const locks = distLock(redis.url)
   await (await locks.acquire('before')).release()
   const all = Array.from({ length: 8 }, (_, call) =>
@@ -141,7 +143,7 @@ test('a lock that nobody has is not taken because a call was aborted between two
   }
 })
 
-test('a lock that nobody has is not taken because it was granted to a call that was aborted', async () => {
+test('a free lock is not reported as busy after it was granted to an aborted acquire', async () => {
   const locks = distLock(redis.url)
   await (await locks.acquire('before')).release()
   const names = Array.from({ length: 60 }, (_, number) => `granted ${number}`)
@@ -151,7 +153,7 @@ test('a lock that nobody has is not taken because it was granted to a call that 
     const { signal } = controller
     const aborted = names.map((name) => locks.acquire(name, { signal }).catch(() => false))
     await tick()
-    // The grants arrive, and nobody hears of them.
+    // The grants arrive, but the blocked event loop cannot deliver them.
     for (const end = performance.now() + 5; performance.now() < end;);
     controller.abort()
 
@@ -162,7 +164,7 @@ test('a lock that nobody has is not taken because it was granted to a call that 
   }
 })
 
-test('a thread that is busy holds up nobody in another thread', async (t) => {
+test('a blocked thread does not delay the waiters of another thread', async (t) => {
   const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, send, url } = here
     const done = new Int32Array(new SharedArrayBuffer(4))
@@ -171,13 +173,13 @@ test('a thread that is busy holds up nobody in another thread', async (t) => {
       await new Promise(process.nextTick)
       await new Promise(setImmediate)
       send('computes')
-      // The end is for the case that nobody is left to stop it.
+      // The deadline ends the loop if the main thread has died.
       const end = Date.now() + 30000
       while (Atomics.load(done, 0) === 0 && Date.now() < end);
     })
     await worker.waitFor('computes')
     const locks = distLock(url)
-    // Now this thread's calls take a place in the queue.
+    // Subscribes to Pub/Sub, so that this thread's calls join the queue.
     await locks.request('before', () => {})
 
     send('has it', Boolean(await locks.acquire('busy')))
@@ -189,7 +191,7 @@ test('a thread that is busy holds up nobody in another thread', async (t) => {
   assert.deepEqual({ messages, errors }, { messages: [['has it', true]], errors: '' })
 })
 
-test('a thread that waits for another synchronously does not keep that from an answer', async (t) => {
+test('a thread that waits synchronously for another thread does not block the calls of that thread', async (t) => {
   const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, send, url } = here
     const locks = distLock(url)
@@ -208,15 +210,15 @@ test('a thread that waits for another synchronously does not keep that from an a
     Atomics.store(state, 0, 1)
     Atomics.notify(state, 0)
 
-    send('answered', Atomics.wait(state, 1, 0, 20000) !== 'timed-out')
+    send('completed', Atomics.wait(state, 1, 0, 20000) !== 'timed-out')
 
     process.exit()
   })
 
-  assert.deepEqual({ messages, errors }, { messages: [['answered', true]], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['completed', true]], errors: '' })
 })
 
-test('a thread does not wait for what another one that is busy has asked about the same locks', async (t) => {
+test('a thread does not wait for the calls that a blocked thread has made on the same locks', async (t) => {
   const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, send, url } = here
     const state = new Int32Array(new SharedArrayBuffer(8))
@@ -225,39 +227,36 @@ test('a thread does not wait for what another one that is busy has asked about t
       await locks.getAcquiredLock('before')
       send('ready')
       Atomics.wait(state, 0, 0)
-      // So many go over the connection that all threads share.
+      // Nine calls at a time, so that they are batched.
       const many = (call) => Promise.all(Array.from({ length: 9 }, call))
       await many(() => locks.getAcquiredLock('released'))
       await many(() => locks.acquire('released', { timeout: 0 }))
-      await many(() => locks.acquire('asked for again', { timeout: 0 }))
-      const [lock] = await many(() => locks.acquire('looked at', { timeout: 0 }))
+      await many(() => locks.acquire('reacquired', { timeout: 0 }))
+      const [lock] = await many(() => locks.acquire('looked up', { timeout: 0 }))
       await many(() => lock.release())
       Atomics.store(state, 1, 1)
       Atomics.notify(state, 1)
     })
     await worker.waitFor('ready')
     const locks = distLock(url)
-    const [lock, another] = [
-      await locks.acquire('released'),
-      await locks.acquire('asked for again'),
-    ]
+    const [lock, another] = [await locks.acquire('released'), await locks.acquire('reacquired')]
     lock.release()
     another.release()
-    locks.acquire('asked for again')
-    locks.getAcquiredLock('looked at')
+    locks.acquire('reacquired')
+    locks.getAcquiredLock('looked up')
     await new Promise(process.nextTick)
     Atomics.store(state, 0, 1)
     Atomics.notify(state, 0)
 
-    send('answered', Atomics.wait(state, 1, 0, 10000) !== 'timed-out')
+    send('completed', Atomics.wait(state, 1, 0, 10000) !== 'timed-out')
 
     process.exit()
   })
 
-  assert.deepEqual({ messages, errors }, { messages: [['answered', true]], errors: '' })
+  assert.deepEqual({ messages, errors }, { messages: [['completed', true]], errors: '' })
 })
 
-test('a thread does not wait for a lock that another one has given up and is busy since', async (t) => {
+test('a thread does not wait for an acquire that a blocked thread has aborted', async (t) => {
   const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, send, url } = here
     const state = new Int32Array(new SharedArrayBuffer(8))
@@ -265,7 +264,7 @@ test('a thread does not wait for a lock that another one has given up and is bus
       const locks = distLock(url)
       send('ready')
       Atomics.wait(state, 0, 0)
-      const lock = await locks.acquire('given up', { timeout: 0 })
+      const lock = await locks.acquire('cancelled', { timeout: 0 })
       Atomics.store(state, 1, lock ? 1 : 2)
       Atomics.notify(state, 1)
     })
@@ -273,14 +272,14 @@ test('a thread does not wait for a lock that another one has given up and is bus
     const locks = distLock(url)
     await locks.getAcquiredLock('before')
     const controller = new AbortController()
-    locks.acquire('given up', { signal: controller.signal }).catch(() => {})
+    locks.acquire('cancelled', { signal: controller.signal }).catch(() => {})
     await new Promise(process.nextTick)
     controller.abort()
     Atomics.store(state, 0, 1)
     Atomics.notify(state, 0)
 
     Atomics.wait(state, 1, 0, 10000)
-    send(['no answer', 'acquired', 'taken'][state[1]])
+    send(['no result', 'acquired', 'busy'][state[1]])
 
     process.exit()
   })
@@ -288,7 +287,7 @@ test('a thread does not wait for a lock that another one has given up and is bus
   assert.deepEqual({ messages, errors }, { messages: [['acquired']], errors: '' })
 })
 
-test('a lock is free at once though the thread that releases it is busy and has to connect anew', async (t) => {
+test('a release completes while its thread is blocked, even if it needs a reconnect', async (t) => {
   const holder = runChild(t, { url: redis.url }, async ({ distLock, send, waitFor, url }) => {
     const lock = await distLock(url).acquire('released', { ttl: 60000 })
     send('holds')
@@ -305,16 +304,16 @@ test('a lock is free at once though the thread that releases it is busy and has 
   assert.ok(await distLock(redis.url).acquire('released', { timeout: 5000 }))
 })
 
-test('a caller that gives up while its thread is busy leaves no lock behind', async (t) => {
+test('an acquire that times out while its thread is blocked leaves no lock behind', async (t) => {
   const proxy = await startProxy(t, redis)
-  const hears = hearingOf(proxy, 'given up')
+  const waitForOperations = countOperations(proxy, 'cancelled')
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     await (await locks.acquire('before')).release()
     send('ready')
-    await waitFor('ask')
-    locks.acquire('given up', { ttl: 60000, timeout: 300 })
-    // It is sent by then.
+    await waitFor('acquire')
+    locks.acquire('cancelled', { ttl: 60000, timeout: 300 })
+    // After two ticks, the call has been submitted.
     await new Promise(process.nextTick)
     await new Promise(process.nextTick)
     for (;;);
@@ -322,13 +321,13 @@ test('a caller that gives up while its thread is busy leaves no lock behind', as
   await child.waitFor('ready')
 
   proxy.mode = 'swallow replies'
-  child.send('ask')
-  await hears(2)
+  child.send('acquire')
+  await waitForOperations(2)
 
-  assert.ok(await distLock(redis.url).acquire('given up', { timeout: 5000 }))
+  assert.ok(await distLock(redis.url).acquire('cancelled', { timeout: 5000 }))
 })
 
-test('a second thread does not wait for an answer that the first is too busy to read', async (t) => {
+test('a thread does not wait for a result that another thread is too busy to read', async (t) => {
   const { messages, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, send, url } = here
     const locks = distLock(url)
@@ -344,7 +343,7 @@ test('a second thread does not wait for an answer that the first is too busy to 
       Atomics.notify(state, 0)
     })
 
-    send('answered', Atomics.wait(state, 0, 0, 20000) !== 'timed-out')
+    send('completed', Atomics.wait(state, 0, 0, 20000) !== 'timed-out')
     send('released', await (await acquired).release())
   })
 
@@ -352,7 +351,7 @@ test('a second thread does not wait for an answer that the first is too busy to 
     { messages, errors },
     {
       messages: [
-        ['answered', true],
+        ['completed', true],
         ['released', true],
       ],
       errors: '',
@@ -360,7 +359,7 @@ test('a second thread does not wait for an answer that the first is too busy to 
   )
 })
 
-test('a thread that releases a lock, asks for it again and is busy since keeps nobody from it', async (t) => {
+test('a thread that releases a lock, acquires it again and then blocks does not starve others', async (t) => {
   const other = distLock(redis.url)
   const child = runChild(
     t,
@@ -384,7 +383,7 @@ test('a thread that releases a lock, asks for it again and is busy since keeps n
       await waitFor('again')
       Atomics.store(go, 0, 1)
       Atomics.notify(go, 0)
-      await waitFor('ask')
+      await waitFor('acquire')
       send('has it', Boolean(await mine.acquire('turns', { timeout: 10000 })))
       process.exit()
     },
@@ -394,11 +393,11 @@ test('a thread that releases a lock, asks for it again and is busy since keeps n
   await queued(redis, 1, 'turns')
   child.send('again')
   const lock = await waiting
-  // By then, somebody has noticed that the thread is busy.
+  // Gives the core time to detect the blocked thread.
   await sleep(200)
   await lock.release()
 
-  child.send('ask')
+  child.send('acquire')
 
   assert.deepEqual(await child.waitFor('has it'), ['has it', true])
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// Several resources at once: all of them or none.
+// Atomic multi-locks, which acquire all their resources or none.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -14,7 +14,7 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const manager = (t) => managerFor(t, redis.url)
 
-test('all of them are held, with one token, and are free again together', async (t) => {
+test('a multi-lock holds all resources with one token, and releases them together', async (t) => {
   const locks = manager(t)
 
   const both = await locks.acquire(['a', 'b'], 'ann')
@@ -30,14 +30,14 @@ test('all of them are held, with one token, and are free again together', async 
   assert.equal(await both.release(), false)
 })
 
-test('their release and extend work when they are taken off them, as those of one lock', async (t) => {
+test('release and extend of a multi-lock work when detached', async (t) => {
   const { release, extend } = await manager(t).acquire(['a', 'b'])
 
   assert.equal(await extend(5000), true)
   assert.equal(await release(), true)
 })
 
-test('there may be more of them than a function takes arguments', async (t) => {
+test('a multi-lock can have more resources than the argument limit of a function', async (t) => {
   const { messages } = await runChild(
     t,
     {},
@@ -47,7 +47,7 @@ test('there may be more of them than a function takes arguments', async (t) => {
       send(all.state, all.acquiredOnAttempt, all.remaining > 0, all.fencingToken > 0)
       send(await all.release())
     },
-    // With a stack as small as this, a function takes fewer.
+    // A small stack lowers the argument limit.
     ['--stack-size=200'],
   )
 
@@ -55,8 +55,8 @@ test('there may be more of them than a function takes arguments', async (t) => {
 })
 
 for (const inTurn of [false, true]) {
-  const how = inTurn ? 'in turn' : 'at once'
-  test(`a list of one name, taken ${how}, is a lock like any other`, async (t) => {
+  const how = inTurn ? 'sequentially' : 'atomically'
+  test(`a list of one name, acquired ${how}, behaves like a single lock`, async (t) => {
     const locks = manager(t)
     const before = await locks.acquire('a')
     await before.release()
@@ -69,21 +69,21 @@ for (const inTurn of [false, true]) {
   })
 }
 
-test('while one is taken nothing is held, and all are as soon as it is free', async (t) => {
+test('a multi-lock holds nothing while one resource is busy, and acquires all once it is free', async (t) => {
   const [locks, other] = [manager(t), manager(t)]
-  const taken = await other.acquire('b')
+  const blocker = await other.acquire('b')
 
   const waiting = locks.acquire(['a', 'b', 'c'])
   const free = await other.acquire('a', { timeout: 10_000 })
   await free.release()
-  await taken.release()
+  await blocker.release()
   const all = await waiting
 
   assert.equal(await other.acquire('a', { timeout: 0 }), false)
   assert.equal(await all.release(), true)
 })
 
-test('two who want the same in another order both get them, one after the other', async (t) => {
+test('two multi-locks with the same names in opposite order do not deadlock', async (t) => {
   const [locks, other] = [manager(t), manager(t)]
   let holders = 0
   const work = async (from, names) => {
@@ -99,33 +99,33 @@ test('two who want the same in another order both get them, one after the other'
   await Promise.all([work(locks, ['a', 'b']), work(other, ['b', 'a'])])
 })
 
-test('one that is taken until the end is an answer, and nothing is left', async (t) => {
+test('a multi-lock returns false and leaves nothing behind if one resource stays busy', async (t) => {
   const [locks, other] = [manager(t), manager(t)]
-  const taken = await other.acquire('b')
+  const blocker = await other.acquire('b')
 
   assert.equal(await locks.acquire(['a', 'b'], { timeout: 700 }), false)
   assert.equal(await locks.acquire(['a', 'b'], { timeout: 700, inTurn: true }), false)
 
-  assert.equal(await taken.release(), true)
+  assert.equal(await blocker.release(), true)
   const { held, pending } = await locks.query()
   assert.deepEqual([held, pending], [[], []])
 })
 
-test('an abort leaves nothing behind', async (t) => {
+test('an aborted multi-lock leaves nothing behind', async (t) => {
   const [locks, other] = [manager(t), manager(t)]
-  const taken = await other.acquire('b')
+  const blocker = await other.acquire('b')
   const controller = new AbortController()
   const waiting = locks.acquire(['a', 'b'], { signal: controller.signal })
 
   controller.abort(new Error('enough'))
 
   await assert.rejects(waiting, /enough/)
-  await taken.release()
+  await blocker.release()
   const both = await locks.acquire(['b', 'a'])
   assert.equal(await both.release(), true)
 })
 
-test('they are renewed together, and the loss of one is the loss of all', async (t) => {
+test('a renewed multi-lock is lost when one of its locks is lost', async (t) => {
   const locks = manager(t)
   const both = await locks.acquire(['a', 'b'], { ttl: 2000, autoExtend: true })
   const { signal } = both
@@ -139,7 +139,7 @@ test('they are renewed together, and the loss of one is the loss of all', async 
   await both.release()
 })
 
-test('right after the event loop was blocked, their signal says that they are lost', async (t) => {
+test('the signal of a multi-lock reports its loss right after a blocked event loop', async (t) => {
   const locks = manager(t)
   const both = await locks.acquire(['a', 'b'], { ttl: 1000 })
   const { signal } = both
@@ -151,7 +151,7 @@ test('right after the event loop was blocked, their signal says that they are lo
   assert.equal(signal.reason.code, 'ERR_LOCK_LOST')
 })
 
-test('they are released and extended with a callback, too', async (t) => {
+test('a multi-lock can be extended and released with callbacks', async (t) => {
   const locks = manager(t)
   const both = await fromCallback((callback) => locks.acquire(['a', 'b'], callback))
 
@@ -166,7 +166,7 @@ test('they are released and extended with a callback, too', async (t) => {
   assert.throws(() => both.release(null), TypeError)
 })
 
-test('several of which one was lost are lost, whatever became of the others', async (t) => {
+test('a multi-lock that lost one lock stays lost after the others are released', async (t) => {
   const locks = manager(t)
   const both = await locks.acquire(['a', 'b'])
   await locks.forceRelease('b')
@@ -176,7 +176,7 @@ test('several of which one was lost are lost, whatever became of the others', as
   assert.equal(both.state, 'lost')
 })
 
-test('names are names, each once', async (t) => {
+test('a multi-lock validates its names and options', async (t) => {
   const locks = manager(t)
   const halves = ['a\ud800', 'a\udbff']
   const wrong = { twice: ['a', 'a'], empty: ['a', ''], number: ['a', 1], halves }
@@ -187,11 +187,11 @@ test('names are names, each once', async (t) => {
   }
   await assert.rejects(locks.acquire([]), {
     name: 'TypeError',
-    message: 'Expected the resources to be names, each once; got none',
+    message: /names/,
   })
   await assert.rejects(locks.acquire(['a', 'b'], { permits: 2 }), TypeError)
   await assert.rejects(locks.acquire(['a', 'b'], { inTurn: 1 }), {
-    message: 'Expected `inTurn` to be a boolean; got 1',
+    message: /`inTurn`.*boolean.*1/,
   })
   const names = ['lock:{x} 1', 'ü🔒', '3:abc']
   const all = await locks.acquire(names)

@@ -1,7 +1,7 @@
 'use strict'
 
-// Guarantees 8 to 10 of docs/guarantees.md: who waits gets the lock whatever becomes of others who wait, of
-// its holder, of messages and of the server.
+// Guarantees 8 to 10 of docs/guarantees.md: a waiter gets the lock despite failures of other
+// waiters, the holder, Pub/Sub or the server.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -20,9 +20,11 @@ const {
   time,
 } = require('../support/queue.js')
 
-/** What a waiter that was granted the lock without hearing of it costs the others, and a beat. */
-const OFFER = 2000
-const BEAT = 1000
+/**
+ * How long an unconfirmed provisional grant blocks the queue, and the heartbeat interval, in ms.
+ */
+const PROVISIONAL_TTL = 2000
+const HEARTBEAT = 1000
 const QUEUE = queueKey('a')
 
 const redis = sharedRedis()
@@ -36,7 +38,7 @@ async function waiter({ distLock, send, waitFor, url }) {
   process.exit()
 }
 
-/** A lock that we hold, a child that waits for it, and us behind it. */
+/** Holds a lock, then queues a child process and after it a waiter of this process. */
 async function waitBehindAChild(t) {
   const locks = distLock(redis.url)
   const held = await locks.acquire('a', { ttl: 60000 })
@@ -47,21 +49,21 @@ async function waitBehindAChild(t) {
   return { held, child, waiting }
 }
 
-test('a waiter whose process was killed is passed over', async (t) => {
+test('a waiter whose process was killed is skipped', async (t) => {
   const { held, child, waiting } = await waitBehindAChild(t)
 
   await child.kill('SIGKILL')
-  await redis.command('PING') // By its answer, the server has noticed.
+  await redis.command('PING') // After this round trip, the server has seen the disconnect.
   await held.release()
   const next = await redis.command('HGET', 'lock:a', 'id')
 
   const { id, release } = await waiting
-  assert.equal(next, id, 'the dead one was given the lock')
+  assert.equal(next, id, 'the lock was granted to the dead waiter')
   assert.equal(await release(), true)
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('a waiter whose process is stopped costs the others one offer, and waits on', async (t) => {
+test('a stopped waiter delays the others by one provisional grant, and keeps waiting', async (t) => {
   const { held, child, waiting } = await waitBehindAChild(t)
 
   await child.kill('SIGSTOP')
@@ -70,7 +72,7 @@ test('a waiter whose process is stopped costs the others one offer, and waits on
   await child.kill('SIGCONT')
   await queued(redis, 1)
 
-  assert.ok(took < OFFER + BEAT + TIMING_SLACK, `${took} ms`)
+  assert.ok(took < PROVISIONAL_TTL + HEARTBEAT + TIMING_SLACK, `${took} ms`)
   const { id, release } = await waiting
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), id, 'the stopped process took it back')
   assert.equal(await release(), true)
@@ -78,7 +80,7 @@ test('a waiter whose process is stopped costs the others one offer, and waits on
   child.send('end')
 })
 
-test('a holder whose process was killed is followed at the end of its ttl', async (t) => {
+test('a waiter gets the lock of a killed holder when its ttl expires', async (t) => {
   const ttl = 3000
   const child = runChild(
     t,
@@ -96,11 +98,11 @@ test('a holder whose process was killed is followed at the end of its ttl', asyn
   await child.kill('SIGKILL')
 
   const took = await time(waiting)
-  assert.ok(took < ttl + BEAT + TIMING_SLACK, `${took} ms`)
+  assert.ok(took < ttl + HEARTBEAT + TIMING_SLACK, `${took} ms`)
   assert.equal(await (await waiting).release(), true)
 })
 
-const TROUBLES = {
+const FAILURES = {
   'DEL of the lock': () => redis.command('DEL', 'lock:a'),
   'DEL of the queue': async (held) => {
     await redis.command('DEL', QUEUE)
@@ -111,11 +113,11 @@ const TROUBLES = {
     await redis.command('SCRIPT', 'FLUSH')
     await held.release()
   },
-  'CLIENT KILL of commands': async (held) => {
+  'CLIENT KILL of the command connection': async (held) => {
     await redis.command('CLIENT', 'KILL', 'TYPE', 'normal', 'SKIPME', 'yes')
     await held.release()
   },
-  'CLIENT KILL of messages': async (held) => {
+  'CLIENT KILL of the Pub/Sub connection': async (held) => {
     await redis.command('CLIENT', 'KILL', 'TYPE', 'pubsub')
     await held.release()
   },
@@ -125,24 +127,24 @@ const TROUBLES = {
   },
 }
 
-for (const [what, happens] of Object.entries(TROUBLES)) {
-  test(`a wait goes on over ${what}, and ends with the lock`, async () => {
+for (const [what, inject] of Object.entries(FAILURES)) {
+  test(`waiters get the lock in order after ${what}`, async () => {
     const held = await separateManager(redis).acquire('a')
     const locks = distLock(redis.url)
     const order = []
     const turns = range(3).map((index) => recordAndRelease(order, index, locks.acquire('a')))
     await queued(redis, 3)
 
-    await happens(held)
+    await inject(held)
 
     const took = await time(Promise.all(turns))
-    assert.ok(took < OFFER + BEAT + 2 * TIMING_SLACK, `${took} ms`)
+    assert.ok(took < PROVISIONAL_TTL + HEARTBEAT + 2 * TIMING_SLACK, `${took} ms`)
     assert.deepEqual(order, range(3))
     assert.deepEqual(await redis.lockKeys(), [])
   })
 }
 
-test('a wait goes on over a restart of an empty Redis, and ends with the lock', async (t) => {
+test('waiters get the lock after Redis restarts without its data', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url)
   await locks.acquire('a', { ttl: 60000 })
@@ -155,7 +157,7 @@ test('a wait goes on over a restart of an empty Redis, and ends with the lock', 
   assert.deepEqual(await Promise.all(served), [true, true, true])
 })
 
-test('a server that is full refuses the grant and not the release, and the wait goes on', async () => {
+test('an out-of-memory server executes the release but not the handoff, and the waiter keeps waiting', async () => {
   const holder = await distLock(redis.url).acquire('a')
   const locks = separateManager(redis)
   const waiting = locks.acquire('a')
@@ -182,14 +184,14 @@ for (const [what, [refuse, allow]] of Object.entries({
     (server) => server.command('REPLICAOF', 'NO', 'ONE'),
   ],
 })) {
-  test(`a wait goes on while the server ${what} and so refuses to write`, async (t) => {
+  test(`a waiter keeps waiting while the server ${what} and rejects writes`, async (t) => {
     const server = await startRedis(t)
     const holder = await distLock(server.url).acquire('a')
     const waiting = separateManager(server).acquire('a')
     await queued(server, 1)
 
     await refuse(server)
-    await sleep(2 * BEAT)
+    await sleep(2 * HEARTBEAT)
     await allow(server)
 
     assert.equal(await holder.release(), true)
@@ -197,19 +199,19 @@ for (const [what, [refuse, allow]] of Object.entries({
   })
 }
 
-test('a wait goes on though the queue is gone and the server refuses to write a new one', async (t) => {
+test('a waiter keeps waiting if its queue is deleted and the server rejects writes', async (t) => {
   const server = await startRedis(t)
   const holder = await distLock(server.url).acquire('a', { ttl: 60000 })
   const waiting = separateManager(server).acquire('a')
   await queued(server, 1)
 
-  const lines = await server.connect()
-  await lines.command('MULTI')
-  await lines.command('DEL', QUEUE)
-  await lines.command('CONFIG', 'SET', 'min-replicas-to-write', 1)
-  await lines.command('EXEC')
+  const connection = await server.connect()
+  await connection.command('MULTI')
+  await connection.command('DEL', QUEUE)
+  await connection.command('CONFIG', 'SET', 'min-replicas-to-write', 1)
+  await connection.command('EXEC')
   const isRefused = async () => /NOREPLICAS/.test(await server.command('INFO', 'errorstats'))
-  await eventually(isRefused, 'the waiter asks again')
+  await eventually(isRefused, 'the waiter retries')
   await server.command('CONFIG', 'SET', 'min-replicas-to-write', 0)
   await queued(server, 1)
 
@@ -217,9 +219,9 @@ test('a wait goes on though the queue is gone and the server refuses to write a 
   assert.equal(await (await waiting).release(), true)
 })
 
-test('a waiter has the lock as soon as it is free though the last token was lost, and the clock set back', async () => {
+test('a handoff is immediate after the fencing counter is lost and the clock is set back', async () => {
   for (const manager of [distLock(redis.url), separateManager(redis)]) {
-    // What an hour ahead leaves behind.
+    // The counter that a clock running an hour ahead would have left.
     await redis.command('SET', 'dist-lock:fence', (Date.now() + 3600_000) * 1000)
     const holder = await distLock(redis.url).acquire('a', { ttl: 60000 })
     const waiting = manager.acquire('a', { ttl: 60000 })
@@ -229,37 +231,37 @@ test('a waiter has the lock as soon as it is free though the last token was lost
     await holder.release()
 
     const took = await time(waiting)
-    assert.ok(took < OFFER, `${took} ms`)
+    assert.ok(took < PROVISIONAL_TTL, `${took} ms`)
     await (await waiting).release()
   }
 })
 
-test('a waiter whose connection fell silent has the lock soon after it is free', async (t) => {
+test('a waiter with a half-open connection gets the lock soon after its release', async (t) => {
   const proxy = await startProxy(t, redis)
   const holder = await distLock(redis.url).acquire('a', { ttl: 60000 })
   const waiting = distLock(proxy.url, { commandTimeout: 60000 }).acquire('a')
   await queued(redis, 1)
-  // By then it has beaten.
-  await sleep(BEAT)
+  // Waits for the first heartbeat.
+  await sleep(HEARTBEAT)
 
   proxy.halfOpen()
   await holder.release()
 
   const took = await time(waiting)
-  assert.ok(took < 2 * BEAT + TIMING_SLACK, `${took} ms`)
+  assert.ok(took < 2 * HEARTBEAT + TIMING_SLACK, `${took} ms`)
 })
 
-test('a server that is slow for a moment is not slowed down by connections', async (t) => {
+test('a briefly stalled server causes no reconnect storm', async (t) => {
   const server = await startRedis(t)
   const proxy = await startProxy(t, server)
   const [holder, waiter] = [distLock(server.url), distLock(proxy.url)]
   const held = await Promise.all(range(100).map((number) => holder.acquire(`${number}`)))
   const waiting = held.map((lock) => waiter.acquire(lock.resource))
-  await sleep(2 * BEAT)
+  await sleep(2 * HEARTBEAT)
   const before = proxy.connections
 
   await server.pause()
-  await sleep(1.5 * BEAT)
+  await sleep(1.5 * HEARTBEAT)
   server.resume()
   await Promise.all(held.map((lock) => lock.release()))
   await Promise.all(waiting)

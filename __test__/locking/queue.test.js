@@ -1,7 +1,7 @@
 'use strict'
 
-// Guarantees 9, 11 and 12 of docs/guarantees.md: who waits is handed the lock in order of arrival, and who
-// gives up leaves nothing behind.
+// Guarantees 9, 11 and 12 of docs/guarantees.md: waiters get the lock in FIFO order, and a
+// cancelled waiter leaves nothing in Redis.
 //
 // Known limits, too rare for docs/limitations.md:
 // - A waiter that gives up can keep its queue entry until its turn if its process is cut off for over a
@@ -32,7 +32,7 @@ const QUEUE = queueKey('a')
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
-test('a release hands the lock on, however long the retryDelay', async () => {
+test('a release hands the lock off regardless of retryDelay', async () => {
   const held = await distLock(redis.url).acquire('a')
   const waiting = separateManager(redis, { retryDelay: 600000 }).acquire('a')
   await queued(redis, 1)
@@ -43,7 +43,7 @@ test('a release hands the lock on, however long the retryDelay', async () => {
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), (await waiting).id)
 })
 
-test('a lock that was handed on has its full ttl soon', async () => {
+test('a lock gets its full ttl soon after a handoff', async () => {
   const held = await distLock(redis.url).acquire('a')
   const waiting = separateManager(redis, { ttl: 60000 }).acquire('a')
   await queued(redis, 1)
@@ -52,7 +52,7 @@ test('a lock that was handed on has its full ttl soon', async () => {
   await waiting
 
   const isLong = async () => (await redis.command('PTTL', 'lock:a')) > 50000
-  await eventually(isLong, 'its ttl in Redis is the one that was asked for')
+  await eventually(isLong, 'the key has the requested ttl')
 })
 
 test('waiters of one process get the lock in order of arrival', async () => {
@@ -75,7 +75,7 @@ test('waiters of several processes get the lock in order of arrival', async (t) 
     for (let turn = 0; turn < 3; turn++) {
       await waitFor(`wait ${turn}`)
       locks.acquire('a').then(async (lock) => {
-        // The clock of the machine, the same for all.
+        // The monotonic clock is shared by all processes on the machine.
         send(`got ${turn}`, process.hrtime.bigint().toString())
         await lock.release()
       })
@@ -103,7 +103,7 @@ test('waiters of several processes get the lock in order of arrival', async (t) 
   for (const child of children) child.send('end')
 })
 
-test('an outage does not change the order of those who wait', async (t) => {
+test('an outage does not reorder queued waiters', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const held = await distLock(redis.url).acquire('a')
@@ -114,7 +114,7 @@ test('an outage does not change the order of those who wait', async (t) => {
   proxy.mode = 'hang up'
   proxy.hangUp()
   const { connections } = proxy
-  await eventually(() => proxy.connections >= connections + 3, 'tries to connect')
+  await eventually(() => proxy.connections >= connections + 3, 'connection attempts')
   proxy.mode = 'pass'
   await held.release()
   await Promise.all(turns)
@@ -122,7 +122,7 @@ test('an outage does not change the order of those who wait', async (t) => {
   assert.deepEqual(order, range(10))
 })
 
-test('an outage before they are in the queue does not change the order of one process', async (t) => {
+test('an outage before they are queued does not reorder the waiters of one process', async (t) => {
   const proxy = await startProxy(t, redis)
   const locks = distLock(proxy.url)
   const held = await distLock(redis.url).acquire('a')
@@ -133,7 +133,7 @@ test('an outage before they are in the queue does not change the order of one pr
   proxy.mode = 'hang up'
   proxy.hangUp()
   const { connections } = proxy
-  await eventually(() => proxy.connections >= connections + 3, 'tries to connect')
+  await eventually(() => proxy.connections >= connections + 3, 'connection attempts')
   proxy.mode = 'pass'
   await held.release()
   await Promise.all(turns)
@@ -141,7 +141,7 @@ test('an outage before they are in the queue does not change the order of one pr
   assert.deepEqual(order, range(10))
 })
 
-const GIVING_UP = {
+const CANCELLATIONS = {
   'a timeout': (locks) => locks.acquire('a', { timeout: 1000 }),
   maxRetries: (locks) => locks.acquire('a', { maxRetries: 4, retryDelay: 50 }),
   'an abort': async (locks) => {
@@ -154,12 +154,12 @@ const GIVING_UP = {
   },
 }
 
-for (const [what, giveUp] of Object.entries(GIVING_UP)) {
-  test(`who left the queue by ${what} leaves nothing in Redis`, async () => {
+for (const [what, cancel] of Object.entries(CANCELLATIONS)) {
+  test(`a waiter cancelled by ${what} leaves nothing in Redis`, async () => {
     const locks = distLock(redis.url)
     const held = await locks.acquire('a')
 
-    assert.equal(await giveUp(locks), false)
+    assert.equal(await cancel(locks), false)
 
     const isGone = async () => (await redis.command('EXISTS', QUEUE)) === 0
     await eventually(isGone, 'the queue is gone')
@@ -169,7 +169,7 @@ for (const [what, giveUp] of Object.entries(GIVING_UP)) {
 }
 
 for (const where of ['the same', 'another']) {
-  test(`who gives up as a release of ${where} process grants it the lock does not keep it`, async () => {
+  test(`a waiter that aborts during a handoff from ${where} process does not leak the lock`, async () => {
     const waits = distLock(redis.url)
     const holds = where === 'another' ? separateManager(redis) : waits
     for (let round = 0; round < 40; round++) {
@@ -179,22 +179,22 @@ for (const where of ['the same', 'another']) {
       await queued(redis, 1)
 
       const released = held.release()
-      // From the same tick to well after the grant.
+      // Varies the abort from the same tick to well after the grant.
       if (round % 4 > 0) await sleep((round % 4) - 1)
       controller.abort()
       const got = await waiting
       await released
 
       if (got) assert.equal(await got.release(), true)
-      // Were it kept, it would be for 30 seconds.
+      // A leaked lock would block this acquire for 30 seconds.
       const next = await holds.acquire('a', { timeout: 10000 })
-      assert.ok(next, `in round ${round} nobody had it any more, and it was not free`)
+      assert.ok(next, `in round ${round} the lock leaked`)
       await next.release()
     }
   })
 }
 
-test('who runs out of time as it is granted the lock does not keep it', async () => {
+test('a waiter that times out during a handoff does not leak the lock', async () => {
   const waits = distLock(redis.url)
   const holds = separateManager(redis)
   for (let round = 0; round < 30; round++) {
@@ -207,12 +207,12 @@ test('who runs out of time as it is granted the lock does not keep it', async ()
 
     if (got) assert.equal(await got.release(), true)
     const next = await holds.acquire('a', { timeout: 10000 })
-    assert.ok(next, `in round ${round} nobody had it any more, and it was not free`)
+    assert.ok(next, `in round ${round} the lock leaked`)
     await next.release()
   }
 })
 
-test('100 who wait for one lock cost five commands a second at most', async (t) => {
+test('100 waiters for one lock send at most five commands per second', async (t) => {
   const locks = distLock(redis.url)
   const held = await locks.acquire('a')
   const waiting = range(100).map(() => locks.acquire('a'))
@@ -223,14 +223,14 @@ test('100 who wait for one lock cost five commands a second at most', async (t) 
 
   const took = await time(sleep(seconds * 1000))
 
-  // What scripts do in Redis is no command that was sent.
+  // Ignores the commands that scripts call.
   const sent = (await monitor.lines()).filter((line) => !/ lua\] /.test(line))
   assert.ok(sent.length <= (took / 1000) * 5, sent.join('\n'))
   await held.release()
   for (const waiter of waiting) await (await waiter).release()
 })
 
-test('all that a queue keeps in Redis expires, and goes with the last waiter', async () => {
+test('all keys of a queue have an expiry, and are deleted with the last waiter', async () => {
   const managers = [distLock(redis.url), separateManager(redis)]
   const held = await managers[0].acquire('a')
   const waiting = range(4).map((index) => managers[index % 2].acquire('a', { timeout: 20000 }))
@@ -250,7 +250,7 @@ test('all that a queue keeps in Redis expires, and goes with the last waiter', a
   assert.deepEqual(await redis.command('KEYS', '*'), ['dist-lock:fence'])
 })
 
-test('a process that waits and holds nothing else keeps waiting, and ends when it is done', async (t) => {
+test('a waiter keeps its process alive until it is done', async (t) => {
   const held = await distLock(redis.url).acquire('a')
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('a')

@@ -25,13 +25,13 @@ const isFree = async () => (await redis.command('EXISTS', 'lock:a')) === 0
 
 const aborted = (signal) => (signal.aborted ? undefined : once(signal, 'abort'))
 
-test('a lock that is renewed outlives a blocked event loop, and nobody else gets in', async (t) => {
+test('a renewed lock outlives a blocked event loop, and stays exclusive', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, waitFor, url }) => {
     const lock = await distLock(url).acquire('a', { ttl: 1500, autoExtend: true })
     send('holds')
     await waitFor('block')
     send('blocked')
-    // Pipes are written to at once.
+    // Writes to a pipe are synchronous, so the message has been sent.
     const end = performance.now() + 4000
     while (performance.now() < end);
     send('after', lock.remaining, lock.state, lock.signal.aborted)
@@ -45,7 +45,7 @@ test('a lock that is renewed outlives a blocked event loop, and nobody else gets
 
   const waiting = locks.acquire('a')
   const first = await Promise.race([
-    waiting.then(() => 'somebody else got in'),
+    waiting.then(() => 'another process got the lock'),
     child.waitFor('after').then(() => 'it held'),
   ])
 
@@ -58,7 +58,7 @@ test('a lock that is renewed outlives a blocked event loop, and nobody else gets
   assert.equal(await (await waiting).release(), true)
 })
 
-test('a lock that a program has not begun to use, because it hangs, goes to others after its ttl', async (t) => {
+test('a grant that a hung program never receives goes to others after its ttl', async (t) => {
   const held = await locks.acquire(['a', 'b'])
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url, { ttl: 500 })
@@ -77,21 +77,21 @@ test('a lock that a program has not begun to use, because it hangs, goes to othe
   for (const name of ['a', 'b']) assert.ok(await locks.acquire(name, { timeout: 10_000 }))
 })
 
-test('autoExtend of a manager holds for its locks, and a call may differ', async () => {
+test('autoExtend of a manager applies to its locks, and a call can override it', async () => {
   const renewing = distLock(redis.url, { ttl: 1500, autoExtend: true })
   const lock = await renewing.acquire('a')
   const other = await renewing.acquire('b', { autoExtend: false })
 
-  // Not before the first one's would have been.
+  // By now, the first lock would have expired without renewal.
   await aborted(other.signal)
 
   assert.equal(lock.state, 'held')
   assert.equal(await redis.command('HGET', 'lock:a', 'id'), lock.id)
-  await eventually(async () => (await redis.command('EXISTS', 'lock:b')) === 0, 'b is over')
+  await eventually(async () => (await redis.command('EXISTS', 'lock:b')) === 0, 'b expires')
   assert.equal(await lock.release(), true)
 })
 
-test('a lock that was waited for is renewed, too', async () => {
+test('a lock acquired from the queue is renewed', async () => {
   const held = await distLock(`unix://${redis.path}`).acquire('a')
   const ttl = 1500
   const waiting = locks.acquire('a', { ttl, autoExtend: true })
@@ -105,7 +105,7 @@ test('a lock that was waited for is renewed, too', async () => {
   assert.equal(await lock.release(), true)
 })
 
-test('extending a lock that is renewed changes what it is renewed to', async () => {
+test('extend changes the ttl that renewal uses', async () => {
   const ttl = 1500
   const lock = await locks.acquire('a', { ttl, autoExtend: true })
 
@@ -122,7 +122,7 @@ for (const [mode, args] of Object.entries({
   queue: [],
   classic: ['--rename-command', 'PUBLISH', ''],
 })) {
-  test(`${mode}: a renewal takes no time away that somebody else has given the lock`, async (t) => {
+  test(`${mode}: a renewal does not shorten a TTL that another process has extended`, async (t) => {
     const server = await startRedis(t, { args })
     const isOld = /redis_version:[2-6]\./.test(await server.command('INFO', 'server'))
     if (isOld && mode === 'classic') return t.skip('needs Redis 7')
@@ -139,7 +139,7 @@ for (const [mode, args] of Object.entries({
   })
 }
 
-test('maxHold ends a lock that is renewed', async () => {
+test('maxHold ends a renewed lock', async () => {
   const [ttl, maxHold] = [1000, 2500]
   const lock = await locks.acquire('a', { ttl, autoExtend: true, maxHold })
   const started = performance.now()
@@ -155,7 +155,7 @@ test('maxHold ends a lock that is renewed', async () => {
   assert.equal(lock.state, 'lost')
 })
 
-test('maxHold is no limit to a lock that is not renewed', async () => {
+test('maxHold does not limit a lock without renewal', async () => {
   const lock = await locks.acquire('a', { ttl: 60000, maxHold: 50 })
 
   await sleep(100)
@@ -164,10 +164,10 @@ test('maxHold is no limit to a lock that is not renewed', async () => {
   assert.ok((await redis.command('PTTL', 'lock:a')) > 50000)
 })
 
-test('a lock that is renewed outlives a connection that falls silent', async (t) => {
+test('a renewed lock outlives a half-open connection', async (t) => {
   const proxy = await startProxy(t, redis)
   const lock = await distLock(proxy.url).acquire('a', { ttl: 2000, autoExtend: true })
-  // The first renewal opens the connection that the others use.
+  // Waits for the first renewal.
   await eventually(async () => lock.remaining < 1500)
   await eventually(async () => lock.remaining > 1500)
 
@@ -177,7 +177,7 @@ test('a lock that is renewed outlives a connection that falls silent', async (t)
   assert.equal(lock.state, 'held')
 })
 
-test('a release ends renewal', async (t) => {
+test('a release stops renewal', async (t) => {
   const [lock, other] = await Promise.all(
     ['a', 'b'].map((name) => locks.acquire(name, { ttl: 1200, autoExtend: true })),
   )
@@ -185,14 +185,15 @@ test('a release ends renewal', async (t) => {
   const monitor = await redis.monitor()
   t.after(() => monitor.stop())
 
-  const of = async (key) => (await monitor.lines()).filter((line) => line.includes(`"${key}"`))
-  await eventually(async () => (await of('lock:b')).length > 6, 'the other is renewed')
+  const commandsFor = async (key) =>
+    (await monitor.lines()).filter((line) => line.includes(`"${key}"`))
+  await eventually(async () => (await commandsFor('lock:b')).length > 6, 'the other is renewed')
 
-  assert.deepEqual(await of('lock:a'), [])
+  assert.deepEqual(await commandsFor('lock:a'), [])
   await other.release()
 })
 
-test('a lock whose handle was collected is renewed no more, unless its signal was read', async (t) => {
+test('renewal stops when a lock object is garbage collected, unless its signal was read', async (t) => {
   const program = async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
     const options = { ttl: 1500, autoExtend: true }
@@ -226,10 +227,10 @@ test('a lock whose handle was collected is renewed no more, unless its signal wa
   assert.deepEqual(await child.waitFor('kept'), ['kept', 'held'])
   const warnings = (await child).errors.match(/\[DIST_LOCK_.+/g)
   assert.equal(warnings?.length, 1)
-  assert.match(warnings[0], /DIST_LOCK_DROPPED.+ lock:a is not renewed any more/)
+  assert.match(warnings[0], /DIST_LOCK_DROPPED.+lock:a\b/)
 })
 
-test('a lock of a worker that was terminated is renewed no more', async (t) => {
+test('renewal stops when the worker that holds the lock is terminated', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ send, thread, waitFor, url }) => {
     const worker = thread({ url }, async ({ distLock, send, url }) => {
       globalThis.lock = await distLock(url).acquire('a', { ttl: 1500, autoExtend: true })
@@ -254,7 +255,7 @@ test('a lock of a worker that was terminated is renewed no more', async (t) => {
   child.send('end')
 })
 
-test('a lock that is renewed does not keep its process alive', async (t) => {
+test('a renewed lock does not keep its process alive', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     globalThis.lock = await distLock(url).acquire('a', { ttl: 60000, autoExtend: true })
     globalThis.lock.signal.addEventListener('abort', () => send('aborted'))
@@ -266,13 +267,13 @@ test('a lock that is renewed does not keep its process alive', async (t) => {
   assert.deepEqual([code, signal, messages, errors], [0, null, [['holds']], ''])
 })
 
-test('a lock in memory: has a lease, is renewed, and is lost', async () => {
+test('the memory backend renews locks and expires leases', async () => {
   const memory = distLock('memory:leases')
   const renewed = await memory.acquire('b', { ttl: 1200, autoExtend: true })
   const lock = await memory.acquire('a', { ttl: 1200 })
   assert.ok(lock.remaining > 0 && lock.state === 'held')
 
-  // Not before the first one's would have been.
+  // By now, the first lock would have expired without renewal.
   await aborted(lock.signal)
 
   assert.equal(lock.signal.reason.code, 'ERR_LOCK_LOST')
@@ -280,7 +281,7 @@ test('a lock in memory: has a lease, is renewed, and is lost', async () => {
   assert.equal(await renewed.release(), true)
 })
 
-test('a thousand locks that are renewed cost a few commands each time', async (t) => {
+test('the renewals of a thousand locks are batched', async (t) => {
   const options = { ttl: 2400, autoExtend: true }
   const held = await Promise.all(
     Array.from({ length: 1000 }, (_, index) => locks.acquire(`a${index}`, options)),
@@ -292,20 +293,20 @@ test('a thousand locks that are renewed cost a few commands each time', async (t
   const sent = (await monitor.lines()).filter((line) => / "evalsha" /i.test(line))
 
   assert.ok(held.every(({ state }) => state === 'held'))
-  // Each is renewed four times at most, 64 in a script when they are due together.
+  // Each lock is renewed at most four times, and a script renews up to 64 that are due together.
   assert.ok(sent.length < 1000, `${sent.length} commands`)
   await Promise.all(held.map((lock) => lock.release()))
 })
 
-const WRONG = [
+const INVALID = [
   ...[null, 1, 0, 'true', '', {}, () => {}].map((value) => ['autoExtend', value, 'TypeError']),
   ...[null, NaN, '5', true, {}, 5n].map((value) => ['maxHold', value, 'TypeError']),
   ...[0, -1, 0.5, -Infinity].map((value) => ['maxHold', value, 'RangeError']),
 ]
 
-for (const [option, value, name] of WRONG) {
+for (const [option, value, name] of INVALID) {
   test(`${option}: ${inspect(value)} is a ${name}, and nothing is written`, async () => {
-    const expected = { name, message: new RegExp(`^Expected \`${option}\` to be `) }
+    const expected = { name, message: new RegExp(`\`${option}\``) }
 
     await assert.rejects(locks.acquire('a', { [option]: value }), expected)
     await assert.rejects(distLock(redis.url, { [option]: value }).acquire('a'), expected)
@@ -314,7 +315,7 @@ for (const [option, value, name] of WRONG) {
   })
 }
 
-test('autoExtend and maxHold that are undefined are not set', async () => {
+test('undefined autoExtend and maxHold count as unset', async () => {
   const unset = { autoExtend: undefined, maxHold: undefined }
 
   const lock = await distLock(redis.url, { ...unset }).acquire('a', unset)

@@ -1,7 +1,7 @@
 'use strict'
 
-// A holder that has never read its lock's state still learns of a revocation, and the lock's record does not outlive the
-// lock object.
+// A holder that has never read its lock's state still learns of a revocation, and the lock's record
+// does not outlive the lock object.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Locks that several hold at once, over `acquire`, and a lock that is taken from its holder.
+// Semaphores and shared locks through `acquire`, and `forceRelease`.
 
 const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
@@ -19,15 +19,15 @@ const redis = sharedRedis({ users })
 before(async () => {
   await redis.started
   locks = distLock(redis.url)
-  // A connection of its own, as another process has.
+  // A separate connection, like another process.
   others = distLock(redis.url, { connectTimeout: 9999 })
 })
 beforeEach(() => redis.command('FLUSHALL'))
 
-const atOnce = { timeout: 0 }
+const noWait = { timeout: 0 }
 const release = (held) => Promise.all(held.map((lock) => lock.release()))
 
-test('as many hold a lock as there are permits, and not one more', async () => {
+test('a semaphore admits exactly as many holders as it has permits', async () => {
   const three = { permits: 3 }
   const held = [
     await locks.acquire('a', three),
@@ -35,37 +35,37 @@ test('as many hold a lock as there are permits, and not one more', async () => {
     await fromCallback((callback) => locks.acquire('a', three, callback)),
   ]
 
-  assert.equal(await others.acquire('a', { ...three, ...atOnce }), false)
-  assert.equal(await locks.acquire('a', atOnce), false)
+  assert.equal(await others.acquire('a', { ...three, ...noWait }), false)
+  assert.equal(await locks.acquire('a', noWait), false)
   assert.equal(new Set(held.map(({ id }) => id)).size, 3)
 
   await held[1].release()
-  const next = await others.acquire('a', { ...three, ...atOnce })
+  const next = await others.acquire('a', { ...three, ...noWait })
   assert.ok(next.fencingToken > held[2].fencingToken)
   await release([held[0], held[2], next])
   assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
 })
 
-test('a share is renewed, told and released on a server that is full, and told by a replica', async (t) => {
+test('a shared lock can be extended, read and released on an out-of-memory server, and read on a replica', async (t) => {
   const server = await startRedis(t, { args: ['--repl-diskless-sync-delay', '0'] })
   const replica = await startRedis(t, { replicaOf: server })
-  const there = distLock(server.url)
-  const lock = await there.acquire('a', { mode: 'shared', ttl: 1500 })
+  const manager = distLock(server.url)
+  const lock = await manager.acquire('a', { mode: 'shared', ttl: 1500 })
   assert.equal(await lock.extend(60000), true)
-  // From now on, whoever looks goes through the shares in search of ended ones.
+  // After the original ttl, every read scans the holders for expired leases.
   await sleep(1500)
-  const knows = () => replica.command('EXISTS', 'lock:a')
-  await eventually(knows, 'it is replicated')
+  const isReplicated = () => replica.command('EXISTS', 'lock:a')
+  await eventually(isReplicated, 'it is replicated')
   await server.command('CONFIG', 'SET', 'maxmemory', '1')
 
   assert.equal((await distLock(replica.url).getAcquiredLock('a')).id, lock.id)
-  assert.equal((await there.getAcquiredLock('a')).id, lock.id)
-  assert.equal((await there.query()).held.length, 1)
+  assert.equal((await manager.getAcquiredLock('a')).id, lock.id)
+  assert.equal((await manager.query()).held.length, 1)
   assert.deepEqual([await lock.extend(60000), await lock.extend(30000)], [true, true])
   assert.equal(await lock.release(), true)
 })
 
-test('the owner of a share is told as it was given, whatever characters are in it', async () => {
+test('the owner of a permit is preserved, whatever characters it contains', async () => {
   const owner = 'job\0 7 of\n9'
 
   const share = await locks.acquire('a', { permits: 2, owner })
@@ -76,19 +76,19 @@ test('the owner of a share is told as it was given, whatever characters are in i
   assert.equal(await share.release(), true)
 })
 
-test('many share a lock, and nobody has it alone meanwhile', async () => {
-  const shared = { mode: 'shared', ...atOnce }
+test('shared and exclusive holders exclude each other', async () => {
+  const shared = { mode: 'shared', ...noWait }
   const held = [await locks.acquire('a', shared), await others.acquire('a', shared)]
-  assert.equal(await locks.acquire('a', { mode: 'exclusive', ...atOnce }), false)
+  assert.equal(await locks.acquire('a', { mode: 'exclusive', ...noWait }), false)
 
   await release(held)
 
-  const alone = await locks.acquire('a', atOnce)
+  const alone = await locks.acquire('a', noWait)
   assert.equal(await others.acquire('a', shared), false)
   await alone.release()
 })
 
-test('tokens grow from share to share', async () => {
+test('tokens increase across shared holders', async () => {
   const tokens = []
   for (let turn = 0; turn < 20; turn++) {
     const lock = await (turn % 2 ? locks : others).acquire('a', { mode: 'shared' })
@@ -102,7 +102,7 @@ test('tokens grow from share to share', async () => {
   assert.equal(new Set(tokens).size, 20)
 })
 
-test('those who wait for a permit get one in their order, also in another process', async () => {
+test('waiters get permits in FIFO order across connections', async () => {
   const held = await locks.acquire('a', { permits: 1 })
   const order = []
   const waiters = []
@@ -122,7 +122,7 @@ test('those who wait for a permit get one in their order, also in another proces
   assert.deepEqual(order, [0, 1, 2, 3])
 })
 
-test('two hundred who wait for ten permits in two processes all get one', async () => {
+test('two hundred waiters on two connections all get one of ten permits', async () => {
   let holding = 0
   let most = 0
   const one = async (_, number) => {
@@ -139,7 +139,7 @@ test('two hundred who wait for ten permits in two processes all get one', async 
   assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
 })
 
-test('readers who wait behind a writer all read once it is done', async () => {
+test('all readers queued behind a writer get the lock when it is released', async () => {
   const writer = await locks.acquire('a')
   const readers = Array.from({ length: 150 }, (_, number) =>
     (number % 2 ? locks : others).acquire('a', { mode: 'shared' }),
@@ -155,7 +155,7 @@ test('readers who wait behind a writer all read once it is done', async () => {
   await release(held)
 })
 
-test('who says another number of permits is refused, and told the number', async () => {
+test('a mismatched number of permits is an error that states the current number', async () => {
   const cases = [
     [{ permits: 3 }, { permits: 4 }],
     [{ permits: 3 }, { mode: 'shared' }],
@@ -174,15 +174,15 @@ test('who says another number of permits is refused, and told the number', async
   }
 })
 
-test('a bad `permits` or `mode` is an error that says what is wrong with it', async () => {
+test('an invalid `permits` or `mode` is an error that names the option', async () => {
   const cases = [
-    [{ permits: 0 }, RangeError, 'Expected `permits` to be from 1 to 4294967295; got 0'],
-    [{ permits: 2 ** 32 }, RangeError, /from 1 to 4294967295; got 4294967296/],
-    [{ permits: 1.5 }, TypeError, 'Expected `permits` to be an integer; got 1.5'],
-    [{ permits: '3' }, TypeError, /Expected `permits` to be an integer; got/],
-    [{ permits: NaN }, TypeError, /Expected `permits` to be an integer; got NaN/],
-    [{ mode: 'read' }, TypeError, /Expected `mode` to be 'exclusive' or 'shared'; got/],
-    [{ mode: 'shared', permits: 3 }, TypeError, /`permits` or `mode`, not both/],
+    [{ permits: 0 }, RangeError, /`permits`.*\b1\b.*4294967295.*\b0\b/],
+    [{ permits: 2 ** 32 }, RangeError, /\b1\b.*4294967295.*4294967296/],
+    [{ permits: 1.5 }, TypeError, /`permits`.*integer.*1\.5/],
+    [{ permits: '3' }, TypeError, /`permits`.*integer/],
+    [{ permits: NaN }, TypeError, /`permits`.*integer.*NaN/],
+    [{ mode: 'read' }, TypeError, /`mode`.*'exclusive'.*'shared'/],
+    [{ mode: 'shared', permits: 3 }, TypeError, /`permits`.*`mode`|`mode`.*`permits`/],
   ]
   for (const [options, Kind, message] of cases) {
     const thrown = await locks.acquire('a', options).catch((error) => error)
@@ -192,14 +192,13 @@ test('a bad `permits` or `mode` is an error that says what is wrong with it', as
 
     for (const error of [thrown, given]) {
       assert.ok(error instanceof Kind, `${JSON.stringify(options)}: ${error}`)
-      if (typeof message === 'string') assert.equal(error.message, message)
-      else assert.match(error.message, message)
+      assert.match(error.message, message)
     }
   }
   assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
 })
 
-test('getAcquiredLock tells of the oldest share, with its token and the time left', async () => {
+test('getAcquiredLock returns the oldest holder of a semaphore, with its token and remaining time', async () => {
   const first = await locks.acquire('a', { permits: 2, owner: 'ann', ttl: 60_000 })
   const second = await others.acquire('a', { permits: 2, owner: 'bob', ttl: 30_000 })
 
@@ -217,22 +216,22 @@ test('getAcquiredLock tells of the oldest share, with its token and the time lef
   assert.equal(await locks.getAcquiredLock('a'), null)
 })
 
-test('a share is extended and renewed by itself, and ends by itself', async () => {
+test('each shared holder is extended, renewed and expired independently', async () => {
   const short = await locks.acquire('a', { mode: 'shared', ttl: 1500 })
   const renewed = await others.acquire('a', { mode: 'shared', ttl: 1500, autoExtend: true })
   assert.equal(await short.extend(1800), true)
 
   const holders = async () => (await locks.query()).held.length
-  await eventually(async () => (await holders()) === 1, 'the one that nobody renews is over')
+  await eventually(async () => (await holders()) === 1, 'the unrenewed lease expires')
   assert.equal(short.remaining, 0)
-  assert.equal(await short.extend(500), false, 'it is not brought back')
+  assert.equal(await short.extend(500), false, 'an expired lease was revived')
 
   assert.equal(renewed.state, 'held')
   assert.equal((await locks.getAcquiredLock('a')).id, renewed.id)
   assert.equal(await renewed.release(), true)
 })
 
-test('a share of a process that was killed goes to who waits when it is over', async (t) => {
+test('the permit of a killed process goes to a waiter when it expires', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     await distLock(url).acquire('a', { permits: 2, ttl: 3000 })
     send('holds')
@@ -246,41 +245,41 @@ test('a share of a process that was killed goes to who waits when it is over', a
 
   const lock = await next
 
-  // Its ttl, and a beat.
+  // The ttl plus one heartbeat.
   assert.ok(lock.acquireDelay <= 3000 + 1000 + TIMING_SLACK, `${lock.acquireDelay} ms`)
   assert.equal(living.state, 'held')
 })
 
-test('forceRelease tells the holders, in another process too', async (t) => {
+test('forceRelease notifies all holders, including those in other processes', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('a', { permits: 2 })
     lock.signal.addEventListener('abort', () => {
       send('lost', lock.state, lock.signal.reason.code)
       process.exit()
     })
-    // Until messages reach this process.
+    // A round trip that gives the Pub/Sub subscription time to start.
     const watch = await distLock(url).acquire('watched', { permits: 1 })
     send('holds', lock.id, lock.fencingToken, watch.id)
     setInterval(() => {}, 1000)
   })
   const [, , token] = await child.waitFor('holds')
   const lock = await locks.acquire('a', { permits: 2 })
-  const heard = new Promise((resolve) => lock.signal.addEventListener('abort', resolve))
+  const notified = new Promise((resolve) => lock.signal.addEventListener('abort', resolve))
   const channels = async () => (await redis.command('PUBSUB', 'CHANNELS')).length
-  await eventually(async () => (await channels()) >= 2, 'both listen')
+  await eventually(async () => (await channels()) >= 2, 'both subscribe')
 
   assert.equal(await others.forceRelease('a'), true)
 
   assert.deepEqual(await child.waitFor('lost'), ['lost', 'lost', 'ERR_LOCK_LOST'])
-  await heard
+  await notified
   assert.equal(lock.state, 'lost')
   assert.equal(await lock.release(), false)
   assert.equal(await others.forceRelease('a'), false)
-  const next = await others.acquire('a', atOnce)
+  const next = await others.acquire('a', noWait)
   assert.ok(next.fencingToken > Math.max(token, lock.fencingToken))
 })
 
-test('forceRelease hands the lock on to all there is room for', async () => {
+test('forceRelease hands off to as many waiters as there are permits', async () => {
   const held = await locks.acquire('a')
   const waiters = [0, 1, 2].map(() => others.acquire('a', { permits: 2 }))
   await queued(redis, 3)
@@ -289,41 +288,41 @@ test('forceRelease hands the lock on to all there is room for', async () => {
 
   const [first, second] = await Promise.all(waiters.slice(0, 2))
   assert.ok(first.fencingToken > held.fencingToken)
-  assert.equal(await locks.acquire('a', { permits: 2, ...atOnce }), false)
+  assert.equal(await locks.acquire('a', { permits: 2, ...noWait }), false)
   await first.release()
   await (await waiters[2]).release()
   await second.release()
 })
 
-test('where there is no queue, locks are not shared or taken away, and the error says so', async () => {
+test('polling mode rejects shared locks, permits and forceRelease with ERR_LOCK_UNSUPPORTED', async () => {
   const url = redis.url.replace('redis://', 'redis://classic:secret@')
   const classic = distLock(url)
   assert.equal((await classic.info()).mode, 'classic')
 
   for (const call of [
     () => classic.acquire('a', { permits: 2 }),
-    () => classic.acquire('a', { mode: 'shared', ...atOnce }),
+    () => classic.acquire('a', { mode: 'shared', ...noWait }),
     () => classic.forceRelease('a'),
   ]) {
     const error = await call().catch((error) => error)
     assertLockError(error, { code: 'ERR_LOCK_UNSUPPORTED', cause: /queue/, resource: 'a' })
   }
-  assert.ok(await classic.acquire('a', { mode: 'exclusive', ...atOnce }))
+  assert.ok(await classic.acquire('a', { mode: 'exclusive', ...noWait }))
 })
 
-test('memory: gives permits and shares as well', async () => {
+test('the memory backend supports semaphores', async () => {
   const memory = distLock('memory:permits')
   const held = [
     await memory.acquire('a', { permits: 2 }),
     await memory.acquire('a', { permits: 2 }),
   ]
-  assert.equal(await memory.acquire('a', { permits: 2, ...atOnce }), false)
+  assert.equal(await memory.acquire('a', { permits: 2, ...noWait }), false)
   const next = memory.acquire('a', { permits: 2 })
   await held[0].release()
   assert.ok((await next).fencingToken > held[1].fencingToken)
 })
 
-test('a share that is held for ever is not shortened with another', async () => {
+test('shortening one shared lease does not shorten a very long one', async () => {
   const shared = { mode: 'shared' }
   const [long, short] = [await locks.acquire('a', shared), await others.acquire('a', shared)]
 

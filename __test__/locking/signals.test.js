@@ -8,7 +8,14 @@ const { once } = require('node:events')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
-const { TIMING_SLACK, assertLost, fromCallback, eventually } = require('../support/outcome.js')
+const {
+  EXPIRED_MESSAGE,
+  REVOKED_MESSAGE,
+  TIMING_SLACK,
+  assertLost,
+  fromCallback,
+  eventually,
+} = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -22,7 +29,7 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const aborted = (signal) => (signal.aborted ? undefined : once(signal, 'abort'))
 
-test('a signal is the same each time', async () => {
+test('lock.signal always returns the same signal', async () => {
   const lock = await locks.acquire('a')
 
   assert.ok(lock.signal instanceof AbortSignal)
@@ -30,7 +37,7 @@ test('a signal is the same each time', async () => {
   assert.equal(lock.signal.aborted, false)
 })
 
-test('a signal fires when the ttl is over, not after it', async () => {
+test('a signal fires when the lease expires', async () => {
   const ttl = 300
   const started = performance.now()
   const lock = await locks.acquire('a', { ttl })
@@ -39,11 +46,11 @@ test('a signal fires when the ttl is over, not after it', async () => {
 
   const took = performance.now() - started
   assertLost(lock.signal.reason)
-  assert.match(lock.signal.reason.message, /lease is over/)
+  assert.match(lock.signal.reason.message, EXPIRED_MESSAGE)
   assert.ok(took > ttl * 0.9 - 5 && took < ttl + TIMING_SLACK, `${took} ms`)
 })
 
-test('a signal that is read during a release fires at the end if Redis refuses the release', async (t) => {
+test('a signal first read during a release fires at expiry if Redis rejects the release', async (t) => {
   const server = await startRedis(t)
   const proxy = await startProxy(t, server)
   const lock = await distLock(proxy.url).acquire('a', { ttl: 1500 })
@@ -61,7 +68,7 @@ test('a signal that is read during a release fires at the end if Redis refuses t
   assertLost(signal.reason)
 })
 
-test('a signal fires when a lock that is renewed is deleted by hand', async () => {
+test('a signal fires when the key of a renewed lock is deleted', async () => {
   const lock = await locks.acquire('a', { ttl: 3000, autoExtend: true })
   const fired = aborted(lock.signal)
 
@@ -69,12 +76,12 @@ test('a signal fires when a lock that is renewed is deleted by hand', async () =
 
   await fired
   assertLost(lock.signal.reason)
-  assert.match(lock.signal.reason.message, /does not know it/)
+  assert.match(lock.signal.reason.message, REVOKED_MESSAGE)
   assert.equal(lock.state, 'lost')
   assert.equal(lock.remaining, 0)
 })
 
-test('a signal fires when a lock that is renewed is taken by somebody else', async () => {
+test('a signal fires when a renewed lock gets another holder', async () => {
   const lock = await locks.acquire('a', { ttl: 3000, autoExtend: true })
   const fired = aborted(lock.signal)
 
@@ -82,18 +89,22 @@ test('a signal fires when a lock that is renewed is taken by somebody else', asy
 
   await fired
   assertLost(lock.signal.reason)
-  assert.equal(await redis.command('HGET', 'lock:a', 'id'), 'another', 'it was taken back')
+  assert.equal(
+    await redis.command('HGET', 'lock:a', 'id'),
+    'another',
+    'the renewal overwrote the new holder',
+  )
 })
 
 test('a signal fires as soon as another process releases the lock by its id', async (t) => {
   const own = distLock((await startProxy(t, redis)).url)
-  // From then on, it hears messages.
+  // Opens the Pub/Sub connection.
   await own.info()
   const release = async ({ signal }) => {
     const fired = aborted(signal)
     await (await locks.getAcquiredLock('a')).release()
     await fired
-    assert.match(signal.reason.message, /does not know it/)
+    assert.match(signal.reason.message, REVOKED_MESSAGE)
   }
 
   await release(await own.acquire('a', { ttl: 3000 }))
@@ -106,14 +117,14 @@ test('a signal fires as soon as another process releases the lock by its id', as
   assert.equal(await (await waiting).release(), true)
 })
 
-test('no signal fires if a server refuses to release the lock for another process', async (t) => {
+test('no signal fires if the server rejects a release by another process', async (t) => {
   const server = await startRedis(t)
   const [own, other] = [distLock(server.url), distLock((await startProxy(t, server)).url)]
   for (const mode of ['exclusive', 'shared']) {
     const lock = await own.acquire(mode, { ttl: 60000, mode })
     assert.equal(lock.signal.aborted, false)
     const listens = async () => (await server.command('PUBSUB', 'CHANNELS')).length === 1
-    await eventually(listens, 'it listens')
+    await eventually(listens, 'the Pub/Sub subscription')
 
     await server.command('CONFIG', 'SET', 'min-replicas-to-write', '1')
     await assert.rejects(other.releaseLock(mode, lock.id), /NOREPLICAS/)
@@ -124,13 +135,13 @@ test('no signal fires if a server refuses to release the lock for another proces
   }
 })
 
-const QUESTIONS = {
+const GETTERS = {
   state: (lock) => lock.state === 'lost',
   remaining: (lock) => lock.remaining === 0,
 }
 
-for (const [question, isLost] of Object.entries(QUESTIONS)) {
-  test(`a holder that only asks for ${question} hears that its lock was taken away`, async (t) => {
+for (const [getter, isLost] of Object.entries(GETTERS)) {
+  test(`a holder that reads only ${getter} learns that its lock was revoked`, async (t) => {
     const lock = await distLock((await startProxy(t, redis)).url).acquire('a')
     assert.equal(isLost(lock), false)
 
@@ -140,14 +151,14 @@ for (const [question, isLost] of Object.entries(QUESTIONS)) {
   })
 }
 
-test('who only looks at locks of others needs no messages, nor a connection for them', async (t) => {
+test('looking up the locks of others opens no Pub/Sub connection', async (t) => {
   await locks.acquire('a')
   const proxy = await startProxy(t, redis)
   const own = distLock(proxy.url)
 
   assert.ok((await own.getAcquiredLock('a')).remaining > 0)
 
-  // By then, it would be there.
+  // These round trips give a second connection time to open.
   for (let count = 0; count < 50; count++) await own.getAcquiredLock('a')
   assert.equal(proxy.connections, 1)
 })
@@ -157,11 +168,11 @@ const OUTAGES = {
     const server = await startRedis(t)
     return { url: server.url, begin: () => server.pause(), end: () => server.resume() }
   },
-  'nothing gets through': async (t) => {
+  'the network drops all traffic': async (t) => {
     const proxy = await startProxy(t, redis)
     return { url: proxy.url, begin: () => (proxy.mode = 'blackhole'), end: () => {} }
   },
-  'nobody listens': async (t) => {
+  'connections are refused': async (t) => {
     const proxy = await startProxy(t, redis)
     const begin = () => {
       proxy.refuse()
@@ -173,7 +184,7 @@ const OUTAGES = {
 
 for (const [what, setUp] of Object.entries(OUTAGES)) {
   for (const autoExtend of [false, true]) {
-    const which = autoExtend ? 'a lock that is renewed' : 'a lock'
+    const which = autoExtend ? 'a renewed lock' : 'a lock'
 
     test(`the signal of ${which} fires at the end of its lease while ${what}`, async (t) => {
       const ttl = 1200
@@ -196,7 +207,7 @@ for (const [what, setUp] of Object.entries(OUTAGES)) {
   }
 }
 
-test('a renewal that fails makes a lock suspect, and one that succeeds held again', async (t) => {
+test('a failed renewal makes a lock suspect, and a successful one makes it held again', async (t) => {
   const proxy = await startProxy(t, redis)
   const options = { commandTimeout: 500, connectTimeout: 2000 }
   const lock = await distLock(proxy.url, options).acquire('a', { ttl: 6000, autoExtend: true })
@@ -213,67 +224,67 @@ test('a renewal that fails makes a lock suspect, and one that succeeds held agai
   assert.equal(await lock.release(), true)
 })
 
-test('a listener of a signal finds the AsyncLocalStorage of whoever asked for that signal first', async () => {
+test('a signal listener runs in the AsyncLocalStorage context that first read the signal', async () => {
   const user = new AsyncLocalStorage()
   const lose = (name) =>
     user.run(name, async () => {
       const lock = await locks.acquire(name)
-      const heard = new Promise((resolve) => {
+      const notified = new Promise((resolve) => {
         lock.signal.addEventListener('abort', () => resolve(user.getStore()))
       })
       await locks.forceRelease(name)
-      return heard
+      return notified
     })
   const loseInRequest = (name) =>
     user.run(name, async () => {
-      let heard
+      let notified
       const lost = locks.request(name, async (lock) => {
-        heard = new Promise((resolve) => {
+        notified = new Promise((resolve) => {
           lock.signal.addEventListener('abort', () => resolve(user.getStore()))
         })
         await locks.forceRelease(name)
-        return heard
+        return notified
       })
       await assert.rejects(lost, { name: 'AbortError' })
-      return heard
+      return notified
     })
 
-  const told = await Promise.all([lose('a'), loseInRequest('b'), loseInRequest('c')])
+  const contexts = await Promise.all([lose('a'), loseInRequest('b'), loseInRequest('c')])
 
-  assert.deepEqual(told, ['a', 'b', 'c'])
+  assert.deepEqual(contexts, ['a', 'b', 'c'])
 })
 
-test('the signal of a lock that was released does not fire', async () => {
+test('the signal of a released lock does not fire', async () => {
   const lock = await locks.acquire('a', { ttl: 1500 })
   const renewed = await locks.acquire('b', { ttl: 1500, autoExtend: true })
-  const over = []
-  for (const name of ['d', 'e', 'f']) over.push(await locks.acquire(name, { ttl: 1500 }))
-  const signals = [lock, renewed, ...over].map(({ signal }) => signal)
+  const releasedLocks = []
+  for (const name of ['d', 'e', 'f']) releasedLocks.push(await locks.acquire(name, { ttl: 1500 }))
+  const signals = [lock, renewed, ...releasedLocks].map(({ signal }) => signal)
   await Promise.all([
     ...[lock.release(), renewed.release()],
     ...[
-      fromCallback((done) => over[0].release(done)),
-      fromCallback((done) => over[1].extend(-1, done)),
+      fromCallback((done) => releasedLocks[0].release(done)),
+      fromCallback((done) => releasedLocks[1].extend(-1, done)),
     ],
-    locks.releaseLock('f', over[2].id),
+    locks.releaseLock('f', releasedLocks[2].id),
   ])
   const seenLate = await locks.acquire('g', { ttl: 1500 })
   await locks.releaseLock('g', seenLate.id)
   signals.push(seenLate.signal)
-  over.push(seenLate)
+  releasedLocks.push(seenLate)
 
-  // Its lease ends after theirs would have.
+  // This lease expires after those of the released locks would have.
   const later = await locks.acquire('c', { ttl: 1600 })
   await aborted(later.signal)
 
   for (const { aborted } of signals) assert.equal(aborted, false)
-  for (const one of [lock, ...over]) {
+  for (const one of [lock, ...releasedLocks]) {
     assert.equal(one.signal.aborted, false)
     assert.equal(one.state, 'released')
   }
 })
 
-test('a lock whose time was cut short says for as long as others how it ended', async () => {
+test('a shortened lock keeps its final state after expired records are pruned', async () => {
   const lost = await locks.acquire('a', { ttl: 1000 })
   const released = await locks.acquire('b', { ttl: 5000 })
   await locks.extendLock('a', lost.id, 20)
@@ -282,7 +293,7 @@ test('a lock whose time was cut short says for as long as others how it ended', 
 
   const later = await locks.acquire('c', { ttl: 1600 })
   await aborted(later.signal)
-  // Those that are over are forgotten when there are many. On a busy machine, some are over before we hear of them.
+  // Many acquires prune expired records. On a busy machine, some of these expire on arrival.
   const many = Array.from({ length: 100 }, (_, number) => locks.acquire(`${number}`, { ttl: 20 }))
   await Promise.allSettled(many)
 
@@ -290,7 +301,7 @@ test('a lock whose time was cut short says for as long as others how it ended', 
   assert.deepEqual([lost.signal.aborted, released.signal.aborted], [true, false])
 })
 
-test('a listener that throws is an uncaughtException, and other signals fire', async (t) => {
+test('a listener that throws causes an uncaughtException, and other signals still fire', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, until, url }) => {
     const caught = []
     process.on('uncaughtException', (error) => caught.push(error.message))
@@ -317,18 +328,18 @@ test('a listener that throws is an uncaughtException, and other signals fire', a
   assert.deepEqual([code, messages, errors], [0, expected, ''])
 })
 
-test('a signal does not wait for the answers to thousands of other calls', async () => {
+test('a signal does not wait for the results of thousands of other calls', async () => {
   const locks = distLock('memory:backlog')
   const { signal } = await locks.acquire('a', { ttl: 1000 })
-  let answered = 0
+  let completed = 0
   const calls = Array.from({ length: 2000 }, (_, at) =>
-    locks.getAcquiredLock(`${at}`).then(() => (answered += 1)),
+    locks.getAcquiredLock(`${at}`).then(() => (completed += 1)),
   )
-  const aborted = once(signal, 'abort').then(() => answered)
+  const aborted = once(signal, 'abort').then(() => completed)
   await new Promise(process.nextTick)
 
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2000)
 
-  assert.ok((await aborted) < 1000, `after ${await aborted} answers`)
+  assert.ok((await aborted) < 1000, `after ${await aborted} results`)
   await Promise.all(calls)
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// Those who wait for a lock in one process: who gets it, and when.
+// The order in which waiters of one process get a lock.
 
 const assert = require('node:assert/strict')
 const { before, beforeEach, test } = require('node:test')
@@ -27,7 +27,7 @@ test('waiters get the lock in the order of their calls', async () => {
   assert.deepEqual(order, range(20))
 })
 
-test('waiters of several managers with one connection get it in order, too', async () => {
+test('waiters of several managers on one connection get the lock in order', async () => {
   const managers = [
     locks,
     distLock(redis.url, { retryDelay: 5 }),
@@ -45,7 +45,7 @@ test('waiters of several managers with one connection get it in order, too', asy
   assert.deepEqual(order, range(21))
 })
 
-test('waiters with callbacks and with promises get it in order, too', async () => {
+test('waiters with callbacks and with promises get the lock in order', async () => {
   const lock = await locks.acquire('a')
   const order = []
   const turns = range(10).map((index) => {
@@ -84,7 +84,7 @@ test('200 waiters for one lock are all served, in order, and one at a time', asy
   assert.deepEqual(order, range(200))
 })
 
-test('an acquire in the tick of a release does not overtake those who wait', async () => {
+test('an acquire in the tick of a release does not overtake waiters', async () => {
   const lock = await locks.acquire('a')
   const order = []
   const turns = [0, 1].map((index) => recordAndRelease(order, index, locks.acquire('a')))
@@ -97,23 +97,23 @@ test('an acquire in the tick of a release does not overtake those who wait', asy
   assert.deepEqual(order, [0, 1, 2])
 })
 
-test('a waiter that gave up does not hold up those behind it', async () => {
+test('a waiter that timed out does not block later waiters', async () => {
   const lock = await locks.acquire('a')
   const order = []
-  const impatient = locks.acquire('a', { timeout: 1000 })
+  const withTimeout = locks.acquire('a', { timeout: 1000 })
   const turns = [recordAndRelease(order, 'second', locks.acquire('a'))]
-  const alsoImpatient = locks.acquire('a', { maxRetries: 1, retryDelay: 5 })
+  const withMaxRetries = locks.acquire('a', { maxRetries: 1, retryDelay: 5 })
   turns.push(recordAndRelease(order, 'fourth', locks.acquire('a')))
 
-  assert.equal(await impatient, false)
-  assert.equal(await alsoImpatient, false)
+  assert.equal(await withTimeout, false)
+  assert.equal(await withMaxRetries, false)
   await lock.release()
   await Promise.all(turns)
 
   assert.deepEqual(order, ['second', 'fourth'])
 })
 
-test('waiters for one resource do not hold up another', async () => {
+test('waiters for one resource do not block another resource', async () => {
   const lock = await locks.acquire('a')
   const waiting = range(50).map(() => locks.acquire('a', { timeout: 60000 }))
 
@@ -133,7 +133,7 @@ test('the first waiter gets a lock that expires', async () => {
   assert.deepEqual(order, [0, 1, 2])
 })
 
-test('the first waiter gets a lock that something else deletes', async () => {
+test('the first waiter gets a lock whose key is deleted', async () => {
   const order = []
   await redis.command('HSET', 'lock:a', 'id', 'other', 'owner', 'other')
   const turns = range(3).map((index) => recordAndRelease(order, index, locks.acquire('a')))
@@ -145,7 +145,7 @@ test('the first waiter gets a lock that something else deletes', async () => {
   assert.deepEqual(order, [0, 1, 2])
 })
 
-test('waiters over two connections are all served', async () => {
+test('waiters on two connections are all served', async () => {
   const [one, other] = [locks, distLock(`unix://${redis.path}`)]
   let served = 0
 

@@ -1,6 +1,6 @@
 'use strict'
 
-// What a process with managers costs, shares and waits for.
+// The native binding: process lifetime, connection sharing and the delivery of results.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -9,12 +9,12 @@ const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
-const FOR_MESSAGES = ' sub=1 '
+const PUBSUB = ' sub=1 '
 const USERS = { users: { default: 'on nopass ~* &* +@all', ada: 'on >secret ~* &* +@all' } }
 
 const redis = sharedRedis()
 
-/** Runs a program that must end well, by itself; what it said. */
+/** Runs a program that must exit cleanly by itself, and returns its messages. */
 async function run(t, program, data, flags) {
   const ended = await runChild(t, { url: redis.url, port: redis.port, ...data }, program, flags)
   const { code, signal, messages, errors } = ended
@@ -31,13 +31,13 @@ test('a process with managers that were never used exits by itself', async (t) =
   await run(t, ({ distLock, url }) => {
     distLock(url)
     distLock('memory:')
-    distLock({ host: 'localhost', password: () => 'never asked for' })
+    distLock({ host: 'localhost', password: () => 'never used' })
   })
 })
 
 for (const source of ['redis', 'memory:']) {
-  test(`${source}: a process that holds a lock and waits for nothing exits by itself`, async (t) => {
-    const said = await run(
+  test(`${source}: a process that only holds a lock exits by itself`, async (t) => {
+    const output = await run(
       t,
       async ({ distLock, send, url, source }) => {
         const lock = await distLock(source === 'redis' ? url : source).acquire('exit-held')
@@ -46,7 +46,7 @@ for (const source of ['redis', 'memory:']) {
       { source },
     )
 
-    assert.deepEqual(said, [[true]])
+    assert.deepEqual(output, [[true]])
   })
 }
 
@@ -69,7 +69,7 @@ test('a process exits by itself after calls of each outcome', async (t) => {
   })
 })
 
-test('a process exits by itself while the undoing of a lost grant is tried', async (t) => {
+test('a process exits by itself while the rollback of an unacknowledged grant is retried', async (t) => {
   const proxy = await startProxy(t, redis)
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url, { connectTimeout: 500, commandTimeout: 500 })
@@ -88,7 +88,7 @@ test('a process exits by itself while the undoing of a lost grant is tried', asy
   assert.deepEqual(messages.at(-1), ['ERR_LOCK_UNKNOWN'])
 })
 
-test('a call that waits keeps the process alive until it ends', async (t) => {
+test('a waiting call keeps the process alive', async (t) => {
   const key = 'lock:alive'
   await redis.command('HSET', key, 'id', 'another', 'owner', '')
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
@@ -106,7 +106,7 @@ test('a call that waits keeps the process alive until it ends', async (t) => {
   assert.deepEqual(messages.at(-1), ['acquired', true])
 })
 
-test('a thread whose callers wait for a lock is not woken until one has it', async (t) => {
+test('a thread sets no timers while its calls wait for a lock', async (t) => {
   await redis.command('HSET', 'lock:woken', 'id', 'another', 'owner', '')
   const child = runChild(t, { url: redis.url }, async ({ distLock, send, url }) => {
     const timers = []
@@ -129,14 +129,14 @@ test('a thread whose callers wait for a lock is not woken until one has it', asy
   assert.deepEqual(messages, [['waits', 0], ['acquired']])
 })
 
-test('a call that waits for a server that is down keeps the process alive until it ends', async (t) => {
+test('a call that waits for an unreachable server keeps the process alive', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'hang up'
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('alive-outage')
     send('acquired', await lock.release())
   })
-  await eventually(() => proxy.connections >= 2, 'it tries')
+  await eventually(() => proxy.connections >= 2, 'connection attempts')
 
   proxy.mode = 'pass'
 
@@ -189,9 +189,9 @@ test('all threads share one connection for commands and one for Pub/Sub', async 
     setTimeout(() => {}, 60000)
   })
   await child.waitFor('all through')
-  await eventually(() => connections(server, FOR_MESSAGES), 'one for messages')
+  await eventually(() => connections(server, PUBSUB), 'a Pub/Sub connection')
 
-  assert.equal(await connections(server, FOR_MESSAGES), 1)
+  assert.equal(await connections(server, PUBSUB), 1)
   await eventually(async () => (await connections(server)) === 2, 'there are two')
 })
 
@@ -214,11 +214,11 @@ test('managers with different settings have a connection each', async (t) => {
   const [, managers] = await child.waitFor('connected')
   const opened = await connections(server)
 
-  // On a busy machine, second attempts may be under way.
+  // On a busy machine, second connection attempts may be in flight.
   assert.ok(opened >= managers, `${opened} connections for ${managers} managers`)
 })
 
-test('nothing is connected before the first call', async (t) => {
+test('no connection is opened before the first call', async (t) => {
   const proxy = await startProxy(t, redis)
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
@@ -236,8 +236,8 @@ test('nothing is connected before the first call', async (t) => {
   assert.equal(proxy.connections, 1)
 })
 
-test('each of 3000 calls of one tick gets its own answer', async (t) => {
-  const said = await run(t, async ({ distLock, send, url }) => {
+test('each of 3000 calls in one tick gets its own result', async (t) => {
+  const output = await run(t, async ({ distLock, send, url }) => {
     const locks = distLock(url)
     const calls = Array.from({ length: 3000 }, async (_, at) => {
       const resource = `each${at}`
@@ -249,11 +249,11 @@ test('each of 3000 calls of one tick gets its own answer', async (t) => {
     send('its own', (await Promise.all(calls)).filter(Boolean).length)
   })
 
-  assert.deepEqual(said, [['its own', 3000]])
+  assert.deepEqual(output, [['its own', 3000]])
 })
 
 test('a blocked event loop gets all completions once it runs again', async (t) => {
-  const said = await run(t, async ({ distLock, send, url }) => {
+  const output = await run(t, async ({ distLock, send, url }) => {
     const locks = distLock(url)
     await locks.getAcquiredLock('before')
     const calls = Array.from({ length: 2000 }, (_, at) => locks.acquire(`blocked${at}`))
@@ -266,41 +266,41 @@ test('a blocked event loop gets all completions once it runs again', async (t) =
     send('released', released.filter(Boolean).length)
   })
 
-  assert.deepEqual(said, [['released', 2000]])
+  assert.deepEqual(output, [['released', 2000]])
 })
 
-test('callers whose locks came too late get an answer, however many there are', async (t) => {
-  const said = await run(t, ({ distLock, send }) => {
+test('all of 1000 acquires complete although some grants expire on arrival', async (t) => {
+  const output = await run(t, ({ distLock, send }) => {
     const locks = distLock('memory:')
     const block = (milliseconds) => {
       const end = performance.now() + milliseconds
       while (performance.now() < end);
     }
-    // On a slow machine there is one about the short ttl.
+    // A slow machine would print the short-ttl warning.
     process.removeAllListeners('warning')
-    let answers = 0
+    let completed = 0
     for (let at = 0; at < 1000; at++) {
       locks.acquire(`late${at}`, { ttl: 200 }, () => {
-        answers++
-        // Meanwhile all others get their locks, and later some of them lose theirs.
-        if (answers === 1) block(50)
-        if (answers === 512) block(200)
-        if (answers === 1000) send('all')
+        completed++
+        // During the first block, all other locks are granted. During the second, some expire.
+        if (completed === 1) block(50)
+        if (completed === 512) block(200)
+        if (completed === 1000) send('all')
       })
     }
   })
 
-  assert.deepEqual(said, [['all']])
+  assert.deepEqual(output, [['all']])
 })
 
-test('callers that never pause leave the event loop its turns', async (t) => {
-  const said = await run(t, async ({ distLock, send }) => {
+test('back-to-back calls do not starve the event loop', async (t) => {
+  const output = await run(t, async ({ distLock, send }) => {
     const locks = distLock('memory:')
-    let [inThisTurn, most, isOver] = [0, 0, false]
+    let [inThisTurn, most, isDone] = [0, 0, false]
     const turn = () => {
       most = Math.max(most, inThisTurn)
       inThisTurn = 0
-      if (!isOver) setImmediate(turn)
+      if (!isDone) setImmediate(turn)
     }
     const call = async (name) => {
       for (let round = 0; round < 40; round++) {
@@ -313,27 +313,30 @@ test('callers that never pause leave the event loop its turns', async (t) => {
     }
     turn()
     await Promise.all(Array.from({ length: 500 }, (_, at) => call(`turns${at}`)))
-    isOver = true
+    isDone = true
     turn()
     send('most', most)
   })
 
-  const [[, most]] = said
+  const [[, most]] = output
   assert.ok(most < 1500, `${most} of 20000 locks in one turn`)
 })
 
-test('a callback that throws does not keep the others from their answers', async (t) => {
-  const said = await run(t, ({ distLock, send, url }) => {
+test('a callback that throws does not block the results of other calls', async (t) => {
+  const output = await run(t, ({ distLock, send, url }) => {
     const locks = distLock(url)
-    let answers = 0
+    let completed = 0
     process.on('uncaughtException', (error) => send('uncaught', error.message))
     for (let at = 0; at < 600; at++) {
       locks.getAcquiredLock(`a${at}`, () => {
-        if (++answers === 600) send('all', answers)
+        if (++completed === 600) send('all', completed)
         if (at === 300) throw new Error('on purpose')
       })
     }
   })
 
-  assert.deepEqual(said.map((words) => words.join(' ')).sort(), ['all 600', 'uncaught on purpose'])
+  assert.deepEqual(output.map((words) => words.join(' ')).sort(), [
+    'all 600',
+    'uncaught on purpose',
+  ])
 })

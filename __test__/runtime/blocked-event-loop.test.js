@@ -13,6 +13,7 @@ const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
+const REPLY_TIMEOUT = /reply.* \d+ ms$/
 
 /** Blocks the event loop. */
 function block(milliseconds) {
@@ -20,10 +21,10 @@ function block(milliseconds) {
   while (performance.now() < end);
 }
 
-test('an acquire that does not wait comes behind a release, if the event loop blocks while connecting', async (t) => {
+test('a non-waiting acquire runs after an earlier release if the event loop blocks while connecting', async (t) => {
   const proxy = await startProxy(t, redis)
   const { id } = await distLock(proxy.url).acquire('busy')
-  // It has other settings, so it has no connection yet.
+  // Different settings, so this manager has no connection yet.
   const locks = distLock(proxy.url, { connectTimeout: 9003 })
 
   const released = locks.releaseLock('busy', id)
@@ -35,20 +36,20 @@ test('an acquire that does not wait comes behind a release, if the event loop bl
   assert.equal(await released, true)
 })
 
-test('no call passes an earlier acquire, if the event loop blocks while connecting', async () => {
+test('forceRelease does not overtake an earlier acquire if the event loop blocks while connecting', async () => {
   const locks = distLock(redis.url, { connectTimeout: 9004 })
 
-  const answers = Promise.all([
+  const results = Promise.all([
     locks.acquire('passed', { timeout: 0 }),
     locks.forceRelease('passed'),
   ])
   await turn()
   block(200)
 
-  assert.equal((await answers)[1], true)
+  assert.equal((await results)[1], true)
 })
 
-test('no steal passes an earlier acquire that is still connecting', async () => {
+test('a steal does not overtake an earlier acquire that is still connecting', async () => {
   for (let round = 0; round < 10; round++) {
     const locks = distLock(redis.url, { connectTimeout: 9100 + round })
 
@@ -59,7 +60,7 @@ test('no steal passes an earlier acquire that is still connecting', async () => 
   }
 })
 
-test('what was never sent has no unknown outcome, if the event loop blocks while connecting', async (t) => {
+test('an unsent call fails as unreachable, not unknown, if the event loop blocks while connecting', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.mode = 'blackhole'
   const error = failure(distLock(proxy.url, { connectTimeout: 500 }).releaseLock('busy', 'id'), 500)
@@ -71,15 +72,15 @@ test('what was never sent has no unknown outcome, if the event loop blocks while
 
 test('one connection is opened if the event loop blocks while connecting', async (t) => {
   const proxy = await startProxy(t, redis)
-  const looked = distLock(proxy.url).getAcquiredLock('nobody')
+  const lookup = distLock(proxy.url).getAcquiredLock('nobody')
   await turn()
   block(200)
 
-  assert.equal(await looked, null)
+  assert.equal(await lookup, null)
   assert.equal(proxy.connections, 1)
 })
 
-test('a reply that came while the event loop was blocked is not overdue', async (t) => {
+test('a reply that arrives while the event loop is blocked does not time out', async (t) => {
   const proxy = await startProxy(t, redis)
   const { messages } = await runChild(t, { url: proxy.url }, async ({ distLock, send, url }) => {
     const locks = distLock(url, { commandTimeout: 1000 })
@@ -97,19 +98,19 @@ test('a reply that came while the event loop was blocked is not overdue', async 
   assert.equal(proxy.connections, 2)
 })
 
-test('a connection is kept if its server was only slow, though its late replies are not read at once', async (t) => {
+test('a connection to a briefly stalled server is kept although the event loop blocks afterwards', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url)
   const [extended, released] = [await locks.acquire('a'), await locks.acquire('b')]
   await server.pause()
-  const answers = Promise.all([extended.extend(2800), released.release()])
+  const results = Promise.all([extended.extend(2800), released.release()])
   await sleep(800)
 
   server.resume()
   const end = Date.now() + 200
   while (Date.now() < end);
 
-  assert.deepEqual(await answers, [true, true])
+  assert.deepEqual(await results, [true, true])
 })
 
 test('commands that exceed the socket buffer are sent in order, without blocking the event loop', async (t) => {
@@ -119,7 +120,8 @@ test('commands that exceed the socket buffer are sent in order, without blocking
   const names = ['x', 'y', 'z'].map((letter) => letter.repeat(1024 * 1024))
   const owner = 'o'.repeat(4 * 1024 * 1024)
   await server.pause()
-  // To block is to wait for the server, which goes on only after this; or nobody would ever know.
+  // A blocking write would deadlock with the paused server. This process resumes it, so the test
+  // can fail.
   const resume = `setTimeout(() => process.kill(${server.pid}, 'SIGCONT'), 30000)`
   const rescue = spawn(process.execPath, ['--eval', resume])
   t.after(() => rescue.kill())
@@ -150,7 +152,7 @@ test('a reply that arrives before the deadline counts although the event loop is
   assert.ok(await acquired)
 })
 
-test('a server that hangs is blamed though the program is busy for a moment when a call ends', async (t) => {
+test('a hung server is reported as a reply timeout although the event loop blocks at the deadline', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url)
   await locks.getAcquiredLock('before')
@@ -159,10 +161,10 @@ test('a server that hangs is blamed though the program is busy for a moment when
   await sleep(900)
   block(200)
 
-  assert.match((await error).message, /: no answer within \d+ ms$/)
+  assert.match((await error).message, REPLY_TIMEOUT)
 })
 
-test('a server that hangs is blamed by calls that had little time for it', async (t) => {
+test('a hung server is reported as a reply timeout by calls with a short timeout', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url)
   await locks.getAcquiredLock('before')
@@ -173,7 +175,7 @@ test('a server that hangs is blamed by calls that had little time for it', async
     messages.push((await failure(locks.acquire('hangs', { timeout: 10 }), 1000)).message)
   }
 
-  for (const message of messages) assert.match(message, /: no answer within \d+ ms$/)
+  for (const message of messages) assert.match(message, REPLY_TIMEOUT)
 })
 
 test('a call whose deadline passes while the event loop is blocked leaves no lock behind', async () => {
@@ -191,7 +193,7 @@ test('a call whose deadline passes while the event loop is blocked leaves no loc
   await eventually(async () => (await redis.command('EXISTS', 'lock:deadline')) === 0, 'released')
 })
 
-test('a thread that is busy twice in a row does not take the server for silent', async () => {
+test('blocking the event loop twice in a row causes no reply timeout', async () => {
   const locks = distLock(redis.url, { commandTimeout: 1000 })
   const held = await locks.acquire('twice')
   await turn()
@@ -199,14 +201,14 @@ test('a thread that is busy twice in a row does not take the server for silent',
   const first = locks.getAcquiredLock('twice')
   await new Promise(process.nextTick)
   block(700)
-  // By then, the first answer has been read and the release is sent.
+  // Blocks again after the first result has been read and the release submitted.
   setImmediate(block, 1100)
   await first
 
   assert.equal(await held.release(), true)
 })
 
-test('a thread that is always too busy to learn of its place gets the lock all the same', async (t) => {
+test('a waiter whose event loop is almost always blocked still gets the lock', async (t) => {
   const locks = distLock(redis.url)
   let isWanted = true
   const compete = async () => {
@@ -223,7 +225,7 @@ test('a thread that is always too busy to learn of its place gets the lock all t
     for (let slices = 0; slices < 5; slices += 1) {
       await new Promise(setImmediate)
       if (hasGot) break
-      // Longer than a lock is kept for a waiter that does not ask for it.
+      // Longer than a provisional grant lasts.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2500)
     }
     send(hasGot)
@@ -234,7 +236,7 @@ test('a thread that is always too busy to learn of its place gets the lock all t
   assert.deepEqual(messages, [[true]])
 })
 
-test('a lock that is over when its thread reads of it is asked for again, also on a full server', async (t) => {
+test('a grant that expired on arrival is retried, even if the server is at maxclients', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url, { connectTimeout: 4000 })
   await locks.acquire('connects')

@@ -1,6 +1,7 @@
 'use strict'
 
-// Bun and Deno, where they are on the PATH: `npm run test:platforms bun deno` puts them there. See docs/installation.md.
+// Smoke tests for Bun and Deno, skipped unless they are on the PATH. `npm run test:platforms bun deno`
+// puts them there. See docs/installation.md.
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
@@ -15,7 +16,7 @@ const { certificates, sharedRedis } = require('../support/redis.js')
 const { queued } = require('../support/queue.js')
 
 const EVALUATORS = {
-  // What holds here is expected of the others.
+  // Node is the reference for the other runtimes.
   node: [process.execPath, '--eval'],
   bun: ['bun', '--eval'],
   deno: ['deno', 'eval', '--ext=cjs'],
@@ -34,31 +35,31 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
       return messages
     }
 
-    test('a lock is acquired, taken for others, extended and released', async (t) => {
-      const said = await run(t, async ({ distLock, send, url }) => {
+    test('a lock is acquired, excludes others, and is extended and released', async (t) => {
+      const output = await run(t, async ({ distLock, send, url }) => {
         const locks = distLock(url)
         const lock = await locks.acquire('a', 'ada')
         send(lock.owner, await locks.acquire('a', { timeout: 0 }), await lock.extend(5000))
         send(await lock.release(), await lock.release())
       })
 
-      assert.deepEqual(said, [
+      assert.deepEqual(output, [
         ['ada', false, true],
         [true, false],
       ])
     })
 
-    test('the calls of version 2 answer by callback', async (t) => {
-      const said = await run(t, ({ distLock, send, url }) => {
+    test('the callback API of version 2 works', async (t) => {
+      const output = await run(t, ({ distLock, send, url }) => {
         distLock(url).acquire('a', 'ada', (error, lock) => {
           lock.release((error, released) => send(lock.owner, error, released))
         })
       })
 
-      assert.deepEqual(said, [['ada', null, true]])
+      assert.deepEqual(output, [['ada', null, true]])
     })
 
-    test('processes hand a lock to each other, here to Node and back', async (t) => {
+    test('a lock is handed off to a Node process and back', async (t) => {
       const child = start(t, async ({ distLock, send, until, url }) => {
         const locks = distLock(url)
         const lock = await locks.acquire('a')
@@ -78,7 +79,7 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
     })
 
     test('a lock is renewed while the event loop is blocked', async (t) => {
-      const said = await run(t, async ({ distLock, send, url }) => {
+      const output = await run(t, async ({ distLock, send, url }) => {
         const locks = distLock(url)
         const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
         const end = Date.now() + 3000
@@ -86,10 +87,10 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
         send(lock.state, await locks.acquire('a', { timeout: 0 }), await lock.release())
       })
 
-      assert.deepEqual(said, [['held', false, true]])
+      assert.deepEqual(output, [['held', false, true]])
     })
 
-    test('connections are encrypted, and only to servers that are trusted', async (t) => {
+    test('TLS works with a trusted server and rejects an untrusted one', async (t) => {
       const program = async ({ distLock, send, port, ca }) => {
         const settings = { host: '127.0.0.1', port, tls: { ca } }
         const trusting = distLock(settings)
@@ -97,13 +98,13 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
         const strict = distLock({ ...settings, tls: true }, { connectTimeout: 5000 })
         send(await strict.acquire('a').catch(({ code }) => code))
       }
-      const said = await run(t, program, { port: redis.tlsPort, ca: certificates().ca.cert })
+      const output = await run(t, program, { port: redis.tlsPort, ca: certificates().ca.cert })
 
-      assert.deepEqual(said, [[true], ['ERR_LOCK_UNREACHABLE']])
+      assert.deepEqual(output, [[true], ['ERR_LOCK_UNREACHABLE']])
     })
 
     test('a client of ioredis or redis can be passed', async (t) => {
-      const said = await run(t, async ({ distLock, send, url }) => {
+      const output = await run(t, async ({ distLock, send, url }) => {
         const Redis = require('ioredis-5')
         const { createClient } = require('redis-5')
         const client = new Redis(url)
@@ -113,11 +114,11 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
         client.disconnect()
       })
 
-      assert.deepEqual(said, [[true], [true]])
+      assert.deepEqual(output, [[true], [true]])
     })
 
     test('a worker thread waits for a lock of the main thread', async (t) => {
-      const said = await run(t, async ({ distLock, send, thread, url }) => {
+      const output = await run(t, async ({ distLock, send, thread, url }) => {
         const lock = await distLock(url).acquire('a')
         const worker = thread({ url }, async ({ distLock, send, url }) => {
           const locks = distLock(url)
@@ -130,28 +131,28 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
         send(await worker.ended)
       })
 
-      assert.deepEqual(said, [['taken', false], ['acquired', 'worker'], [0]])
+      assert.deepEqual(output, [['taken', false], ['acquired', 'worker'], [0]])
     })
   })
 }
 
-test('Deno needs four permissions, and none for the network', { skip: isMissing('deno') }, (t) => {
+test('Deno needs four permissions, but not network access', { skip: isMissing('deno') }, (t) => {
   const file = path.join(fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-deno-')), 'program.cjs')
   t.after(() => fs.rmSync(path.dirname(file), { recursive: true }))
   const locks = `require(${JSON.stringify(path.join(__dirname, '../..'))})('${redis.url}')`
   fs.writeFileSync(file, `${locks}.acquire('a').then((lock) => lock.release()).then(console.log)`)
 
   const permissions = ['--allow-env', '--allow-ffi', '--allow-read', '--allow-sys', '--no-prompt']
-  const said = execFileSync('deno', ['run', ...permissions, file], { encoding: 'utf8' })
+  const output = execFileSync('deno', ['run', ...permissions, file], { encoding: 'utf8' })
 
-  assert.equal(said, 'true\n')
+  assert.equal(output, 'true\n')
 })
 
 function isMissing(program) {
   return !isOnPath(program) && `${program} is not on the PATH`
 }
 
-test('under the permissions of Node, locks need none for the network', async (t) => {
+test('locks work under the Node permission model without network permission', async (t) => {
   const flag = ['--permission', '--experimental-permission'].find((name) =>
     process.allowedNodeEnvironmentFlags.has(name),
   )

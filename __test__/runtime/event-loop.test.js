@@ -1,6 +1,7 @@
 'use strict'
 
-// Answers arrive by the event loop, which a program may run within a callback, and whose sockets the system may refuse.
+// Results are delivered through the event loop, which a program may block or re-enter from a
+// callback.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -12,7 +13,7 @@ const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
 
-test('a program that waits without leaving its callback, as with deasync, gets all answers', async (t) => {
+test('a program that re-enters the event loop from a callback, as with deasync, gets all results', async (t) => {
   const runner = buildLoopRunner(t)
   if (!runner) return t.skip('there is no C compiler')
   const { messages } = await runChild(
@@ -48,7 +49,7 @@ test('a program that waits without leaving its callback, as with deasync, gets a
   assert.deepEqual(messages, [[['a', 'b', 'c', 'd', ''], 'held']])
 })
 
-test('answers that come while several callbacks wait keep their order', async (t) => {
+test('results keep their order across nested event loops', async (t) => {
   const runner = buildLoopRunner(t)
   if (!runner) return t.skip('there is no C compiler')
   const { messages } = await runChild(
@@ -64,7 +65,7 @@ test('answers that come while several callbacks wait keep their order', async (t
           waitFor?.()
         })
       }
-      /** Acquires them, and returns only once it has the first. */
+      /** Starts both acquires, and runs the event loop until the first has completed. */
       const acquireNow = (name, other, waitFor) => {
         acquire(name)
         if (other) acquire(other, waitFor)
@@ -85,7 +86,7 @@ test('answers that come while several callbacks wait keep their order', async (t
   assert.deepEqual(messages, [['12345678']])
 })
 
-test('a program that waits in its callback gets locks that others hand on meanwhile', async (t) => {
+test('a nested event loop in a callback receives handoffs', async (t) => {
   const runner = buildLoopRunner(t)
   if (!runner) return t.skip('there is no C compiler')
   const locks = distLock(redis.url)
@@ -127,17 +128,17 @@ test('a program that waits in its callback gets locks that others hand on meanwh
   ])
 })
 
-test('a program that waits like that after an `await` gets a lock that another hands on', async (t) => {
+test('a nested event loop after an `await` receives a handoff', async (t) => {
   const runner = buildLoopRunner(t)
   if (!runner) return t.skip('there is no C compiler')
   const locks = distLock(redis.url)
-  const first = await locks.acquire('handed on')
+  const first = await locks.acquire('handoff')
   const child = runChild(t, { url: redis.url, runner }, async ({ distLock, send, url, runner }) => {
     const runLoop = require(runner)
     const locks = distLock(url)
     let lock
-    locks.acquire('handed on', (_, acquired) => (lock = acquired))
-    // So many are not answered over this thread's own connection.
+    locks.acquire('handoff', (_, acquired) => (lock = acquired))
+    // The nested loop then starts while a batch of results is being delivered.
     await Promise.all(Array.from({ length: 20 }, (_, at) => locks.acquire(`of many ${at}`)))
     send('waits')
     while (!lock) {
@@ -153,27 +154,27 @@ test('a program that waits like that after an `await` gets a lock that another h
   await child.waitFor('held')
 })
 
-test('grants that were stale after a blocked event loop are not counted as lost', async () => {
+test('grants that expired on arrival after a blocked event loop are not counted as lost', async () => {
   const locks = distLock('memory:stale')
   const calls = Array.from({ length: 20 }, (_, at) => locks.acquire(`${at}`, { ttl: 1000 }))
   await new Promise(process.nextTick)
 
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
-  // Nor does it change anything if somebody looks before they are asked for again.
+  // Reading the stats before the retries must not count them either.
   locks.stats()
   await Promise.all(calls)
 
   assert.equal(locks.stats().lost, 0)
 })
 
-test('nor are they if their calls are aborted in the turn that finds them stale', async () => {
+test('grants that expired on arrival are not counted as lost if their calls are aborted in that turn', async () => {
   const locks = distLock('memory:stale and aborted')
   const controller = new AbortController()
-  const ask = (manager, length, signal) =>
+  const acquireMany = (manager, length, signal) =>
     Array.from({ length }, (_, at) => manager.acquire(`${length} ${at}`, { ttl: 1000, signal }))
-  // Those before them keep the other thread from going on with them at once.
+  // The 2000 earlier calls keep the tokio thread from retrying these at once.
   const others = distLock('memory:stale and aborted')
-  const calls = [...ask(others, 2000), ...ask(locks, 100, controller.signal)]
+  const calls = [...acquireMany(others, 2000), ...acquireMany(locks, 100, controller.signal)]
   locks.acquire('in time', () => controller.abort())
   await new Promise(process.nextTick)
 
@@ -184,11 +185,11 @@ test('nor are they if their calls are aborted in the turn that finds them stale'
   const { lost, acquired } = locks.stats()
   assert.ok(
     lost < acquired,
-    `${lost} are lost, and ${acquired} were acquired, one of them for long`,
+    `${lost} are lost, and ${acquired} were acquired, one of them with a long ttl`,
   )
 })
 
-test('thousands of calls whose answers are unread are aborted in no time', async () => {
+test('aborting thousands of calls with undelivered results is fast', async () => {
   const locks = distLock('memory:unread')
   const controller = new AbortController()
   const options = { signal: controller.signal, timeout: 0 }
@@ -200,7 +201,7 @@ test('thousands of calls whose answers are unread are aborted in no time', async
 
   controller.abort()
 
-  // To look for each among all takes half a minute.
+  // A linear search for each call would take half a minute.
   assert.ok(performance.now() - began < 5000)
   await Promise.allSettled(calls)
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// The program's own listeners of `exit` come before its locks are given back.
+// At exit, the program's own `exit` listeners run before its locks are released.
 //
 // Known limits, too rare for docs/limitations.md:
 // - The 100 ms wait applies to each thread in turn, and can be too short for thousands of locks or waiters.
@@ -23,21 +23,21 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const allAreFree = () => eventually(async () => (await redis.lockKeys()).length === 0, 'all free')
 
-/** The ways to end, right after `listener` was added. */
+/** The ways in which a program can exit, right after `listener` was added. */
 const ENDS = {
   'process.exit()': `process.on('exit', listener); process.exit()`,
-  'an error': `process.on('exit', listener); throw new Error('of the program')`,
+  'an error': `process.on('exit', listener); throw new Error('application error')`,
   'an empty event loop': `process.on('exit', listener)`,
   'process.exit() in a listener': `process.on('exit', () => process.exit(listener()))`,
   'an error in a listener': `process.on('exit', () => { throw listener() }); process.exit()`,
   'an error, and another in a listener': `process.on('exit', () => { throw listener() }); throw 1`,
-  'an error that its listener throws again': `process.on('uncaughtException', (error) => { listener(); throw error }); throw 1`,
-  'an empty event loop, after an error that was survived': `
+  'an error that its handler rethrows': `process.on('uncaughtException', (error) => { listener(); throw error }); throw 1`,
+  'an empty event loop, after an error that was handled': `
     process.once('uncaughtException', () => setTimeout(() => {
       if (process.emit === original.emit) process.on('exit', listener)
     }, 1))
-    setTimeout(() => { throw new Error('of the program') })`,
-  'process.exit() beside signal-exit, which puts methods back': `
+    setTimeout(() => { throw new Error('application error') })`,
+  'process.exit() with signal-exit, which restores methods': `
     process.on('exit', () => Object.assign(process, original)).on('exit', listener)
     process.exit()`,
   'an empty event loop, with signal-exit to call the listener': `
@@ -49,7 +49,7 @@ const ENDS = {
 }
 
 for (const [name, end] of Object.entries(ENDS)) {
-  test(`a request has its lock in the listeners, and not after them: ${name}`, async (t) => {
+  test(`a request holds its lock during exit listeners and releases it afterwards: ${name}`, async (t) => {
     const main = `({ distLock, source, ttl, send }) => {
       const original = { emit: process.emit, reallyExit: process.reallyExit }
       distLock(source, { ttl }).request('a', (lock) => {
@@ -66,7 +66,7 @@ for (const [name, end] of Object.entries(ENDS)) {
   })
 }
 
-test('a request is given back also after garbage was collected', async (t) => {
+test('a request is released at exit after garbage collection', async (t) => {
   const main = ({ distLock, source, ttl }) =>
     distLock(source, { ttl }).request('a', async () => {
       await new Promise(setImmediate)
@@ -81,7 +81,7 @@ test('a request is given back also after garbage was collected', async (t) => {
 })
 
 for (const count of [1, 70]) {
-  test(`a listener releases ${count} without a new connection, for which nobody could give a password`, async (t) => {
+  test(`an exit listener releases ${count} lock(s) without reconnecting, which would need credentials`, async (t) => {
     const data = { host: redis.host, port: redis.port, ttl: LONG_TTL, count }
 
     const { code } = await runChild(t, data, async ({ distLock, host, port, ttl, count }) => {
@@ -96,14 +96,14 @@ for (const count of [1, 70]) {
 }
 
 for (const end of ['process.exit()', 'throw 1', '']) {
-  test(`a listener releases a lock though that is the first call of its program: ${end}`, async (t) => {
+  test(`an exit listener can release a lock as the first call of its program: ${end}`, async (t) => {
     const { id } = await distLock(redis.url).acquire('a', { ttl: LONG_TTL })
     const main = `({ distLock, source, id }) => {
       process.on('exit', () => distLock(source).releaseLock('a', id))
       setImmediate(() => { ${end} })
     }`
 
-    // It has 100 ms to connect, which a machine that stands still may miss.
+    // The child has 100 ms to connect, which a stalled machine may miss.
     await eventually(async () => {
       await runChild(t, { source: redis.url, id }, main)
       return (await redis.lockKeys()).length === 0
@@ -111,7 +111,7 @@ for (const end of ['process.exit()', 'throw 1', '']) {
   })
 }
 
-test('what somebody else makes of process.emit stays if the program goes on after an error', async (t) => {
+test('a third-party patch of process.emit is kept if the program survives an error', async (t) => {
   const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
     await distLock('memory:').acquire('a')
     const { emit } = process
@@ -121,14 +121,14 @@ test('what somebody else makes of process.emit stays if the program goes on afte
       setImmediate(() => send(process.emit === theirs))
     })
     setImmediate(() => {
-      throw new Error('of the program')
+      throw new Error('application error')
     })
   })
 
   assert.deepEqual(messages, [[true]])
 })
 
-test('a lock is given back where a test runner gives the package a process of its own', async () => {
+test('a lock is released at exit if a test runner gives the package its own process object', async () => {
   const program = `
     globalThis.copy = Object.assign(Object.create(process), { _events: {} })
     const { wrapper } = require('node:module')
@@ -141,13 +141,13 @@ test('a lock is given back where a test runner gives the package a process of it
   await allAreFree()
 })
 
-test('a lock is given back also where a bundler has removed the exports that nobody uses', async (t) => {
+test('a lock is released at exit if a bundler has removed unused exports', async (t) => {
   const program = async ({ distLock, url }) => {
     await distLock(url).request('a', async () => {
-      // The watch for a loss starts on a timer, and still needs the exports.
+      // The loss monitor starts on a timer, and still needs the exports.
       await new Promise(setImmediate)
       await new Promise((resolve) => setTimeout(resolve, 10))
-      // As far as the end is concerned, nobody uses any.
+      // From here on, no export is in use.
       const engine = require('./lib/binding/engine.js')
       for (const name of Object.keys(engine)) delete engine[name]
       await new Promise(setImmediate)

@@ -1,13 +1,13 @@
 'use strict'
 
-// Tests of programs replace the clock and the timers by fakes that stand still until they are told to go on.
+// Application tests replace the clock and the timers with fakes that advance only on request.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { runChild } = require('../support/child.js')
 const { startRedis } = require('../support/redis.js')
 
-/** A main program that runs `work` under fake timers, and says what it returns. */
+/** A main program that runs `work` under fake timers and sends its result. */
 const underFakeTimers = (work) => `async ({ distLock, send }) => {
   const { nextTick } = process
   const keepsAlive = setInterval(() => {}, 1000)
@@ -15,13 +15,13 @@ const underFakeTimers = (work) => `async ({ distLock, send }) => {
   process.nextTick = never
   Object.assign(globalThis, { setImmediate: never, setInterval: never, setTimeout: never })
   globalThis.performance = { now: () => 0 }
-  const answer = await (${work})(distLock('memory:'))
+  const result = await (${work})(distLock('memory:'))
   process.nextTick = nextTick
   clearInterval(keepsAlive)
-  send(answer)
+  send(result)
 }`
 
-test('under fake timers, calls are answered', async (t) => {
+test('calls complete under fake timers', async (t) => {
   const main = underFakeTimers(async (locks) => {
     const lock = await locks.acquire('a')
     const both = await locks.acquire(['b', 'c'], { inTurn: true })
@@ -35,16 +35,16 @@ test('under fake timers, calls are answered', async (t) => {
 
   const { messages, errors } = await runChild(t, {}, main)
 
-  const answers = { taken: false, aborted: 'aborted', called: [null, true], released: true }
-  assert.deepEqual(messages, [[answers]], errors)
+  const expected = { taken: false, aborted: 'aborted', called: [null, true], released: true }
+  assert.deepEqual(messages, [[expected]], errors)
 })
 
-test('calls are answered where the timers are those of a browser, as under Jest with jsdom', async (t) => {
+test('calls complete with browser timers, as under Jest with jsdom', async (t) => {
   const main = async ({ send }) => {
     delete globalThis.setImmediate
     Object.assign(globalThis, { setInterval: () => 1, setTimeout: () => 1 })
     for (const file of Object.keys(require.cache)) delete require.cache[file]
-    // Not index.js, which gives the copy that was loaded before.
+    // Not index.js, which would return the previously loaded copy.
     const locks = require('./lib/api/dist-lock.js')('memory:')
     send(await locks.request('a', ({ name }) => name))
   }
@@ -54,14 +54,14 @@ test('calls are answered where the timers are those of a browser, as under Jest 
   assert.deepEqual(messages, [['a']], errors)
 })
 
-test('calls are answered where the package is loaded under fake timers, of Jest or Node', async (t) => {
+test('calls complete if the package is loaded under the fake timers of Jest or Node', async (t) => {
   const main = async ({ send }) => {
     // Jest gives the modules of a test file a `process` of their own.
     globalThis.processOfTest = Object.create(process, { nextTick: { value: () => {} } })
     const Module = require('node:module')
     const [begin, end] = Module.wrapper
     Module.wrapper = [`${begin}const process = processOfTest;`, end]
-    // Node's own fakes are in its module, too.
+    // Node's mock timers also patch the `node:timers` module.
     const never = () => ({ unref() {} })
     const fakes = { setImmediate: never, setInterval: never, setTimeout: never }
     Object.assign(require('node:timers'), fakes)
@@ -76,7 +76,7 @@ test('calls are answered where the package is loaded under fake timers, of Jest 
   assert.deepEqual(messages, [['a']], errors)
 })
 
-test('under fake timers, a request hears that its lock was stolen', async (t) => {
+test('a request detects a steal under fake timers', async (t) => {
   const main = underFakeTimers(async (locks) => {
     let request
     await new Promise((held) => {
@@ -95,12 +95,12 @@ test('under fake timers, a request hears that its lock was stolen', async (t) =>
   assert.deepEqual(messages, [['AbortError']], errors)
 })
 
-test('where `setImmediate` is wrapped, a reply counts that came while the event loop was blocked', async (t) => {
+test('with a wrapped `setImmediate`, a reply that arrives during a blocked event loop does not time out', async (t) => {
   const wrap =
     'const timers = require("timers"), own = timers.setImmediate; timers.setImmediate = (...all) => own(...all)'
   const program = async ({ distLock, send, url }) => {
     const locks = distLock(url, { commandTimeout: 1000 })
-    // By then, this thread has a connection of its own.
+    // Warms up the connection.
     for (let turn = 0; turn < 50; turn++) await locks.getAcquiredLock('wrapped')
     const lock = await locks.acquire('wrapped')
     await new Promise(setImmediate)

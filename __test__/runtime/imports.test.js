@@ -20,7 +20,7 @@ fs.mkdirSync(path.join(PROJECT, 'node_modules'))
 fs.symlinkSync(ROOT, path.join(PROJECT, 'node_modules/dist-lock'), 'junction')
 fs.writeFileSync(path.join(PROJECT, 'package.json'), '{}')
 
-/** Each makes a manager \`made\` and says which class its errors have. */
+/** Each import style creates a manager named `made` and binds `LockError`. */
 const IMPORTS = {
   default: `import distLock, { LockError } from 'dist-lock'
     export const made = distLock('memory:')`,
@@ -47,7 +47,7 @@ const IMPORTS = {
     export const made: Promise<DistLock> = import('dist-lock').then((all) => all.default('memory:'))`,
 }
 
-/** What differs between projects; and which imports their compiler refuses. */
+/** The compiler options of each kind of project, and the import styles that it rejects. */
 const PROJECTS = {
   'nest new, up to version 10': [
     { module: ts.ModuleKind.CommonJS, allowSyntheticDefaultImports: true },
@@ -68,10 +68,10 @@ const PROJECTS = {
   'ES modules': [{ module: ts.ModuleKind.NodeNext }, ['all, called'], 'mts'],
 }
 
-/** Parsed once for all projects, which takes most of the time. */
+/** Declaration files are parsed once for all projects, because parsing takes most of the time. */
 const parsed = new Map()
 
-/** Compiles a program for each import; returns what the compiler complains of, and the files. */
+/** Compiles a program for each import style. Returns the output files and the diagnostics. */
 function compile(project, options, extension = 'ts') {
   const folder = path.join(PROJECT, project)
   fs.mkdirSync(folder)
@@ -97,24 +97,24 @@ function compile(project, options, extension = 'ts') {
   return files.map((file) => ({
     name: path.basename(file, `.${extension}`),
     compiled: file.replace(/ts$/, 'js'),
-    complaints: ts
+    diagnostics: ts
       .getPreEmitDiagnostics(program, program.getSourceFile(file))
       .map(({ messageText }) => ts.flattenDiagnosticMessageText(messageText, '\n')),
   }))
 }
 
-for (const [project, [options, refused = [], extension]] of Object.entries(PROJECTS)) {
+for (const [project, [options, rejected = [], extension]] of Object.entries(PROJECTS)) {
   test(`${project}: every import that compiles works`, async () => {
     const programs = compile(project, options, extension)
 
-    const complaints = programs.filter((one) => one.complaints.length > 0)
+    const diagnostics = programs.filter((one) => one.diagnostics.length > 0)
     assert.deepEqual(
-      complaints.map(({ name }) => name),
-      refused,
-      complaints.map((one) => `${one.name}: ${one.complaints}`).join('\n'),
+      diagnostics.map(({ name }) => name),
+      rejected,
+      diagnostics.map((one) => `${one.name}: ${one.diagnostics}`).join('\n'),
     )
     for (const { name, compiled } of programs) {
-      if (refused.includes(name)) continue
+      if (rejected.includes(name)) continue
       const { made, errors } = await import(pathToFileURL(compiled))
       const lock = await (await made).acquire(project)
       assert.equal(await lock.release(), true, name)

@@ -1,6 +1,6 @@
 'use strict'
 
-// Programs that have replaced or extended what JavaScript comes with.
+// Programs that replace or extend JavaScript's built-ins.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -10,7 +10,7 @@ const { sharedRedis } = require('../support/redis.js')
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
-test('where Bluebird has replaced Promise, locks that are gone are not extended or released', async (t) => {
+test('with Bluebird as the global Promise, extend and release return false for a revoked lock', async (t) => {
   const { messages, errors } = await runChild(
     t,
     { url: redis.url },
@@ -27,7 +27,7 @@ test('where Bluebird has replaced Promise, locks that are gone are not extended 
   assert.deepEqual(messages, [[false, false]], errors)
 })
 
-test('what was added to all objects is no option and no setting', async (t) => {
+test('properties added to Object.prototype are not treated as options or settings', async (t) => {
   const data = { host: redis.host, port: redis.port }
   const { messages, errors } = await runChild(t, data, async ({ distLock, send, host, port }) => {
     Reflect.set(Object.prototype, 'isEmpty', () => {})
@@ -47,7 +47,7 @@ test('what was added to all objects is no option and no setting', async (t) => {
   assert.deepEqual([messages, errors], [[['LockError'], [true, 'done']], ''])
 })
 
-test('with an AbortController that fires at each abort and lets errors through, a loss is told once, and calls go on', async (t) => {
+test('with an AbortController polyfill whose listeners can throw, a loss is signalled once and calls continue', async (t) => {
   const { messages, errors } = await runChild(
     t,
     { url: redis.url },
@@ -61,17 +61,18 @@ test('with an AbortController that fires at each abort and lets errors through, 
       }
       process.on('uncaughtException', ({ message }) => send(message))
       const locks = distLock(url)
-      // A callback that only waits keeps no process alive, and the thief may be done before the loss is told.
+      // A pending callback does not keep the process alive, and the steal may finish before the
+      // loss is reported.
       const keepsAlive = setInterval(() => {}, 1000)
-      let thief
+      let stealer
       const request = locks.request('a', (lock) => {
         lock.signal.onabort = () => {
           throw new Error(`aborted: ${lock.signal.aborted}`)
         }
-        thief = locks.request('a', { steal: true }, () => 'stolen')
+        stealer = locks.request('a', { steal: true }, () => 'stolen')
         return new Promise(() => {})
       })
-      send(await request.catch(({ name }) => name), await thief)
+      send(await request.catch(({ name }) => name), await stealer)
       clearInterval(keepsAlive)
     },
   )

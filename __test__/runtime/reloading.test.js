@@ -1,6 +1,6 @@
 'use strict'
 
-// Development servers and test runners load the package again and again in one process.
+// Development servers and test runners load the package repeatedly in one process.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -8,7 +8,7 @@ const { runChild } = require('../support/child.js')
 
 const run = (t, program) => runChild(t, {}, program, ['--expose-gc'])
 
-test('a package that is loaded again is the same, with its clients, errors and locks', async (t) => {
+test('reloading the package returns the same export, error classes and locks', async (t) => {
   const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
 
@@ -22,7 +22,7 @@ test('a package that is loaded again is the same, with its clients, errors and l
   assert.deepEqual(messages, [[true, true, true, true]], errors)
 })
 
-test('300 loads, each used, do not make the process grow', async (t) => {
+test('300 reloads do not leak memory', async (t) => {
   const { messages, errors } = await run(t, async ({ send }) => {
     const size = async () => {
       for (let turn = 0; turn < 3; turn++) {
@@ -46,16 +46,16 @@ test('300 loads, each used, do not make the process grow', async (t) => {
   })
 
   const [[grown]] = messages
-  // Each copy took more than 100 kB.
+  // A leaked copy would take more than 100 kB.
   assert.ok(grown < 3e6, `it has grown by ${grown} bytes${errors}`)
 })
 
-test('after an upgrade the new version is loaded, and excludes the old one', async (t) => {
+test('an upgraded package loads as a new copy that shares locks with the old one', async (t) => {
   const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
 
     for (const file of Object.keys(require.cache)) delete require.cache[file]
-    // Its addon is the same here.
+    // The test reuses the same addon.
     require('./lib/binding/native.js')
     require('./package.json').version = '99.0.0'
     const upgraded = require('./index.js')
@@ -67,7 +67,7 @@ test('after an upgrade the new version is loaded, and excludes the old one', asy
   assert.deepEqual(messages, [[false, true, true]], errors)
 })
 
-test('who waits in a copy that nobody else knows is served', async (t) => {
+test('a waiter in an unreferenced copy of the package is served', async (t) => {
   const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
     const forget = () => {

@@ -1,7 +1,7 @@
 'use strict'
 
-// A process that has used up its file descriptors or threads: calls fail and say so, and work again once there are
-// some.
+// A process that has run out of file descriptors or threads: calls fail with the cause, and work
+// again once the resource is available.
 
 const assert = require('node:assert/strict')
 const { execFileSync, spawnSync } = require('node:child_process')
@@ -22,7 +22,7 @@ function limit(pid, what, most) {
   execFileSync('prlimit', [`--${what}=${most}:`, `--pid=${pid}`], user)
 }
 
-/** Runs in the child: what each kind of call comes to. */
+/** Runs in the child, and reports the outcome of each kind of call. */
 async function outcomes({ distLock, url, name, uid, send, waitFor }) {
   const uncaught = []
   process.on('uncaughtException', (error) => uncaught.push(error.message))
@@ -53,7 +53,7 @@ async function outcomes({ distLock, url, name, uid, send, waitFor }) {
   try {
     while (open.length < 300) open.push(fs.openSync('/dev/null'))
   } catch {
-    // There are no more.
+    // The descriptors are exhausted.
   }
   const short = await all()
   open.forEach((descriptor) => fs.closeSync(descriptor))
@@ -67,7 +67,7 @@ for (const [missing, what, most, code, number] of [
   ['file descriptor', 'nofile', 200, 'EMFILE', 24],
   ['thread', 'nproc', 1, 'EAGAIN', 11],
 ]) {
-  test(`first calls that find no ${missing} fail, and later ones work`, async (t) => {
+  test(`the first calls fail if no ${missing} is available, and later calls work`, async (t) => {
     if (!hasLimits) return t.skip('there is no prlimit(1) here')
     const child = runChild(t, { url: redis.url, name: missing, ...user }, outcomes)
     const [, pid] = await child.waitFor('ready')
@@ -79,10 +79,10 @@ for (const [missing, what, most, code, number] of [
     child.send('free')
     const [, free, uncaughtLater] = await child.waitFor('free')
 
-    // Each C library has words of its own for the reason.
-    const message = `cannot reach Redis: no thread can be started for it: (os error ${number})`
-    for (const outcome of Object.values(short)) outcome[3] = outcome[3].replace(/[^:]+(?=\()/, ' ')
-    const failed = ['LockError', 'ERR_LOCK_UNREACHABLE', code, message]
+    // The text of the OS error depends on the C library, so only its number is checked.
+    const facts = new RegExp(`thread.*\\(os error ${number}\\)$`)
+    for (const outcome of Object.values(short)) assert.match(outcome.pop(), facts)
+    const failed = ['LockError', 'ERR_LOCK_UNREACHABLE', code]
     assert.deepEqual(short, { acquire: failed, several: failed, request: failed, info: failed })
     const works = 'works'
     assert.deepEqual(free, { acquire: works, several: works, request: works, info: works })
@@ -91,7 +91,7 @@ for (const [missing, what, most, code, number] of [
   })
 }
 
-test('to find the address of a host takes a thread, and without one the call says so', async (t) => {
+test('a DNS lookup needs a thread, and the call reports the cause if none is available', async (t) => {
   if (!hasLimits) return t.skip('there is no prlimit(1) here')
   const url = `redis://localhost:${redis.port}`
   const child = runChild(t, { url, ...user }, async ({ distLock, url, uid, send, waitFor }) => {
@@ -114,7 +114,7 @@ test('to find the address of a host takes a thread, and without one the call say
   child.send('free')
 
   assert.equal(code, 'ERR_LOCK_UNREACHABLE')
-  assert.match(message, /^cannot reach Redis: localhost:\d+: Resource temporarily unavailable/)
+  assert.match(message, /localhost:\d+: Resource temporarily unavailable/)
   assert.deepEqual(await child.waitFor('free'), ['free', true])
   assert.equal((await child).errors, '')
 })

@@ -1,6 +1,7 @@
 'use strict'
 
-// Guarantees 8 and 12 of docs/guarantees.md: many threads on one core; a thread may end at any moment.
+// Guarantees 8 and 12 of docs/guarantees.md: worker threads share one native core, and may exit at
+// any moment.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -13,7 +14,7 @@ const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
 
-/** Runs a program that must end well; what it said. */
+/** Runs a program that must exit cleanly, and returns its messages. */
 async function run(t, program, data) {
   const { code, signal, messages, errors } = await runChild(t, { url: redis.url, ...data }, program)
   assert.deepEqual({ code, signal, errors }, { code: 0, signal: null, errors: '' })
@@ -22,8 +23,8 @@ async function run(t, program, data) {
 
 const keys = (pattern) => redis.command('KEYS', `lock:${pattern}`)
 
-test('all four calls work in a worker thread, over promises and callbacks', async (t) => {
-  const said = await run(t, async ({ thread, send, url }) => {
+test('all four methods work in a worker thread, with promises and callbacks', async (t) => {
+  const output = await run(t, async ({ thread, send, url }) => {
     const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       const lock = await locks.acquire('four', 'a worker')
@@ -42,13 +43,13 @@ test('all four calls work in a worker thread, over promises and callbacks', asyn
     await worker.ended
   })
 
-  assert.deepEqual(said, [
+  assert.deepEqual(output, [
     ['promises', 'a worker', true, true],
     ['callbacks', 'a worker', true, true],
   ])
 })
 
-test('a worker that uses another Redis, or none, leaves the connection of the main thread alone', async (t) => {
+test('a worker that uses another Redis does not affect the connections of the main thread', async (t) => {
   const proxy = await startProxy(t, redis)
   const data = { url: proxy.url, other: redis.url }
   await runChild(t, data, async ({ distLock, thread, url, other }) => {
@@ -62,7 +63,7 @@ test('a worker that uses another Redis, or none, leaves the connection of the ma
   assert.equal(proxy.connections, 2)
 })
 
-test('calls that always overlap keep their order when a second thread comes', async (t) => {
+test('overlapping calls keep their order when a second thread starts', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.delay.request = 4
   const { messages } = await runChild(
@@ -71,17 +72,17 @@ test('calls that always overlap keep their order when a second thread comes', as
     async ({ distLock, send, thread, url }) => {
       const locks = distLock(url)
       let lock = await locks.acquire('overlapping')
-      const looking = setInterval(() => locks.getAcquiredLock('overlapping'), 1)
+      const polling = setInterval(() => locks.getAcquiredLock('overlapping'), 1)
       let left = Infinity
       thread({ url }, ({ distLock, url }) => distLock(url).getAcquiredLock('another')).ended.then(
         () => (left = 30),
       )
       while (lock && left-- > 0) {
-        // It may be busy when the other thread comes.
+        // Not awaited, so that the release overlaps the next acquire.
         lock.release().catch(() => {})
         lock = await locks.acquire('overlapping', { maxRetries: 0 })
       }
-      clearInterval(looking)
+      clearInterval(polling)
       send(await (lock && lock.release()))
     },
   )
@@ -90,14 +91,14 @@ test('calls that always overlap keep their order when a second thread comes', as
 })
 
 test('threads exclude each other', async (t) => {
-  const said = await run(t, async ({ thread, send, url }) => {
+  const output = await run(t, async ({ thread, send, url }) => {
     const counter = new Int32Array(new SharedArrayBuffer(8))
     const workers = Array.from({ length: 4 }, () =>
       thread({ url, counter }, async ({ distLock, url, counter }) => {
         const locks = distLock(url, { retryDelay: 1 })
         for (let round = 0; round < 25; round++) {
           const lock = await locks.acquire('counter')
-          // Reading and writing apart: who is alone in here loses no count.
+          // The read and the write are separate, so only mutual exclusion prevents lost updates.
           const count = counter[0]
           if (Atomics.add(counter, 1, 1) !== 0) counter[0] = -1000
           await locks.getAcquiredLock('a round trip')
@@ -111,11 +112,11 @@ test('threads exclude each other', async (t) => {
     send('counted', counter[0])
   })
 
-  assert.deepEqual(said, [['counted', 100]])
+  assert.deepEqual(output, [['counted', 100]])
 })
 
-test('a worker terminated while it waits for locks leaves none behind and stops nobody', async (t) => {
-  const said = await run(t, async ({ distLock, thread, send, url }) => {
+test('a worker terminated while it waits leaves no locks behind and blocks no other waiter', async (t) => {
+  const output = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url, { retryDelay: 10 })
     const held = await locks.acquire('waited')
     const worker = thread({ url }, ({ distLock, send, url }) => {
@@ -133,12 +134,12 @@ test('a worker terminated while it waits for locks leaves none behind and stops 
     await (await mine).release()
   })
 
-  assert.deepEqual(said, [['mine', true]])
+  assert.deepEqual(output, [['mine', true]])
   await eventually(async () => (await keys('waited')).length === 0, 'free')
 })
 
-test('a worker terminated while it takes locks in turn leaves none of them behind', async (t) => {
-  const said = await run(t, async ({ distLock, thread, until, send, url }) => {
+test('a worker terminated during a sequential multi-lock leaves none of its locks behind', async (t) => {
+  const output = await run(t, async ({ distLock, thread, until, send, url }) => {
     const locks = distLock(url)
     await locks.acquire('turn 2')
     const worker = thread({ url }, ({ distLock, url }) => {
@@ -151,11 +152,11 @@ test('a worker terminated while it takes locks in turn leaves none of them behin
     send('free', Boolean(await locks.acquire('turn 1', { timeout: 15000 })))
   })
 
-  assert.deepEqual(said, [['free', true]])
+  assert.deepEqual(output, [['free', true]])
 })
 
-test('locks held by a terminated worker stay for their ttl, as those of a dead process', async (t) => {
-  const said = await run(t, async ({ distLock, thread, send, url }) => {
+test('locks held by a terminated worker remain until their ttl, like those of a dead process', async (t) => {
+  const output = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url)
     const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
@@ -169,11 +170,11 @@ test('locks held by a terminated worker stay for their ttl, as those of a dead p
     send('taken', await locks.acquire('held7', { timeout: 1000 }))
   })
 
-  assert.deepEqual(said, [['taken', false]])
+  assert.deepEqual(output, [['taken', false]])
   assert.equal((await keys('held*')).length, 50)
 })
 
-test('a closed manager tells the end of its lock even if a worker that shared its connection has ended', async (t) => {
+test('a lock of a closed manager signals its expiry after a worker that shared its connection has exited', async (t) => {
   const child = runChild(t, { url: redis.url }, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url)
     const worker = thread({ url }, async ({ distLock, send, url }) => {
@@ -183,7 +184,7 @@ test('a closed manager tells the end of its lock even if a worker that shared it
       setInterval(() => locks, 60000)
     })
     await worker.waitFor('connected')
-    const lock = await locks.acquire('told', { ttl: 1000 })
+    const lock = await locks.acquire('expiring', { ttl: 1000 })
     lock.signal.addEventListener('abort', () => send('lost', lock.signal.reason.code))
 
     await locks.close()
@@ -194,30 +195,30 @@ test('a closed manager tells the end of its lock even if a worker that shared it
   assert.deepEqual(await child.waitFor('lost'), ['lost', 'ERR_LOCK_LOST'])
 })
 
-test('locks granted to a worker that ends before it takes them are released', async (t) => {
+test('undelivered grants of a terminated worker are released', async (t) => {
   await run(t, async ({ distLock, thread, until, url }) => {
     const locks = distLock(url)
     const worker = thread({ url }, async ({ distLock, send, url }) => {
       const locks = distLock(url)
       await locks.getAcquiredLock('before')
-      for (let at = 0; at < 1000; at++) locks.acquire(`mailbox${at}`)
+      for (let at = 0; at < 1000; at++) locks.acquire(`undelivered${at}`)
       process.nextTick(() => {
-        send('asked')
+        send('requested')
         // Blocked, so that all 1000 completions wait for this thread.
         for (;;);
       })
     })
-    await worker.waitFor('asked')
-    await until(() => locks.getAcquiredLock('mailbox999'), 'granted')
+    await worker.waitFor('requested')
+    await until(() => locks.getAcquiredLock('undelivered999'), 'granted')
 
     await worker.terminate()
 
-    const isOurs = ({ name }) => name.startsWith('mailbox')
+    const isOurs = ({ name }) => name.startsWith('undelivered')
     await until(async () => !(await locks.query()).held.some(isOurs), 'released')
   })
 })
 
-test('a worker terminated in a callback keeps no lock that no callback got', async (t) => {
+test('a worker terminated in a callback releases the grants that no callback received', async (t) => {
   await run(t, async ({ thread, url }) => {
     const worker = thread({ url }, ({ distLock, send, url }) => {
       const locks = distLock(url)
@@ -260,14 +261,14 @@ test('a worker terminated while completions stream into it does not crash the pr
 })
 
 test('25 workers started and terminated at any moment do not crash the process', async (t) => {
-  const said = await run(t, async ({ distLock, thread, send, url }) => {
+  const output = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url, { retryDelay: 5 })
     const held = await locks.acquire('contended')
     const one = async (number) => {
       const worker = thread({ url, number }, ({ distLock, send, url, number }) => {
         const locks = distLock(url, { retryDelay: 5 })
         for (let at = 0; at < 20; at++) locks.acquire('contended').then((lock) => lock.release())
-        // One that reaches a worker in its last moment is held by nobody, and ends with its ttl.
+        // A grant that is delivered just before termination is orphaned, and expires with its ttl.
         const options = { ttl: 1000 }
         locks.acquire(`own${number}`, options, (error, lock) => lock.release())
         send('started')
@@ -288,11 +289,11 @@ test('25 workers started and terminated at any moment do not crash the process',
     await lock.release()
   })
 
-  assert.deepEqual(said, [['alive', true]])
+  assert.deepEqual(output, [['alive', true]])
   await eventually(async () => (await keys('own*')).length === 0, 'own released')
 })
 
-test('a worker that ends in the tick of its calls sends none of them and leaves no connection', async (t) => {
+test('a worker that exits in the tick of its calls sends none of them and leaves no connection', async (t) => {
   const connections = async () => {
     const list = await redis.command('CLIENT', 'LIST')
     return list
@@ -308,18 +309,18 @@ test('a worker that ends in the tick of its calls sends none of them and leaves 
     })
     await worker.ended
     send('ended')
-    // Alive, so that nothing but the end of the worker closes its connection.
+    // Keeps the process alive, so that only the worker's exit can close the connection.
     setTimeout(() => {}, 60000)
   })
   await child.waitFor('ended')
 
   await eventually(async () => (await connections()).length === 0, 'closed')
-  // What was undone is not undone again, over another connection.
+  // No later rollback may open a new connection.
   await sleep(300)
   assert.deepEqual(await connections(), [])
 })
 
-test('process.exit() with calls under way in several threads does not crash', async (t) => {
+test('process.exit() with calls in flight in several threads does not crash', async (t) => {
   const { code, signal, errors } = await runChild(t, { url: redis.url }, async (here) => {
     const { distLock, thread, url } = here
     const locks = distLock(url)
@@ -338,18 +339,18 @@ test('process.exit() with calls under way in several threads does not crash', as
   assert.deepEqual({ code, signal, errors }, { code: 7, signal: null, errors: '' })
 })
 
-test('process.exit() ends a process though others release the locks it waits for', async (t) => {
+test('process.exit() completes while others release the locks that the process waits for', async (t) => {
   const locks = distLock(redis.url)
-  // Each time, a release may or may not meet the moment in which the process gives up waiting.
+  // Repeated, because a release only sometimes coincides with the cancellation of the waiters.
   for (let time = 0; time < 3; time++) {
     const names = Array.from({ length: 200 }, (_, at) => `exit${time}-${at}`)
     const held = await Promise.all(names.map((name) => locks.acquire(name)))
     const child = runChild(t, { url: redis.url, names }, async ({ distLock, names, send, url }) => {
       const locks = distLock(url)
-      await locks.request('messages reach us', () => {})
+      await locks.request('subscribes', () => {})
       for (const name of names) {
         locks.acquire(name).then(() => process.exit(7))
-        // Few calls at a time stay on this thread.
+        // Submits each call in its own turn of the event loop.
         await new Promise(setImmediate)
       }
       send('waits')
@@ -363,8 +364,8 @@ test('process.exit() ends a process though others release the locks it waits for
   }
 })
 
-test('a worker that ends by an exception leaves the lock it waited for to others', async (t) => {
-  const said = await run(t, async ({ distLock, thread, send, url }) => {
+test('a worker that dies of an exception leaves the queue', async (t) => {
+  const output = await run(t, async ({ distLock, thread, send, url }) => {
     const locks = distLock(url, { retryDelay: 10 })
     const held = await locks.acquire('thrown')
     const worker = thread({ url }, async ({ distLock, url }) => {
@@ -382,7 +383,7 @@ test('a worker that ends by an exception leaves the lock it waited for to others
     send('acquired', await lock.release())
   })
 
-  assert.deepEqual(said, [
+  assert.deepEqual(output, [
     ['error', 'on purpose'],
     ['acquired', true],
   ])

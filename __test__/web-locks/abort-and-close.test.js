@@ -1,6 +1,6 @@
 'use strict'
 
-// The Web Locks API in one process: how a request ends by a signal, or with its manager.
+// The Web Locks API in one process: aborting a request, and closing its manager.
 
 const assert = require('node:assert/strict')
 const { getEventListeners } = require('node:events')
@@ -32,11 +32,11 @@ onRedis(({ open, openTwo }) => {
     assert.equal(await next, 'next')
   })
 
-  test('an abort that crosses the grant gives the lock back, one during the callback changes nothing', async () => {
+  test('an abort between grant and callback rolls back the lock, and one during the callback is ignored', async () => {
     const locks = open()
     for (let round = 0; round < 20; round++) {
       const controller = new AbortController()
-      // Both are granted in one step, and the abort comes between the grant and the callback.
+      // Both are granted in one batch, and the abort comes between the grant and the callback.
       const other = locks.acquire('b').then((lock) => {
         controller.abort('crossed')
         return lock.release()
@@ -45,7 +45,7 @@ onRedis(({ open, openTwo }) => {
 
       await assert.rejects(request, (error) => error === 'crossed')
       assert.equal(await other, true)
-      await eventually(() => isFree(locks, 'a'), 'given back')
+      await eventually(() => isFree(locks, 'a'), 'rolled back')
     }
     const controller = new AbortController()
     const during = locks.request('a', { signal: controller.signal }, async () => {
@@ -55,7 +55,7 @@ onRedis(({ open, openTwo }) => {
     assert.equal(await during, 'done')
   })
 
-  test('after an abort at any moment, the next request is not told that the lock is taken', async () => {
+  test('the next ifAvailable request succeeds after an abort at any moment', async () => {
     const locks = open()
     for (let round = 0; round < 100; round++) {
       const controller = new AbortController()
@@ -74,14 +74,14 @@ onRedis(({ open, openTwo }) => {
     ['aborted', (controller) => controller.abort()],
     ['ended by close()', (_, locks) => locks.close()],
   ]) {
-    test(`what is granted to a request that is ${what} can be had by whoever asks next`, async () => {
+    test(`a lock granted to a request that is ${what} is available to the next request`, async () => {
       const [locks, other] = openTwo()
       await Promise.all([locks.query(), other.query()])
       const controller = new AbortController()
       const { signal } = controller
       let next
 
-      // Both are granted in one step, and the first callback comes before the second.
+      // Both are granted in one batch, and the first callback runs before the second.
       const first = locks.request('a', () => {
         end(controller, locks)
         next = other.request('b', { ifAvailable: true }, (lock) => lock !== null)
@@ -94,7 +94,7 @@ onRedis(({ open, openTwo }) => {
     })
   }
 
-  test('a request that was aborted is told by no query after that', async () => {
+  test('query does not list an aborted request', async () => {
     const [locks, others] = openTwo()
     const first = await hold(others, 'a')
     for (let round = 0; round < 150; round++) {
@@ -111,7 +111,7 @@ onRedis(({ open, openTwo }) => {
     first.open()
   })
 
-  test('a request that was aborted no longer counts as waiting', async () => {
+  test('an aborted request no longer counts as waiting', async () => {
     const locks = open()
     const first = await hold(locks, 'a')
     const controller = new AbortController()
@@ -126,7 +126,7 @@ onRedis(({ open, openTwo }) => {
     assert.equal(waiting, 0)
   })
 
-  test('a signal may end many requests: nobody is warned, and nothing stays on it', async () => {
+  test('one signal can abort many requests without a warning or a leaked listener', async () => {
     const locks = open()
     const warnings = []
     const warn = (warning) => warnings.push(warning.name)
@@ -153,7 +153,7 @@ onRedis(({ open, openTwo }) => {
     assert.deepEqual(warnings, [])
   })
 
-  test('closing a manager ends its requests: who waits and whose lock is released hears so', async () => {
+  test('close({ release: true }) rejects waiting and running requests', async () => {
     const locks = open()
     const isClosed = { code: 'ERR_LOCK_CLOSED' }
     const { clientId } = locks
@@ -169,7 +169,7 @@ onRedis(({ open, openTwo }) => {
     assert.equal(locks.clientId, clientId)
   })
 
-  test('a callback that ends just as its manager releases all hears of that, and of no theft', async () => {
+  test('a request whose callback ends during close({ release: true }) rejects as closed, not as stolen', async () => {
     const locks = open()
     let closing
 
@@ -179,7 +179,7 @@ onRedis(({ open, openTwo }) => {
     await closing
   })
 
-  test('a callback hears by its signal that somebody else has released its lock', async () => {
+  test('the signal of a request fires when other code releases its lock', async () => {
     const releases = [
       async (locks) => (await locks.getAcquiredLock('a')).release(),
       (locks) => locks.close({ release: true }),
@@ -187,7 +187,7 @@ onRedis(({ open, openTwo }) => {
     for (const release of releases) {
       const locks = open()
       const { lock, done } = await hold(locks, 'a')
-      const isOver = assert.rejects(done)
+      const rejected = assert.rejects(done)
       const { signal } = lock
 
       await release(locks)
@@ -195,11 +195,11 @@ onRedis(({ open, openTwo }) => {
       assert.equal(lock.signal, signal)
       assert.equal(signal.aborted, true)
       assert.equal(signal.reason.code, 'ERR_LOCK_LOST')
-      await isOver
+      await rejected
     }
   })
 
-  test('a callback that ends after its manager was closed is told what it did, and its lock is free', async () => {
+  test('a request whose callback ends after close() resolves with its result and releases the lock', async () => {
     const [locks, other] = openTwo()
     const first = await hold(locks, 'a')
     await locks.close()
@@ -211,24 +211,24 @@ onRedis(({ open, openTwo }) => {
     assert.equal(await isFree(other, 'a'), true)
   })
 
-  test('a lock is given back if its request is aborted and the manager closed when it arrives', async () => {
+  test('a grant is rolled back if its request is aborted and the manager closed on arrival', async () => {
     const [locks, other] = openTwo()
     await locks.request('a', () => {})
     const controller = new AbortController()
 
     const request = locks.request('a', { signal: controller.signal }, assert.fail)
-    // Both are answered in one step.
+    // Both calls complete in one batch.
     locks.getAcquiredLock('b', () => {
       controller.abort('crossed')
       locks.close()
     })
 
     await assert.rejects(request, (error) => error === 'crossed')
-    await eventually(() => isFree(other, 'a'), 'given back')
+    await eventually(() => isFree(other, 'a'), 'rolled back')
   })
 })
 
-test('a loss that only the release finds reaches the signal, too', async (t) => {
+test('a loss detected only by the release also aborts the signal', async (t) => {
   const server = await startRedis(t)
   let held
   const request = distLock(server.url).request('a', (lock) => {
@@ -241,7 +241,7 @@ test('a loss that only the release finds reaches the signal, too', async (t) => 
   assert.deepEqual([held.signal.aborted, held.state], [true, 'lost'])
 })
 
-test('a loss that only the release finds is told though the callback has failed', async (t) => {
+test('a loss detected only by the release takes precedence over the error of the callback', async (t) => {
   const redis = await startRedis(t)
   const fails = async () => {
     await redis.command('DEL', 'lock:failed')

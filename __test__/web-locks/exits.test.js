@@ -1,6 +1,6 @@
 'use strict'
 
-// What the Web Locks API leaves to others when a program ends, a thread is terminated, or a process is killed.
+// What happens to Web Locks when a program exits, a thread is terminated or a process is killed.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -14,7 +14,7 @@ const { LONG_TTL, requester } = require('../support/requester.js')
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
-test('a process that is killed takes only its own share with it, when its ttl is over', async (t) => {
+test('only the shared lease of a killed process expires', async (t) => {
   const locks = distLock(redis.url)
   await locks.request('a', { mode: 'shared' }, async () => {
     const killed = requester(t, redis.url, { mode: 'shared', ttl: 2000 })
@@ -30,7 +30,7 @@ test('a process that is killed takes only its own share with it, when its ttl is
   assert.equal(await locks.request('a', { ifAvailable: true }, () => 'free'), 'free')
 })
 
-test('who waits for the last of several shares gets the lock although that one was killed', async (t) => {
+test('a waiter gets the lock when the last shared holder was killed', async (t) => {
   const locks = distLock(redis.url)
   const killed = requester(t, redis.url, { mode: 'shared', ttl: 2000 })
   await killed.waitFor('holds')
@@ -41,11 +41,11 @@ test('who waits for the last of several shares gets the lock although that one w
   assert.equal(await waiting, 'served')
 })
 
-test('a process that ends while a callback runs lets go of the lock', async (t) => {
+test('a process that exits during a callback releases the lock', async (t) => {
   const ends = {
     exit: () => process.exit(),
     error: () => {
-      throw new Error('of the program')
+      throw new Error('application error')
     },
     idle: () => {},
   }
@@ -64,7 +64,7 @@ test('a process that ends while a callback runs lets go of the lock', async (t) 
   }
 })
 
-test('a process that ends leaves nothing to requests of its own that wait or are being granted', async (t) => {
+test('an exiting process leaves no waiting or in-flight requests behind', async (t) => {
   const locks = distLock(redis.url)
   for (const delay of [0, 0.3, 1, 3]) {
     const data = { source: redis.url, ttl: LONG_TTL, delay }
@@ -86,7 +86,7 @@ test('a process that ends leaves nothing to requests of its own that wait or are
   }
 })
 
-test('a thread that is terminated while a callback runs lets go of the lock', async (t) => {
+test('a thread that is terminated during a callback releases the lock', async (t) => {
   const data = { source: redis.url, ttl: LONG_TTL }
   const child = runChild(t, data, async ({ distLock, send, thread, source, ttl }) => {
     const worker = thread({ source, ttl }, ({ distLock, send, source, ttl }) => {
@@ -105,7 +105,7 @@ test('a thread that is terminated while a callback runs lets go of the lock', as
   assert.deepEqual(messages, [['next']], errors)
 })
 
-test('a thread waits for its release, also right after another has waited in vain', async (t) => {
+test('a terminated thread waits for its release, even right after that wait timed out in another', async (t) => {
   const slow = await startProxy(t, redis)
   const data = { source: slow.url, ttl: LONG_TTL }
   const child = runChild(t, data, async ({ send, waitFor, thread, source, ttl }) => {
@@ -135,7 +135,7 @@ test('a thread waits for its release, also right after another has waited in vai
   await eventually(async () => (await redis.lockKeys()).length === 0, 'both are free')
 })
 
-test('a waiter that is killed holds up nobody, of either mode', async (t) => {
+test('a killed waiter blocks neither exclusive nor shared requests', async (t) => {
   for (const mode of ['exclusive', 'shared']) {
     const locks = distLock(redis.url)
     let behind
@@ -150,7 +150,7 @@ test('a waiter that is killed holds up nobody, of either mode', async (t) => {
   }
 })
 
-test('the lock of a process that is dead can be stolen', async (t) => {
+test('the lock of a dead process can be stolen', async (t) => {
   const killed = requester(t, redis.url, {})
   await killed.waitFor('holds')
   await killed.kill('SIGKILL')
@@ -158,12 +158,12 @@ test('the lock of a process that is dead can be stolen', async (t) => {
   assert.equal(await distLock(redis.url).request('a', { steal: true }, () => 'stolen'), 'stolen')
 })
 
-test('a request that is robbed at once rejects, though nothing else keeps its process alive', async (t) => {
+test('a request that is revoked at once rejects, even if nothing else keeps its process alive', async (t) => {
   const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
     const locks = distLock('memory:')
     for (let round = 0; round < 5; round += 1) {
-      const robbed = () => (locks.forceRelease('young'), new Promise(() => {}))
-      send(await locks.request('young', robbed).catch(({ name }) => name))
+      const revokeItself = () => (locks.forceRelease('young'), new Promise(() => {}))
+      send(await locks.request('young', revokeItself).catch(({ name }) => name))
     }
   })
 

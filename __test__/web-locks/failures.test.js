@@ -1,6 +1,6 @@
 'use strict'
 
-// The Web Locks API where something goes wrong: with the server, the rights of a user, the program.
+// The Web Locks API with server failures, missing ACL permissions and misbehaving programs.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -24,8 +24,11 @@ function openLocks(options) {
   return distLock({ host, port, username, password }, { ttl: TTL, ...options })
 }
 
-/** Requests a lock; resolves once it is held, until `end` is called and for as long as `work` takes then. */
-async function holdUntilTold(locks, name, work, options = {}) {
+/**
+ * Requests a lock and resolves once it is held. After `end()`, the callback runs `work` and
+ * returns.
+ */
+async function holdUntilEnd(locks, name, work, options = {}) {
   let request, end
   const ended = new Promise((resolve) => (end = resolve))
   await new Promise((held) => {
@@ -38,8 +41,8 @@ async function holdUntilTold(locks, name, work, options = {}) {
   return { request, end }
 }
 
-/** The same for ever; the request is expected to fail. */
-const holdForEver = (locks, name, options) => holdUntilTold(locks, name, () => {}, options)
+/** Holds a lock indefinitely. The request is expected to fail. */
+const holdForever = (locks, name, options) => holdUntilEnd(locks, name, () => {}, options)
 
 async function assertLost(request, limit) {
   const error = await failure(request, limit)
@@ -48,7 +51,7 @@ async function assertLost(request, limit) {
   assert.equal(error.cause.code, 'ERR_LOCK_LOST')
 }
 
-test('query tells only locks though their keys have no prefix, and names without that of the client', async () => {
+test('query lists only locks with an empty keyPrefix, and strips the key prefix of the client', async () => {
   const { host, port } = redis
   const source = { host, port, username: 'administrator', password: 'administrator' }
   const [bare, prefixed] = [
@@ -67,14 +70,14 @@ test('query tells only locks though their keys have no prefix, and names without
   assert.deepEqual(await names(prefixed), ['b'])
 })
 
-test('query tells a request once that hears of its lock only after the answer', async () => {
+test('query lists a request once if its grant is delivered after the snapshot', async () => {
   const manager = new Manager(toSource('memory:late'), withDefaults({}))
   const lock = await manager.locks.acquire('a')
-  // What a request leaves there. It hears of its lock when it has been looked at three times.
+  // A fake request whose lock appears after it has been checked three times.
   const call = { locker: manager.locker(), key: 'lock:a' }
   const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
-  let looks = 0
-  Object.defineProperty(request, 'lock', { get: () => (++looks > 3 ? lock : undefined) })
+  let checks = 0
+  Object.defineProperty(request, 'lock', { get: () => (++checks > 3 ? lock : undefined) })
   manager.requests.add(request)
 
   const { held, pending } = await query(manager)
@@ -82,16 +85,16 @@ test('query tells a request once that hears of its lock only after the answer', 
   assert.deepEqual([held.length, pending.length], [1, 0])
 })
 
-test('query tells a request as waiting that gets its lock after the answer', async () => {
+test('query lists a request as waiting if it is granted after the snapshot', async () => {
   const manager = new Manager(toSource('memory:soon'), withDefaults({}))
   const { fencingToken } = await distLock('memory:soon').acquire('a', 'of another')
   const call = { locker: manager.locker(), key: 'lock:a' }
   const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
   manager.requests.add(request)
 
-  const answer = query(manager)
+  const snapshot = query(manager)
   request.lock = { fencingToken: fencingToken + 1 }
-  const { held, pending } = await answer
+  const { held, pending } = await snapshot
 
   assert.deepEqual(
     [held, pending].map(([{ owner }]) => owner),
@@ -99,9 +102,9 @@ test('query tells a request as waiting that gets its lock after the answer', asy
   )
 })
 
-test('a request fails when its lease is over, however silent the server is', async (t) => {
+test('a request rejects when its lease expires, even if the server hangs', async (t) => {
   const locks = openLocks()
-  const { request } = await holdForEver(locks, 'a')
+  const { request } = await holdForever(locks, 'a')
   t.after(() => redis.resume())
 
   await redis.pause()
@@ -124,11 +127,11 @@ test('a request fails if its lease ended while its callback blocked the event lo
   await assertLost(request, TTL)
 })
 
-test('what a callback returned or threw is held up by a silent server no longer than its lease lasts', async (t) => {
+test('a hung server delays the result of a callback no longer than its lease', async (t) => {
   const locks = openLocks()
   t.after(() => redis.resume())
-  const returns = await holdUntilTold(locks, 'a', () => 'returned')
-  const throws = await holdUntilTold(locks, 'b', () => Promise.reject('thrown'))
+  const returns = await holdUntilEnd(locks, 'a', () => 'returned')
+  const throws = await holdUntilEnd(locks, 'b', () => Promise.reject('thrown'))
   await redis.pause()
   const started = performance.now()
 
@@ -140,7 +143,7 @@ test('what a callback returned or threw is held up by a silent server no longer 
   assert.ok(performance.now() - started < TTL + TIMING_SLACK)
 })
 
-test('the lock of a request that ends while the server refuses to write is free soon after that', async (t) => {
+test('the lock of a request that ends while the server rejects writes is released once writes work', async (t) => {
   const server = await startRedis(t)
   const locks = distLock(server.url)
 
@@ -154,10 +157,10 @@ test('the lock of a request that ends while the server refuses to write is free 
   await eventually(async () => (await server.command('EXISTS', 'lock:a')) === 0, 'it is free')
 })
 
-test('requests fail when their locks are deleted, and those who wait are served', async () => {
+test('requests reject when their keys are deleted, and waiters are served', async () => {
   const locks = openLocks()
-  const { request: exclusive } = await holdForEver(locks, 'a')
-  const { request: shared } = await holdForEver(locks, 'b', { mode: 'shared' })
+  const { request: exclusive } = await holdForever(locks, 'a')
+  const { request: shared } = await holdForever(locks, 'b', { mode: 'shared' })
   const waiting = [locks.request('a', () => 'a'), locks.request('b', () => 'b')]
   await eventually(async () => (await locks.query()).pending.length === 2, 'both wait')
 
@@ -168,7 +171,7 @@ test('requests fail when their locks are deleted, and those who wait are served'
   assert.deepEqual(await Promise.all(waiting), ['a', 'b'])
 })
 
-test('the lock of a request says that it is lost for as long as its callback goes on', async () => {
+test('the lock of a request stays lost while its callback is still running', async () => {
   const locks = distLock('memory:long lost')
   let lock
   const request = locks.request('a', { ttl: 100 }, (held) => {
@@ -177,7 +180,7 @@ test('the lock of a request says that it is lost for as long as its callback goe
   })
   await assert.rejects(request, { name: 'AbortError' })
 
-  // By then it may be forgotten, in favour of others.
+  // After the ttl, other acquires could prune its record.
   await new Promise((resolve) => setTimeout(resolve, 400))
   await Promise.all(Array.from({ length: 200 }, (_, at) => locks.acquire(`other ${at}`)))
 
@@ -199,9 +202,9 @@ test('the signal of a request does not fire after its release, however many run 
   assert.equal(signals.filter(({ aborted }) => aborted).length, 0)
 })
 
-test('requests fail when the server lost its memory, and those who wait are served', async () => {
+test('requests reject when the server restarts without its data, and waiters are served', async () => {
   const locks = openLocks()
-  const { request } = await holdForEver(locks, 'a', { mode: 'shared' })
+  const { request } = await holdForever(locks, 'a', { mode: 'shared' })
   const waiting = locks.request('a', () => 'served')
   await eventually(async () => (await locks.query()).pending.length === 1, 'one waits')
 
@@ -211,7 +214,7 @@ test('requests fail when the server lost its memory, and those who wait are serv
   assert.equal(await waiting, 'served')
 })
 
-test('who steals from a silent server gives up at its timeout', async (t) => {
+test('a steal from a hung server fails at its timeout', async (t) => {
   const locks = openLocks()
   await locks.query()
   t.after(() => redis.resume())
@@ -222,7 +225,7 @@ test('who steals from a silent server gives up at its timeout', async (t) => {
   assert.equal(error.code, 'ERR_LOCK_UNKNOWN')
 })
 
-test('where there is no queue an exclusive request works, and a shared one says why not', async () => {
+test('polling mode supports exclusive requests, and rejects shared ones and steal', async () => {
   const { host, port } = redis
   const locks = distLock({ host, port, username: 'classic', password: 'secret' })
   assert.equal((await locks.info()).mode, 'classic')
@@ -244,7 +247,7 @@ test('where there is no queue an exclusive request works, and a shared one says 
   }
 })
 
-test('where there is no queue query tells the requests of its manager that wait, and who they are', async () => {
+test('in polling mode, query lists the waiting requests of its own manager with their owners', async () => {
   const { host, port } = redis
   const locks = distLock({ host, port, username: 'classic', password: 'secret' })
   const held = await locks.acquire('a', 'first')
@@ -264,7 +267,7 @@ test('where there is no queue query tells the requests of its manager that wait,
   await Promise.all(waiting)
 })
 
-test('a lock whose callback never ends is kept, though nobody has a reference to anything of it', async (t) => {
+test('the lock of a callback that never ends survives garbage collection', async (t) => {
   const { messages, code, errors } = await runChild(
     t,
     {},
@@ -290,14 +293,14 @@ test('a lock whose callback never ends is kept, though nobody has a reference to
   assert.deepEqual(messages, [[null]])
 })
 
-test('a callback that never ends keeps no program alive, a request that waits does', async (t) => {
+test('a waiting request keeps its process alive, but a callback that never ends does not', async (t) => {
   const { code, errors } = await runChild(t, {}, ({ distLock }) => {
     distLock('memory:').request('a', () => new Promise(() => {}))
   })
   assert.equal(code, 0, errors)
 
   const locks = openLocks()
-  const { request, end } = await holdUntilTold(locks, 'a', () => {})
+  const { request, end } = await holdUntilEnd(locks, 'a', () => {})
   const waiting = runChild(t, { source: redis.url }, ({ distLock, send, source }) => {
     distLock(source).request('a', () => send('served'))
   })
@@ -307,7 +310,7 @@ test('a callback that never ends keeps no program alive, a request that waits do
   assert.deepEqual((await waiting).messages, [['served']])
 })
 
-test('what a request fails with and nobody looks at is one unhandled rejection, and no more', async (t) => {
+test('an unhandled failure of a request causes exactly one unhandled rejection', async (t) => {
   const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
     process.on('unhandledRejection', (reason) => send('unhandled', reason?.name ?? reason))
     const locks = distLock('memory:')
@@ -334,7 +337,7 @@ test('what a request fails with and nobody looks at is one unhandled rejection, 
   ])
 })
 
-test('a lock that is lost while its callback blocks says so, though other threads go on', async (t) => {
+test('a lock lost while its callback blocks is reported as lost, although other threads keep acquiring', async (t) => {
   const { messages, errors } = await runChild(t, {}, async ({ distLock, send, thread }) => {
     const locks = distLock('memory:')
     await locks.info()
@@ -350,19 +353,19 @@ test('a lock that is lost while its callback blocks says so, though other thread
         .catch(() => send('ended'))
     })
     await worker.waitFor('holds')
-    // By then it might be forgotten, in favour of others.
+    // After the ttl, other acquires could prune its record.
     await new Promise((resolve) => setTimeout(resolve, 500))
     await Promise.all(Array.from({ length: 200 }, (_, at) => locks.acquire(`other ${at}`)))
     Atomics.store(gate, 0, 1)
     Atomics.notify(gate, 0)
     await worker.waitFor('lost')
-    send('told')
+    send('reported')
   })
 
-  assert.deepEqual(messages, [['told']], errors)
+  assert.deepEqual(messages, [['reported']], errors)
 })
 
-test('query tells a request once whose client has logged in anew since', async (t) => {
+test('query lists a request once after its client has authenticated again', async (t) => {
   const client = new (require('ioredis-5'))(redis.port, redis.host)
   t.after(() => client.disconnect())
   const locks = distLock(client)

@@ -1,6 +1,6 @@
 'use strict'
 
-// A query where more wait than one script tells of.
+// `query()` with more waiters than one script returns.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -8,7 +8,7 @@ const distLock = require('../..')
 const { eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
 
-test('query lists all waiters in order, and reads the names behind a crowd together', async (t) => {
+test('query lists all waiters in order, and batches the names that follow a long queue', async (t) => {
   const redis = await startRedis(t)
   const [locks, other] = [distLock(redis.url), distLock(redis.url)]
   const waiters = { a: 300, b: 300, c: 1100, d: 500 }
@@ -27,8 +27,8 @@ test('query lists all waiters in order, and reads the names behind a crowd toget
 
   const stats = await redis.command('INFO', 'commandstats')
   await locks.close()
-  const told = pending.map(({ name, owner, position }) => `${name} ${owner} ${position}`)
-  assert.deepEqual(told, expected)
+  const listed = pending.map(({ name, owner, position }) => `${name} ${owner} ${position}`)
+  assert.deepEqual(listed, expected)
   assert.deepEqual(held.map(({ name }) => name).sort(), Object.keys(waiters))
   const calls = [...stats.matchAll(/cmdstat_eval\w*:calls=(\d+)/g)]
   const scripts = calls.reduce((sum, [, count]) => sum + Number(count), 0)

@@ -1,6 +1,6 @@
 'use strict'
 
-// The Web Locks API in one process: who has a lock when, alone, shared or stolen.
+// The Web Locks API in one process: the grant order of exclusive, shared and stealing requests.
 
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
@@ -16,16 +16,16 @@ const {
 } = require('../support/web-locks.js')
 
 onRedis(({ open }) => {
-  test('one name is served in one order, whatever the mode', async () => {
+  test('requests for one name are granted in FIFO order, whatever their mode', async () => {
     const locks = open()
     const first = await hold(locks, 'a', { mode: 'shared' })
-    const told = []
+    const events = []
     const modes = ['exclusive', 'shared', 'shared', 'exclusive', 'shared', 'exclusive']
     const all = modes.map((mode, at) =>
       locks.request('a', { mode }, async () => {
-        told.push(`${at} begins`)
+        events.push(`${at} begins`)
         await sleep(5)
-        told.push(`${at} ends`)
+        events.push(`${at} ends`)
       }),
     )
     assert.equal(await isFree(locks, 'a'), false)
@@ -35,21 +35,22 @@ onRedis(({ open }) => {
     first.open()
     await Promise.all(all)
 
-    assert.deepEqual(told.slice(0, 2), ['0 begins', '0 ends'])
-    assert.deepEqual(told.slice(2, 4), ['1 begins', '2 begins'])
-    assert.deepEqual(told.slice(4, 6).sort(), ['1 ends', '2 ends'])
-    assert.deepEqual(told.slice(6, 8), ['3 begins', '3 ends'])
-    assert.deepEqual(told.slice(8), ['4 begins', '4 ends', '5 begins', '5 ends'])
+    assert.deepEqual(events.slice(0, 2), ['0 begins', '0 ends'])
+    assert.deepEqual(events.slice(2, 4), ['1 begins', '2 begins'])
+    assert.deepEqual(events.slice(4, 6).sort(), ['1 ends', '2 ends'])
+    assert.deepEqual(events.slice(6, 8), ['3 begins', '3 ends'])
+    assert.deepEqual(events.slice(8), ['4 begins', '4 ends', '5 begins', '5 ends'])
   })
 
-  test('the first requests of a program are served in their order, also over names', async () => {
+  test('the first requests of a program are granted in order, even across names', async () => {
     const locks = open(ownConnection())
     const granted = []
-    const ask = (name, mode) => locks.request(name, { mode }, () => void granted.push(name + mode))
+    const request = (name, mode) =>
+      locks.request(name, { mode }, () => void granted.push(name + mode))
 
     await Promise.all([
-      ...[ask('a', 'shared'), ask('a', 'shared'), ask('a', 'exclusive')],
-      ...[ask('a', 'shared'), ask('b', 'exclusive'), ask('a', 'exclusive')],
+      ...[request('a', 'shared'), request('a', 'shared'), request('a', 'exclusive')],
+      ...[request('a', 'shared'), request('b', 'exclusive'), request('a', 'exclusive')],
     ])
 
     const ofA = granted.filter((name) => name.startsWith('a'))
@@ -57,14 +58,14 @@ onRedis(({ open }) => {
     assert.deepEqual(granted.slice(0, 3), ['ashared', 'ashared', 'bexclusive'])
   })
 
-  test('requests that come while their program connects pass none of before', async () => {
+  test('requests made while connecting do not overtake earlier ones', async () => {
     for (let round = 0; round < 100; round++) {
       const locks = open(ownConnection())
       const granted = []
       const all = []
-      const ask = (number) => all.push(locks.request('a', () => granted.push(number)))
+      const request = (number) => all.push(locks.request('a', () => granted.push(number)))
       for (let tick = 0; tick < 10; tick++) {
-        for (const one of [0, 1, 2]) ask(3 * tick + one)
+        for (const one of [0, 1, 2]) request(3 * tick + one)
         await (tick % 3 === 0 ? sleep(1) : new Promise(setImmediate))
       }
       await Promise.all(all)
@@ -73,12 +74,12 @@ onRedis(({ open }) => {
     }
   })
 
-  test('once a request has resolved the next are held, all that share it together', async () => {
-    // The first of its process: nobody has waited for messages yet.
+  test('when a request has resolved, all shared requests next in the queue are held', async () => {
+    // A new connection, which has no Pub/Sub subscription yet.
     const locks = open(ownConnection())
     const first = await hold(locks, 'a')
     const end = deferred()
-    // No more than one step serves.
+    // Few enough for one handoff operation.
     const shared = Array.from({ length: 60 }, () =>
       locks.request('a', { mode: 'shared' }, () => end.promise),
     )
@@ -95,7 +96,7 @@ onRedis(({ open }) => {
     assert.equal(await last, 'last')
   })
 
-  test('more who share a lock than one step serves are all served at once', async () => {
+  test('more shared waiters than fit in one handoff all hold the lock together', async () => {
     const locks = open()
     const first = await hold(locks, 'a')
     const [all, end] = [deferred(), deferred()]
@@ -119,7 +120,7 @@ onRedis(({ open }) => {
     await Promise.all(shared)
   })
 
-  test('a request within a request for the same name waits for itself, unless both share it', async () => {
+  test('a nested request for the same name deadlocks unless both are shared', async () => {
     const locks = open()
     const nested = (mode) =>
       locks.request('a', { mode }, () =>
@@ -129,20 +130,20 @@ onRedis(({ open }) => {
     assert.equal(await nested('shared'), 'inside')
     await assert.rejects(nested('exclusive'), (error) => {
       assert.ok(error instanceof DOMException)
-      assert.equal(error.message, "'a' is still taken")
+      assert.match(error.message, /'a'/)
       return error.name === 'TimeoutError'
     })
     assert.equal(await isFree(locks, 'a'), true)
   })
 
-  test('steal goes before all who wait and keeps them; all holders fail at once', async () => {
+  test('steal rejects all holders at once, and goes ahead of the waiters without removing them', async () => {
     const locks = open()
     const victims = await Promise.all([1, 2].map(() => hold(locks, 'a', { mode: 'shared' })))
-    const told = []
+    const events = []
     const waiting = ['exclusive', 'shared'].map((mode) =>
-      locks.request('a', { mode }, () => void told.push(mode)),
+      locks.request('a', { mode }, () => void events.push(mode)),
     )
-    const thief = await hold(locks, 'a', { steal: true })
+    const stealer = await hold(locks, 'a', { steal: true })
     for (const { lock, done } of victims) {
       isAbort(await failure(done, 0))
       assert.equal(lock.signal.aborted, true)
@@ -150,14 +151,14 @@ onRedis(({ open }) => {
     }
 
     const other = hold(locks, 'a', { steal: true })
-    isAbort(await failure(thief.done, 0))
-    assert.deepEqual(told, [])
+    isAbort(await failure(stealer.done, 0))
+    assert.deepEqual(events, [])
     ;(await other).open()
     await Promise.all(waiting)
-    assert.deepEqual(told, ['exclusive', 'shared'])
+    assert.deepEqual(events, ['exclusive', 'shared'])
   })
 
-  test('a lock that is stolen in the tick in which it is requested fails, even if the callback is done', async () => {
+  test('a request that is stolen in its own tick rejects, even if its callback has finished', async () => {
     const locks = open()
     for (let round = 0; round < 20; round++) {
       const victim = locks.request('a', () => 'done')

@@ -1,6 +1,6 @@
 'use strict'
 
-// The Web Locks API over processes, threads and the nodes of a Cluster.
+// The Web Locks API across processes, threads and Cluster nodes.
 
 const assert = require('node:assert/strict')
 const { beforeEach, test } = require('node:test')
@@ -17,7 +17,7 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const waiters = async (locks) => (await locks.query()).pending.length
 
-test('requests of several processes are served in one order, whatever their mode', async (t) => {
+test('requests of several processes are granted in FIFO order, whatever their mode', async (t) => {
   const locks = distLock(redis.url)
   const holder = requester(t, redis.url, { mode: 'shared' })
   await holder.waitFor('holds')
@@ -26,7 +26,7 @@ test('requests of several processes are served in one order, whatever their mode
     others.push(requester(t, redis.url, { mode }))
     await eventually(async () => (await waiters(locks)) === others.length, `${mode} waits`)
   }
-  const ids = await Promise.all(others.map(async (other) => (await other.waitFor('asked'))[1]))
+  const ids = await Promise.all(others.map(async (other) => (await other.waitFor('requested'))[1]))
   const { held, pending } = await locks.query()
   assert.deepEqual(
     pending.map(({ clientId }) => clientId),
@@ -34,7 +34,7 @@ test('requests of several processes are served in one order, whatever their mode
   )
   assert.deepEqual(
     held.map(({ clientId, mode }) => [clientId, mode]),
-    [[(await holder.waitFor('asked'))[1], 'shared']],
+    [[(await holder.waitFor('requested'))[1], 'shared']],
   )
   const share = { mode: 'shared', ifAvailable: true }
   assert.equal(await locks.request('a', share, (lock) => lock), null)
@@ -44,20 +44,20 @@ test('requests of several processes are served in one order, whatever their mode
     const now = await locks.query()
     assert.deepEqual(now.held.map(({ clientId }) => clientId).sort(), expected.sort())
   }
-  for (const [letsGo, next, holders] of [
+  for (const [releasing, next, holders] of [
     [[holder], [first], [ids[0]]],
     [[first], [second, third], [ids[1], ids[2]]],
     [[second, third], [last], [ids[3]]],
   ]) {
-    for (const one of letsGo) one.send('let go')
+    for (const one of releasing) one.send('release')
     await Promise.all(next.map((one) => one.waitFor('holds')))
     await hold(...holders)
   }
-  last.send('let go')
+  last.send('release')
   await last.waitFor('released')
 })
 
-test('whatever several processes request and abort, who is alone is alone, and all are served', async (t) => {
+test('random requests and aborts from several processes keep mutual exclusion, and all complete', async (t) => {
   const children = [1, 2, 3].map(() =>
     runChild(t, { source: redis.url }, async ({ distLock, send, source }) => {
       const now = () => Number(process.hrtime.bigint() / 1000n)
@@ -110,7 +110,7 @@ test('whatever several processes request and abort, who is alone is alone, and a
   }, 'nothing is left behind')
 })
 
-test('who steals makes the requests of other processes fail long before they would renew', async (t) => {
+test('steal rejects the requests of other processes long before their next renewal', async (t) => {
   const victims = [
     requester(t, redis.url, { mode: 'shared' }),
     requester(t, redis.url, { mode: 'shared' }),
@@ -128,15 +128,15 @@ test('who steals makes the requests of other processes fail long before they wou
     assert.deepEqual(failed, ['failed', 'AbortError', true, 'ERR_LOCK_LOST'])
   }
   await waiting.waitFor('holds')
-  waiting.send('let go')
+  waiting.send('release')
   await waiting.waitFor('released')
 })
 
-test('a lock that is stolen as soon as it is held is known to be', async (t) => {
-  // Messages do not reach the victim yet.
+test('a steal right after the grant is detected', async (t) => {
+  // The victim has no Pub/Sub subscription yet.
   const data = { source: redis.url, ttl: LONG_TTL }
   const victim = runChild(t, data, async ({ distLock, send, waitFor, source, ttl }) => {
-    // Settings of its own make a connection of its own.
+    // Different settings give each manager its own connection.
     const locks = distLock(source, { ttl })
     const other = distLock(source, { commandTimeout: 4999 })
     await other.query()
@@ -150,7 +150,7 @@ test('a lock that is stolen as soon as it is held is known to be', async (t) => 
   assert.deepEqual(await victim.waitFor('failed'), ['failed', 'AbortError'])
 })
 
-test('a process of version 2 is kept out by those who share a lock, and finds out who does', async (t) => {
+test('shared holders exclude a version 2 process, and getAcquiredLock returns the oldest', async (t) => {
   const locks = distLock(redis.url)
   const options = { version: 'version 2', kind: 'redis-3.1', port: redis.port }
   await locks.request('a', { mode: 'shared', owner: 'first' }, (first) =>
@@ -170,7 +170,7 @@ test('a process of version 2 is kept out by those who share a lock, and finds ou
   )
 })
 
-test('a lock of version 2 is waited for, told by query, and can be stolen', async (t) => {
+test('a version 2 lock blocks requests, is listed by query, and can be stolen', async (t) => {
   const locks = distLock(redis.url)
   const options = { version: 'version 2', kind: 'redis-3.1', port: redis.port }
   const holding = runProgram(t, options, ({ distLock, client, send }) => {
@@ -201,11 +201,11 @@ test('a lock of version 2 is waited for, told by query, and can be stolen', asyn
   assert.equal(await waiting, 'served')
 })
 
-test('all threads of a process share the locks in memory:', async (t) => {
+test('all threads of a process share the memory backend', async (t) => {
   const { messages, code, errors } = await runChild(t, { ttl: LONG_TTL }, async (here) => {
     const { distLock, thread, send, until, ttl } = here
     const locks = distLock('memory:')
-    const ask = (options) =>
+    const startRequester = (options) =>
       thread({ options, ttl }, async ({ distLock, send, options, ttl }) => {
         const locks = distLock('memory:', { ttl })
         const { lasts = 0, ...request } = options
@@ -213,7 +213,7 @@ test('all threads of a process share the locks in memory:', async (t) => {
           send('holds', process.hrtime.bigint())
           return new Promise((resolve) => setTimeout(resolve, lasts))
         })
-        send('asked')
+        send('requested')
         await requested.then(
           () => send('released'),
           (error) => send('failed', error.name),
@@ -221,12 +221,12 @@ test('all threads of a process share the locks in memory:', async (t) => {
       })
     const pending = async () => (await locks.query()).pending.length
 
-    // One order over threads and modes; the ids tell them apart. What two threads say
-    // arrives in any order: the clock, which they share, tells who held the lock first.
+    // Threads and modes share one FIFO order, and each thread has its own clientId. Messages of
+    // different threads arrive in any order, so the shared clock decides which held the lock first.
     const end = await locks.request('a', { mode: 'shared' }, async () => {
       const others = []
       for (const mode of ['exclusive', 'shared', 'exclusive']) {
-        const other = ask({ mode })
+        const other = startRequester({ mode })
         others.push(other)
         await until(async () => (await pending()) === others.length)
       }
@@ -242,12 +242,12 @@ test('all threads of a process share the locks in memory:', async (t) => {
     const inOrder = turns.map(([, at]) => at).sort((a, b) => (a < b ? -1 : 1))
     send('order', ...turns.map(([, at]) => inOrder.indexOf(at)))
 
-    const victim = ask({ mode: 'shared', lasts: 60000 })
+    const victim = startRequester({ mode: 'shared', lasts: 60000 })
     await victim.waitFor('holds')
     await locks.request('a', { steal: true }, async () => send(...(await victim.waitFor('failed'))))
     await victim.terminate()
 
-    const waiter = ask({})
+    const waiter = startRequester({})
     const next = await locks.request('a', async () => {
       await until(async () => (await pending()) === 1)
       const next = locks.request('a', () => 'next')
@@ -261,27 +261,27 @@ test('all threads of a process share the locks in memory:', async (t) => {
   assert.deepEqual(messages, [['ids', 4], ['order', 0, 1, 2], ['failed', 'AbortError'], ['next']])
 })
 
-test('on a Cluster requests are served in order, stolen and told of on all nodes', async (t) => {
+test('on a Cluster, requests are ordered, stolen and listed on all nodes', async (t) => {
   const cluster = await startCluster(t)
   const locks = distLock(cluster.source, { ttl: LONG_TTL })
   const other = distLock(cluster.source, { commandTimeout: 4999 })
   const names = await cluster.namesOn(cluster.primaries)
   for (const name of names) {
-    const told = []
+    const order = []
     let opened
     const opening = new Promise((resolve) => (opened = resolve))
     const shared = [1, 2].map(() =>
       locks.request(name, { mode: 'shared' }, async () => {
         await opening
-        told.push('shared')
+        order.push('shared')
       }),
     )
-    const alone = locks.request(name, () => told.push('alone'))
-    const behind = locks.request(name, { mode: 'shared' }, () => told.push('behind'))
+    const exclusive = locks.request(name, () => order.push('alone'))
+    const behind = locks.request(name, { mode: 'shared' }, () => order.push('behind'))
     await eventually(async () => (await locks.query()).held.length === 2, 'both are held')
     opened()
-    await Promise.all([...shared, alone, behind])
-    assert.deepEqual(told, ['shared', 'shared', 'alone', 'behind'])
+    await Promise.all([...shared, exclusive, behind])
+    assert.deepEqual(order, ['shared', 'shared', 'alone', 'behind'])
   }
 
   let holding = 0

@@ -1,7 +1,6 @@
 'use strict'
 
-// The Web Locks API, as the specification of the W3C has it, in one process: what a request is given,
-// and what `query` tells.
+// The W3C Web Locks API in one process: the arguments and results of `request` and `query`.
 //
 // Known limits, too rare for docs/limitations.md:
 // - `request` and `query` preserve lone surrogates in names by escaping them with U+10FFFD. A name that
@@ -26,7 +25,7 @@ const {
 } = require('../support/web-locks.js')
 
 onRedis(({ open, source }) => {
-  test('a request resolves with what the callback does, and rejects with what it throws', async () => {
+  test('a request resolves with the result of its callback, and rejects with its exception', async () => {
     const locks = open()
     // oxlint-disable-next-line no-thenable
     const thenable = { then: (resolve) => resolve('thenable') }
@@ -45,7 +44,7 @@ onRedis(({ open, source }) => {
     assert.equal(await isFree(locks, 'a'), true)
   })
 
-  test('the callback is called later, with nothing but a lock that cannot be made or changed', async () => {
+  test('the callback is called asynchronously with one read-only lock that cannot be constructed', async () => {
     const locks = open()
     let seen
     const request = locks.request('a', (...args) => (seen = args))
@@ -60,7 +59,7 @@ onRedis(({ open, source }) => {
     assert.throws(() => new lock.constructor(), TypeError)
   })
 
-  test('a lock has a token that grows, time that is left, and a signal; and none of it once it is over', async () => {
+  test('a lock exposes its token, remaining time and signal, and is inert after its release', async () => {
     const locks = open({ ttl: 5000 })
     const first = await locks.request('a', (lock) => lock)
     await locks.request('a', async (lock) => {
@@ -99,15 +98,18 @@ onRedis(({ open, source }) => {
     }
   })
 
-  test('arguments are converted as on the web, and options that exclude each other are refused', async () => {
+  test('arguments are converted as on the web, and conflicting options are rejected', async () => {
     const locks = open()
     const { signal } = new AbortController()
     const isTypeError = { name: 'TypeError' }
     const isNotSupported = (error) => error instanceof DOMException && error.code === 9
-    const ask = (...args) => locks.request(...args)
+    const startRequest = (...args) => locks.request(...args)
 
-    assert.equal(await ask(42, null, ({ name }) => name), '42')
-    assert.equal(await ask('a', { ifAvailable: 1, mode: new String('shared') }, () => 1), 1)
+    assert.equal(await startRequest(42, null, ({ name }) => name), '42')
+    assert.equal(
+      await startRequest('a', { ifAvailable: 1, mode: new String('shared') }, () => 1),
+      1,
+    )
     for (const wrong of [
       [],
       ['a'],
@@ -116,7 +118,7 @@ onRedis(({ open, source }) => {
       [Symbol('a'), () => {}],
       [['a', 'b'], () => {}],
     ]) {
-      await assert.rejects(ask(...wrong), isTypeError)
+      await assert.rejects(startRequest(...wrong), isTypeError)
     }
     const options = [
       { mode: null },
@@ -126,7 +128,7 @@ onRedis(({ open, source }) => {
       { ttl: 0.5 },
     ]
     for (const wrong of [...options, { owner: 1 }, { retries: 1 }, 'shared']) {
-      await assert.rejects(ask('a', wrong, assert.fail), { name: /^(Type|Range)Error$/ })
+      await assert.rejects(startRequest('a', wrong, assert.fail), { name: /^(Type|Range)Error$/ })
     }
     for (const wrong of [
       { steal: true, ifAvailable: true },
@@ -134,19 +136,27 @@ onRedis(({ open, source }) => {
       { steal: true, signal },
       { ifAvailable: true, signal },
     ]) {
-      await assert.rejects(ask('a', wrong, assert.fail), isNotSupported)
+      await assert.rejects(startRequest('a', wrong, assert.fail), isNotSupported)
     }
   })
 
-  test('query tells what was requested before in the same tick, in order', async () => {
+  test('query lists earlier requests of the same tick in order', async () => {
     // Nothing is connected yet.
     const locks = open(ownConnection())
     const end = deferred()
-    const ask = (name, options) => locks.request(name, options, () => end.promise)
+    const startRequest = (name, options) => locks.request(name, options, () => end.promise)
 
     const all = [
-      ...[ask('c', { mode: 'shared', owner: 'me' }), ask('a', {}), ask('a', { ifAvailable: true })],
-      ...[ask('a', { mode: 'shared' }), ask('b', { steal: true }), ask('a', {})],
+      ...[
+        startRequest('c', { mode: 'shared', owner: 'me' }),
+        startRequest('a', {}),
+        startRequest('a', { ifAvailable: true }),
+      ],
+      ...[
+        startRequest('a', { mode: 'shared' }),
+        startRequest('b', { steal: true }),
+        startRequest('a', {}),
+      ],
     ]
     const { held, pending } = await locks.query()
 
@@ -172,8 +182,8 @@ onRedis(({ open, source }) => {
     assert.deepEqual(await locks.query(), { held: [], pending: [] })
   })
 
-  test('query tells a request of another manager by its clientId, and no victim as one who waits', async () => {
-    const options = { keyPrefix: 'told:' }
+  test('query lists a request of another manager with its clientId, and omits the victim of a steal', async () => {
+    const options = { keyPrefix: 'listed:' }
     const at = source()
     const [one, other] = [distLock(at, options), distLock(at, options)]
     const victim = await hold(one, 'a')
@@ -190,24 +200,24 @@ onRedis(({ open, source }) => {
     assert.deepEqual(pending, [])
   })
 
-  test('query does not list a request as waiting whose lock was stolen', async () => {
+  test('query does not list a request as waiting after its lock was stolen', async () => {
     const locks = open()
     const end = deferred()
-    const robbed = []
-    // Only now and then does the answer come before the request hears of the theft.
+    const requests = []
+    // Repeated, because the snapshot only sometimes arrives before the loss notification.
     for (let round = 0; round < 10; round++) {
-      robbed.push(locks.request(`${round}`, () => end.promise).catch(() => {}))
-      robbed.push(locks.request(`${round}`, { steal: true }, () => end.promise))
+      requests.push(locks.request(`${round}`, () => end.promise).catch(() => {}))
+      requests.push(locks.request(`${round}`, { steal: true }, () => end.promise))
 
       const { pending } = await locks.query()
 
       assert.deepEqual(pending, [])
     }
     end.open()
-    await Promise.all(robbed)
+    await Promise.all(requests)
   })
 
-  test('query lists a request once whose owner ends in half a character', async () => {
+  test('query lists a request once if its owner ends in a lone surrogate', async () => {
     const locks = open()
     const end = deferred()
     const done = locks.request('a', { owner: '🔒'[0] }, () => end.promise)
@@ -219,7 +229,7 @@ onRedis(({ open, source }) => {
     await done
   })
 
-  test('query names the lock without a name, also if there is no prefix', async () => {
+  test('query lists the empty name, even with an empty keyPrefix', async () => {
     const locks = open({ keyPrefix: '' })
 
     const { held } = await locks.request('', () => locks.query())
@@ -231,7 +241,7 @@ onRedis(({ open, source }) => {
     assert.equal(await open().request('detached', ({ extend }) => extend(5000)), true)
   })
 
-  test('the lock without a name can be extended', async () => {
+  test('a lock with an empty name can be extended', async () => {
     assert.equal(await open().request('', (lock) => lock.extend(5000)), true)
   })
 
@@ -242,24 +252,24 @@ onRedis(({ open, source }) => {
     const waiting = locks.request('a', () => {})
     options.keyPrefix = 'present:'
 
-    const told = await locks.query()
+    const snapshot = await locks.query()
 
     first.open()
     await Promise.all([first.done, waiting])
-    assert.deepEqual(told, { held: [], pending: [] })
+    assert.deepEqual(snapshot, { held: [], pending: [] })
   })
 
-  test('the error of a request that waited in vain sends no commands to a terminal', async () => {
+  test('the timeout error of a request contains no terminal escape sequences', async () => {
     const locks = open()
     const name = '\x1b[2J'
     await locks.acquire(name)
 
     const waited = locks.request(name, { timeout: 0 }, () => {})
 
-    await assert.rejects(waited, { message: "'�[2J' is still taken" })
+    await assert.rejects(waited, { name: 'TimeoutError', message: /^\P{Cc}*'�\[2J'\P{Cc}*$/u })
   })
 
-  test('query goes through more names than one step does', async () => {
+  test('query lists more names than fit in one batch', async () => {
     const locks = open()
     const end = deferred()
     const names = Array.from({ length: 1200 }, (_, at) => `${at}`)
@@ -274,7 +284,7 @@ onRedis(({ open, source }) => {
     await Promise.all(all)
   })
 
-  test('a request is called back in the context in which it was made', async () => {
+  test('a callback runs in the async context of its request', async () => {
     const locks = open()
     const context = new AsyncLocalStorage()
     const seen = []
@@ -295,7 +305,7 @@ onRedis(({ open, source }) => {
     assert.deepEqual(seen.sort(), ['one', 'one', 'three', 'three', 'two', 'two'])
   })
 
-  test('a lock is renewed for as long as the callback runs, however busy the program is', async () => {
+  test('a lock is renewed while its callback runs, even with a blocked event loop', async () => {
     const locks = open({ ttl: 1200 })
     const result = locks.request('a', async (lock) => {
       const end = performance.now() + 2000

@@ -1,13 +1,13 @@
 'use strict'
 
-// Requests for a lock that so many may hold at once.
+// Semaphores through `request`.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { hold, onRedis } = require('../support/web-locks.js')
 
 onRedis(({ open, openTwo }) => {
-  test('as many requests run at once as there are permits, in their order', async () => {
+  test('as many requests run at once as there are permits, in FIFO order', async () => {
     const [locks, others] = openTwo()
     const first = await hold(locks, 'a', { permits: 2 })
     const second = await hold(others, 'a', { permits: 2 })
@@ -21,15 +21,15 @@ onRedis(({ open, openTwo }) => {
     second.open()
     await Promise.all([...next, second.done])
 
-    const told = ({ mode, permits }) => `${mode} ${permits}`
-    assert.deepEqual([...held, ...pending].map(told), Array(4).fill('shared 2'))
+    const describeEntry = ({ mode, permits }) => `${mode} ${permits}`
+    assert.deepEqual([...held, ...pending].map(describeEntry), Array(4).fill('shared 2'))
     assert.equal(first.lock.mode, 'shared')
     assert.deepEqual(order, [1, 2])
     first.open()
     await first.done
   })
 
-  test('a request that waits and is not in the queue yet is told with its permits', async () => {
+  test('query lists the permits of a request that is not queued yet', async () => {
     const locks = open()
     const { open: end, done } = await hold(locks, 'a', { permits: 1 })
 
@@ -44,19 +44,19 @@ onRedis(({ open, openTwo }) => {
     await Promise.all([waiting, done])
   })
 
-  test('who says another number of permits is refused, and so is a bad number', async () => {
+  test('a mismatched or invalid number of permits is rejected', async () => {
     const locks = open()
     const { open: end, done } = await hold(locks, 'a', { permits: 2 })
-    const ask = (options) => locks.request('a', options, assert.fail)
+    const request = (options) => locks.request('a', options, assert.fail)
 
-    await assert.rejects(ask({ permits: 3 }), { code: 'ERR_LOCK_PERMITS' })
-    await assert.rejects(ask({ permits: 0 }), { name: 'RangeError', message: /`permits`/ })
-    await assert.rejects(ask({ permits: '2' }), { name: 'TypeError', message: /`permits`/ })
-    await assert.rejects(ask({ permits: 2, mode: 'shared' }), {
+    await assert.rejects(request({ permits: 3 }), { code: 'ERR_LOCK_PERMITS' })
+    await assert.rejects(request({ permits: 0 }), { name: 'RangeError', message: /`permits`/ })
+    await assert.rejects(request({ permits: '2' }), { name: 'TypeError', message: /`permits`/ })
+    await assert.rejects(request({ permits: 2, mode: 'shared' }), {
       name: 'NotSupportedError',
-      message: '`mode` and `permits` exclude each other',
+      message: /`mode`.*`permits`|`permits`.*`mode`/,
     })
-    await assert.rejects(ask({ permits: 2, steal: true }), { name: 'NotSupportedError' })
+    await assert.rejects(request({ permits: 2, steal: true }), { name: 'NotSupportedError' })
     end()
     await done
   })
