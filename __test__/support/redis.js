@@ -14,6 +14,8 @@ const { openConnection } = require('./connection.js')
 const { isEncrypted } = require('./encryption.js')
 require('./environment.js')
 
+/** @typedef {import('./certificates.js').Certificate} Certificate */
+
 /**
  * Starts a private redis-server on a free port and stops it when the test ends, passed or failed.
  *
@@ -29,8 +31,9 @@ require('./environment.js')
  * @param {object} [options]
  * @param {string} [options.password] `requirepass`
  * @param {Record<string, string>} [options.users] ACL rules by user name: `{ ada: 'on >pw ~* &* +@all' }`
- * @param {boolean | { certificate?: import('./certificates.js').Certificate, authClients?: 'yes'|'no'|'optional' }} [options.tls]
- *   also listen with TLS on `tlsPort`, with the certificate `certificates().server`; clients need no certificate unless `authClients` is 'yes'
+ * @param {boolean | { certificate?: Certificate, authClients?: 'yes'|'no'|'optional' }} [options.tls]
+ *   also listen with TLS on `tlsPort`, by default with `certificates().server`; clients need a
+ *   certificate only if `authClients` is 'yes'
  * @param {{ port: number }} [options.replicaOf] another server of this kind
  * @param {boolean} [options.cluster] a node for a Cluster, see `cluster.js`
  * @param {string[]} [options.args] more arguments: `['--maxmemory', '2mb']`
