@@ -1,6 +1,6 @@
 'use strict'
 
-// As whom a client logs in: the server says what is right.
+// Locks authenticate as the same user as the client. The server's view of both sessions is the reference.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -14,7 +14,7 @@ const ALL = '~* &* +@all'
 const users = { default: `on nopass ${ALL}`, ada: `on >secret ${ALL}`, eve: `on nopass ${ALL}` }
 
 const redis = sharedRedis({ users })
-const guarded = sharedRedis({ password: 'pw' })
+const withPassword = sharedRedis({ password: 'pw' })
 
 async function assertSame(client, kind) {
   client.on('error', () => {})
@@ -39,48 +39,48 @@ for (const kind of clientKinds.filter((kind) => kind.has('username'))) {
   const open = (t, options) => kind.open(t, { host: '127.0.0.1', port: redis.port, ...options })
 
   for (const password of [undefined, '']) {
-    test(`${name}: a user with the password ${password} is who it is to the client`, async (t) => {
+    test(`${name}: a user with the password ${password} authenticates as the client does`, async (t) => {
       await assertSame(open(t, { username: 'eve', password }), kind)
     })
   }
 
-  test(`${name}: a user and a password that are false are none, as to the client`, async (t) => {
+  test(`${name}: \`false\` as username and password is ignored, as the client ignores it`, async (t) => {
     await assertSame(open(t, { username: false, password: false }), kind)
   })
 
   if (name.startsWith('io')) continue
 
-  test(`${name}: a database that is NaN is none, as to the client`, async (t) => {
+  test(`${name}: NaN as database is ignored, as the client ignores it`, async (t) => {
     await assertSame(open(t, { db: NaN }), kind)
   })
 
   if (!/^redis-(client-)?[56]/.test(name)) continue
 
-  test(`${name}: a user beside a URL with a password is who it is to the client`, async (t) => {
-    const url = `redis://:pw@127.0.0.1:${guarded.port}`
+  test(`${name}: a username next to a URL with a password authenticates as the client does`, async (t) => {
+    const url = `redis://:pw@127.0.0.1:${withPassword.port}`
     await assertSame(open(t, { url, username: 'ada' }), kind)
   })
 
   for (const RESP of [undefined, 2, 3]) {
-    test(`${name}: with RESP ${RESP}, a user without a password is who it is to the client`, async (t) => {
+    test(`${name}: with RESP ${RESP}, a user without a password authenticates as the client does`, async (t) => {
       await assertSame(open(t, { username: 'eve', RESP }), kind)
     })
 
     for (const type of Object.keys(provide())) {
-      test(`${name}: with RESP ${RESP}, an ${type} goes before a password`, async (t) => {
+      test(`${name}: with RESP ${RESP}, the ${type} takes precedence over a password`, async (t) => {
         const options = { username: 'eve', password: 'stale', RESP }
         const fresh = provide(async () => ({ username: 'ada', password: 'secret' }))[type]
-        const nameless = provide(async () => ({ username: 'eve' }))[type]
+        const withoutPassword = provide(async () => ({ username: 'eve' }))[type]
 
         const user = await assertSame(open(t, { ...options, credentialsProvider: fresh }), kind)
 
         assert.equal(user, 'ada')
-        await assertSame(open(t, { ...options, credentialsProvider: nameless }), kind)
+        await assertSame(open(t, { ...options, credentialsProvider: withoutPassword }), kind)
       })
     }
   }
 
-  test(`${name}: a duplicate with another password is who it is to the client`, async (t) => {
+  test(`${name}: a duplicate with another password uses its own credentials`, async (t) => {
     const original = open(t, { username: 'ada', password: 'secret' })
     const { password } = toSource(original).settings()
     const duplicate = original.duplicate({ username: 'eve', password: 'any' })
@@ -93,7 +93,7 @@ for (const kind of clientKinds.filter((kind) => kind.has('username'))) {
   })
 
   for (const type of Object.keys(provide())) {
-    test(`${name}: locks outlive the tokens of an ${type}`, async (t) => {
+    test(`${name}: a lock survives a token rotation by the ${type}`, async (t) => {
       let password = 'first'
       await redis.command('ACL', 'SETUSER', name, 'on', `>${password}`, ...ALL.split(' '))
       const credentialsProvider = provide(async () => ({ username: name, password }))[type]
@@ -109,7 +109,7 @@ for (const kind of clientKinds.filter((kind) => kind.has('username'))) {
     })
   }
 
-  test(`${name}: new credentials of a stream leave its locks where they are`, async (t) => {
+  test(`${name}: new credentials from a streaming provider do not change the settings`, async (t) => {
     let renew
     const credentialsProvider = {
       type: 'streaming-credentials-provider',
@@ -130,7 +130,7 @@ for (const kind of clientKinds.filter((kind) => kind.has('username'))) {
   })
 }
 
-test('redis-4: a provider of credentials means nothing, as to the client', async (t) => {
+test('redis-4: a credentials provider is ignored, as the client ignores it', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'redis-4')
   const { credentials } = Object.values(provide(async () => ({ username: 'eve' })))[0]
   const options = { username: 'ada', password: 'secret', credentialsProvider: { credentials } }
@@ -139,7 +139,7 @@ test('redis-4: a provider of credentials means nothing, as to the client', async
   assert.equal(await assertSame(client, kind), 'ada')
 })
 
-test('options of redis with a password and a provider are what they are to the client', async () => {
+test('in node-redis options, a credentials provider takes precedence over a password', async () => {
   const credentials = async () => ({ username: 'ada', password: 'secret' })
   const credentialsProvider = { type: 'async-credentials-provider', credentials }
   const options = { username: 'eve', password: 'stale', credentialsProvider }
@@ -150,15 +150,15 @@ test('options of redis with a password and a provider are what they are to the c
   assert.deepEqual(await settings.credentials(), { username: 'ada', password: 'secret' })
 })
 
-test('a function that gives no password logs nobody in, as where Redis needs none', async () => {
+test('a password function that returns undefined skips authentication', async () => {
   const settings = { host: '127.0.0.1', port: redis.port, username: 'ada' }
   const locks = distLock({ ...settings, password: () => undefined })
 
   assert.equal(await (await locks.acquire('no password')).release(), true)
 })
 
-test('a user or a password that is false leaves the login to what stands beside it', async () => {
-  const here = { host: '127.0.0.1', port: guarded.port, username: false }
+test('`false` as username or password falls back to the other credentials in the settings', async () => {
+  const here = { host: '127.0.0.1', port: withPassword.port, username: false }
   const cluster = toSource({ cluster: ['redis://:pw@127.0.0.1:1'], password: false })
   const credentials = () => ({ password: 'pw' })
 
@@ -167,7 +167,7 @@ test('a user or a password that is false leaves the login to what stands beside 
   assert.ok(await distLock({ ...here, password: false, credentials }).acquire('credentials'))
 })
 
-test('a login in the defaults of a Cluster is not mixed with one beside them', () => {
+test('credentials in the Cluster `defaults` are not merged with top-level credentials', () => {
   const rootNodes = [{ url: 'redis://127.0.0.1:1' }]
   const input = { rootNodes, defaults: { password: 'pw' }, username: 'ada', password: 'secret' }
 
@@ -176,12 +176,12 @@ test('a login in the defaults of a Cluster is not mixed with one beside them', (
   assert.deepEqual([username, password], [undefined, 'pw'])
 })
 
-test('what the options of redis would ignore in a Cluster is refused', () => {
+test('Cluster options that node-redis would ignore are rejected', () => {
   const nodes = [{ url: 'redis://127.0.0.1:1' }]
   const defaults = { socket: { tls: true } }
 
-  assert.throws(() => toSource({ cluster: ['127.0.0.1:1'], defaults }), /`defaults` is for/)
-  assert.throws(() => toSource({ rootNodes: nodes, database: 3 }), /no `database`/)
+  assert.throws(() => toSource({ cluster: ['127.0.0.1:1'], defaults }), /`defaults`/)
+  assert.throws(() => toSource({ rootNodes: nodes, database: 3 }), /`database`/)
 })
 
 for (const [options, minified] of [
@@ -191,7 +191,7 @@ for (const [options, minified] of [
     'async()=>({username:n?decodeURIComponent(n):void 0,password:s?decodeURIComponent(s):void 0})',
   ],
 ]) {
-  test(`a fixed ${Object.keys(options)} is not taken for a function in a minified redis 5`, () => {
+  test(`a fixed ${Object.keys(options)} is not mistaken for a provider in a minified redis 5`, () => {
     const client = require('redis-5').createClient(options)
     client.options.credentialsProvider.credentials.toString = () => minified
 
@@ -201,7 +201,7 @@ for (const [options, minified] of [
   })
 }
 
-test("a provider of the program's that looks like the client's own is not called before a connection", () => {
+test("a user's provider that resembles the client's built-in one is not called before connecting", () => {
   let reads = 0
   const secret = new Proxy({}, { get: () => void (reads += 1) })
   const credentials = async () => ({ username: secret.username, password: secret.password })

@@ -1,6 +1,6 @@
 'use strict'
 
-// Locks that are held while their client changes: its database, its password, its options; or is closed.
+// Held locks whose client changes its database, password or options, or is closed.
 //
 // Known limits, too rare for docs/limitations.md:
 // - These are not detected if they precede `distLock()`: `select()` on `redis` 4 to 5.11, a raw SELECT or
@@ -22,18 +22,18 @@ const { fromCallback, eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
-/** Such a user may send any password. */
-const EVERYTHING = 'on nopass ~* &* +@all'
+/** ACL rules for a user that accepts any password. */
+const ALLOW_ALL = 'on nopass ~* &* +@all'
 
-const redis = sharedRedis({ users: { default: EVERYTHING, ada: EVERYTHING } })
+const redis = sharedRedis({ users: { default: ALLOW_ALL, ada: ALLOW_ALL } })
 beforeEach(() => redis.command('FLUSHALL'))
 
 const ioredis = clientKinds.find(({ name }) => name === 'ioredis-5')
 const open = (t, options) => ioredis.open(t, { host: '127.0.0.1', port: redis.port, ...options })
 const isFree = async () => (await redis.command('EXISTS', 'lock:a')) === 0
 
-/** Closes a client, and waits until it says that it is. */
-async function closed(client, way) {
+/** Closes a client and waits for its 'end' event. */
+async function closeClient(client, way) {
   const ended = once(client, 'end')
   client[way]()
   await ended
@@ -48,7 +48,7 @@ const CHANGES = {
 }
 
 for (const [what, change] of Object.entries(CHANGES)) {
-  test(`a lock is extended and released where it is held, though ${what} since`, async (t) => {
+  test(`a lock is extended and released in its original location after ${what}`, async (t) => {
     const options = { ttl: 1000, autoExtend: true }
     const client = open(t)
     const locks = distLock(client, options)
@@ -58,7 +58,7 @@ for (const [what, change] of Object.entries(CHANGES)) {
     await change({ client, options })
 
     assert.equal(await lock.extend(60000), true)
-    // A renewal may cross it, and then it is set once more.
+    // If a renewal races with the extension, the TTL is set again.
     await eventually(async () => (await redis.command('PTTL', 'lock:a')) > 50000, 'extended')
     assert.equal(await fromCallback((done) => lock.release(done)), true)
     assert.equal(await isFree(), true)
@@ -66,7 +66,7 @@ for (const [what, change] of Object.entries(CHANGES)) {
     assert.deepEqual([lock.state, signal.aborted], ['released', false])
   })
 
-  test(`the lock of a request ends with its callback, though ${what} since`, async (t) => {
+  test(`request() releases its lock when the callback ends, even after ${what}`, async (t) => {
     const options = {}
     const client = open(t)
 
@@ -76,7 +76,7 @@ for (const [what, change] of Object.entries(CHANGES)) {
   })
 }
 
-test('a lock is released by its id though its client sent another password since', async (t) => {
+test('releaseLock() works after the client authenticated with another password', async (t) => {
   const client = open(t)
   const locks = distLock(client, { ttl: 600, autoExtend: true })
   const lock = await locks.acquire('a')
@@ -89,7 +89,7 @@ test('a lock is released by its id though its client sent another password since
   assert.equal(signal.aborted, false)
 })
 
-test('a lock that crosses its abort is given back where it was acquired', async (t) => {
+test('a grant that races with an abort is rolled back in the database where it was acquired', async (t) => {
   const client = open(t)
   const locks = distLock(client)
   await locks.getAcquiredLock('a round trip')
@@ -104,10 +104,10 @@ test('a lock that crosses its abort is given back where it was acquired', async 
   })
 
   assert.equal(error?.name, 'AbortError', 'they did not arrive together, so nothing was tested')
-  await eventually(isFree, 'it is free')
+  await eventually(isFree, 'the lock is free')
 })
 
-test('a release by id that waits for its client is carried out though that changes its database', async (t) => {
+test('a releaseLock() that waits for its client to reconnect is unaffected by a later select()', async (t) => {
   const client = open(t)
   const { id } = await distLock(redis.url).acquire('a')
   const locks = distLock(client)
@@ -123,7 +123,7 @@ test('a release by id that waits for its client is carried out though that chang
   await written
 })
 
-test('changing the password again and again leaves no connections behind', async (t) => {
+test('repeated password changes leak no connections', async (t) => {
   const client = open(t)
   const locks = distLock(client)
   for (let number = 0; number < 20; number++) {
@@ -138,7 +138,7 @@ test('changing the password again and again leaves no connections behind', async
   await eventually(isOneLeft, 'the connections with old passwords are closed')
 })
 
-test('a lock counts once, however often its client changed its database', async (t) => {
+test('stats() counts a lock once, however often its client switched databases', async (t) => {
   const client = open(t)
   const locks = distLock(client)
   await locks.acquire('a')
@@ -161,7 +161,7 @@ for (const name of ['redis-4', 'redis-5', 'redis-6', 'ioredis-4', 'ioredis-5', '
       const locks = distLock(client)
       const lock = await locks.acquire('a', { ttl: 60000 })
       const { signal } = lock
-      await closed(client, way)
+      await closeClient(client, way)
       await assert.rejects(locks.acquire('b'), { code: 'ERR_LOCK_CLOSED' })
 
       await client.connect()
@@ -174,7 +174,7 @@ for (const name of ['redis-4', 'redis-5', 'redis-6', 'ioredis-4', 'ioredis-5', '
   }
 }
 
-test('a release waits for a write that had no answer, and that its client sends again', async (t) => {
+test('a release waits for an unacknowledged write that its client resends', async (t) => {
   const proxy = await startProxy(t, redis)
   const client = open(t, { host: proxy.host, port: proxy.port, retryStrategy: () => 500 })
   const lock = await distLock(client).acquire('a')
@@ -188,7 +188,7 @@ test('a release waits for a write that had no answer, and that its client sends 
   assert.equal(await redis.command('EXISTS', 'written'), 1)
 })
 
-test('a release waits no longer for that once the client has given up', async (t) => {
+test('a release stops waiting for an unacknowledged write once the client stops reconnecting', async (t) => {
   const proxy = await startProxy(t, redis)
   const retryStrategy = (attempt) => (attempt > 2 ? null : 100)
   const client = open(t, { host: proxy.host, port: proxy.port, retryStrategy })
@@ -207,7 +207,7 @@ test('a release waits no longer for that once the client has given up', async (t
   await eventually(isFree, 'released')
 })
 
-/** A client that has lost its connection, and a manager on it. */
+/** Returns a client that has lost its connection, with a manager and a held lock. */
 async function reconnecting(t, options) {
   const proxy = await startProxy(t, redis)
   const client = open(t, { host: proxy.host, port: proxy.port })
@@ -219,7 +219,7 @@ async function reconnecting(t, options) {
   return { client, locks, lock }
 }
 
-test('after disconnect() while its client reconnects, and connect(), a manager works again', async (t) => {
+test('a manager works again after disconnect() during a reconnect, followed by connect()', async (t) => {
   const { client, locks } = await reconnecting(t)
   client.disconnect()
   await assert.rejects(locks.acquire('b'), { code: 'ERR_LOCK_CLOSED' })
@@ -234,11 +234,11 @@ test('a lock is not renewed after its client was closed while it reconnected', a
 
   client.disconnect()
 
-  await eventually(isFree, 'it is free')
+  await eventually(isFree, 'the lock is free')
   assert.equal(lock.state, 'lost')
 })
 
-test('a release that waits for a client that quits is not ended by a call that is refused', async (t) => {
+test('a rejected call does not cancel a release that waits for a quitting client', async (t) => {
   const { client, locks, lock } = await reconnecting(t)
   client.set('written', 'under the lock')
   const released = lock.release()
@@ -251,7 +251,7 @@ test('a release that waits for a client that quits is not ended by a call that i
   await quit
 })
 
-test('the last release before quit() is answered, however many calls are refused meanwhile', async (t) => {
+test('the last release before quit() completes, however many calls are rejected meanwhile', async (t) => {
   const client = open(t)
   const locks = distLock(client)
   const lock = await locks.acquire('a')
@@ -265,11 +265,11 @@ test('the last release before quit() is answered, however many calls are refused
   await Promise.all([quit, ...refused])
 })
 
-test('the signal of a lock does not fire if its client was closed and opened before its release', async (t) => {
+test('releasing a lock after its client was reopened does not abort its signal', async (t) => {
   const client = open(t)
   const lock = await distLock(client, { ttl: 1000 }).acquire('a')
   const { signal } = lock
-  await closed(client, 'quit')
+  await closeClient(client, 'quit')
   await client.connect()
 
   assert.equal(await lock.release(), true)
@@ -278,12 +278,12 @@ test('the signal of a lock does not fire if its client was closed and opened bef
   assert.equal(signal.aborted, false)
 })
 
-test('a theft is heard of at once though the client was closed and opened since', async (t) => {
+test('a revocation is detected immediately after the client was reopened', async (t) => {
   const client = open(t)
   const locks = distLock(client, { ttl: 60_000 })
   const lock = await locks.acquire('a')
   const lost = once(lock.signal, 'abort')
-  await closed(client, 'quit')
+  await closeClient(client, 'quit')
   await client.connect()
   assert.deepEqual(await locks.info(), { mode: 'queue' })
 
@@ -293,10 +293,10 @@ test('a theft is heard of at once though the client was closed and opened since'
   assert.equal(lock.state, 'lost')
 })
 
-test('a lock knows its new end if its client was closed and opened before it was extended', async (t) => {
+test('extend() updates `remaining` after the client was reopened', async (t) => {
   const client = open(t)
   const lock = await distLock(client, { ttl: 1000 }).acquire('a')
-  await closed(client, 'quit')
+  await closeClient(client, 'quit')
   await client.connect()
 
   assert.equal(await lock.extend(60_000), true)
@@ -305,7 +305,7 @@ test('a lock knows its new end if its client was closed and opened before it was
   assert.equal(await lock.release(), true)
 })
 
-test('a lock is not renewed after its client was closed, though others use the server', async (t) => {
+test('a lock is not renewed after its client was closed, even if other managers use the server', async (t) => {
   const client = open(t)
   const others = distLock(redis.url)
   await others.acquire('b')
@@ -316,23 +316,26 @@ test('a lock is not renewed after its client was closed, though others use the s
 
   await client.quit()
 
-  await eventually(isFree, 'it is free')
+  await eventually(isFree, 'the lock is free')
   assert.equal(lock.state, 'lost')
   const one = await redis.connect()
   t.after(() => one.close())
   await one.command('SELECT', 1)
-  await eventually(async () => (await one.command('EXISTS', 'lock:c')) === 0, 'so is the other')
+  await eventually(
+    async () => (await one.command('EXISTS', 'lock:c')) === 0,
+    'the second lock is free',
+  )
 })
 
-test('close({ release: true }) releases a lock once, though its client was closed and opened', async (t) => {
+test('close({ release: true }) releases a lock exactly once after its client was reopened', async (t) => {
   const outcomes = []
-  const hear = ({ outcome }) => outcomes.push(outcome)
-  subscribe('dist-lock:release', hear)
-  t.after(() => unsubscribe('dist-lock:release', hear))
+  const onRelease = ({ outcome }) => outcomes.push(outcome)
+  subscribe('dist-lock:release', onRelease)
+  t.after(() => unsubscribe('dist-lock:release', onRelease))
   const client = open(t)
   const locks = distLock(client)
   const lock = await locks.acquire('a')
-  await closed(client, 'quit')
+  await closeClient(client, 'quit')
   await client.connect()
   await locks.getAcquiredLock('b')
 
@@ -346,28 +349,28 @@ test('close({ release: true }) fails if the client was closed while a lock is he
   const client = open(t)
   const locks = distLock(client)
   await locks.acquire('a')
-  await closed(client, 'quit')
+  await closeClient(client, 'quit')
 
   await assert.rejects(locks.close({ release: true }), { code: 'ERR_LOCK_CLOSED' })
 })
 
-test('close({ release: true }) does not mind locks that are over, though the client was closed', async (t) => {
+test('close({ release: true }) ignores expired locks after the client was closed', async (t) => {
   const client = open(t)
   const locks = distLock(client)
   const lock = await locks.acquire('a', { ttl: 300 })
-  await closed(client, 'quit')
-  await eventually(() => lock.state === 'lost', 'its end')
+  await closeClient(client, 'quit')
+  await eventually(() => lock.state === 'lost', 'the lock expires')
 
   assert.equal(await locks.close({ release: true }), undefined)
 })
 
-test('a query shows a request that waits once, and only in its own database', async (t) => {
+test('query() lists a pending request once, and only in its own database', async (t) => {
   const client = open(t)
   const locks = distLock(client)
   await distLock(redis.url).acquire('a')
   const ended = assert.rejects(locks.request('a', assert.fail), { code: 'ERR_LOCK_CLOSED' })
-  const look = async () => (await distLock(redis.url).query()).pending.length === 1
-  await eventually(look, 'it is in the queue')
+  const isQueued = async () => (await distLock(redis.url).query()).pending.length === 1
+  await eventually(isQueued, 'it is in the queue')
 
   const here = locks.query()
   client.select(1)

@@ -19,28 +19,31 @@ async function connections() {
     .filter((line) => / name=dist-lock /.test(line))
 }
 
-test('who waits when the client is closed gets no lock, not even from a release before', async (t) => {
+test('closing the client rejects its waiters, even if a release was sent just before', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
-  for (const ask of [
+  for (const startWaiting of [
     (locks) => locks.acquire('waits'),
     (locks) => locks.request('waits', () => assert.fail('nobody could release it')),
   ]) {
     const client = kind.open(t, { port: redis.port })
     const locks = distLock(client)
     const lock = await locks.acquire('waits')
-    const waiting = ask(locks)
-    await eventually(() => redis.command('EXISTS', 'dist-lock:queue:{lock:waits}'), 'it waits')
+    const waiting = startWaiting(locks)
+    await eventually(
+      () => redis.command('EXISTS', 'dist-lock:queue:{lock:waits}'),
+      'the waiter is queued',
+    )
 
     const released = lock.release()
     client.quit()
 
     await assert.rejects(waiting, { code: 'ERR_LOCK_CLOSED' })
     assert.equal(await released, true)
-    await eventually(async () => !(await redis.command('EXISTS', 'lock:waits')), 'it is free')
+    await eventually(async () => !(await redis.command('EXISTS', 'lock:waits')), 'the lock is free')
   }
 })
 
-test('a client is open that was closed while it reconnected, and opened before its first manager', async (t) => {
+test('a client counts as open if it was closed during a reconnect and reopened before distLock()', async (t) => {
   const proxy = await startProxy(t, redis)
   const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
   const client = kind.open(t, { host: proxy.host, port: proxy.port })
@@ -66,11 +69,11 @@ test('a client that was closed twice is open as soon as connect() is called', as
   assert.equal(await lock.release(), true)
 })
 
-test('a lock stays in the database of its client while others are granted in the next', async (t) => {
+test('a lock is still tracked after select() while locks are granted in the new database', async (t) => {
   const client = clientKinds.find(({ name }) => name === 'ioredis-5').open(t, { port: redis.port })
   const locks = distLock(client)
   await locks.acquire('first')
-  // Each count finds one more, as while the other thread is granted locks.
+  // Each call counts one more lock, as if the native thread were granting locks concurrently.
   const { census } = engine
   let granted = 0
   t.mock.method(engine, 'census', (lockers, group) => {
@@ -86,30 +89,30 @@ test('a lock stays in the database of its client while others are granted in the
   await locks.close({ release: true })
 })
 
-test('what is granted to a request whose client is closed before its callback is given back', async (t) => {
+test("a grant is rolled back if the client is closed before the request's callback runs", async (t) => {
   const client = clientKinds.find(({ name }) => name === 'ioredis-5').open(t, { port: redis.port })
   const locks = distLock(client)
   await locks.getAcquiredLock('a round trip')
 
-  // Both are granted in one step, and the first callback comes before the second.
+  // Both locks are granted in one batch, and the first callback runs before the second.
   const first = locks.request('first', () => client.disconnect())
   const second = locks.request('second', () => assert.fail('nobody could release it'))
 
   await assert.rejects(second, { code: 'ERR_LOCK_CLOSED' })
   await first
-  await eventually(async () => !(await redis.command('EXISTS', 'lock:second')), 'it is free')
+  await eventually(async () => !(await redis.command('EXISTS', 'lock:second')), 'the lock is free')
 })
 
 for (const [what, before] of Object.entries({
   'is closed': () => {},
-  'leaves its database for a while and is closed': async (client, locks) => {
+  'switches databases and back and is closed': async (client, locks) => {
     for (const database of [1, 0]) {
       await client.select(database)
       await locks.getAcquiredLock('elsewhere')
     }
   },
 })) {
-  test(`a request keeps its lock until its callback ends, though its client ${what}`, async (t) => {
+  test(`a request keeps its lock until its callback ends, even if its client ${what}`, async (t) => {
     const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
     const client = kind.open(t, { port: redis.port })
     const locks = distLock(client, { ttl: 1500 })
@@ -117,7 +120,7 @@ for (const [what, before] of Object.entries({
     const isHeld = await locks.request('a', async (lock) => {
       await before(client, locks)
       await client.quit()
-      // Longer than its ttl.
+      // Longer than the lock's TTL.
       await sleep(1700)
       return lock.remaining > 0
     })
@@ -131,7 +134,7 @@ for (const [what, before] of Object.entries({
 for (const kind of clientKinds) {
   for (const [way, close] of Object.entries(kind.closers)) {
     const skip = kind.skip
-    test(`${kind.name}: ${way}() closes our connection too`, { skip }, async (t) => {
+    test(`${kind.name}: ${way}() also closes the manager's connection`, { skip }, async (t) => {
       const client = kind.open(t, { port: redis.port })
       await kind.ready(client)
       const lock = await distLock(client).acquire(`${kind.name} ${way}`)
@@ -145,11 +148,11 @@ for (const kind of clientKinds) {
   }
 }
 
-test('renewal ends after the first call that is refused, though the client never says that it has ended', async (t) => {
+test("renewal stops at the first rejected call, even if the client never emits 'end'", async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'ioredis-5')
   const client = kind.open(t, { port: redis.port })
   const lock = await distLock(client).acquire('silent', { ttl: 1000, autoExtend: true })
-  // It listens to the same client.
+  // A second manager that listens to the same client.
   distLock([client, 'memory:b', 'memory:c'])
   await client.ping()
   client.blpop('nothing', 0).catch(() => {})
@@ -157,11 +160,11 @@ test('renewal ends after the first call that is refused, though the client never
 
   await assert.rejects(lock.release(), { code: 'ERR_LOCK_CLOSED' })
 
-  await eventually(async () => (await redis.command('EXISTS', lock.key)) === 0, 'it expires')
+  await eventually(async () => (await redis.command('EXISTS', lock.key)) === 0, 'the lock expires')
 })
 
 for (const when of ['before', 'after']) {
-  test(`a holder whose client was opened again hears that its lock is taken away ${when} it listens`, async (t) => {
+  test(`a holder whose client was reopened detects a revocation ${when} it subscribes`, async (t) => {
     const client = new (require('ioredis-5'))(redis.port, redis.host)
     t.after(() => client.disconnect())
     const locks = distLock(client)
@@ -182,7 +185,7 @@ for (const when of ['before', 'after']) {
   })
 }
 
-test('a manager that is closed while it connects for a call leaves no connection', async (t) => {
+test('closing a manager during the handshake leaves no connection open', async (t) => {
   const server = await startRedis(t)
   const proxy = await startProxy(t, server)
   const client = new (require('ioredis-5'))(proxy.port, proxy.host)
@@ -190,25 +193,25 @@ test('a manager that is closed while it connects for a call leaves no connection
   await client.ping()
   // So many go over the connection of the other thread, and one alone does not.
   await Promise.all(Array.from({ length: 30 }, () => locks.getAcquiredLock('a')))
-  let greet
-  proxy.delay.reply = new Promise((resolve) => (greet = resolve))
+  let finishHandshake
+  proxy.delay.reply = new Promise((resolve) => (finishHandshake = resolve))
   const call = locks.getAcquiredLock('a')
   await once(proxy, 'connection')
 
   client.disconnect()
   await assert.rejects(call, { code: 'ERR_LOCK_CLOSED' })
-  greet()
+  finishHandshake()
 
   const isAlone = async () => !/ name=dist-lock /.test(await server.command('CLIENT', 'LIST'))
   await eventually(isAlone, 'all are closed')
 })
 
-test('to look at a lock that is over opens no connection to the database that its client has left', async (t) => {
+test("reading the state of an expired lock does not connect to the client's previous database", async (t) => {
   const client = new (require('ioredis-5'))(redis.port, redis.host, { db: 7 })
   t.after(() => client.disconnect())
   const locks = distLock(client)
   const lock = await locks.acquire('over', { ttl: 200 })
-  await eventually(() => locks.stats().lost === 1, 'it is over')
+  await eventually(() => locks.stats().lost === 1, 'the lock expires')
   await client.select(8)
   await locks.getAcquiredLock('a')
   const opened = t.mock.method(require('../../lib/binding/engine.js'), 'open')

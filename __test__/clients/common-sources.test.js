@@ -15,7 +15,7 @@ const { sharedRedis, startRedis } = require('../support/redis.js')
 const redis = sharedRedis()
 const kindOf = (name) => clientKinds.find((kind) => kind.name === name)
 
-test('a list of one server has the queue, fencing tokens and permits of that server', async (t) => {
+test('a list with a single server supports the queue, fencing tokens and permits', async (t) => {
   for (const server of [redis.url, kindOf('ioredis-5').open(t, { port: redis.port }), 'memory:']) {
     const locks = managerFor(t, [server])
 
@@ -25,7 +25,7 @@ test('a list of one server has the queue, fencing tokens and permits of that ser
   }
 })
 
-test('a list of one name works without a queue, and returns a list of locks', async (t) => {
+test('a list with a single name works in polling mode and returns a multi-lock', async (t) => {
   const limited = await startRedis(t, { users: { app: 'on >pw ~lock:* +@all' } })
   const polling = { host: limited.host, port: limited.port, username: 'app', password: 'pw' }
   for (const source of [['memory:a', 'memory:b', 'memory:c'], polling]) {
@@ -42,7 +42,7 @@ test('a list of one name works without a queue, and returns a list of locks', as
   }
 })
 
-test('a store of @keyv/redis is refused with the property to pass, and that works', async (t) => {
+test('a @keyv/redis store is rejected with the name of the property to pass instead', async (t) => {
   class Store {
     _client = kindOf('redis-5').open(t, { port: redis.port })
     get client() {

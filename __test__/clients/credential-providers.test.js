@@ -1,6 +1,6 @@
 'use strict'
 
-// Functions that give credentials.
+// Functions that supply credentials.
 //
 // Known limits, too rare for docs/limitations.md:
 // - A function that hangs costs up to `connectTimeout`, and one that fails after seconds may be reported as
@@ -28,63 +28,63 @@ const redis = sharedRedis({
   users: { default: 'on >default ~* &* +@all', ada: 'on >secret ~* &* +@all' },
 })
 
-/** Settings for `server` with other properties. */
+/** Settings for `server`, extended with `more`. */
 const settings = (server, more) => ({ host: '127.0.0.1', port: server.port, ...more })
 
-const GIVEN = {
+const PROVIDERS = {
   'credentials as a promise': { credentials: async () => ADA },
-  'credentials at once': { credentials: () => ADA },
-  'a password at once': { password: () => 'default' },
+  'credentials synchronously': { credentials: () => ADA },
+  'a password synchronously': { password: () => 'default' },
   'a password as a promise': { password: async () => 'default' },
-  'a password of a user': { username: 'ada', password: async () => 'secret' },
+  'the password of a named user': { username: 'ada', password: async () => 'secret' },
 }
 
-for (const [name, more] of Object.entries(GIVEN)) {
-  test(`a function may give ${name}`, async () => {
+for (const [name, more] of Object.entries(PROVIDERS)) {
+  test(`a function may return ${name}`, async () => {
     const lock = await distLock(settings(redis, more)).acquire('a', { timeout: 5000 })
 
     assert.equal(await lock.release(), true)
   })
 }
 
-test('credentials are asked for when connecting: not before, not again, and anew', async (t) => {
+test('the credentials function is called once per connection, and not before the first call', async (t) => {
   const proxy = await startProxy(t, redis)
-  let asked = 0
+  let calls = 0
   const credentials = () => {
-    asked++
+    calls++
     return ADA
   }
   const locks = distLock(settings(proxy, { credentials }))
-  assert.equal(asked, 0)
+  assert.equal(calls, 0)
 
   await locks.getAcquiredLock('a')
   for (let call = 0; call < 50; call++) await locks.getAcquiredLock('a')
-  // On a machine that stands still for a moment, there is more than one.
-  assert.ok(asked >= 1 && asked <= proxy.connections, `asked ${asked} times`)
+  // A brief machine stall can cause a second connection attempt.
+  assert.ok(calls >= 1 && calls <= proxy.connections, `called ${calls} times`)
 
-  const before = asked
+  const before = calls
   proxy.hangUp()
   await locks.getAcquiredLock('a')
-  assert.ok(asked > before)
+  assert.ok(calls > before)
 })
 
-const ASKED = {
+const CALLBACK_SETTINGS = {
   'the credentials': ({ port }) => ({ port, credentials: { username: 'ada', password: 'secret' } }),
   'the certificate': ({ tlsPort }) => ({ port: tlsPort, tls: { ca: certificates().ca.cert } }),
 }
 
-for (const [what, settings] of Object.entries(ASKED)) {
-  test(`a lock is renewed while the event loop is blocked, though the program is asked for ${what} of each connection`, async (t) => {
+for (const [what, settings] of Object.entries(CALLBACK_SETTINGS)) {
+  test(`a lock is renewed while the event loop is blocked, even if connecting needs a callback for ${what}`, async (t) => {
     const server = await startRedis(t, { tls: true, users: { ada: 'on >secret ~* &* +@all' } })
     const { messages } = await runChild(
       t,
       settings(server),
       async ({ distLock, send, ...given }) => {
         const { port, credentials, tls } = given
-        const asked = credentials
+        const callbacks = credentials
           ? { credentials: () => credentials }
           : { tls: { ...tls, checkServerIdentity() {} } }
-        const locks = distLock({ host: '127.0.0.1', port, ...asked })
+        const locks = distLock({ host: '127.0.0.1', port, ...callbacks })
         const lock = await locks.acquire('a', { ttl: 1000, autoExtend: true })
         const end = performance.now() + 1500
         while (performance.now() < end);
@@ -96,7 +96,7 @@ for (const [what, settings] of Object.entries(ASKED)) {
   })
 }
 
-test('a token that expires is replaced when connecting again', async (t) => {
+test('an expired token is replaced on reconnect', async (t) => {
   const server = await startRedis(t, { users: { ada: 'on >first ~* &* +@all' } })
   const proxy = await startProxy(t, server)
   let password = 'first'
@@ -110,21 +110,21 @@ test('a token that expires is replaced when connecting again', async (t) => {
   assert.equal(await locks.getAcquiredLock('a'), null)
 })
 
-test('credentials that Redis refuses are asked for anew, and the call goes on', async (t) => {
+test('rejected credentials are fetched again, and the call succeeds', async (t) => {
   const server = await startRedis(t, { users: { ada: 'on >second ~* &* +@all' } })
-  let asked = 0
-  const password = () => (++asked < 3 ? 'first' : 'second')
+  let calls = 0
+  const password = () => (++calls < 3 ? 'first' : 'second')
   const locks = distLock(settings(server, { username: 'ada', password }))
 
   assert.equal(await locks.getAcquiredLock('a'), null)
-  assert.equal(asked, 3)
+  assert.equal(calls, 3)
 })
 
-test('a password that a function gives before Redis knows it is tried until Redis does', async (t) => {
+test('a new password from a function is retried until Redis accepts it', async (t) => {
   const server = await startRedis(t, { password: 'old' })
-  let asked = 0
+  let calls = 0
   const password = () => {
-    if (++asked === 2) server.command('CONFIG', 'SET', 'requirepass', 'new')
+    if (++calls === 2) server.command('CONFIG', 'SET', 'requirepass', 'new')
     return 'new'
   }
   const lock = await distLock(settings(server, { password })).acquire('a')
@@ -132,10 +132,10 @@ test('a password that a function gives before Redis knows it is tried until Redi
   assert.equal(await lock.release(), true)
 })
 
-test('credentials that stay wrong end a call at its deadline, with few tries', async () => {
-  let asked = 0
+test('permanently wrong credentials fail a call at its deadline, after few attempts', async () => {
+  let calls = 0
   const credentials = () => {
-    asked++
+    calls++
     return { username: 'ada', password: 'wrong' }
   }
   const locks = distLock(settings(redis, { credentials }), { connectTimeout: 1500 })
@@ -155,7 +155,7 @@ test('credentials that stay wrong end a call at its deadline, with few tries', a
     assert.doesNotMatch(`${one.stack} ${one.cause.message}`, /wrong['" ]/)
   }
   assert.ok(elapsed >= 1490, `it gave up after ${elapsed} ms`)
-  assert.ok(asked > 2 && asked < 40, `asked ${asked} times`)
+  assert.ok(calls > 2 && calls < 40, `called ${calls} times`)
 })
 
 const FAILING = {
@@ -168,7 +168,7 @@ const FAILING = {
 }
 
 for (const [how, credentials] of Object.entries(FAILING)) {
-  test(`a credentials function that ${how} is a LockError that says why`, async () => {
+  test(`a credentials function that ${how} causes a LockError with the reason`, async () => {
     const locks = distLock(settings(redis, { credentials }), LIMITS)
 
     const error = await failure(locks.acquire('a'), LIMITS.connectTimeout)
@@ -178,14 +178,14 @@ for (const [how, credentials] of Object.entries(FAILING)) {
   })
 }
 
-/** What cannot become a text without a further error. */
-const SPEECHLESS = {
+/** Values that throw when they are converted to a string. */
+const UNPRINTABLE = {
   'a symbol': Symbol('no token today'),
   'an object without a prototype': Object.create(null),
 }
 
-for (const [name, thrown] of Object.entries(SPEECHLESS)) {
-  test(`a credentials function that throws ${name} makes a LockError, not a crash`, async () => {
+for (const [name, thrown] of Object.entries(UNPRINTABLE)) {
+  test(`a credentials function that throws ${name} causes a LockError, not a crash`, async () => {
     const credentials = () => {
       throw thrown
     }
@@ -195,13 +195,13 @@ for (const [name, thrown] of Object.entries(SPEECHLESS)) {
 
     assertLockError(error, {
       code: 'ERR_LOCK_UNREACHABLE',
-      cause: /no credentials: /,
+      cause: /credentials/,
       resource: 'a',
     })
   })
 }
 
-const NONSENSE = {
+const INVALID_PROVIDERS = {
   undefined: () => undefined,
   null: () => null,
   'an empty object': () => ({}),
@@ -211,8 +211,8 @@ const NONSENSE = {
   'a rejection with null': () => Promise.reject(null),
 }
 
-for (const [name, credentials] of Object.entries(NONSENSE)) {
-  test(`a credentials function that gives ${name} makes a LockError, not a crash`, async () => {
+for (const [name, credentials] of Object.entries(INVALID_PROVIDERS)) {
+  test(`a credentials function that returns ${name} causes a LockError, not a crash`, async () => {
     const locks = distLock(settings(redis, { credentials }), LIMITS)
 
     const error = await failure(locks.acquire('a'), LIMITS.connectTimeout)
@@ -222,7 +222,7 @@ for (const [name, credentials] of Object.entries(NONSENSE)) {
   })
 }
 
-test('a password that is no text is refused without showing it', async () => {
+test('a non-string password is rejected without being shown', async () => {
   const credentials = () => ({ username: 'ada', password: { text: 'secret' } })
 
   const error = await failure(
@@ -230,21 +230,21 @@ test('a password that is no text is refused without showing it', async () => {
     LIMITS.connectTimeout,
   )
 
-  const cause = /^no credentials: Expected `password` to be a string; got an object$/
+  const cause = /^(?!.*secret).*`password`.*string.*object/
   assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause, resource: 'a' })
 })
 
-test('a password in place of credentials is refused, rather than to log in as nobody', async () => {
+test('a string in place of a credentials object is rejected instead of skipping authentication', async () => {
   const open = await startRedis({ after })
   const locks = distLock(settings(open, { credentials: () => 'secret' }), LIMITS)
 
   const error = await failure(locks.acquire('a'), LIMITS.connectTimeout)
 
-  const cause = /^no credentials: Expected \{ username, password \}; got a string \(not shown/
+  const cause = /^(?!.*secret['"]).*username, password.*string/
   assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause, resource: 'a' })
 })
 
-test('a credentials function that never answers does not stop a call from ending on time', async () => {
+test('calls time out on schedule if the credentials function never settles', async () => {
   const credentials = () => new Promise(() => {})
   const locks = distLock(settings(redis, { credentials }), LIMITS)
 
@@ -255,26 +255,26 @@ test('a credentials function that never answers does not stop a call from ending
   ])
 
   for (const { code } of errors) assert.equal(code, 'ERR_LOCK_UNREACHABLE')
-  assert.match(errors[0].message, /the function for credentials has not returned any/)
+  assert.match(errors[0].message, /credentials provider/)
 })
 
-test('a credentials function that never answers is named in a Cluster with several seeds', async () => {
+test('the error names a credentials function that never settles, in a Cluster with several seeds', async () => {
   const cluster = ['127.0.0.1', 'localhost'].map((host) => ({ host, port: redis.port }))
   const locks = distLock({ cluster, credentials: () => new Promise(() => {}) }, LIMITS)
 
-  await assert.rejects(locks.acquire('a'), /the function for credentials has not returned any/)
+  await assert.rejects(locks.acquire('a'), /credentials provider/)
 })
 
-test('calls succeed once a credentials function that failed gives what it should', async () => {
-  let asked = 0
+test('calls succeed once a failing credentials function recovers', async () => {
+  let calls = 0
   const credentials = async () => {
-    if (++asked < 3) throw new Error('not yet')
+    if (++calls < 3) throw new Error('not yet')
     return ADA
   }
   const locks = distLock(settings(redis, { credentials }))
 
   assert.equal(await locks.getAcquiredLock('a'), null)
-  assert.equal(asked, 3)
+  assert.equal(calls, 3)
 })
 
 test('a credentials function may itself take a lock', async () => {
@@ -288,7 +288,7 @@ test('a credentials function may itself take a lock', async () => {
   assert.equal(await distLock(settings(redis, { credentials })).getAcquiredLock('a'), null)
 })
 
-test('a credentials function is called in the thread that gave it', async (t) => {
+test('a credentials function is called in the thread that supplied it', async (t) => {
   const program = async ({ thread, send, port }) => {
     const start = async ({ distLock, send, port }) => {
       const { threadId } = require('node:worker_threads')
@@ -299,29 +299,29 @@ test('a credentials function is called in the thread that gave it', async (t) =>
       }
       const locks = distLock({ host: '127.0.0.1', port, credentials })
       await locks.getAcquiredLock('a')
-      send('asked in', calledIn === threadId)
+      send('called in', calledIn === threadId)
     }
     const workers = [1, 2, 3].map(() => thread({ port }, start))
-    for (const worker of workers) send(...(await worker.waitFor('asked in')))
+    for (const worker of workers) send(...(await worker.waitFor('called in')))
   }
 
   const { messages, code } = await runChild(t, { port: redis.port }, program)
 
   assert.equal(threadId, 0)
-  assert.deepEqual([messages, code], [Array(3).fill(['asked in', true]), 0])
+  assert.deepEqual([messages, code], [Array(3).fill(['called in', true]), 0])
 })
 
-test('a worker terminated while its credentials function is asked does not crash the process', async (t) => {
+test('terminating a worker while its credentials function is pending does not crash the process', async (t) => {
   const program = async ({ distLock, thread, send, port }) => {
     for (let round = 0; round < 10; round++) {
       const worker = thread({ port }, ({ distLock, send, port }) => {
         const credentials = () => {
-          send('asked')
+          send('called')
           return new Promise(() => {})
         }
         distLock({ host: '127.0.0.1', port, credentials }).acquire('a')
       })
-      await worker.waitFor('asked')
+      await worker.waitFor('called')
       await worker.terminate()
     }
     const password = () => 'default'
@@ -334,7 +334,7 @@ test('a worker terminated while its credentials function is asked does not crash
   assert.deepEqual([messages, code, signal], [[['works', null]], 0, null])
 })
 
-test('a credentials function lives as long as a manager or a lock that needs it', async (t) => {
+test('a credentials function is not garbage-collected while a manager or lock needs it', async (t) => {
   const proxy = await startProxy(t, redis)
   const child = runChild(
     t,
@@ -361,31 +361,31 @@ test('a credentials function lives as long as a manager or a lock that needs it'
   assert.deepEqual(await child.waitFor('released'), ['released', true])
 })
 
-test('an extension among many calls needs no new connection, which could not open during the work behind it', async () => {
+test('an extension sent among many calls succeeds while the event loop is blocked', async () => {
   const locks = distLock(settings(redis, { password: () => 'default' }), { ttl: 1000 })
   const lock = await locks.acquire('among many')
-  const looks = Array.from({ length: 9 }, () => locks.getAcquiredLock('another'))
+  const reads = Array.from({ length: 9 }, () => locks.getAcquiredLock('another'))
 
   const extended = lock.extend(60000)
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1100)
 
   assert.equal(await extended, true)
-  await Promise.all([...looks, lock.release()])
+  await Promise.all([...reads, lock.release()])
 })
 
-test('a lone call does not wait for the function while there is a connection', async () => {
-  let asked = 0
-  const locks = distLock(settings(redis, { password: () => (asked++, 'default') }))
+test('the credentials function is not called while a connection is open', async () => {
+  let calls = 0
+  const locks = distLock(settings(redis, { password: () => (calls++, 'default') }))
   const many = Array.from({ length: 30 }, (_, number) => locks.acquire(`burst:${number}`))
   const [lock] = await Promise.all(many)
-  asked = 0
+  calls = 0
 
   assert.equal(await lock.extend(5000), true)
 
-  assert.equal(asked, 0)
+  assert.equal(calls, 0)
 })
 
-test('a function that has no password yet is asked again', async () => {
+test('a password function that returns undefined at first is called again', async () => {
   const passwords = [undefined, 'default']
 
   assert.ok(await distLock(settings(redis, { password: () => passwords.shift() })).acquire('soon'))

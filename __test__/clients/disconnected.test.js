@@ -99,7 +99,7 @@ for (const kind of clientKinds) {
 
   if (/^redis-[23]/.test(kind.name)) continue
 
-  test(`${kind.name}: a client that gave up and reconnected is closed by a method that was bound earlier`, async (t) => {
+  test(`${kind.name}: a client that gave up and reconnected can be closed through a previously bound method`, async (t) => {
     const client = create(t)
     const close = client.disconnect.bind(client)
     await kind.ready(client)

@@ -1,6 +1,6 @@
 'use strict'
 
-// Whatever somebody passes, a lock goes to a server that is named in it, or there is an error.
+// Property test: for any input, locks go to a server that the input names, or the input is rejected.
 
 const assert = require('node:assert/strict')
 const { inspect } = require('node:util')
@@ -10,8 +10,8 @@ const { Random } = require('../faults/random.js')
 
 const ROUNDS = 5000
 
-/** What belongs into each setting. All servers are called `one`, so any other has been made up. */
-const RIGHT = {
+/** A valid value for each setting. Every server is called `one`, so any other name did not come from the input. */
+const VALID = {
   host: 'one',
   path: '/one',
   url: 'redis://one',
@@ -29,43 +29,43 @@ const RIGHT = {
   lazyConnect: true,
   memory: 'one',
 }
-const NAMES = Object.keys(RIGHT)
+const NAMES = Object.keys(VALID)
 
-/** What people have by mistake, or because a variable is missing. */
-const WRONG = [undefined, null, '', false, 0, true, 'undefined', [], {}, () => 'one', [undefined]]
+/** Values that result from a mistake or a missing environment variable. */
+const INVALID = [undefined, null, '', false, 0, true, 'undefined', [], {}, () => 'one', [undefined]]
 
-/** Some settings, each with what belongs there or with anything else. */
-function settings(chance, depth = 2) {
-  const made = {}
-  for (let count = chance.between(0, 4); count > 0; count--) {
-    const name = chance.oneOf(NAMES)
-    made[name] = chance.is(0.6) ? RIGHT[name] : anything(chance, depth)
+/** Generates random settings, each with a valid or an arbitrary value. */
+function settings(random, depth = 2) {
+  const generated = {}
+  for (let count = random.between(0, 4); count > 0; count--) {
+    const name = random.oneOf(NAMES)
+    generated[name] = random.is(0.6) ? VALID[name] : anything(random, depth)
   }
-  return made
+  return generated
 }
 
-function anything(chance, depth) {
-  const inner = depth > 0 ? settings(chance, depth - 1) : {}
-  return chance.oneOf([inner, [inner], RIGHT[chance.oneOf(NAMES)], chance.oneOf(WRONG)])
+function anything(random, depth) {
+  const inner = depth > 0 ? settings(random, depth - 1) : {}
+  return random.oneOf([inner, [inner], VALID[random.oneOf(NAMES)], random.oneOf(INVALID)])
 }
 
-/** The same in other objects. */
-const DISGUISES = [
-  (made) => made,
-  (made) => Object.create(made),
-  (made) => Object.assign(Object.create(null), made),
-  (made) => new Proxy(made, {}),
-  (made) => new Proxy({}, { get: (_, name) => made[name] }),
-  (made) => new Proxy(() => {}, { get: (_, name) => made[name] }),
-  (made) => [made, 'memory:other'],
+/** Ways to wrap the same settings in another kind of object. */
+const WRAPPERS = [
+  (generated) => generated,
+  (generated) => Object.create(generated),
+  (generated) => Object.assign(Object.create(null), generated),
+  (generated) => new Proxy(generated, {}),
+  (generated) => new Proxy({}, { get: (_, name) => generated[name] }),
+  (generated) => new Proxy(() => {}, { get: (_, name) => generated[name] }),
+  (generated) => [generated, 'memory:other'],
 ]
 
-const PLACES = ['host', 'path', 'url', 'socket', 'cluster', 'rootNodes', 'sentinels']
+const ADDRESS_KEYS = ['host', 'path', 'url', 'socket', 'cluster', 'rootNodes', 'sentinels']
 
-/** A node of a Cluster that names no place at all is one of localhost. */
+/** A Cluster node without any address defaults to localhost. */
 function hasLocalNode({ cluster }) {
-  const namesNone = (node) => !PLACES.some((name) => name in Object(node))
-  return Array.isArray(cluster) && cluster.some(namesNone)
+  const hasNoAddress = (node) => !ADDRESS_KEYS.some((name) => name in Object(node))
+  return Array.isArray(cluster) && cluster.some(hasNoAddress)
 }
 
 function serversOf({ members, memory, path, host, cluster, sentinels }) {
@@ -76,19 +76,20 @@ function serversOf({ members, memory, path, host, cluster, sentinels }) {
     : [memory ?? path]
 }
 
-test('no server is made up, whatever the settings are', () => {
-  const chance = new Random(1)
+test('arbitrary settings never resolve to a server that they do not name', () => {
+  const random = new Random(1)
   let accepted = 0
   for (let round = 0; round < ROUNDS; round++) {
-    const made = settings(chance)
-    const input = chance.oneOf(DISGUISES)(made)
+    const generated = settings(random)
+    const input = random.oneOf(WRAPPERS)(generated)
     let source
     try {
       source = toSource(input)
     } catch (error) {
       assert.ok(
-        error instanceof TypeError && /^Expected |^TLS |^The TLS /.test(error.message),
-        `${inspect(made, { depth: 9 })}: ${error.stack}`,
+        // A validation error, not a TypeError from a bug.
+        error instanceof TypeError && /^expected |\bTLS\b/i.test(error.message),
+        `${inspect(generated, { depth: 9 })}: ${error.stack}`,
       )
       continue
     }
@@ -96,9 +97,9 @@ test('no server is made up, whatever the settings are', () => {
     const servers = serversOf(source.settings())
     assert.ok(
       servers.every((server) => {
-        return server.endsWith('one') || (server === 'localhost' && hasLocalNode(made))
+        return server.endsWith('one') || (server === 'localhost' && hasLocalNode(generated))
       }),
-      `${inspect(made, { depth: 9 })} led to ${servers}`,
+      `${inspect(generated, { depth: 9 })} led to ${servers}`,
     )
   }
   assert.ok(accepted > ROUNDS / 20, `only ${accepted} were accepted`)

@@ -1,6 +1,6 @@
 'use strict'
 
-// What ioredis says by itself when it connects is not what the program has told it.
+// The commands in ioredis's own handshake must not be mistaken for commands from the application.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -11,13 +11,13 @@ const { compareSession } = require('../support/compare-session.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
-/** Such a user may send any password. */
-const EVERYTHING = 'on nopass ~* &* +@all'
+/** ACL rules for a user that accepts any password. */
+const ALLOW_ALL = 'on nopass ~* &* +@all'
 
-const redis = sharedRedis({ users: { default: EVERYTHING, ada: EVERYTHING, eve: EVERYTHING } })
-const guarded = sharedRedis({ password: 'old' })
+const redis = sharedRedis({ users: { default: ALLOW_ALL, ada: ALLOW_ALL, eve: ALLOW_ALL } })
+const withPassword = sharedRedis({ password: 'old' })
 
-/** `once` rejects at an error, of which a client that loses its connection may tell. */
+/** Like `once`, but does not reject on 'error', which a client may emit when it loses its connection. */
 const next = (client, event) => new Promise((resolve) => client.once(event, resolve))
 
 for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
@@ -25,8 +25,8 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
   const open = (t, { port }, options) =>
     kind.open(t, { host: '127.0.0.1', port, db: 2, retryStrategy: () => 1, ...options })
 
-  test(`${name}: a handshake that is cut does not count`, async (t) => {
-    const proxy = await startProxy(t, guarded)
+  test(`${name}: an interrupted handshake does not affect the settings`, async (t) => {
+    const proxy = await startProxy(t, withPassword)
     proxy.mode = 'blackhole'
     const client = open(t, proxy, { password: 'old' })
     const source = toSource(client)
@@ -42,7 +42,7 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
     assert.deepEqual({ db, password }, { db: 5, password: 'new' })
   })
 
-  test(`${name}: a select() that is lost with its connection does not count for ever`, async (t) => {
+  test(`${name}: a select() that was lost with its connection does not mask a later one`, async (t) => {
     const proxy = await startProxy(t, redis)
     const client = open(t, proxy, { autoResendUnfulfilledCommands: false })
     const source = toSource(client)
@@ -59,7 +59,7 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
     assert.equal(source.settings().db, 5)
   })
 
-  test(`${name}: during a handshake, its database is the one to which it will go back`, async (t) => {
+  test(`${name}: during a handshake, the database is the one that the client will restore`, async (t) => {
     const client = open(t, redis)
     const source = toSource(client)
     await kind.ready(client)
@@ -72,8 +72,8 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
     await next(client, 'ready')
   })
 
-  test(`${name}: a login that the program makes at each connection outlasts one that is cut`, async (t) => {
-    const proxy = await startProxy(t, guarded)
+  test(`${name}: an auth() that the application sends on each connect survives an interrupted connection`, async (t) => {
+    const proxy = await startProxy(t, withPassword)
     const client = open(t, proxy, { db: 0, enableReadyCheck: false, protocol: 2 })
     const source = toSource(client)
     client.on('connect', () => client.auth('old').catch(() => {}))
@@ -91,7 +91,7 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
 
   if (!kind.has('username')) continue
 
-  test(`${name}: auth() back to the user of its options is followed`, async (t) => {
+  test(`${name}: auth() back to the user in the client's options is tracked`, async (t) => {
     const client = open(t, redis, { username: 'ada', password: 'secret' })
     toSource(client)
     await kind.ready(client)

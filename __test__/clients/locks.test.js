@@ -10,22 +10,22 @@ const { clientKinds } = require('../support/clients.js')
 const { eventually } = require('../support/outcome.js')
 const { startRedis, hasIPv6 } = require('../support/redis.js')
 
-/** Whoever has not said who they are may connect and cannot lock. */
+/** An unauthenticated connection is accepted but cannot access lock keys. */
 const USERS = { default: 'on nopass ~nothing &* +@all', ada: 'on >secret ~* &* +@all' }
 
 let redis
-let guarded
+let withPassword
 let restricted
 const starting = [{}, { password: 'pw' }, { users: USERS }].map((options) =>
   startRedis({ after }, options),
 )
-before(async () => ([redis, guarded, restricted] = await Promise.all(starting)))
+before(async () => ([redis, withPassword, restricted] = await Promise.all(starting)))
 
 let count = 0
 /** A resource no other test uses. */
 const newResource = () => `invoice:${++count}`
 
-/** The id under `key` in database `db`, read without any client that is tested. */
+/** Reads the lock id at `key` in database `db`, without using any of the clients under test. */
 async function idAt(server, db, key) {
   const connection = await server.connect()
   await connection.command('SELECT', db)
@@ -50,7 +50,7 @@ for (const kind of clientKinds) {
   const { name } = kind
   const open = (t, settings) => kind.open(t, { host: '127.0.0.1', port: redis.port, ...settings })
 
-  test(`${name}: a client that was not connected yet gives locks`, async (t) => {
+  test(`${name}: locks work with a client that has not connected yet`, async (t) => {
     const locks = distLock(open(t))
 
     await assertLocksAt(redis, 0, '', locks)
@@ -63,7 +63,7 @@ for (const kind of clientKinds) {
     await assertLocksAt(redis, 0, '', locks)
 
     const resource = newResource()
-    const selected = kind.select(client, 5) // Not answered when the lock is asked for.
+    const selected = kind.select(client, 5) // Still in flight when acquire() is called.
     const lock = await locks.acquire(resource)
     await selected
     assert.equal(await idAt(redis, 5, `lock:${resource}`), lock.id)
@@ -73,13 +73,13 @@ for (const kind of clientKinds) {
   })
 
   test(`${name}: locks use the client's password`, async (t) => {
-    const client = open(t, { port: guarded.port, password: 'pw' })
+    const client = open(t, { port: withPassword.port, password: 'pw' })
 
-    await assertLocksAt(guarded, 0, '', distLock(client))
+    await assertLocksAt(withPassword, 0, '', distLock(client))
   })
 
-  test(`${name}: a wrong password gives an error that does not show it`, async (t) => {
-    const client = open(t, { port: guarded.port, password: 'wrong12' })
+  test(`${name}: a wrong password causes an error that does not reveal it`, async (t) => {
+    const client = open(t, { port: withPassword.port, password: 'wrong12' })
     client.on('error', () => {})
 
     await assert.rejects(distLock(client).acquire('a', { timeout: 3000 }), (error) => {
@@ -88,19 +88,19 @@ for (const kind of clientKinds) {
     })
   })
 
-  test(`${name}: a password that the server does not ask for is no obstacle`, async (t) => {
+  test(`${name}: a password is tolerated if the server requires none`, async (t) => {
     const client = open(t, { password: 'superfluous' })
 
     await assertLocksAt(redis, 0, '', distLock(client))
   })
 
   if (!kind.has('lazy')) {
-    test(`${name}: locks use what auth() said before there was a connection`, async (t) => {
-      const client = open(t, { port: guarded.port })
+    test(`${name}: locks use an auth() that was called before the client connected`, async (t) => {
+      const client = open(t, { port: withPassword.port })
       client.on('error', () => {})
       kind.auth(client, 'pw').catch(() => {})
 
-      await assertLocksAt(guarded, 0, '', distLock(client))
+      await assertLocksAt(withPassword, 0, '', distLock(client))
     })
   }
 
@@ -171,7 +171,7 @@ for (const kind of clientKinds) {
       await assert.rejects(lock.extend(1000), closed)
     })
 
-    test(`${name}: ${method}() ends a call that waits`, async (t) => {
+    test(`${name}: ${method}() rejects a waiting acquire`, async (t) => {
       const client = open(t)
       const locks = distLock(client)
       await kind.ready(client)
@@ -187,7 +187,7 @@ for (const kind of clientKinds) {
 }
 
 for (const name of ['redis-5', 'redis-6']) {
-  test(`${name}: speaking RESP 3, connected or not, it gives locks that are waited for`, async (t) => {
+  test(`${name}: with RESP 3, locking and waiting work before and after the client connects`, async (t) => {
     const { createClient } = require(name)
     const client = createClient({ url: redis.url, database: 2, RESP: 3 })
     t.after(() => client.isOpen && client.destroy())
@@ -206,7 +206,7 @@ for (const name of ['redis-5', 'redis-6']) {
   })
 }
 
-test('managers share one connection, of all clients with equal settings', async (t) => {
+test('managers share one connection across all clients with equal settings', async (t) => {
   const own = await startRedis(t)
   const address = { host: '127.0.0.1', port: own.port }
 
@@ -215,8 +215,11 @@ test('managers share one connection, of all clients with equal settings', async 
   managers.push(distLock(`redis://127.0.0.1:${own.port}`), distLock(address))
   for (const locks of managers) await locks.getAcquiredLock(newResource())
 
-  // A first attempt to connect that is slow has a second one beside it for a while.
-  await eventually(async () => !(await ourConnections(own)).includes('\n'), 'there is one')
+  // A slow first connection attempt briefly runs in parallel with a second one.
+  await eventually(
+    async () => !(await ourConnections(own)).includes('\n'),
+    'one connection is left',
+  )
 })
 
 /** The lines of CLIENT LIST of the connections this package opened. */
@@ -231,7 +234,7 @@ async function ourConnections(server) {
 const newest = clientKinds.find(({ name }) => name === 'redis-6')
 const skip = newest === undefined && 'needs a newer Node'
 
-test('prefixes of clients in a list are equal if their bytes are', { skip }, () => {
+test('key prefixes of the clients in a list are compared by their bytes', { skip }, () => {
   const clients = [redis, restricted].map(({ port }) =>
     require('redis-6').createClient({
       url: `redis://127.0.0.1:${port}`,

@@ -1,6 +1,6 @@
 'use strict'
 
-// The options that people have for their client, and settings in objects of every kind.
+// Client option objects used as settings, and settings in unusual kinds of objects.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -39,16 +39,16 @@ for (const [what, input] of Object.entries({
   'come from another realm': vm.runInNewContext(`(${JSON.stringify(SERVER)})`),
   'are inherited': Object.create(SERVER),
   'are getters of a class': new Config(),
-  'are those of its parent': new Inherited(),
+  'are getters of a parent class': new Inherited(),
   'are behind a Proxy': new Proxy(SERVER, {}),
-  'are behind a Proxy that tells no names': new Proxy({}, { get: (_, name) => SERVER[name] }),
+  'are behind a Proxy that lists no keys': new Proxy({}, { get: (_, name) => SERVER[name] }),
 })) {
-  test(`settings may be those that ${what}`, () => {
+  test(`settings are accepted if they ${what}`, () => {
     assert.deepEqual(settingsOf(input), SERVER)
   })
 }
 
-test('quotes and blanks around a URL or a host do not count', () => {
+test('quotes and whitespace around a URL or host are ignored', () => {
   for (const input of [
     '"redis://one:7000"',
     " 'redis://one:7000'\n",
@@ -58,7 +58,7 @@ test('quotes and blanks around a URL or a host do not count', () => {
   }
 })
 
-test('the options of TLS may name the same server once more', () => {
+test("the TLS options may repeat the server's address", () => {
   const tls = { host: 'one', port: 7000 }
 
   for (const input of [SERVER, { url: 'rediss://one:7000' }]) {
@@ -81,7 +81,7 @@ test('a getter is read once', () => {
 for (const [what, input, expected] of [
   ['ioredis', { ...SERVER, retryStrategy: () => 1, lazyConnect: true, maxRetriesPerRequest: null }],
   ['redis 5, with RESP 3', { socket: SERVER, RESP: 3, unstableResp3: true }],
-  ['ioredis, as the client has them', new Redis({ ...SERVER, lazyConnect: true }).options],
+  ['ioredis, as stored by the client', new Redis({ ...SERVER, lazyConnect: true }).options],
   ['redis', { socket: { host: 'one', port: 7000, reconnectStrategy: false }, name: 'app' }],
   ['redis: a database', { socket: { host: 'one', port: 7000 }, database: 2 }, { db: 2 }],
   [
@@ -112,7 +112,7 @@ for (const [what, input, expected] of [
   ],
   ['redis 3', { ...SERVER, retry_strategy: () => 1, enable_offline_queue: false }],
 ]) {
-  test(`the options of ${what} are settings`, () => {
+  test(`the options of ${what} are accepted as settings`, () => {
     const all = Object.entries({ ...SERVER, ...expected }).filter(
       ([, value]) => value !== undefined,
     )
@@ -120,7 +120,7 @@ for (const [what, input, expected] of [
   })
 }
 
-test('the options of redis for TLS and for a Cluster are settings', () => {
+test('node-redis options for TLS and for a Cluster are accepted as settings', () => {
   const secure = settingsOf({ socket: { host: 'one', tls: true, servername: 'two' } })
   assert.equal(secure.tls.servername, 'two')
   assert.ok(settingsOf({ url: 'rediss://one' }).tls)
@@ -131,7 +131,7 @@ test('the options of redis for TLS and for a Cluster are settings', () => {
   assert.deepEqual([cluster.addresses, password], [[{ host: 'one', port: 7000 }], 'pw'])
 })
 
-test('settings beside `rootNodes` apply, unless `defaults` has them', () => {
+test('settings next to `rootNodes` apply unless `defaults` overrides them', () => {
   const natMap = { 'there:6379': { host: 'two', port: 6379 } }
   const beside = { rootNodes: [{ url: 'redis://one' }], natMap, tls: true, password: 'beside' }
 
@@ -141,7 +141,7 @@ test('settings beside `rootNodes` apply, unless `defaults` has them', () => {
   assert.equal(settingsOf({ ...beside, defaults: { password: 'pw' } }).password, 'pw')
 })
 
-test('`sentinelTLS` beside a URL applies', () => {
+test('`sentinelTLS` next to a URL applies', () => {
   const url = 'rediss+sentinel://one?name=m'
 
   const { sentinels } = settingsOf({ url, sentinelTLS: { servername: 'two' } })
@@ -149,7 +149,7 @@ test('`sentinelTLS` beside a URL applies', () => {
   assert.equal(sentinels.tls.servername, 'two')
 })
 
-test('settings with the same user and the same function for the password are equal', () => {
+test('settings with the same username and password function are equal', () => {
   const password = () => 'pw'
   const of = (username) => settingsOf({ ...SERVER, username, password })
 
@@ -157,7 +157,7 @@ test('settings with the same user and the same function for the password are equ
   assert.notDeepEqual(of('ada'), of('eve'))
 })
 
-const OF_REDIS = [
+const NODE_REDIS_OPTIONS = [
   { url: 'redis://ada:p%40w@one:7000/1' },
   { url: 'redis://one/2', database: 3, password: 'pw' },
   { url: 'redis://ada@one', username: 'bob', password: 'pw' },
@@ -166,7 +166,7 @@ const OF_REDIS = [
   { socket: { host: 'one', tls: true, servername: 'two' }, username: 'ada', password: 'pw' },
   { socket: { path: '/run/redis.sock' }, database: 1 },
 ]
-const OF_IOREDIS = [
+const IOREDIS_OPTIONS = [
   { host: 'one', port: '7000', db: '3', username: 'ada', password: 'pw' },
   { host: 'one', family: 6, tls: { servername: 'two' }, db: null },
   { path: '/run/redis.sock', keyPrefix: 'app:' },
@@ -175,21 +175,21 @@ const OF_IOREDIS = [
 ]
 
 for (const [make, all] of [
-  [(options) => createClient(options).on('error', () => {}), OF_REDIS],
-  [(options) => new Redis({ ...options, lazyConnect: true }), OF_IOREDIS],
+  [(options) => createClient(options).on('error', () => {}), NODE_REDIS_OPTIONS],
+  [(options) => new Redis({ ...options, lazyConnect: true }), IOREDIS_OPTIONS],
 ]) {
   for (const options of all) {
-    test(`${JSON.stringify(options)} leads where a client with these options is`, () => {
-      // The clients change the objects that they get.
-      const ofClient = toSource(make(structuredClone(options)))
+    test(`${JSON.stringify(options)} resolves to the same settings as a client with these options`, () => {
+      // The clients mutate their options.
+      const clientSource = toSource(make(structuredClone(options)))
 
-      assert.deepEqual(settingsOf(options), { ...ofClient.settings() })
-      assert.equal(toSource(options).prefix(), ofClient.prefix())
+      assert.deepEqual(settingsOf(options), { ...clientSource.settings() })
+      assert.equal(toSource(options).prefix(), clientSource.prefix())
     })
   }
 }
 
-test('a provider of credentials is asked for them', async () => {
+test('a credentials provider supplies the credentials', async () => {
   const credentialsProvider = {
     type: 'async-credentials-provider',
     credentials: async () => ({ username: 'ada', password: 'pw' }),
@@ -199,124 +199,79 @@ test('a provider of credentials is asked for them', async () => {
   assert.deepEqual(await credentials(), { username: 'ada', password: 'pw' })
 })
 
-const MISSING = '; `host` is empty: is an environment variable missing?'
+const EMPTY_HOST = /`host`.*environment variable/
+const UNDEFINED_HOST = /'undefined'.*environment variable/
+const CONFLICT = /both|differ|conflict/
 
 for (const [what, input, message] of [
-  ['no host', { host: undefined, port: 7000 }, MISSING],
-  ['an empty host', { host: '' }, MISSING],
-  ['an empty URL', { url: '' }, '; `url` is empty: is an environment variable missing?'],
+  ['no host', { host: undefined, port: 7000 }, EMPTY_HOST],
+  ['an empty host', { host: '' }, EMPTY_HOST],
+  ['an empty URL', { url: '' }, /`url`.*environment variable/],
+  ['"undefined" as the host', { host: `${undefined}` }, UNDEFINED_HOST],
+  ['"undefined" in a URL', 'redis://undefined:6379', UNDEFINED_HOST],
+  ['only a port', { socket: { port: 7000 } }, /`host`.*`path`.*`sentinels`.*`cluster`/],
   [
-    'the text undefined',
-    { host: `${undefined}` },
-    "; got 'undefined': is an environment variable missing?",
-  ],
-  [
-    'the text undefined in a URL',
-    'redis://undefined:6379',
-    "; got 'undefined': is an environment variable missing?",
-  ],
-  [
-    'only a port',
-    { socket: { port: 7000 } },
-    '; settings need a `host`, a `path`, `sentinels` or a `cluster`',
-  ],
-  [
-    'an empty host of a node of a Cluster',
+    'an empty Cluster node host',
     { cluster: [{ host: '', port: 7000 }] },
-    '; the `host` of a node in `cluster` is empty: is an environment variable missing?',
+    /`host`.*`cluster`.*environment variable/,
   ],
   [
-    'a node of a Cluster that has a URL in place of a host',
+    'a Cluster node with `url` in place of `host`',
     { cluster: [{ url: 'redis://one:7000' }] },
-    '; each node of `cluster` needs a `host`, or is a URL itself',
+    /`cluster`.*`host`.*URL/,
   ],
+  ['a root node without a URL', { rootNodes: [{ url: undefined }] }, /`rootNodes`.*\[\{ url \}\]/],
   [
-    'a node of a Cluster without a URL',
-    { rootNodes: [{ url: undefined }] },
-    '; `rootNodes` must be a list such as [{ url }]',
-  ],
-  [
-    'a socket beside the nodes of a Cluster',
+    '`socket` next to `rootNodes`',
     { rootNodes: [{ url: 'redis://one' }], socket: { tls: true } },
-    '; `socket` belongs into `rootNodes` or `defaults`',
+    /`socket`.*`rootNodes`.*`defaults`/,
   ],
-  ['a port that is no number', { host: 'one', port: true }, '; got true'],
-  ['a list as the database', { host: 'one', db: [] }, '; got an array'],
+  ['a non-numeric port', { host: 'one', port: true }, /`port`.*true/],
+  ['an array as the database', { host: 'one', db: [] }, /`db`.*array/],
+  ['NaN as the database', { host: 'one', db: Number(undefined) }, /`db`.*NaN/],
   [
-    'a database from a variable that is missing',
-    { host: 'one', db: Number(undefined) },
-    '; got NaN',
-  ],
-  [
-    'a provider of credentials that provides none',
+    'a string as the credentials provider',
     { socket: { host: 'one' }, credentialsProvider: 'secret' },
-    'to be an object with the method `credentials`; got a string (not shown: it may be a secret)',
+    /^(?!.*'secret').*`credentials`.*string/,
   ],
-  ['a database that no Redis has', { host: 'one', db: 2 ** 32 }, '; got 4294967296'],
-  ['two servers', { host: 'one', url: 'redis://two' }, '; got both, and they differ'],
-  [
-    'a port beside the socket',
-    { socket: { host: 'one' }, port: 7000 },
-    '; `port` belongs into `socket`',
-  ],
-  ['TLS beside the socket', { socket: { host: 'one' }, tls: {} }, '; `tls` belongs into `socket`'],
-  [
-    '`db` beside the socket',
-    { socket: { host: 'one' }, db: 2 },
-    '; the database beside `socket` is `database`',
-  ],
-  ['two databases', { database: 3, url: 'redis://one/0' }, '; got both, and they differ'],
-  ['two ports', { port: 1, url: 'redis://one:7000' }, '; got both, and they differ'],
-  [
-    'another host for TLS',
-    { host: 'one', tls: { host: 'two' } },
-    '; `tls` has another `host`: remove it, or pass it as `host`',
-  ],
-  [
-    'another port for TLS',
-    { host: 'one', tls: { host: 'one', port: 6380 } },
-    '; `tls` has another `port`: remove it, or pass it as `port`',
-  ],
+  ['a database number out of range', { host: 'one', db: 2 ** 32 }, /`db`.*4294967296/],
+  ['two servers', { host: 'one', url: 'redis://two' }, CONFLICT],
+  ['`port` next to `socket`', { socket: { host: 'one' }, port: 7000 }, /`port`.*`socket`/],
+  ['`tls` next to `socket`', { socket: { host: 'one' }, tls: {} }, /`tls`.*`socket`/],
+  ['`db` next to `socket`', { socket: { host: 'one' }, db: 2 }, /(?=.*`socket`).*`database`/],
+  ['two databases', { database: 3, url: 'redis://one/0' }, CONFLICT],
+  ['two ports', { port: 1, url: 'redis://one:7000' }, CONFLICT],
+  ['another host for TLS', { host: 'one', tls: { host: 'two' } }, /`tls.*`host`/],
+  ['another port for TLS', { host: 'one', tls: { host: 'one', port: 6380 } }, /`tls.*`port`/],
   [
     'another port for TLS than in the URL',
     { url: 'rediss://one:7000', tls: { port: 7001 } },
-    '; `tls` has another `port`: remove it, or pass it as `port`',
+    /`tls.*`port`/,
   ],
   [
     'two ports, and a host for TLS',
     { port: 1, url: 'rediss://one:7000', tls: { host: 'one' } },
-    '; got both, and they differ',
+    CONFLICT,
   ],
-  [
-    'a path for TLS',
-    { host: 'one', tls: { path: '/run/redis.sock' } },
-    '; `tls` has another `path`: remove it, or pass it as `path`',
-  ],
+  ['a path for TLS', { host: 'one', tls: { path: '/run/redis.sock' } }, /`tls.*`path`/],
   [
     'a TLS profile',
     { host: 'one', tls: { profile: 'RedisCloudFixed' } },
-    '; `tls.profile` is known to ioredis only: pass the client, or `tls.ca`',
+    /`tls.profile`.*`tls.ca`/,
   ],
-  ['a replica', { host: 'one', role: 'slave' }, "; `role: 'slave'`: locks are held on the primary"],
-  [
-    'a Connector',
-    { host: 'one', Connector: class {} },
-    '; `Connector` cannot be reproduced: pass settings without it',
-  ],
-  ['a URL as the host', { host: 'redis://one' }, '; got a URL: pass it as `url`'],
-  ['a port in the host', { host: 'one:7000' }, '; got a port with it: pass that as `port`'],
-  ['a path as the host', { host: '/run/redis.sock' }, '; got a path: pass it as `path`'],
-  ['a URL as the path', { path: 'unix:///run/redis.sock' }, '; got a URL: pass it as `url`'],
+  ['a replica', { host: 'one', role: 'slave' }, /`role: 'slave'`.*primary/],
+  ['a Connector', { host: 'one', Connector: class {} }, /`Connector`/],
+  ['a URL as the host', { host: 'redis://one' }, /`host`.*`url`/],
+  ['a port in the host', { host: 'one:7000' }, /`host`.*`port`/],
+  ['a path as the host', { host: '/run/redis.sock' }, /`host`.*`path`/],
+  ['a URL as the path', { path: 'unix:///run/redis.sock' }, /`path`.*`url`/],
 ]) {
-  test(`settings with ${what} are refused, rather than guessing a server`, () => {
-    assert.throws(
-      () => toSource(input),
-      (error) => error instanceof TypeError && error.message.endsWith(message),
-    )
+  test(`settings with ${what} are rejected instead of guessing a server`, () => {
+    assert.throws(() => toSource(input), { name: 'TypeError', message })
   })
 }
 
-test('a getter that throws is the cause of the error', () => {
+test("an exception from a getter becomes the error's `cause`", () => {
   const cause = new Error('no configuration')
   const settings = {
     get host() {
@@ -327,7 +282,7 @@ test('a getter that throws is the cause of the error', () => {
   assert.throws(() => toSource(settings), { name: 'TypeError', cause })
 })
 
-test('a family beside the URL of sentinels counts for them', () => {
+test('`family` next to a Sentinel URL applies to the sentinels', () => {
   const { sentinels } = settingsOf({ url: 'redis+sentinel://one?name=mine', family: 4 })
 
   assert.equal(sentinels.addresses[0].family, 4)

@@ -1,6 +1,6 @@
 'use strict'
 
-// What a program tells its client later: select(), auth(), quit().
+// Commands that the application sends on its client at run time: select(), auth() and quit().
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -20,7 +20,7 @@ for (const kind of clientKinds) {
   const open = (t, settings) => kind.open(t, { host: '127.0.0.1', port: redis.port, ...settings })
 
   if (kind.has('keeps select')) {
-    test(`${name}: select() before the source is made is followed`, async (t) => {
+    test(`${name}: a select() before the source is created is tracked`, async (t) => {
       const client = open(t)
       await kind.ready(client)
       await kind.select(client, 5)
@@ -29,7 +29,7 @@ for (const kind of clientKinds) {
     })
   }
 
-  test(`${name}: select() of the same tick, not answered yet, is followed`, async (t) => {
+  test(`${name}: a select() in the same tick is tracked while it is in flight`, async (t) => {
     const client = open(t)
     const source = toSource(client)
     await kind.ready(client)
@@ -42,7 +42,7 @@ for (const kind of clientKinds) {
   })
 
   if (!kind.has('lazy')) {
-    test(`${name}: select() of the same tick, before it is connected, is followed`, async (t) => {
+    test(`${name}: a select() in the same tick is tracked before the client connects`, async (t) => {
       const client = open(t)
       const selected = kind.select(client, 5)
       const source = toSource(client)
@@ -54,7 +54,7 @@ for (const kind of clientKinds) {
     })
   }
 
-  test(`${name}: select() after the first use is followed`, async (t) => {
+  test(`${name}: a select() after the first use is tracked`, async (t) => {
     const client = open(t)
     const source = toSource(client)
     await kind.ready(client)
@@ -70,7 +70,7 @@ for (const kind of clientKinds) {
     assert.equal(first.db, 0)
   })
 
-  test(`${name}: of two select() in one tick the second counts`, async (t) => {
+  test(`${name}: the second of two select() calls in one tick wins`, async (t) => {
     const client = open(t)
     const source = toSource(client)
     await kind.ready(client)
@@ -82,7 +82,7 @@ for (const kind of clientKinds) {
     assert.equal(source.settings().db, 6)
   })
 
-  test(`${name}: a select() that failed is not followed`, async (t) => {
+  test(`${name}: a failed select() is ignored`, async (t) => {
     const client = open(t)
     const source = toSource(client)
     await kind.ready(client)
@@ -93,7 +93,7 @@ for (const kind of clientKinds) {
     assert.equal(source.settings().db, 5)
   })
 
-  test(`${name}: a select() of what is no number is not followed for a moment`, async (t) => {
+  test(`${name}: a select() with an invalid database is ignored, even while it is in flight`, async (t) => {
     const client = open(t)
     client.on('error', () => {})
     const source = toSource(client)
@@ -101,39 +101,39 @@ for (const kind of clientKinds) {
     await kind.select(client, 3)
 
     for (const wrong of ['x', NaN, '', '5 ', -1]) {
-      const answered = kind.select(client, wrong).catch(() => {})
+      const reply = kind.select(client, wrong).catch(() => {})
       assert.equal(source.settings().db, 3, `select(${wrong})`)
-      await answered
+      await reply
     }
   })
 
-  test(`${name}: a select() among many commands is found`, async (t) => {
+  test(`${name}: a select() among many commands is tracked`, async (t) => {
     const client = open(t)
     const source = toSource(client)
     await kind.ready(client)
 
-    const answers = []
+    const replies = []
     for (let i = 0; i < 100; i++) {
-      answers.push(kind.command(client, 'ping'))
-      if (i === 50) answers.push(kind.select(client, 7))
+      replies.push(kind.command(client, 'ping'))
+      if (i === 50) replies.push(kind.select(client, 7))
       assert.equal(source.settings().db, i < 50 ? 0 : 7)
     }
-    await Promise.all(answers)
+    await Promise.all(replies)
 
     assert.equal(source.settings().db, 7)
   })
 
-  test(`${name}: auth() is followed, and settings() makes a new object of it`, async (t) => {
+  test(`${name}: auth() is tracked, and settings() returns a new object`, async (t) => {
     const client = open(t)
     const source = toSource(client)
     await kind.ready(client)
     const first = source.settings()
 
-    const answered = kind.has('username')
+    const reply = kind.has('username')
       ? kind.auth(client, 'secret', 'ada')
       : kind.auth(client, 'secret').catch(() => {}) // The default user has no password.
     const second = source.settings()
-    await answered
+    await reply
 
     assert.equal(second.password, 'secret')
     if (kind.has('username')) {
@@ -144,36 +144,36 @@ for (const kind of clientKinds) {
   })
 
   if (!kind.has('lazy')) {
-    test(`${name}: auth() of the same tick, before it is connected, is followed`, async (t) => {
+    test(`${name}: an auth() in the same tick is tracked before the client connects`, async (t) => {
       const own = await startRedis(t, { password: 'secret' })
       const client = open(t, { port: own.port })
       client.on('error', () => {})
-      const answered = kind.auth(client, 'secret').catch(() => {})
+      const reply = kind.auth(client, 'secret').catch(() => {})
       const source = toSource(client)
       assert.equal(source.settings().password, 'secret')
 
-      // ioredis drops it where nobody gets in without, and connects again.
-      await answered
+      // If the server requires a password, ioredis drops the command and reconnects.
+      await reply
 
       assert.equal(source.settings().password, 'secret')
     })
   }
 
   if (!kind.has('keeps auth')) {
-    test(`${name}: an auth() that failed is not followed`, async (t) => {
+    test(`${name}: a failed auth() is ignored`, async (t) => {
       const client = open(t)
       const source = toSource(client)
       await kind.ready(client)
       const before = source.settings()
 
-      const answered = assert.rejects(kind.auth(client, 'wrong'))
+      const reply = assert.rejects(kind.auth(client, 'wrong'))
       assert.equal(source.settings().password, 'wrong')
-      await answered
+      await reply
 
       assert.deepEqual({ ...source.settings() }, { ...before })
     })
   } else {
-    test(`${name}: auth() before the source is made is followed`, async (t) => {
+    test(`${name}: an auth() before the source is created is tracked`, async (t) => {
       const client = open(t)
       await kind.ready(client)
       await kind.auth(client, 'secret', kind.has('username') ? 'ada' : undefined).catch(() => {})
@@ -183,7 +183,7 @@ for (const kind of clientKinds) {
   }
 
   if (kind.has('username')) {
-    test(`${name}: who a program makes it at each connection, it is while it reconnects`, async (t) => {
+    test(`${name}: the user that the application sets on each connect is kept during a reconnect`, async (t) => {
       const proxy = await startProxy(t, redis)
       const client = kind.open(t, { host: proxy.host, port: proxy.port })
       client.on('error', () => {})
@@ -196,7 +196,7 @@ for (const kind of clientKinds) {
 
       proxy.refuse()
       proxy.hangUp()
-      await eventually(() => attempts > 1, 'it has tried in vain')
+      await eventually(() => attempts > 1, 'a reconnect fails')
       assert.equal(source.settings().username, 'ada')
 
       const again = new Promise((resolve) => client.once('ready', resolve))
@@ -207,9 +207,9 @@ for (const kind of clientKinds) {
     })
   }
 
-  // Version 6 says HELLO first, which is refused without a password.
+  // ioredis 6 sends HELLO first, which Redis rejects without a password.
   if (/^io(redis-[345]|valkey)/.test(name)) {
-    test(`${name}: auth() as soon as there is a connection is followed`, async (t) => {
+    test(`${name}: an auth() on 'connect' is tracked`, async (t) => {
       const own = await startRedis(t, { password: 'secret' })
       const client = open(t, { port: own.port, enableReadyCheck: false })
       const source = toSource(client)
@@ -222,7 +222,7 @@ for (const kind of clientKinds) {
     })
   }
 
-  test(`${name}: its database is kept while it reconnects`, async (t) => {
+  test(`${name}: the database is kept during a reconnect`, async (t) => {
     const own = await startRedis(t)
     const client = kind.open(t, { host: '127.0.0.1', port: own.port })
     const source = toSource(client)
@@ -234,14 +234,14 @@ for (const kind of clientKinds) {
     assert.equal(source.settings().db, 5)
     assert.equal(source.closed(), false)
     await again
-    // Answered after the select() with which it restores the database.
+    // This reply follows that of the select() with which the client restores its database.
     await kind.command(client, 'ping')
 
     assert.equal(source.settings().db, 5)
     assert.equal(source.closed(), false)
   })
 
-  test(`${name}: select() while it reconnects is followed`, async (t) => {
+  test(`${name}: a select() during a reconnect is tracked`, async (t) => {
     const proxy = await startProxy(t, redis)
     const client = kind.open(t, { host: proxy.host, port: proxy.port })
     const source = toSource(client)
@@ -252,7 +252,7 @@ for (const kind of clientKinds) {
 
     proxy.refuse()
     proxy.hangUp()
-    await eventually(() => attempts > 1, 'it has tried in vain')
+    await eventually(() => attempts > 1, 'a reconnect fails')
     kind.select(client, 0).catch(() => {})
     assert.equal(source.settings().db, 0)
 
@@ -265,7 +265,7 @@ for (const kind of clientKinds) {
   })
 
   for (const [method, close] of Object.entries(kind.closers)) {
-    test(`${name}: closed by ${method}() it is closed at once and stays so`, async (t) => {
+    test(`${name}: ${method}() closes the source immediately and permanently`, async (t) => {
       const client = open(t)
       const source = toSource(client)
       await kind.ready(client)
@@ -273,14 +273,14 @@ for (const kind of clientKinds) {
 
       close(client)
       assert.equal(source.closed(), true)
-      await everybodyLeft()
+      await allClientsDisconnected()
 
       assert.equal(source.closed(), true)
     })
 
-    // Of one that did not connect by itself it is not to be told whether it ever did.
+    // A closed client that connects lazily is indistinguishable from one that has never connected.
     if (!kind.has('lazy')) {
-      test(`${name}: closed by ${method}() before the source is made it is closed`, async (t) => {
+      test(`${name}: a source created after ${method}() is closed`, async (t) => {
         const client = open(t)
         await kind.ready(client)
 
@@ -292,7 +292,7 @@ for (const kind of clientKinds) {
   }
 }
 
-/** All clients closed their connections; what remains is the one that asks. */
-async function everybodyLeft() {
+/** Waits until the only remaining connection is the one that sends CLIENT LIST. */
+async function allClientsDisconnected() {
   while ((await redis.command('CLIENT', 'LIST')).trim().includes('\n'));
 }

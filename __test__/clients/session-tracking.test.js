@@ -1,6 +1,6 @@
 'use strict'
 
-// Wherever a client goes, and as whoever it works, our settings are the same: the server says what is right.
+// The settings track the client's database and user. The server's view of both sessions is the reference.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -16,8 +16,8 @@ const users = { default: `on nopass ${ALL}`, ada: `on >secret ${ALL}`, eve: `on 
 
 const redis = sharedRedis({ users })
 
-/** Has a client send some commands together, and waits for the outcome, whatever it is. */
-async function together(client, commands, isTransaction) {
+/** Sends commands as a pipeline or transaction, and waits until it succeeds or fails. */
+async function sendBatch(client, commands, isTransaction) {
   const isOld = typeof client.send_command === 'function'
   if (isOld && !isTransaction && !client.batch) return undefined
   const ways = isTransaction ? ['multi'] : ['batch', 'pipeline', 'multi']
@@ -32,19 +32,19 @@ async function together(client, commands, isTransaction) {
     : batch[exec]().catch(() => 'it has failed')
 }
 
-const tell = (client, kind, ...words) => kind.command(client, ...words).catch(() => 'refused')
+const send = (client, kind, ...words) => kind.command(client, ...words).catch(() => 'refused')
 
 /** Since 2.0, node_redis makes its own auth() of a raw AUTH, which takes the password first. */
 const authenticate = (client, kind, password) =>
-  tell(client, kind, 'AUTH', ...(kind.name === 'redis-3.1' ? [password, 'ada'] : ['ada', password]))
+  send(client, kind, 'AUTH', ...(kind.name === 'redis-3.1' ? [password, 'ada'] : ['ada', password]))
 
-/** What programs tell a client, in one way or another. */
-const WAYS = {
-  'a raw SELECT': (client, kind) => tell(client, kind, 'SELECT', '5'),
-  'a raw select': (client, kind) => tell(client, kind, 'select', '5'),
+/** The ways in which an application can change a client's database or user. */
+const SCENARIOS = {
+  'a raw SELECT': (client, kind) => send(client, kind, 'SELECT', '5'),
+  'a raw select': (client, kind) => send(client, kind, 'select', '5'),
   'a raw SELECT that is refused': async (client, kind) => {
     await kind.select(client, 4)
-    await tell(client, kind, 'SELECT', '5000')
+    await send(client, kind, 'SELECT', '5000')
   },
   'a select() that is refused': async (client, kind) => {
     await kind.select(client, 4)
@@ -59,10 +59,10 @@ const WAYS = {
     await authenticate(client, kind, 'secret')
     await kind.auth(client, 'wrong', 'ada').catch(() => {})
   },
-  'a raw HELLO': (client, kind) => tell(client, kind, 'HELLO', '2', 'AUTH', 'ada', 'secret'),
-  'a transaction': (client) => together(client, [['select', 5], ['ping'], ['select', 6]], true),
-  'a transaction of which a part fails': (client) =>
-    together(
+  'a raw HELLO': (client, kind) => send(client, kind, 'HELLO', '2', 'AUTH', 'ada', 'secret'),
+  'a transaction': (client) => sendBatch(client, [['select', 5], ['ping'], ['select', 6]], true),
+  'a transaction in which one command fails': (client) =>
+    sendBatch(
       client,
       [
         ['select', 5],
@@ -72,23 +72,23 @@ const WAYS = {
     ),
   'a transaction that is discarded': async (client, kind) => {
     await kind.select(client, 4)
-    await tell(client, kind, 'WATCH', 'watched')
+    await send(client, kind, 'WATCH', 'watched')
     await redis.command('SET', 'watched', Math.random())
-    await together(client, [['select', 5]], true)
+    await sendBatch(client, [['select', 5]], true)
   },
-  'a transaction by hand': async (client, kind) => {
+  'a manual transaction': async (client, kind) => {
     for (const words of [['MULTI'], ['PING'], ['SELECT', '5'], ['EXEC']]) {
-      await tell(client, kind, ...words)
+      await send(client, kind, ...words)
     }
   },
-  'a transaction by hand that is discarded': async (client, kind) => {
+  'a manual transaction that is discarded': async (client, kind) => {
     for (const words of [['MULTI'], ['SELECT', '5'], ['DISCARD']]) {
-      await tell(client, kind, ...words)
+      await send(client, kind, ...words)
     }
   },
-  'a pipeline': (client) => together(client, [['select', 5], ['ping']], false),
-  'a pipeline of which a part fails': (client) =>
-    together(
+  'a pipeline': (client) => sendBatch(client, [['select', 5], ['ping']], false),
+  'a pipeline in which one command fails': (client) =>
+    sendBatch(
       client,
       [
         ['select', 5],
@@ -98,26 +98,26 @@ const WAYS = {
     ),
 }
 
-// @redis/client is what redis is made of.
+// The `redis` package is built on @redis/client.
 for (const kind of clientKinds) {
-  // It knows no users.
-  const ways = Object.entries(WAYS).filter(
+  // node_redis 2.8 does not support ACL users.
+  const ways = Object.entries(SCENARIOS).filter(
     ([way]) => kind.name !== 'redis-2.8' || !/auth/i.test(way),
   )
 
   describe(`${kind.name}, until it reconnects:`, { concurrency: true }, () => {
-    for (const [way, go] of ways) {
-      test(`${way} is followed`, async (t) => {
+    for (const [way, run] of ways) {
+      test(`${way} is tracked`, async (t) => {
         const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
         client.on('error', () => {})
         toSource(client)
         await kind.ready(client)
 
-        await go(client, kind)
+        await run(client, kind)
 
         const { theirs, ours, id } = await compareSession(client, kind)
         assert.deepEqual(ours, theirs)
-        // Some believe what was refused, and cannot connect again.
+        // Some clients remember a rejected command and then fail to reconnect.
         if (/refused|fails/.test(way)) return
         const again = new Promise((resolve) => client.once('ready', resolve))
         await redis.command('CLIENT', 'KILL', 'ID', id)
@@ -130,7 +130,7 @@ for (const kind of clientKinds) {
 }
 
 for (const kind of clientKinds.filter(({ name }) => !/^redis-(client|0|1)/.test(name))) {
-  test(`${kind.name}: a duplicate of a client that has moved is where it is`, async (t) => {
+  test(`${kind.name}: a duplicate made after select() uses the duplicate's database`, async (t) => {
     const original = kind.open(t, { host: '127.0.0.1', port: redis.port, db: 3 })
     await kind.ready(original)
     toSource(original)
@@ -147,14 +147,14 @@ for (const kind of clientKinds.filter(({ name }) => !/^redis-(client|0|1)/.test(
 }
 
 for (const kind of clientKinds.filter(({ name }) => /^redis-[456]/.test(name))) {
-  test(`${kind.name}: after a MULTI that is refused, commands are none of a transaction`, async (t) => {
+  test(`${kind.name}: commands after a rejected MULTI are not treated as part of a transaction`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     client.on('error', () => {})
     await kind.ready(client)
     const source = toSource(client)
 
     await assert.rejects(kind.command(client, 'MULTI', 'with a mistake'), /wrong number/)
-    await tell(client, kind, 'SELECT', '5')
+    await send(client, kind, 'SELECT', '5')
 
     assert.equal(source.settings().db, 5)
   })
@@ -166,11 +166,11 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[456]/.test(name))) 
     toSource(client)
     await kind.select(client, 4)
     proxy.mode = 'swallow replies'
-    const asked = once(proxy, 'request')
+    const requested = once(proxy, 'request')
     const again = new Promise((resolve) => client.once('ready', resolve))
 
-    const failed = together(client, [['select', 5], ['ping']], false)
-    await asked
+    const failed = sendBatch(client, [['select', 5], ['ping']], false)
+    await requested
     proxy.mode = 'pass'
     proxy.hangUp()
 
@@ -182,7 +182,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[456]/.test(name))) 
 }
 
 for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
-  test(`${kind.name}: reset() is followed`, async (t) => {
+  test(`${kind.name}: reset() is tracked`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port, db: 3 })
     toSource(client)
     await kind.ready(client)
@@ -197,7 +197,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     }
   })
 
-  test(`${kind.name}: a select() right behind a reset() is followed, and one right before`, async (t) => {
+  test(`${kind.name}: a select() immediately before or after reset() is tracked`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     toSource(client)
     await kind.ready(client)
@@ -213,21 +213,21 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     }
   })
 
-  test(`${kind.name}: a raw SELECT in a transaction outlasts the connection if it does for the client`, async (t) => {
+  test(`${kind.name}: a raw SELECT in a transaction survives a reconnect only if it does for the client`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port, db: 1 })
     toSource(client)
     await kind.ready(client)
     await client.multi().addCommand(['SELECT', '3']).exec()
-    const isBack = new Promise((resolve) => client.once('ready', resolve))
+    const reconnected = new Promise((resolve) => client.once('ready', resolve))
 
     await redis.command('CLIENT', 'KILL', 'ID', await client.clientId())
-    await isBack
+    await reconnected
 
     const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual(ours, theirs)
   })
 
-  test(`${kind.name}: a raw SELECT is forgotten by a client that gave up and is connected again`, async (t) => {
+  test(`${kind.name}: a raw SELECT is forgotten when a client that gave up is connected again`, async (t) => {
     const socket = { host: '127.0.0.1', port: redis.port, reconnectStrategy: false }
     const client = require(kind.name).createClient({ socket, database: 1 })
     toSource(client.on('error', () => {}))
@@ -244,22 +244,22 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     assert.deepEqual(ours, theirs)
   })
 
-  test(`${kind.name}: while it reconnects, locks go where it is about to be`, async (t) => {
+  test(`${kind.name}: during a reconnect, locks use the database that the client will select`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     const source = toSource(client.on('error', () => {}))
     await kind.ready(client)
     await client.multi().addCommand(['SELECT', '3']).exec()
     let db
     client.once('reconnecting', () => ({ db } = source.settings()))
-    const isBack = new Promise((resolve) => client.once('ready', resolve))
+    const reconnected = new Promise((resolve) => client.once('ready', resolve))
 
     await redis.command('CLIENT', 'KILL', 'ID', await client.clientId())
-    await isBack
+    await reconnected
 
     assert.equal(db, (await client.clientInfo()).db)
   })
 
-  test(`${kind.name}: what its legacy() interface is told is followed`, async (t) => {
+  test(`${kind.name}: commands sent through legacy() are tracked`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     toSource(client)
     await kind.ready(client)
@@ -272,23 +272,23 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
   })
 }
 
-// Version 3 knows no command in capitals.
+// ioredis 3 does not recognise upper-case command names.
 for (const kind of clientKinds.filter(({ name }) => /^io(redis-[4-6]|valkey)/.test(name))) {
-  test(`${kind.name}: a raw SELECT is followed before the client is ready, too`, async (t) => {
+  test(`${kind.name}: a raw SELECT is tracked before the client is ready`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port })
     toSource(client)
     await once(client, 'connect')
 
-    await Promise.all([tell(client, kind, 'SELECT', '5'), kind.ready(client)])
+    await Promise.all([send(client, kind, 'SELECT', '5'), kind.ready(client)])
 
     const { theirs, ours } = await compareSession(client, kind)
     assert.deepEqual([ours, ours.db], [theirs, 5])
   })
 }
 
-// Version 3 knows no time limit.
+// ioredis 3 has no `commandTimeout`.
 for (const kind of clientKinds.filter(({ name }) => /^io(redis-[4-6]|valkey)/.test(name))) {
-  test(`${kind.name}: a select() that took too long is one that Redis will carry out`, async (t) => {
+  test(`${kind.name}: a select() that timed out is tracked, because Redis will still execute it`, async (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port: redis.port, commandTimeout: 200 })
     await kind.ready(client)
     const source = toSource(client)
@@ -300,12 +300,12 @@ for (const kind of clientKinds.filter(({ name }) => /^io(redis-[4-6]|valkey)/.te
   })
 }
 
-test('redis-4: what it is told in its legacy mode is followed', async (t) => {
+test('redis-4: commands sent in legacy mode are tracked', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'redis-4')
   const client = kind.open(t, { host: '127.0.0.1', port: redis.port, legacyMode: true })
   toSource(client)
   await kind.ready(client)
-  const told = { command: (client, ...words) => client.v4.sendCommand(words) }
+  const legacyKind = { command: (client, ...words) => client.v4.sendCommand(words) }
   const ways = [
     (done) => client.select(5, done),
     (done) => client.sendCommand(['SELECT', '6'], done),
@@ -315,12 +315,12 @@ test('redis-4: what it is told in its legacy mode is followed', async (t) => {
 
   for (const way of ways) {
     await new Promise(way)
-    const { theirs, ours } = await compareSession(client, told)
+    const { theirs, ours } = await compareSession(client, legacyKind)
     assert.deepEqual(ours, theirs)
   }
 })
 
-test('ioredis-4: a select() is followed before it leaves in an automatic pipeline', async (t) => {
+test('ioredis-4: a select() is tracked while it is buffered in an automatic pipeline', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'ioredis-4')
   const client = kind.open(t, { ...redis, enableAutoPipelining: true })
   await client.select(1)
@@ -335,23 +335,23 @@ test('ioredis-4: a select() is followed before it leaves in an automatic pipelin
   assert.equal(source.settings().db, 5)
 })
 
-test('ioredis-4: a call looks only at what is new in an automatic pipeline', async (t) => {
+test('ioredis-4: each command in an automatic pipeline is inspected only once', async (t) => {
   const kind = clientKinds.find(({ name }) => name === 'ioredis-4')
   const client = kind.open(t, { ...redis, enableAutoPipelining: true })
   await kind.ready(client)
   const source = toSource(client)
   const running = client.ping()
   const [command] = client._autoPipelines.get('main')._queue
-  let looks = 0
-  Object.defineProperty(command, 'name', { get: () => (looks++, 'ping') })
+  let reads = 0
+  Object.defineProperty(command, 'name', { get: () => (reads++, 'ping') })
 
   for (let call = 0; call < 5; call++) source.settings()
 
-  assert.equal(looks, 1)
+  assert.equal(reads, 1)
   await running
 })
 
-test('redis-4.0: a transaction works as before, and a database that it selects is followed', async (t) => {
+test('redis-4.0: transactions still work, and a SELECT inside one is tracked', async (t) => {
   const client = require('redis-4.0').createClient({ url: redis.url })
   const source = toSource(client)
   await client.connect()
@@ -364,7 +364,7 @@ test('redis-4.0: a transaction works as before, and a database that it selects i
   assert.equal(source.settings().db, 1)
 })
 
-test('ioredis-5: a SELECT in capitals is followed while the client still connects', (t) => {
+test('ioredis-5: an upper-case SELECT is tracked while the client is connecting', (t) => {
   const client = new (require('ioredis-5'))(redis.port, '127.0.0.1')
   t.after(() => client.disconnect())
   const source = toSource(client)

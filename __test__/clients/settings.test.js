@@ -1,6 +1,6 @@
 'use strict'
 
-// What a client was made with, read before and without any connection.
+// Reading a client's settings without any connection.
 
 const assert = require('node:assert/strict')
 const { test, before } = require('node:test')
@@ -10,7 +10,7 @@ const { freePort } = require('../support/redis.js')
 
 let port
 before(async () => {
-  port = await freePort() // Nobody listens there.
+  port = await freePort() // Nothing listens on this port.
 })
 
 /** The settings as a plain object, to compare. */
@@ -19,7 +19,7 @@ const settingsOf = (client) => ({ ...toSource(client).settings() })
 for (const kind of allClientKinds) {
   const { name } = kind
 
-  test(`${name}: its server is read before it is connected`, (t) => {
+  test(`${name}: the address is read before the client connects`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port })
 
     assert.deepEqual(settingsOf(client), { host: '127.0.0.1', port, db: 0 })
@@ -34,7 +34,7 @@ for (const kind of allClientKinds) {
   })
 
   if (kind.has('family')) {
-    test(`${name}: the kind of address a host name stands for is read`, (t) => {
+    test(`${name}: the address family of a host name is read`, (t) => {
       const client = kind.open(t, { host: 'localhost', port, family: 6 })
 
       assert.deepEqual(settingsOf(client), { host: 'localhost', port, family: 6, db: 0 })
@@ -47,12 +47,12 @@ for (const kind of allClientKinds) {
     assert.deepEqual(settingsOf(client), { path: '/nowhere/redis.sock', db: 0 })
   })
 
-  test(`${name}: a password is read and shown nowhere`, (t) => {
+  test(`${name}: a password is read but never printed`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port, password: 'opensesame' })
     const source = toSource(client)
 
     assert.equal(source.settings().password, 'opensesame')
-    assert.doesNotMatch(shownAnywhere(source), /opensesame/)
+    assert.doesNotMatch(allRepresentations(source), /opensesame/)
   })
 
   if (kind.has('username')) {
@@ -73,7 +73,7 @@ for (const kind of allClientKinds) {
   }
 
   if (kind.has('db')) {
-    test(`${name}: the option for the database is read`, (t) => {
+    test(`${name}: the database option is read`, (t) => {
       const client = kind.open(t, { host: '127.0.0.1', port, db: 3 })
 
       assert.deepEqual(settingsOf(client), { host: '127.0.0.1', port, db: 3 })
@@ -81,7 +81,7 @@ for (const kind of allClientKinds) {
   }
 
   if (kind.has('db') && !kind.has('lazy')) {
-    test(`${name}: a database that is not a number means the first, as it does to the client`, (t) => {
+    test(`${name}: a non-numeric database means 0, as it does for the client`, (t) => {
       const client = kind.open(t, { host: '127.0.0.1', port, db: NaN })
 
       assert.equal(settingsOf(client).db, 0)
@@ -95,20 +95,20 @@ for (const kind of allClientKinds) {
       assert.deepEqual(settingsOf(client), {
         host: '127.0.0.1',
         port,
-        db: kind.has('db') ? 4 : 0, // 1.0 takes no database there,
-        ...(kind.has('username in URL') && { username: 'ada' }), // and some take no user.
+        db: kind.has('db') ? 4 : 0, // node_redis 1.0 ignores the database in a URL.
+        ...(kind.has('username in URL') && { username: 'ada' }), // Some clients ignore the username.
         password: 'p@ss',
       })
     })
   }
 
-  test(`${name}: its key prefix is read where it has one`, (t) => {
+  test(`${name}: the key prefix is read if the client supports one`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port, prefix: 'app:' })
 
     assert.equal(toSource(client).prefix(), kind.has('prefix') ? 'app:' : '')
   })
 
-  test(`${name}: settings that did not change are the same object`, (t) => {
+  test(`${name}: unchanged settings are returned as the same object`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port, db: 1, password: 'pw' })
     const source = toSource(client)
 
@@ -123,7 +123,7 @@ for (const kind of allClientKinds) {
     const sources = new Set(Array.from({ length: 100 }, () => toSource(client)))
 
     assert.equal(sources.size, 1)
-    // Clients of redis 4 and newer hang instead of failing to connect once anybody listens.
+    // redis 4 and newer hang instead of failing to connect once there is an error listener.
     assert.equal(client.listenerCount('error'), listeners + (kind.has('lazy') ? 0 : 1))
     client.emit('error', new Error('nothing is thrown'))
   })
@@ -132,11 +132,11 @@ for (const kind of allClientKinds) {
 for (const kind of allClientKinds.filter(({ name }) => /redis-(client-)?[56]/.test(name))) {
   if (/ioredis/.test(kind.name)) continue
 
-  test(`${kind.name}: a credentials provider is asked at each connection`, async (t) => {
-    let asked = 0
+  test(`${kind.name}: a credentials provider is called for each connection`, async (t) => {
+    let calls = 0
     const credentialsProvider = {
       type: 'async-credentials-provider',
-      credentials: async () => ({ username: 'ada', password: `token ${++asked}` }),
+      credentials: async () => ({ username: 'ada', password: `token ${++calls}` }),
     }
     const client = kind.open(t, { host: '127.0.0.1', port, credentialsProvider })
     const { credentials, ...rest } = toSource(client).settings()
@@ -147,7 +147,7 @@ for (const kind of allClientKinds.filter(({ name }) => /redis-(client-)?[56]/.te
     assert.equal(toSource(client).settings().credentials, credentials)
   })
 
-  test(`${kind.name}: a stream of credentials gives those of the moment`, async (t) => {
+  test(`${kind.name}: a streaming provider supplies its current credentials`, async (t) => {
     let subscribed = 0
     const credentialsProvider = {
       type: 'streaming-credentials-provider',
@@ -159,13 +159,13 @@ for (const kind of allClientKinds.filter(({ name }) => /redis-(client-)?[56]/.te
     }
     const client = kind.open(t, { host: '127.0.0.1', port, credentialsProvider })
 
-    const said = await toSource(client).settings().credentials()
+    const current = await toSource(client).settings().credentials()
 
-    assert.deepEqual(said, { username: 'ada', password: 'token' })
+    assert.deepEqual(current, { username: 'ada', password: 'token' })
     assert.equal(subscribed, 0)
   })
 
-  test(`${kind.name}: an object that inherits from the client is that client`, (t) => {
+  test(`${kind.name}: an object that inherits from a client shares its source`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port })
 
     assert.equal(toSource(client.withTypeMapping({})), toSource(client))
@@ -181,7 +181,7 @@ for (const kind of allClientKinds.filter(({ name }) => name.startsWith('io'))) {
     assert.equal(client.status, 'wait')
   })
 
-  test(`${kind.name}: a password that is replaced in its options is followed`, (t) => {
+  test(`${kind.name}: a password that is replaced in the options is tracked`, (t) => {
     const client = kind.open(t, { host: '127.0.0.1', port, password: 'old token' })
     const source = toSource(client)
     const before = source.settings()
@@ -193,7 +193,7 @@ for (const kind of allClientKinds.filter(({ name }) => name.startsWith('io'))) {
   })
 }
 
-function shownAnywhere(source) {
+function allRepresentations(source) {
   const { inspect, format } = require('node:util')
   const settings = source.settings()
   return [

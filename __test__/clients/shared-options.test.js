@@ -1,6 +1,6 @@
 'use strict'
 
-// Clients write into their options, and into what they share with other clients. Their locks stay where they are.
+// Clients mutate their options, including objects shared with other clients. That must not redirect locks.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -16,7 +16,7 @@ const settingsOf = (input) => ({ ...toSource(input).settings() })
 for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.name))) {
   const { createClient } = require(name)
 
-  test(`${name}: locks are where a client connects, though another has written into its socket`, async (t) => {
+  test(`${name}: locks use the client's server even if another client mutated their shared \`socket\``, async (t) => {
     const [socket, other] = [{}, await startRedis(t)]
     const client = createClient({ url: redis.url, socket })
     const source = toSource(client)
@@ -29,7 +29,7 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
     assert.match(info, new RegExp(`tcp_port:${port}\\b`))
   })
 
-  test(`${name}: the URL of a connected client counts, though it was duplicated before distLock()`, async (t) => {
+  test(`${name}: a connected client's URL is used even if it was duplicated before distLock()`, async (t) => {
     const client = await createClient({ url: redis.url }).connect()
     t.after(() => client.disconnect())
 
@@ -55,7 +55,7 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
     }
   })
 
-  test(`${name}: with \`database\` beside a URL, it is known before connecting which one counts`, async (t) => {
+  test(`${name}: with both \`database\` and a URL, the effective database is known before connecting`, async (t) => {
     const client = createClient({ url: `${redis.url}/0`, database: 2 })
     const source = toSource(client)
 
@@ -67,7 +67,7 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
 
   if (name === 'redis-4') continue
 
-  test(`${name}: a client is followed when it is moved for maintenance`, () => {
+  test(`${name}: a client that is redirected for maintenance is tracked`, () => {
     const byUrl = createClient({ url: 'redis://old' })
     const bySocket = createClient({ socket: { host: 'old' } })
     const both = () => [byUrl, bySocket].map(settingsOf)
@@ -79,7 +79,7 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
     assert.deepEqual(both(), [ONE, ONE])
   })
 
-  test(`${name}: the URL of a root node counts, though another client has written into its socket`, () => {
+  test(`${name}: a root node's URL is used even if another client mutated its \`socket\``, () => {
     const socket = {}
     const rootNodes = [{ url: 'redis://one:7000', socket }]
 
@@ -90,7 +90,7 @@ for (const { name } of clientKinds.filter((kind) => /^redis-[456]$/.test(kind.na
   })
 }
 
-test('redis-4: a client without a URL is followed to where its socket says when it connects', async (t) => {
+test('redis-4: a client without a URL uses the `socket` address at the time it connects', async (t) => {
   const client = require('redis-4').createClient({ socket: { host: 'one' } })
   const source = toSource(client)
   source.settings()
@@ -102,12 +102,12 @@ test('redis-4: a client without a URL is followed to where its socket says when 
   assert.equal(source.settings().port, redis.port)
 })
 
-test('iovalkey: the family that it tries at the moment does not count', (t) => {
+test('iovalkey: the address family of the current connection attempt is ignored', (t) => {
   const Valkey = require('iovalkey-0.4')
   const client = new Valkey({ host: 'localhost', port: redis.port }).on('error', () => {})
   t.after(() => client.disconnect())
 
-  // As it does before every other attempt.
+  // iovalkey does this before every second attempt.
   client.options.family = 6
 
   assert.deepEqual(settingsOf(client), { host: 'localhost', port: redis.port, db: 0 })

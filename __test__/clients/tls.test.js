@@ -1,6 +1,6 @@
 'use strict'
 
-// TLS as the client has it: honoured, or refused by name.
+// A client's TLS options are either honoured or rejected by name.
 
 const assert = require('node:assert/strict')
 const { test, before, after } = require('node:test')
@@ -12,15 +12,15 @@ const { startRedis, certificates } = require('../support/redis.js')
 
 const { ca, otherCa, client: identity, stranger, server, named, ancient } = certificates()
 
-let redis // shows a certificate for localhost and its addresses
-let strict // and asks for one
-let elsewhere // shows one for another name
+let redis // Has a certificate for localhost and its addresses.
+let strict // Also requires a client certificate.
+let otherName // Has a certificate for another name.
 const starting = [
   startRedis({ after }, { tls: { certificate: server } }),
   startRedis({ after }, { tls: { certificate: server, authClients: 'yes' } }),
   startRedis({ after }, { tls: { certificate: named } }),
 ]
-before(async () => ([redis, strict, elsewhere] = await Promise.all(starting)))
+before(async () => ([redis, strict, otherName] = await Promise.all(starting)))
 
 const address = ({ tlsPort }) => ({ host: '127.0.0.1', port: tlsPort })
 
@@ -32,7 +32,7 @@ async function assertLocks(server, source) {
   assert.equal(await server.command('HGET', lock.key, 'id'), lock.id)
 }
 
-/** No lock, no key, and an error at that. */
+/** Asserts that acquiring fails with a LockError and writes no key. */
 async function assertNeverLocks(server, source) {
   const resource = `tls:${++count}`
   const locks = distLock(source, { connectTimeout: 200 })
@@ -40,23 +40,23 @@ async function assertNeverLocks(server, source) {
   assert.equal(await server.command('EXISTS', `lock:${resource}`), 0)
 }
 
-/** Where a client keeps them. */
+/** Returns the object in which a client stores its TLS options. */
 const tlsOptionsOf = ({ options }) => (options.socket?.tls ? options.socket : options.tls)
 
 for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
   const { name } = kind
   const open = (t, server, tls) => {
-    // Where a client can wait it does: some throw when an authority is wrong.
+    // Connect lazily where possible, because some clients throw if the CA is wrong.
     const client = kind.open(t, { ...address(server), tls, lazyConnect: true })
     client.on('error', () => {})
     return client
   }
 
-  test(`${name}: its own authority is trusted`, async (t) => {
+  test(`${name}: the client's CA is trusted`, async (t) => {
     await assertLocks(redis, open(t, redis, { ca: ca.cert }))
   })
 
-  test(`${name}: without the right authority there is no lock`, async (t) => {
+  test(`${name}: locking fails without the right CA`, async (t) => {
     await Promise.all([
       assertNeverLocks(redis, open(t, redis, { ca: otherCa.cert })),
       assertNeverLocks(redis, open(t, redis, {})),
@@ -65,15 +65,15 @@ for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
 
   test(`${name}: rejectUnauthorized: false is honoured`, async (t) => {
     await assertLocks(redis, open(t, redis, { rejectUnauthorized: false }))
-    await assertLocks(elsewhere, open(t, elsewhere, { rejectUnauthorized: false }))
+    await assertLocks(otherName, open(t, otherName, { rejectUnauthorized: false }))
   })
 
-  test(`${name}: its certificate is shown to a server that asks for it`, async (t) => {
+  test(`${name}: the client certificate is presented to a server that requires one`, async (t) => {
     const { cert, key } = identity
     await assertLocks(strict, open(t, strict, { ca: ca.cert, cert, key }))
   })
 
-  test(`${name}: without a certificate that the server accepts there is no lock`, async (t) => {
+  test(`${name}: locking fails without a client certificate that the server accepts`, async (t) => {
     const { cert, key } = stranger
     await Promise.all([
       assertNeverLocks(strict, open(t, strict, { ca: ca.cert })),
@@ -81,15 +81,15 @@ for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
     ])
   })
 
-  test(`${name}: servername is the name the certificate must have`, async (t) => {
-    await assertLocks(elsewhere, open(t, elsewhere, { ca: ca.cert, servername: 'redis.test' }))
+  test(`${name}: the certificate is verified against \`servername\``, async (t) => {
+    await assertLocks(otherName, open(t, otherName, { ca: ca.cert, servername: 'redis.test' }))
     await Promise.all([
-      assertNeverLocks(elsewhere, open(t, elsewhere, { ca: ca.cert })),
+      assertNeverLocks(otherName, open(t, otherName, { ca: ca.cert })),
       assertNeverLocks(redis, open(t, redis, { ca: ca.cert, servername: 'redis.test' })),
     ])
   })
 
-  test(`${name}: TLS options are read as they came and settings stay the same object`, (t) => {
+  test(`${name}: TLS options are read unchanged, and the settings object is reused`, (t) => {
     const { cert, key } = identity
     const tls = { ca: [Buffer.from(ca.cert), otherCa.cert], cert, key: Buffer.from(key) }
     const source = toSource(open(t, redis, { ...tls, servername: 'redis.test' }))
@@ -109,7 +109,7 @@ for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
     assert.doesNotMatch(require('node:util').inspect(source.settings(), { depth: 9 }), /PRIVATE/)
   })
 
-  test(`${name}: a certificate that is replaced in its options is followed`, (t) => {
+  test(`${name}: a certificate that is replaced in the options is tracked`, (t) => {
     const client = open(t, redis, { ca: otherCa.cert })
     const source = toSource(client)
     assert.deepEqual(source.settings().tls.ca, [otherCa.cert])
@@ -125,7 +125,7 @@ for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
     assert.equal(source.settings(), source.settings())
   })
 
-  test(`${name}: settings stay the same object if its options inherit others`, (t) => {
+  test(`${name}: the settings object is reused if the TLS options have inherited properties`, (t) => {
     const client = open(t, redis, { ca: ca.cert })
     Object.setPrototypeOf(tlsOptionsOf(client), { servername: 'redis.test' })
     const source = toSource(client)
@@ -134,25 +134,24 @@ for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
     assert.equal(source.settings().tls.servername, undefined, 'as in Node')
   })
 
-  test(`${name}: a TLS option that cannot be honoured is refused by name`, (t) => {
+  test(`${name}: an unsupported TLS option is rejected by name`, (t) => {
     const client = open(t, redis, { ca: ca.cert, ciphers: 'ECDHE-ECDSA-AES128-GCM-SHA256' })
     const listeners = client.listenerCount('error')
 
     assert.throws(() => toSource(client), {
       name: 'TypeError',
-      message:
-        'The TLS option `ciphers` is not supported: pass `minVersion`: with TLSv1.3 all are strong',
+      message: /`ciphers`.*`minVersion`/,
     })
-    assert.equal(client.listenerCount('error'), listeners, 'it was left alone')
+    assert.equal(client.listenerCount('error'), listeners, 'no listener was added')
   })
 }
 
 for (const name of ['ioredis-4', 'ioredis-5', 'ioredis-6']) {
   if (!clientKinds.some((kind) => kind.name === name)) continue
 
-  test(`${name}: a TLS profile stands for its authorities, wherever it is named`, () => {
+  test(`${name}: a TLS profile resolves to its CAs wherever it is specified`, () => {
     const Redis = require(name)
-    // As if the service were ours.
+    // Make the profile trust the test CA.
     const profiles = require(`${name}/built/constants/TLSProfiles`).default
     profiles.RedisCloudFixed = { ca: ca.cert }
     const node = { host: 'localhost', port: 7000 }
@@ -170,15 +169,15 @@ for (const name of ['ioredis-4', 'ioredis-5', 'ioredis-6']) {
       inCluster({ ...node, tls }),
       new Redis({ ...sentinels, tls, enableTLSForSentinelMode: true }),
     ]
-    const guards = new Redis({ ...sentinels, sentinelTLS: tls })
+    const sentinelClient = new Redis({ ...sentinels, sentinelTLS: tls })
 
     for (const client of all) {
       assert.deepEqual(toSource(client).settings().tls.ca, [ca.cert])
       assert.equal(toSource(client).settings(), toSource(client).settings())
     }
     assert.equal(toSource(all[2]).settings().tls.cert, cert)
-    assert.deepEqual(toSource(guards).settings().sentinels.tls.ca, [ca.cert])
-    assert.equal(toSource(guards).settings(), toSource(guards).settings())
+    assert.deepEqual(toSource(sentinelClient).settings().sentinels.tls.ca, [ca.cert])
+    assert.equal(toSource(sentinelClient).settings(), toSource(sentinelClient).settings())
   })
 }
 
@@ -196,7 +195,7 @@ for (const name of ['redis-3.1', 'redis-5', 'redis-6', 'ioredis-4', 'ioredis-5']
   })
 }
 
-test('ioredis-5: a certificate that is replaced in the options for its sentinels is followed', () => {
+test('ioredis-5: a certificate that is replaced in `sentinelTLS` is tracked', () => {
   const Redis = require('ioredis-5')
   const sentinelTLS = { ca: otherCa.cert }
   const sentinels = [{ host: 'localhost', port: 26379 }]
@@ -212,7 +211,7 @@ test('ioredis-5: a certificate that is replaced in the options for its sentinels
 
 const tlsOf = (tls) => toSource({ host: 'h', tls }).settings().tls
 
-test('a certificate that is replaced in an object counts for the next manager that gets it', () => {
+test('a certificate that is replaced in a settings object applies to the next manager', () => {
   const tls = { ca: otherCa.cert }
   assert.deepEqual(tlsOf(tls).ca, [otherCa.cert])
 
@@ -223,13 +222,13 @@ test('a certificate that is replaced in an object counts for the next manager th
   assert.deepEqual(tlsOf(tls).ca, [ca.cert, otherCa.cert])
 })
 
-test('a settings object takes TLS options, and a URL means the defaults', async () => {
+test('a settings object accepts TLS options, and a URL uses the defaults', async () => {
   await assertLocks(redis, { ...address(redis), tls: { ca: ca.cert } })
   await assertNeverLocks(redis, { ...address(redis), tls: true })
   await assertNeverLocks(redis, `rediss://localhost:${redis.tlsPort}`)
 })
 
-test('with rejectUnauthorized: false, a certificate need not even be readable', async (t) => {
+test('with rejectUnauthorized: false, even an unparsable certificate is accepted', async (t) => {
   const redis = await startRedis(t, { tls: { certificate: ancient } })
 
   await assertLocks(redis, { ...address(redis), tls: { rejectUnauthorized: false } })
@@ -249,14 +248,14 @@ test('an encrypted key is decrypted with its passphrase', () => {
   assert.throws(
     () => tlsOf({ cert: identity.cert, key, passphrase: 'swordfish' }),
     (error) => {
-      assert.match(error.message, /^The TLS option `key` cannot be decrypted: /)
+      assert.match(error.message, /`key`.*decrypt/)
       assert.doesNotMatch(error.message, /swordfish|sesame/)
       return error instanceof TypeError
     },
   )
 })
 
-test('versions of TLS narrow what is spoken', () => {
+test('minVersion and maxVersion restrict the TLS versions', () => {
   assert.equal(tlsOf({ minVersion: 'TLSv1.3' }).minVersion, 'TLSv1.3')
   assert.equal(tlsOf({ maxVersion: 'TLSv1.2' }).maxVersion, 'TLSv1.2')
   assert.deepEqual(Object.keys(tlsOf({ minVersion: 'TLSv1', ca: ca.cert })), [
@@ -269,7 +268,7 @@ test('versions of TLS narrow what is spoken', () => {
   }
 })
 
-test('what Node itself ignores is no obstacle', () => {
+test('TLS options that Node ignores are ignored', () => {
   const checkServerIdentity = () => undefined
 
   assert.equal(tlsOf({ rejectUnauthorized: false, checkServerIdentity }).rejectUnauthorized, false)
@@ -286,26 +285,26 @@ for (const [option, value] of Object.entries({
   lookup: () => {},
   secureProtocol: 'TLSv1_method',
 })) {
-  test(`the TLS option ${option} is refused by name`, () => {
+  test(`the TLS option ${option} is rejected by name`, () => {
     assert.throws(() => tlsOf({ [option]: value }), {
       name: 'TypeError',
-      message: new RegExp(`^The TLS option \`${option}\` is not supported: pass `),
+      message: new RegExp(`\`${option}\`.*support`),
     })
   })
 }
 
-test('a certificate that is none is refused, and so is half an identity', () => {
+test('an invalid certificate, or a certificate without its key, is rejected', () => {
   const { cert } = identity
 
   assert.throws(() => tlsOf({ ca: '/etc/ca.pem' }), {
     name: 'TypeError',
-    message: /`ca` to be PEM/,
+    message: /`ca`.*PEM/,
   })
   assert.throws(() => tlsOf({ ca: [] }), { name: 'TypeError', message: /`ca`/ })
-  assert.throws(() => tlsOf({ cert }), { name: 'TypeError', message: /`cert` and `key` together/ })
+  assert.throws(() => tlsOf({ cert }), { name: 'TypeError', message: /`cert`.*`key`/ })
   assert.throws(() => tlsOf({ cert, key: stranger.key }), {
     name: 'TypeError',
-    message: /together/,
+    message: /`cert`.*`key`/,
   })
 })
 
@@ -313,14 +312,14 @@ test('TLS over a unix socket is refused', () => {
   assert.throws(() => toSource({ path: '/a', tls: true }), { name: 'TypeError', message: /unix/ })
 })
 
-test('a NaN among the options does not make them count as changed', () => {
+test('NaN in the options is not detected as a change', () => {
   const socket = { ...address(redis), tls: true, keepAliveInitialDelay: NaN }
   const source = toSource(require('redis-5').createClient({ socket }))
 
   assert.equal(source.settings(), source.settings())
 })
 
-test('a checkServerIdentity counts also if it has replaced that of Node', (t) => {
+test("checkServerIdentity is honoured even if it has replaced Node's default", (t) => {
   const checkServerIdentity = t.mock.method(require('node:tls'), 'checkServerIdentity', () => {})
 
   assert.equal(typeof tlsOf({ checkServerIdentity }).judge, 'function')

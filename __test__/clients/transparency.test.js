@@ -1,7 +1,7 @@
 'use strict'
 
-// A client does what it would do if no source had been made of it, also when instrumentation or tests replace its
-// methods, for a while or for good.
+// Creating a source does not change a client's behaviour, even if instrumentation or tests replace its
+// methods temporarily or permanently.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -19,24 +19,24 @@ async function open(kind, t) {
 }
 
 for (const kind of clientKinds) {
-  test(`${kind.name}: a method that was replaced in its class while the source was made is itself again`, async (t) => {
+  test(`${kind.name}: a prototype method that was mocked when the source was created can be restored`, async (t) => {
     const client = await open(kind, t)
-    const [type, name] = sender(client)
+    const [type, name] = findSendMethod(client)
 
     const replaced = mock.method(type, name, () => Promise.resolve('replaced'))
     toSource(client)
     replaced.mock.restore()
     const earlier = replaced.mock.callCount()
-    const answer = kind.command(client, 'ECHO', 'sent')
+    const reply = kind.command(client, 'ECHO', 'sent')
 
-    // Before the answer, which would not come.
+    // Assert before awaiting, because the mock would never reply.
     assert.equal(replaced.mock.callCount(), earlier)
-    assert.equal(String(await answer), 'sent')
+    assert.equal(String(await reply), 'sent')
   })
 
-  test(`${kind.name}: a method that is replaced in its class later is called`, async (t) => {
+  test(`${kind.name}: a prototype method that is replaced later is called`, async (t) => {
     const client = await open(kind, t)
-    const [type, name] = sender(client)
+    const [type, name] = findSendMethod(client)
     toSource(client)
 
     const spy = mock.method(type, name)
@@ -46,9 +46,9 @@ for (const kind of clientKinds) {
     assert.equal(spy.mock.callCount(), 1)
   })
 
-  test(`${kind.name}: a spy in the client itself still tells of its calls`, async (t) => {
+  test(`${kind.name}: a spy on the client instance still records calls`, async (t) => {
     const client = await open(kind, t)
-    const [, name] = sender(client)
+    const [, name] = findSendMethod(client)
     mock.method(client, name)
     toSource(client)
     const earlier = client[name].mock.callCount()
@@ -60,25 +60,25 @@ for (const kind of clientKinds) {
 }
 
 for (const kind of clientKinds) {
-  test(`${kind.name}: refuses arguments that nobody can read in its own words`, async (t) => {
-    const [watched, alone] = await Promise.all([open(kind, t), open(kind, t)])
+  test(`${kind.name}: invalid arguments raise the client's own error`, async (t) => {
+    const [watched, untouched] = await Promise.all([open(kind, t), open(kind, t)])
     toSource(watched)
-    const [, name] = sender(alone)
-    const mistake = (client) => {
+    const [, name] = findSendMethod(untouched)
+    const errorMessage = (client) => {
       try {
-        const answer = client[name](...(name === 'send_command' ? ['select', '3'] : [null]))
-        answer?.catch?.(() => {})
+        const reply = client[name](...(name === 'send_command' ? ['select', '3'] : [null]))
+        reply?.catch?.(() => {})
         return 'no error'
       } catch ({ message }) {
         return message
       }
     }
 
-    assert.equal(mistake(watched), mistake(alone))
+    assert.equal(errorMessage(watched), errorMessage(untouched))
   })
 }
 
-test('ioredis-5: a method that a subclass makes for each client still belongs to that client', async (t) => {
+test('ioredis-5: a method that a subclass creates per instance stays bound to that instance', async (t) => {
   class Counting extends require('ioredis-5') {
     count = 0
 
@@ -101,19 +101,19 @@ test('ioredis-5: a method that a subclass makes for each client still belongs to
 })
 
 for (const kind of clientKinds.filter(({ name }) => /^redis-[0-3]/.test(name))) {
-  test(`${kind.name}: gives a callback no more arguments than it would`, async (t) => {
-    const [watched, alone] = await Promise.all([open(kind, t), open(kind, t)])
+  test(`${kind.name}: callbacks receive no extra arguments`, async (t) => {
+    const [watched, untouched] = await Promise.all([open(kind, t), open(kind, t)])
     toSource(watched)
     const outcome = (client) => {
       return new Promise((resolve) => client.auth('wrong', (...all) => resolve(all.length)))
     }
 
-    assert.equal(await outcome(watched), await outcome(alone))
+    assert.equal(await outcome(watched), await outcome(untouched))
   })
 }
 
-/** The method that all commands pass, and the prototype that has it. */
-function sender(client) {
+/** Returns the prototype and the name of the method through which all commands are sent. */
+function findSendMethod(client) {
   const name = ['internal_send_command', 'sendCommand', 'send_command'].find((one) => client[one])
   let type = client
   while (!Object.hasOwn(type, name) || type === client) type = Object.getPrototypeOf(type)
@@ -121,7 +121,7 @@ function sender(client) {
 }
 
 for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
-  test(`${kind.name}: its promises settle in the same order`, async (t) => {
+  test(`${kind.name}: promises settle in the same order as without a source`, async (t) => {
     const client = await open(kind, t)
     const calls = {
       auth: () => client.auth({ password: 'there is none' }),
@@ -133,7 +133,7 @@ for (const kind of clientKinds.filter(({ name }) => /^redis-[56]/.test(name))) {
     const order = async () => {
       const settled = []
       const note = (name) => () => settled.push(name)
-      // All answers arrive together.
+      // All replies arrive together.
       await Promise.all(
         Object.entries(calls).map(([name, call]) => call().then(note(name), note(name))),
       )

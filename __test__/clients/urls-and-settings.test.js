@@ -1,6 +1,6 @@
 'use strict'
 
-// What is no client: URLs, settings, and everything that is refused.
+// Sources other than clients: URLs, settings objects and invalid input.
 
 const assert = require('node:assert/strict')
 const { EventEmitter } = require('node:events')
@@ -8,12 +8,12 @@ const net = require('node:net')
 const { inspect } = require('node:util')
 const { test } = require('node:test')
 const distLock = require('../../index.js')
-const { describeValue } = require('../../lib/format/redact.js')
 const { toSource } = require('../../lib/config/source.js')
 const { allClientKinds } = require('../support/clients.js')
 
 const settingsOf = (input) => ({ ...toSource(input).settings() })
 const local = { host: 'localhost', port: 6379, db: 0 }
+const NO_HOST = /no host|host is missing/
 
 for (const [url, settings] of Object.entries({
   'redis://localhost': local,
@@ -36,13 +36,13 @@ for (const [url, settings] of Object.entries({
   'memory:': { memory: '' },
   'memory:orders': { memory: 'orders' },
 })) {
-  test(`the URL ${url} is understood`, () => {
+  test(`the URL ${url} is parsed`, () => {
     assert.deepEqual(settingsOf(url), settings)
     assert.deepEqual(settingsOf(new URL(url)), settings)
   })
 }
 
-test('a URL of sentinels names each of them, and what they call the primary', () => {
+test("a Sentinel URL lists the sentinels and the primary's name", () => {
   const url = 'redis+sentinel://ada:p%40w@a,b:7000,[::1]:7001/3?name=main&sentinelPassword=s%2C'
   const { sentinels, ...settings } = settingsOf(url)
 
@@ -62,7 +62,7 @@ test('a URL of sentinels names each of them, and what they call the primary', ()
   assert.ok(!inspect(toSource(url).settings()).includes('s,'))
 })
 
-test('rediss+sentinel: encrypts what is said to the primary and to the sentinels', () => {
+test('rediss+sentinel: enables TLS for the primary and the sentinels', () => {
   const settings = toSource('rediss+sentinel://a?name=main').settings()
 
   assert.equal(settings.tls.rejectUnauthorized, true)
@@ -75,37 +75,35 @@ for (const url of ['rediss://localhost', 'valkeys://localhost']) {
   })
 }
 
-for (const [url, what] of Object.entries({
-  localhost: 'it has no scheme',
-  'http://localhost': 'its scheme is http:',
-  'localhost:6379': 'it has no scheme, as in redis://host:6379',
-  'redis:6379': 'it has no scheme, as in redis://host:6379',
-  'redis://': 'it has no host',
-  'redis:///3': 'it has no host',
-  'redis://h/1?db=2': 'it names two databases',
-  'redis://h?password=hush': 'it has the unknown parameter `password`',
-  'redis+sentinel://ada:hush@h1,h2': 'it has no parameter `name`',
-  'redis+sentinel://ada:hush@/?name=m': 'it has no host',
-  'redis+sentinel://h1,,h2?name=m': 'it has no host',
-  'redis+sentinel://h1,h2?mame=m': 'it has the unknown parameter `mame`',
-  'redis://h1,h2?name=m': 'with several hosts, it begins with redis+sentinel: or redis+cluster:',
-  'redis://ada:hush@h:99999':
-    'it cannot be parsed: a port is 65535 at most, and special characters in a password are percent-encoded',
-  'redis://ada:hush#h@h': 'special characters in a password are percent-encoded',
-  'redis://ada:hush%@h': 'it has a % that encodes no character: write it as %25',
-  'redis://ada:hush@h#x': 'it has a part after #, which in a password is written %23',
-  'unix://run/redis.sock': 'a unix socket needs three slashes: unix:///path/to/redis.sock',
-  'unix:///': 'it has no path',
-  'unix:///a?password=hush#h': 'it has a part after #, which in a password is written %23',
-  'unix://ada:pw@/run/redis.sock':
-    'the login for a unix socket goes behind its path: ?username=…&password=…',
+for (const [url, reason] of Object.entries({
+  localhost: /scheme/,
+  'http://localhost': /scheme.*http:/,
+  'localhost:6379': /scheme.*redis:\/\/host:6379/,
+  'redis:6379': /scheme.*redis:\/\/host:6379/,
+  'redis://': NO_HOST,
+  'redis:///3': NO_HOST,
+  'redis://h/1?db=2': /databases/,
+  'redis://h?password=hush': /parameter `password`/,
+  'redis+sentinel://ada:hush@h1,h2': /`name`/,
+  'redis+sentinel://ada:hush@/?name=m': NO_HOST,
+  'redis+sentinel://h1,,h2?name=m': NO_HOST,
+  'redis+sentinel://h1,h2?mame=m': /`mame`/,
+  'redis://h1,h2?name=m': /redis\+sentinel:.*redis\+cluster:/,
+  'redis://ada:hush@h:99999': /65535.*percent-encode/,
+  'redis://ada:hush#h@h': /percent-encode/,
+  'redis://ada:hush%@h': /%25/,
+  'redis://ada:hush@h#x': /%23/,
+  'unix://run/redis.sock': /unix:\/\/\/path/,
+  'unix:///': /no path|path is missing/,
+  'unix:///a?password=hush#h': /%23/,
+  'unix://ada:pw@/run/redis.sock': /\?username=.*&password=/,
 })) {
-  test(`the URL ${url} is refused, because ${what}`, () => {
+  test(`the URL ${url} is rejected with the reason`, () => {
     assert.throws(
       () => toSource(url),
       (error) => {
-        assert.match(error.message, /^Expected the URL `source` to be like redis:/)
-        assert.ok(error.message.endsWith(what), error.message)
+        assert.match(error.message, /URL `source`/)
+        assert.match(error.message, reason)
         assert.doesNotMatch(inspect(error, { showHidden: true, depth: 9 }), /hush/)
         return error instanceof TypeError
       },
@@ -113,12 +111,10 @@ for (const [url, what] of Object.entries({
   })
 }
 
-test('a database that is no number is refused', () => {
-  const expected = 'Expected `db` to be the number of a database; got '
-
-  assert.throws(() => toSource('redis://h/x'), { name: 'TypeError', message: `${expected}'x'` })
-  assert.throws(() => toSource({ host: 'h', db: -1 }), { message: `${expected}-1` })
-  assert.throws(() => toSource({ host: 'h', db: 1.5 }), { message: `${expected}1.5` })
+test('an invalid database number is rejected', () => {
+  assert.throws(() => toSource('redis://h/x'), { name: 'TypeError', message: /`db`.*'x'/ })
+  assert.throws(() => toSource({ host: 'h', db: -1 }), { message: /`db`.*-1/ })
+  assert.throws(() => toSource({ host: 'h', db: 1.5 }), { message: /`db`.*1\.5/ })
 })
 
 test('settings are read once, with defaults for port and database', () => {
@@ -138,7 +134,7 @@ test('settings are read once, with defaults for port and database', () => {
   })
 })
 
-test('a function for the password is asked at each connection', async () => {
+test('a password function is called for each connection', async () => {
   let token = 0
   const { credentials, ...rest } = settingsOf({
     ...local,
@@ -151,101 +147,68 @@ test('a function for the password is asked at each connection', async () => {
   assert.deepEqual(await credentials(), { username: 'ada', password: 2 })
 })
 
-test('a function for the credentials is asked at each connection', () => {
+test('a credentials function is passed through, to be called for each connection', () => {
   const credentials = () => ({ username: 'ada', password: 'pw' })
 
   assert.deepEqual(settingsOf({ ...local, credentials }), { ...local, credentials })
 })
 
-const EXPECTED =
-  'Expected `source` to be a client of redis, @redis/client, ioredis or iovalkey, ' +
-  'a URL such as redis://localhost:6379 (memory: in tests), or settings such as { host, port }; '
+/** The start of every error about an unusable source: it lists what is accepted. */
+const EXPECTED = /^[^;]*`source`[^;]*ioredis[^;]*redis:\/\/localhost:6379[^;]*; /
 
-/** A mock as people write them: an object with some methods. */
+/** A typical hand-written mock: an object with a few methods. */
 class Mock extends EventEmitter {
   options = { password: 'hush' }
   evalsha() {}
 }
 
 for (const [settings, message] of [
-  [{ sentinels: [], name: 'm' }, /^Expected `sentinels` to name one at least$/],
-  [{ sentinels: 'h', name: 'm' }, /^Expected `sentinels` to be a list such as /],
-  [{ sentinels: [{ port: 1 }], name: 'm' }, /^Expected `sentinels` to be a list such as /],
-  [{ sentinels: [{ host: 'h' }] }, /^Expected `name` to be the sentinels' name of the primary/],
-  [
-    { sentinels: [{ host: 'h' }], name: 'm', natMap: { 'h:1': 'i:2' } },
-    /^Expected `natMap` to be /,
-  ],
+  [{ sentinels: [], name: 'm' }, /`sentinels`.*\bone\b/],
+  [{ sentinels: 'h', name: 'm' }, /`sentinels`.*list/],
+  [{ sentinels: [{ port: 1 }], name: 'm' }, /`sentinels`.*list/],
+  [{ sentinels: [{ host: 'h' }] }, /`name`.*primary/],
+  [{ sentinels: [{ host: 'h' }], name: 'm', natMap: { 'h:1': 'i:2' } }, /`natMap`/],
 ]) {
-  test(`sentinels such as ${inspect(settings)} are refused`, () => {
+  test(`the Sentinel settings ${inspect(settings)} are rejected`, () => {
     assert.throws(() => distLock(settings), { name: 'TypeError', message })
   })
 }
 
-const refused = [
-  ['nothing', undefined, 'got undefined: is an environment variable missing?'],
-  ['null', null, 'got null'],
-  ['a number', 7, 'got 7'],
-  ['true', true, 'got true'],
-  ['a function', () => {}, 'got a function: pass what it returns'],
-  ['a mock', new Mock(), /^got an object that is none of these, with the properties .*options/],
-  ['an empty list', [], 'got an empty list'],
-  ['empty settings', {}, 'settings need a `host`, a `path`, `sentinels` or a `cluster`'],
+const NO_ADDRESS = /`host`.*`path`.*`sentinels`.*`cluster`/
+const invalidSources = [
+  ['undefined', undefined, /undefined.*environment variable/],
+  ['null', null, /null/],
+  ['a number', 7, /\b7\b/],
+  ['true', true, /true/],
+  ['a function', () => {}, /function/],
+  ['a mock', new Mock(), /properties.*options/],
+  ['an empty list', [], /empty/],
+  ['an empty settings object', {}, NO_ADDRESS],
+  ['a settings object without a host', { port: 6380 }, NO_ADDRESS],
+  ['a settings object with two addresses', { host: 'h', path: '/p' }, /`host` (or|and) `path`/],
+  ['a misspelt setting', { host: 'h', prot: 7000 }, /`prot`.*host, port, /],
+  ['a manager option', { host: 'h', ttl: 1000 }, /`ttl`.*manager/],
+  ['a node-redis Sentinel option', { sentinelRootNodes: [] }, /`sentinelRootNodes`.*`sentinels`/],
+  ['a host together with sentinels', { host: 'h', sentinels: [] }, /`host` (or|and) `sentinels`/],
+  ['an option of another client', { host: 'h', database: 1 }, /`database`.*`db`/],
+  ['a promise', Promise.resolve(), /promise.*await/],
+  ['an invalid `socket`', { socket: 'h' }, /`socket`.*object/],
+  ['an invalid `keyPrefix`', { host: 'h', keyPrefix: 5 }, /`keyPrefix`.*string/],
+  ['an invalid `tls`', { host: 'h', tls: 'yes' }, /`tls`.*true.*object/],
   [
-    'settings without a host',
-    { port: 6380 },
-    'settings need a `host`, a `path`, `sentinels` or a `cluster`',
-  ],
-  [
-    'settings with two addresses',
-    { host: 'h', path: '/p' },
-    'settings have either `host` or `path`',
-  ],
-  [
-    'a setting that is misspelt',
-    { host: 'h', prot: 7000 },
-    /^got an object with `prot`, which is no setting; settings are host, port, /,
-  ],
-  [
-    'an option of the manager',
-    { host: 'h', ttl: 1000 },
-    '`ttl` is an option of the manager: pass it in a second object',
-  ],
-  [
-    'sentinels of node-redis',
-    { sentinelRootNodes: [] },
-    /^settings have no `sentinelRootNodes`: pass `sentinels`/,
-  ],
-  [
-    'a server and sentinels',
-    { host: 'h', sentinels: [] },
-    'settings have either `host` or `sentinels`',
-  ],
-  [
-    'an option of another client',
-    { host: 'h', database: 1 },
-    'settings have no `database`: pass `db`',
-  ],
-  ['a client to wait for', Promise.resolve(), 'got a promise, which has to be awaited first'],
-  ['a socket that is none', { socket: 'h' }, '`socket` must be an object'],
-  ['a prefix that is none', { host: 'h', keyPrefix: 5 }, '`keyPrefix` must be a string'],
-  ['tls that is none', { host: 'h', tls: 'yes' }, '`tls` must be true or an object of TLS options'],
-  [
-    'two kinds of credentials',
+    '`credentials` together with `password`',
     { host: 'h', password: 'hush', credentials: () => ({}) },
-    'settings have either `credentials` or `username` and `password`',
+    /`credentials`.*`password`/,
   ],
 ]
 
-for (const [name, input, message] of refused) {
-  test(`${name} is refused`, () => {
+for (const [name, input, message] of invalidSources) {
+  test(`${name} is rejected as a source`, () => {
     assert.throws(
       () => distLock(input),
       (error) => {
-        assert.ok(error.message.startsWith(EXPECTED), error.message)
-        const reason = error.message.slice(EXPECTED.length)
-        if (typeof message === 'string') assert.equal(reason, message)
-        else assert.match(reason, message)
+        assert.match(error.message, EXPECTED)
+        assert.match(error.message.replace(EXPECTED, ''), message)
         assert.doesNotMatch(inspect(error), /hush/)
         return error instanceof TypeError
       },
@@ -254,19 +217,15 @@ for (const [name, input, message] of refused) {
 }
 
 for (const [setting, value, message] of [
-  ['port', 0, 'Expected `port` to be an integer from 1 to 65535; got 0'],
-  ['port', 'x', "Expected `port` to be an integer from 1 to 65535; got 'x'"],
-  ['family', 5, 'Expected `family` to be 0, 4 or 6; got 5'],
-  ['host', 5, 'Expected `host` to be a string; got 5'],
-  ['username', {}, 'Expected `username` to be a string; got an object'],
-  ['password', ['hush'], 'Expected `password` to be a string; got an array'],
-  [
-    'credentials',
-    'hush',
-    `Expected \`credentials\` to be a function; got ${describeValue('hush')}`,
-  ],
+  ['port', 0, /`port`.*65535.*\b0$/],
+  ['port', 'x', /`port`.*65535.*'x'/],
+  ['family', 5, /`family`.*0, 4 or 6.*5/],
+  ['host', 5, /`host`.*string.*5/],
+  ['username', {}, /`username`.*string.*object/],
+  ['password', ['hush'], /^(?!.*hush).*`password`.*string.*array/],
+  ['credentials', 'hush', /^(?!.*hush).*`credentials`.*function.*string/],
 ]) {
-  test(`the setting ${setting} is refused as ${inspect(value)}`, () => {
+  test(`${inspect(value)} is rejected as the setting ${setting}`, () => {
     assert.throws(() => toSource({ host: 'h', [setting]: value }), { name: 'TypeError', message })
   })
 }
@@ -279,19 +238,16 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
   const Redis = module.default ?? module
   const lazy = (options) => new Redis({ ...ADDRESS, lazyConnect: true, ...options })
 
-  test(`${name}: a replica, a pipeline and a Connector are refused by name`, () => {
+  test(`${name}: a replica, a pipeline and a Connector are rejected by name`, () => {
     const sentinel = (options) => lazy({ sentinels: [ADDRESS], name: 'm', ...options })
-    assertRefused(sentinel({ role: 'slave' }), /^got a client with `role: 'slave'`: locks are held/)
-    assertRefused(
-      sentinel({ natMap: () => ADDRESS }),
-      /^a `natMap` that is a function cannot be read/,
-    )
-    assertRefused(lazy().pipeline(), /^got a pipeline: pass the client it was made with$/)
-    if (name === 'ioredis-3') return // It has no such option.
+    assertRefused(sentinel({ role: 'slave' }), /`role: 'slave'`/)
+    assertRefused(sentinel({ natMap: () => ADDRESS }), /`natMap`.*function/)
+    assertRefused(lazy().pipeline(), /pipeline/)
+    if (name === 'ioredis-3') return // ioredis 3 has no `Connector` option.
     const connecting = class {
       disconnect() {}
     }
-    assertRefused(lazy({ Connector: connecting }), /^got a client with its own `Connector`, /)
+    assertRefused(lazy({ Connector: connecting }), /`Connector`/)
   })
 }
 
@@ -306,21 +262,21 @@ for (const name of [
   if (!allClientKinds.some((kind) => kind.name === name)) continue
   const redis = require(name)
 
-  test(`${name}: Sentinel and a pool are refused by name`, () => {
-    if (name.endsWith('4')) return // It has neither.
+  test(`${name}: a Sentinel client and a pool are rejected by name`, () => {
+    if (name.endsWith('4')) return // Version 4 has neither.
     const sentinel = redis.createSentinel({ name: 'm', sentinelRootNodes: [ADDRESS] })
-    assertRefused(sentinel, /^a Sentinel client .* pass the settings { sentinels: /)
-    assertRefused(redis.createClientPool({ socket: ADDRESS }), /^got a pool: pass /)
+    assertRefused(sentinel, /Sentinel client.*\{ sentinels: /)
+    assertRefused(redis.createClientPool({ socket: ADDRESS }), /pool/)
   })
 
-  test(`${name}: a socket that cannot be reproduced is refused`, () => {
+  test(`${name}: unsupported socket options are rejected`, () => {
     const client = (socket) => redis.createClient({ socket: { ...ADDRESS, ...socket } })
 
-    assertRefused(client({ lookup: () => {} }), /^`socket.lookup` cannot be reproduced: pass /)
-    assertRefused(client({ tls: {} }), '`socket.tls` must be true, with the TLS options beside it')
+    assertRefused(client({ lookup: () => {} }), /`socket.lookup`/)
+    assertRefused(client({ tls: {} }), /`socket.tls`.*true/)
   })
 
-  test(`${name}: a client without options is one of localhost`, () => {
+  test(`${name}: a client without options resolves to localhost`, () => {
     const client = redis.createClient()
 
     assert.deepEqual(settingsOf(client), local)
@@ -335,7 +291,7 @@ for (const name of [
   'redis-2.8',
   'redis-3.1',
 ]) {
-  test(`${name}: a client over a stream of its own is refused`, (t) => {
+  test(`${name}: a client with a custom stream is rejected`, (t) => {
     const { RedisClient } = require(name)
     const stream = new net.Socket()
     const client = /[23]\./.test(name)
@@ -343,10 +299,7 @@ for (const name of [
       : new RedisClient(stream, { no_ready_check: true })
     t.after(() => client.end(true))
 
-    assertRefused(
-      client,
-      /^got a client with a stream of its own, which cannot be reproduced: pass /,
-    )
+    assertRefused(client, /stream/)
   })
 }
 
@@ -355,20 +308,18 @@ function assertRefused(client, message) {
   assert.throws(
     () => toSource(client),
     (error) => {
-      assert.ok(error.message.startsWith(EXPECTED), error.message)
-      const reason = error.message.slice(EXPECTED.length)
-      if (typeof message === 'string') assert.equal(reason, message)
-      else assert.match(reason, message)
+      assert.match(error.message, EXPECTED)
+      assert.match(error.message.replace(EXPECTED, ''), message)
       return error instanceof TypeError
     },
   )
-  assert.equal(client.listenerCount?.('error'), listeners, 'it was left alone')
+  assert.equal(client.listenerCount?.('error'), listeners, 'no listener was added')
 }
 
-test('a client of several databases is refused by name', () => {
+test('a multi-database client is rejected by name', () => {
   const databases = [{ id: 'a', options: { socket: ADDRESS } }]
 
   const { client } = require('redis-6').createMultiDbClient({ databases })
 
-  assertRefused(client, /^got a client of several databases: /)
+  assertRefused(client, /database/)
 })

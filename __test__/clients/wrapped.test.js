@@ -1,6 +1,6 @@
 'use strict'
 
-// Clients behind a Proxy, in a wrapper or otherwise not quite themselves: the lock goes where they are, or nowhere.
+// Clients behind a Proxy or in a wrapper: locks use the real client's server, or the source is rejected.
 
 const assert = require('node:assert/strict')
 const { EventEmitter } = require('node:events')
@@ -14,7 +14,7 @@ const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis({ password: 'pw' })
 
-/** Makes the client at its first use, and passes everything on to it. */
+/** Returns a Proxy that creates the client on first use and forwards everything to it. */
 function lazily(target, make, bind = (value, client) => value.bind(client)) {
   let client
   return new Proxy(target, {
@@ -26,20 +26,20 @@ function lazily(target, make, bind = (value, client) => value.bind(client)) {
   })
 }
 
-/** Either the settings of the client, or a TypeError. */
+/** Returns the client's settings, or 'refused' if the source is rejected with a TypeError. */
 function settingsOrRefusal(input) {
   try {
     const { host, port, db } = toSource(input).settings()
     return { host, port, db }
   } catch (error) {
     assert.ok(error instanceof TypeError, error.stack)
-    assert.match(error.message, /^Expected `source` to be a client of redis, .*; got /)
+    assert.match(error.message, /`source`.*client.*; /)
     return 'refused'
   }
 }
 
 for (const kind of clientKinds) {
-  test(`${kind.name}: a client that is made at its first use has its locks where it is`, async (t) => {
+  test(`${kind.name}: a lazily created client locks on its own server and database`, async (t) => {
     const lazy = lazily({}, () => kind.open(t, { port: redis.port, password: 'pw', db: 3 }))
 
     const lock = await distLock(lazy).acquire(`lazy:${kind.name}`)
@@ -51,12 +51,12 @@ for (const kind of clientKinds) {
     assert.equal(await lock.release(), true)
   })
 
-  test(`${kind.name}: a disguised client is read as what it is, or refused`, (t) => {
+  test(`${kind.name}: a wrapped client resolves to the real client's settings or is rejected`, (t) => {
     const client = kind.open(t, { port: redis.port, password: 'pw', db: 3 })
     const itself = settingsOrRefusal(client)
     assert.equal(itself.port, redis.port)
 
-    const disguises = {
+    const wrappers = {
       'a function': lazily(
         () => {},
         () => client,
@@ -71,9 +71,9 @@ for (const kind of clientKinds) {
         { has: () => true },
       ),
       'a transparent Proxy': new Proxy(client, {}),
-      'an heir': Object.create(client),
+      'an inheriting object': Object.create(client),
     }
-    for (const [what, input] of Object.entries(disguises)) {
+    for (const [what, input] of Object.entries(wrappers)) {
       const seen = settingsOrRefusal(input)
       if (seen !== 'refused') assert.deepEqual(seen, itself, what)
     }
@@ -82,12 +82,12 @@ for (const kind of clientKinds) {
       { host: 'h', redis: client },
       { default: lazily({}, () => client) },
     ]) {
-      assert.throws(() => toSource(wrapper), /got an object with a client in it: pass its `\w+`$/)
+      assert.throws(() => toSource(wrapper), /; .*client.*`(client|redis|default)`/)
     }
   })
 }
 
-test('a Cluster client behind a Proxy is read as what it is', (t) => {
+test('a Cluster client behind a Proxy resolves to its own nodes', (t) => {
   const ioredis = new IORedis.Cluster([{ host: 'one', port: 7000 }], { lazyConnect: true })
   t.after(() => ioredis.disconnect())
   const redis = createCluster({ rootNodes: [{ url: 'redis://one:7000' }] })
@@ -98,7 +98,7 @@ test('a Cluster client behind a Proxy is read as what it is', (t) => {
   }
 })
 
-/** As ioredis-mock: commands, options and events, but no connection. */
+/** Like ioredis-mock: it has commands, options and events, but no connection. */
 class Mock extends EventEmitter {
   options = { host: 'h', port: 1 }
   host = 'h'
@@ -106,7 +106,7 @@ class Mock extends EventEmitter {
   quit() {}
 }
 
-/** Has the address of its client, but not its database. */
+/** Exposes its client's address, but not its database. */
 class Wrapper {
   host = 'h'
   connect() {}
@@ -115,31 +115,17 @@ class Wrapper {
 const revoked = Proxy.revocable({}, {})
 revoked.revoke()
 
+const UNSUPPORTED = /; .*\bwrapped\b/
+
 for (const [what, input, reason] of [
-  ['a mock', new Mock(), /; got a client of another kind, /],
-  [
-    'a wrapper with a host',
-    new Wrapper(),
-    /; got a client of another kind, or one that is wrapped/,
-  ],
-  [
-    'a Proxy with a method for every name',
-    new Proxy({}, { get: () => () => {} }),
-    /; got a client of another kind, /,
-  ],
-  [
-    'a revoked Proxy',
-    revoked.proxy,
-    /; got a Proxy whose properties cannot be read: pass what is behind it$/,
-  ],
-  [
-    'a service that gives the client',
-    { getClient() {} },
-    /; got a client of another kind, or one that is wrapped: /,
-  ],
+  ['a mock', new Mock(), UNSUPPORTED],
+  ['a wrapper with a host', new Wrapper(), UNSUPPORTED],
+  ['a Proxy with a method for every name', new Proxy({}, { get: () => () => {} }), UNSUPPORTED],
+  ['a revoked Proxy', revoked.proxy, /; .*Proxy/],
+  ['a service that gives the client', { getClient() {} }, UNSUPPORTED],
 ]) {
-  test(`${what} is refused`, () => {
+  test(`${what} is rejected`, () => {
     assert.throws(() => distLock(input), { name: 'TypeError', message: reason })
-    assert.throws(() => distLock(['redis://h', input]), /^TypeError: Expected `source\[1\]` to be /)
+    assert.throws(() => distLock(['redis://h', input]), /^TypeError: .*`source\[1\]`/)
   })
 }

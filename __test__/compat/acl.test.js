@@ -1,15 +1,15 @@
 'use strict'
 
-// Version 2's commands for users with few rights.
+// Version 2's methods with restricted ACL users.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions } = require('../support/both-versions.js')
 
-/** What version 2 sends, and what a client needs to connect. */
+/** The commands that version 2 sends, plus those that a client needs to connect. */
 const COMMANDS = '+eval +exists +hmset +pexpire +hget +del +hmget +info +ping +client +select'
 
 const users = {
-  'a user without rights to channels': 'on >secret ~* resetchannels +@all',
+  'a user without channel permissions': 'on >secret ~* resetchannels +@all',
   'a user whose keys are lock:*': 'on >secret ~lock:* &* +@all',
   'a user whose keys are lock:*, without channels': 'on >secret ~lock:* resetchannels +@all',
   'a user who may not load scripts': 'on >secret ~lock:* &* +@all -script',
@@ -42,7 +42,7 @@ for (const [index, who] of Object.keys(users).entries()) {
   )
 
   each(
-    `${who} gets a lock that was waited for`,
+    `${who} can wait for a lock`,
     async ({ locks, distLock, client, open }) => {
       const others = distLock(open())
       const lock = await callAsync(others.acquire, 'a')

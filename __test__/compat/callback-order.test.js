@@ -1,13 +1,13 @@
 'use strict'
 
-// In which order version 2 called back.
+// The order in which version 2 executed calls and invoked callbacks.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
 
 const { differs, each, same } = bothVersions()
 
-each('of acquires in one tick the first one gets the lock', async ({ distLock, client }) => {
+each('the first of several acquires in one tick gets the lock', async ({ distLock, client }) => {
   const locks = distLock(client, { maxRetries: 0 })
 
   const owners = ['first', 'second', 'third', 'fourth', 'fifth']
@@ -19,20 +19,23 @@ each('of acquires in one tick the first one gets the lock', async ({ distLock, c
   )
 })
 
-each('over two managers, too, the first acquire gets the lock', async ({ distLock, client }) => {
-  const [one, other] = [
-    distLock(client, { maxRetries: 0 }),
-    distLock(client, { maxRetries: 0, ttl: 50000 }),
-  ]
+each(
+  'the first acquire in a tick gets the lock, even across two managers',
+  async ({ distLock, client }) => {
+    const [one, other] = [
+      distLock(client, { maxRetries: 0 }),
+      distLock(client, { maxRetries: 0, ttl: 50000 }),
+    ]
 
-  for (let round = 0; round < 10; round++) {
-    const name = `round ${round}`
-    const got = await Promise.all([callAsync(other.acquire, name), callAsync(one.acquire, name)])
+    for (let round = 0; round < 10; round++) {
+      const name = `round ${round}`
+      const got = await Promise.all([callAsync(other.acquire, name), callAsync(one.acquire, name)])
 
-    assert.equal(got[0].acquiredOnAttempt, 1)
-    assert.equal(got[1], false)
-  }
-})
+      assert.equal(got[0].acquiredOnAttempt, 1)
+      assert.equal(got[1], false)
+    }
+  },
+)
 
 each('a lock released in the same tick can be acquired', async ({ distLock, client }) => {
   const locks = distLock(client, { maxRetries: 0 })
@@ -50,7 +53,7 @@ each('a lock released in the same tick can be acquired', async ({ distLock, clie
   }
 })
 
-each('over two managers, too, a lock released in the same tick can be acquired', async (world) => {
+each('a lock released in the same tick can be acquired through another manager', async (world) => {
   const { distLock, client } = world
   const [one, other] = [distLock(client), distLock(client, { maxRetries: 0 })]
 
@@ -67,23 +70,26 @@ each('over two managers, too, a lock released in the same tick can be acquired',
   }
 })
 
-each('an acquire is refused only for what came before it', async ({ locks, distLock, client }) => {
-  const impatient = distLock(client, { maxRetries: 0 })
+each(
+  'an acquire sees only the calls that were made before it',
+  async ({ locks, distLock, client }) => {
+    const impatient = distLock(client, { maxRetries: 0 })
 
-  for (let round = 0; round < 20; round++) {
-    const lock = await callAsync(locks.acquire, 'a')
-    const [early, released, late] = await Promise.all([
-      callAsync(impatient.acquire, 'a', 'early'),
-      callAsync(lock.release),
-      callAsync(impatient.acquire, 'a', 'late'),
-    ])
+    for (let round = 0; round < 20; round++) {
+      const lock = await callAsync(locks.acquire, 'a')
+      const [early, released, late] = await Promise.all([
+        callAsync(impatient.acquire, 'a', 'early'),
+        callAsync(lock.release),
+        callAsync(impatient.acquire, 'a', 'late'),
+      ])
 
-    assert.equal(early, false)
-    assert.equal(released, true)
-    assert.equal(late.owner, 'late')
-    await callAsync(late.release)
-  }
-})
+      assert.equal(early, false)
+      assert.equal(released, true)
+      assert.equal(late.owner, 'late')
+      await callAsync(late.release)
+    }
+  },
+)
 
 same('a lock can be looked up in the tick of its acquire', async ({ locks }) =>
   Promise.all([
@@ -93,7 +99,7 @@ same('a lock can be looked up in the tick of its acquire', async ({ locks }) =>
   ]),
 )
 
-same('calls of one tick on a held lock see each other in order', async ({ locks }) => {
+same('calls on a held lock in one tick take effect in order', async ({ locks }) => {
   const { id } = await callAsync(locks.acquire, 'a', 'old')
 
   return Promise.all([
@@ -108,25 +114,22 @@ same('calls of one tick on a held lock see each other in order', async ({ locks 
   ])
 })
 
-same(
-  'callbacks of one tick come in the order of their calls',
-  async ({ locks, distLock, client }) => {
-    const impatient = distLock(client, { maxRetries: 0 })
-    const { id } = await callAsync(locks.acquire, 'a')
-    const order = []
-    const next = (name) => new Promise((resolve) => (next[name] = () => resolve(order.push(name))))
+same('callbacks for calls in one tick run in call order', async ({ locks, distLock, client }) => {
+  const impatient = distLock(client, { maxRetries: 0 })
+  const { id } = await callAsync(locks.acquire, 'a')
+  const order = []
+  const next = (name) => new Promise((resolve) => (next[name] = () => resolve(order.push(name))))
 
-    const all = [next('get'), next('extend'), next('acquire'), next('release'), next('other')]
-    locks.getAcquiredLock('a', next.get)
-    locks.extendLock('a', id, 5000, next.extend)
-    impatient.acquire('a', next.acquire)
-    locks.releaseLock('a', id, next.release)
-    locks.acquire('b', next.other)
-    await Promise.all(all)
+  const all = [next('get'), next('extend'), next('acquire'), next('release'), next('other')]
+  locks.getAcquiredLock('a', next.get)
+  locks.extendLock('a', id, 5000, next.extend)
+  impatient.acquire('a', next.acquire)
+  locks.releaseLock('a', id, next.release)
+  locks.acquire('b', next.other)
+  await Promise.all(all)
 
-    return order
-  },
-)
+  return order
+})
 
 each('the client sees a lock in its callback', async ({ locks, client, kind }) => {
   const id = await new Promise((resolve, reject) => {
@@ -168,17 +171,17 @@ each('the client sees a release in its callback', async ({ locks, client, kind }
   assert.equal(exists, 0)
 })
 
-/** Breaks the client's connection, so that it keeps what it is to write until it has another. */
+/** Kills the client's connection, so that it buffers commands until it reconnects. */
 async function hangUp({ client, kind, redis }) {
   const id = await kind.command(client, 'client', 'id')
   const end = kind.name.startsWith('ioredis') ? 'close' : 'end'
-  // Before that, some say ECONNRESET.
+  // Some clients emit ECONNRESET first, so `once` cannot be used.
   const broken = new Promise((resolve) => client.once(end, resolve))
   await redis.command('CLIENT', 'KILL', 'ID', id)
   await broken
 }
 
-each('who gets the lock next sees what was written before its release', async (world) => {
+each('the next holder sees writes that the client buffered before the release', async (world) => {
   const { locks, distLock, client, kind, open, redis } = world
   const lock = await callAsync(locks.acquire, 'a')
   const next = callAsync(distLock(open(), { retryDelay: 5 }).acquire, 'a')
@@ -192,19 +195,22 @@ each('who gets the lock next sees what was written before its release', async (w
   assert.equal(await released, true)
 })
 
-each('a client may quit right after a release that waits for what it keeps', async (world) => {
-  const lock = await callAsync(world.locks.acquire, 'a')
-  await hangUp(world)
+each(
+  'a client may quit right after a release that waits for its buffered commands',
+  async (world) => {
+    const lock = await callAsync(world.locks.acquire, 'a')
+    await hangUp(world)
 
-  world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
-  const released = callAsync(lock.release)
-  world.client.quit()
+    world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
+    const released = callAsync(lock.release)
+    world.client.quit()
 
-  assert.equal(await released, true)
-  assert.equal(await world.redis.command('GET', 'written'), 'before')
-})
+    assert.equal(await released, true)
+    assert.equal(await world.redis.command('GET', 'written'), 'before')
+  },
+)
 
-differs('a release does not wait for a command of the client that blocks', async (world) => {
+differs('a release does not wait for a blocking command on the client', async (world) => {
   const lock = await callAsync(world.locks.acquire, 'a')
   await hangUp(world)
   world.kind.command(world.client, 'blpop', 'jobs', '0').catch(() => {})
@@ -215,7 +221,7 @@ differs('a release does not wait for a command of the client that blocks', async
   assert.ok(performance.now() - started < 5000)
 })
 
-differs('who gets the lock after a request sees what was written in it', async (world) => {
+differs('the next holder sees writes that the client buffered inside request()', async (world) => {
   const { locks, distLock, client, kind, open, redis } = world
   let next
 
@@ -230,7 +236,7 @@ differs('who gets the lock after a request sees what was written in it', async (
 })
 
 differs(
-  'a release that waits for what the client keeps ends with the client',
+  'a release that waits for buffered commands settles when the client is closed',
   async (world) => {
     const lock = await callAsync(world.locks.acquire, 'a')
     await hangUp(world)
@@ -247,7 +253,7 @@ differs(
 )
 
 each(
-  'an extension leaves before synchronous work that follows it',
+  'an extension is sent before synchronous work that follows it',
   async ({ distLock, client }) => {
     const lock = await callAsync(distLock(client, { ttl: 1000 }).acquire, 'a')
 

@@ -1,6 +1,6 @@
 'use strict'
 
-// The callbacks of version 2.
+// Version 2's callback conventions.
 
 const assert = require('node:assert/strict')
 const { AsyncLocalStorage } = require('node:async_hooks')
@@ -17,7 +17,7 @@ same('acquire calls back with null and a lock', async ({ locks }) =>
 )
 
 same(
-  'acquire of a taken lock calls back with null and false',
+  'acquire of a busy lock calls back with null and false',
   async ({ locks, distLock, client }) => {
     await callAsync(locks.acquire, 'a')
 
@@ -72,7 +72,7 @@ same("a lock's release and extend call back like the manager's", async ({ locks 
   ]
 })
 
-same('an error of Redis is the only argument', async ({ locks, redis }) => {
+same("a Redis error is the callback's only argument", async ({ locks, redis }) => {
   await redis.command('SET', 'lock:a', 'no hash')
 
   return [
@@ -82,7 +82,7 @@ same('an error of Redis is the only argument', async ({ locks, redis }) => {
   ]
 })
 
-same('an error of Redis is the only argument of an acquire', async ({ locks, redis }) => {
+same("a Redis error is the only argument of an acquire's callback", async ({ locks, redis }) => {
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
   try {
     return await recordCall((callback) => locks.acquire('a', callback))
@@ -101,7 +101,7 @@ each('a callback is called exactly once, however many calls there are', async ({
   for (const { calls: called } of calls) assert.equal(called.length, 1)
 })
 
-differs('a callback has the context in which the call was made', async ({ locks }) => {
+differs('a callback runs in the async context of its call', async ({ locks }) => {
   const storage = new AsyncLocalStorage()
 
   const seen = await new Promise((resolve, reject) => {
@@ -117,19 +117,19 @@ differs('a callback has the context in which the call was made', async ({ locks 
   assert.deepEqual(seen, ['first', 'second'])
 })
 
-each('a callback may call the lock again at once', async ({ locks }) => {
+each("a callback may call the lock's methods synchronously", async ({ locks }) => {
   const words = await new Promise((resolve, reject) => {
-    const told = []
+    const events = []
     locks.acquire('a', (error, lock) => {
       if (error) return reject(error)
-      told.push('acquired')
+      events.push('acquired')
       lock.extend(1000, (error, extended) => {
         if (error) return reject(error)
-        told.push(extended)
+        events.push(extended)
         lock.release((error, released) => {
           if (error) return reject(error)
-          told.push(released)
-          locks.acquire('a', (error, again) => resolve([...told, again.acquiredOnAttempt]))
+          events.push(released)
+          locks.acquire('a', (error, again) => resolve([...events, again.acquiredOnAttempt]))
         })
       })
     })
@@ -138,12 +138,12 @@ each('a callback may call the lock again at once', async ({ locks }) => {
   assert.deepEqual(words, ['acquired', true, true, 1])
 })
 
-// What the callbacks of version 2 throw.
+// Exceptions thrown by callbacks.
 
 const redis = sharedRedis()
 
-/** Runs a program with either version; how both ended. */
-async function both(t, main) {
+/** Runs a program with each version and returns both outcomes. */
+async function runOnBothVersions(t, main) {
   await redis.command('FLUSHALL')
   const outcomes = []
   for (const version of VERSIONS) {
@@ -153,8 +153,8 @@ async function both(t, main) {
   return outcomes
 }
 
-test('what a callback throws is an uncaughtException with that very value', async (t) => {
-  const outcomes = await both(t, ({ locks, client, send }) => {
+test('a value thrown by a callback becomes an uncaughtException unchanged', async (t) => {
+  const outcomes = await runOnBothVersions(t, ({ locks, client, send }) => {
     const values = [new Error('thrown'), 'a text', { an: 'object' }, null, undefined, 0]
     let turn = 0
     process.on('unhandledRejection', () => send('unhandledRejection'))
@@ -178,17 +178,17 @@ test('what a callback throws is an uncaughtException with that very value', asyn
   }
 })
 
-test('it is so for each of the methods, and for errors of Redis', async (t) => {
-  const outcomes = await both(t, ({ locks, client, send }) => {
+test('exceptions become uncaughtExceptions for every method, including callbacks for Redis errors', async (t) => {
+  const outcomes = await runOnBothVersions(t, ({ locks, client, send }) => {
     const thrown = new Error('thrown')
     process.on('uncaughtException', (error) => {
       send(error === thrown)
-      steps.shift()?.()
+      remainingCalls.shift()?.()
     })
     const fail = () => {
       throw thrown
     }
-    const steps = [
+    const remainingCalls = [
       () => locks.getAcquiredLock('a', fail),
       () => locks.releaseLock('a', 'id', fail),
       () => locks.extendLock('a', 'id', 1000, fail),
@@ -206,8 +206,8 @@ test('it is so for each of the methods, and for errors of Redis', async (t) => {
   }
 })
 
-test('what a callback throws goes to the domain in which the call was made', async (t) => {
-  const outcomes = await both(t, ({ locks, client, send }) => {
+test('an exception in a callback goes to the domain in which the call was made', async (t) => {
+  const outcomes = await runOnBothVersions(t, ({ locks, client, send }) => {
     const domain = require('node:domain').create()
     domain.on('error', (error) => {
       send('domain', error.message)
@@ -226,29 +226,29 @@ test('what a callback throws goes to the domain in which the call was made', asy
   }
 })
 
-// Version 2 on redis-3.1 lost replies here: it threw through the client's parser.
-test('after a callback that threw the others still come, each once and in order', async (t) => {
+// Version 2 on redis-3.1 lost replies here, because the exception unwound the client's parser.
+test('after a callback throws, the remaining callbacks run once each and in order', async (t) => {
   await redis.command('FLUSHALL')
   const options = { version: 'version 3', kind: 'redis-3.1', port: redis.port }
 
   const { messages, code } = await runProgram(t, options, ({ locks, client, send }) => {
-    const came = []
+    const invoked = []
     const thrown = []
     process.on('uncaughtException', (error) => {
       thrown.push(error.message)
-      sayAtTheEnd()
+      reportWhenDone()
     })
     for (let index = 0; index < 30; index++) {
       locks.acquire(`a${index}`, () => {
-        came.push(index)
-        setImmediate(sayAtTheEnd)
+        invoked.push(index)
+        setImmediate(reportWhenDone)
         if (index % 3 === 0) throw new Error(`${index}`)
       })
     }
 
-    function sayAtTheEnd() {
-      if (came.length < 30 || thrown.length < 10 || client.closing) return
-      send(came, thrown)
+    function reportWhenDone() {
+      if (invoked.length < 30 || thrown.length < 10 || client.closing) return
+      send(invoked, thrown)
       client.quit()
     }
   })
@@ -259,8 +259,8 @@ test('after a callback that threw the others still come, each once and in order'
   assert.equal(code, 0)
 })
 
-test('without a listener the process ends with the error and its stack', async (t) => {
-  const outcomes = await both(t, ({ locks }) => {
+test('without an uncaughtException listener, the process exits with the error and its stack', async (t) => {
+  const outcomes = await runOnBothVersions(t, ({ locks }) => {
     locks.acquire('a', function namedInTheStack() {
       throw new Error('thrown in a callback')
     })

@@ -1,14 +1,14 @@
 'use strict'
 
-// What version 2 had from its client. All of them: clients/*.test.js.
+// The settings that version 2 inherited from its client. clients/*.test.js covers every client version.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions, normalize } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions()
 
-/** Where the lock on `name` lies: the key of its hash, by the number of the database. */
-async function places(redis, name) {
+/** Returns the keys that end in `name`, grouped by database number. */
+async function keysByDatabase(redis, name) {
   const connection = await redis.connect()
   const found = {}
   for (const db of [0, 3, 5]) {
@@ -28,8 +28,8 @@ same(
 
     assert.equal(lock.key, 'lock:a')
     assert.equal(await redis.command('HGET', 'app:lock:a', 'id'), lock.id)
-    const told = [normalize(lock), normalize(found), await places(redis, 'a')]
-    return [...told, await callAsync(found.extend, 1000), await callAsync(found.release)]
+    const observed = [normalize(lock), normalize(found), await keysByDatabase(redis, 'a')]
+    return [...observed, await callAsync(found.extend, 1000), await callAsync(found.release)]
   },
   { kinds: ['redis-3.1', 'ioredis-5'], settings: { prefix: 'app:' } },
 )
@@ -39,7 +39,7 @@ same(
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
 
-    const where = await places(redis, 'a')
+    const where = await keysByDatabase(redis, 'a')
     assert.deepEqual(where, { 3: ['lock:a'] })
     return [where, await callAsync(lock.release)]
   },
@@ -55,7 +55,7 @@ same(
 
     await callAsync(distLock(client).acquire, 'a')
 
-    assert.deepEqual(await places(redis, 'a'), { 3: ['lock:a'] })
+    assert.deepEqual(await keysByDatabase(redis, 'a'), { 3: ['lock:a'] })
   },
 )
 
@@ -67,7 +67,7 @@ same('locks are in the database that is selected in the same tick', async (world
   await callAsync(distLock(client).acquire, 'a')
   await selected
 
-  assert.deepEqual(await places(redis, 'a'), { 3: ['lock:a'] })
+  assert.deepEqual(await keysByDatabase(redis, 'a'), { 3: ['lock:a'] })
 })
 
 same('locks are in the database that is selected later', async (world) => {
@@ -79,11 +79,15 @@ same('locks are in the database that is selected later', async (world) => {
   kind.select(client, 5).catch(() => {})
   await callAsync(locks.acquire, 'a')
 
-  assert.deepEqual(await places(redis, 'a'), { 0: ['lock:a'], 3: ['lock:a'], 5: ['lock:a'] })
+  assert.deepEqual(await keysByDatabase(redis, 'a'), {
+    0: ['lock:a'],
+    3: ['lock:a'],
+    5: ['lock:a'],
+  })
 })
 
 differs(
-  'a lock is released where it was made, though its client has left that database',
+  'a lock is released in its original database after its client selected another',
   async (world) => {
     const { locks, client, kind, redis } = world
     const lock = await callAsync(locks.acquire, 'a')
@@ -91,15 +95,15 @@ differs(
     await kind.select(client, 3)
 
     assert.equal(await callAsync(lock.release), true)
-    assert.deepEqual(await places(redis, 'a'), {})
+    assert.deepEqual(await keysByDatabase(redis, 'a'), {})
   },
 )
 
-each('a client that was not connected yet gives locks', async ({ locks }) => {
+each('locks work with a client that has not connected yet', async ({ locks }) => {
   assert.equal((await callAsync(locks.acquire, 'a')).key, 'lock:a')
 })
 
-each('many managers on one client cost no warning', async ({ t, distLock, client }) => {
+each('many managers on one client cause no warning', async ({ t, distLock, client }) => {
   const warnings = []
   const listener = (warning) => warnings.push(warning.name)
   process.on('warning', listener)

@@ -1,6 +1,6 @@
 'use strict'
 
-// Calls after and while the program closes its client.
+// Calls during and after closing the client.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
@@ -11,7 +11,7 @@ const CLOSERS = ['quit', 'end']
 
 for (const closer of CLOSERS) {
   each(
-    `after ${closer}() every call tells its callback of an error, soon and once`,
+    `after ${closer}() every call promptly passes one error to its callback`,
     async ({ locks, client, kind }) => {
       const lock = await callAsync(locks.acquire, 'a')
       kind.closers[closer](client)
@@ -56,16 +56,19 @@ for (const closer of CLOSERS) {
     },
   )
 
-  differs(`nothing is done in Redis after ${closer}()`, async ({ locks, client, kind, redis }) => {
-    await callAsync(locks.acquire, 'a')
-    kind.closers[closer](client)
+  differs(
+    `nothing is written to Redis after ${closer}()`,
+    async ({ locks, client, kind, redis }) => {
+      await callAsync(locks.acquire, 'a')
+      kind.closers[closer](client)
 
-    await assert.rejects(locks.acquire('b'))
+      await assert.rejects(locks.acquire('b'))
 
-    assert.deepEqual(await redis.lockKeys(), ['lock:a'])
-  })
+      assert.deepEqual(await redis.lockKeys(), ['lock:a'])
+    },
+  )
 
-  differs(`${closer}() ends those who wait for a lock`, async ({ locks, client, kind }) => {
+  differs(`${closer}() rejects waiting acquires`, async ({ locks, client, kind }) => {
     const { id } = await callAsync(locks.acquire, 'a')
     const waiting = [1, 2, 3].map(() => callAsync(locks.acquire, 'a'))
     await callAsync(locks.extendLock, 'a', id, 30000)
@@ -78,7 +81,7 @@ for (const closer of CLOSERS) {
   })
 
   differs(
-    `${closer}() ends calls that Redis does not answer`,
+    `${closer}() rejects calls that are waiting for a reply`,
     async ({ locks, client, kind, redis }) => {
       const { id } = await callAsync(locks.acquire, 'a')
       const other = await callAsync(locks.acquire, 'c')
@@ -90,7 +93,7 @@ for (const closer of CLOSERS) {
           callAsync(locks.releaseLock, 'a', id),
           callAsync(locks.extendLock, 'c', other.id, 1000),
         ]
-        // A client that asks Redis to let it go is not answered either.
+        // The client's QUIT gets no reply either.
         kind.closers[closer](client)?.catch?.(() => {})
 
         for (const { status, reason } of await Promise.allSettled(pending)) {
@@ -104,7 +107,7 @@ for (const closer of CLOSERS) {
   )
 }
 
-differs('a waiter that was ended by quit() holds nothing later', async (world) => {
+differs('a waiter that was rejected by quit() does not acquire the lock later', async (world) => {
   const { locks, client, redis, distLock, open } = world
   const lock = await callAsync(distLock(open()).acquire, 'a')
   const waiting = callAsync(locks.acquire, 'a')
@@ -118,7 +121,7 @@ differs('a waiter that was ended by quit() holds nothing later', async (world) =
 })
 
 differs(
-  'other managers go on when one client is closed',
+  'closing one client does not affect other managers',
   async ({ locks, distLock, client, open }) => {
     const others = distLock(open())
     await Promise.all([callAsync(locks.acquire, 'a'), callAsync(others.acquire, 'b')])

@@ -1,6 +1,6 @@
 'use strict'
 
-// What lies under a key, and the names of keys.
+// Key names and the data stored in them.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions, recordCall } = require('../support/both-versions.js')
@@ -8,15 +8,18 @@ const { distLocks } = require('../support/versions.js')
 
 const { each, same, differs } = bothVersions()
 
-each('the key holds a hash with id, then owner, for the ttl', async ({ locks, redis }) => {
-  const { id } = await callAsync(locks.acquire, 'a', 'me')
+each(
+  'the key is a hash with id and owner, in that order, and has the TTL',
+  async ({ locks, redis }) => {
+    const { id } = await callAsync(locks.acquire, 'a', 'me')
 
-  assert.equal(await redis.command('TYPE', 'lock:a'), 'hash')
-  const fields = await redis.command('HGETALL', 'lock:a')
-  assert.deepEqual(fields.slice(0, 4), ['id', id, 'owner', 'me'])
-  const pttl = await redis.command('PTTL', 'lock:a')
-  assert.ok(pttl > 20000 && pttl <= 30000, `pttl ${pttl}`)
-})
+    assert.equal(await redis.command('TYPE', 'lock:a'), 'hash')
+    const fields = await redis.command('HGETALL', 'lock:a')
+    assert.deepEqual(fields.slice(0, 4), ['id', id, 'owner', 'me'])
+    const pttl = await redis.command('PTTL', 'lock:a')
+    assert.ok(pttl > 20000 && pttl <= 30000, `pttl ${pttl}`)
+  },
+)
 
 each('a released lock leaves no key of its own', async ({ locks, redis }) => {
   const lock = await callAsync(locks.acquire, 'a')
@@ -51,7 +54,7 @@ for (const [ours, theirs] of [
   ['version 3', 'version 2'],
 ]) {
   each(
-    `${theirs} excludes, reads, extends and releases what it holds`,
+    `${theirs} respects, reads, extends and releases a lock of ${ours}`,
     async ({ locks, client, redis }) => {
       const others = distLocks[theirs](client, { maxRetries: 0 })
       const { id } = await callAsync(locks.acquire, 'a', 'me')
@@ -70,7 +73,7 @@ for (const [ours, theirs] of [
 }
 
 same(
-  "a string under the key is somebody else's to acquire, and WRONGTYPE to the rest",
+  'a string at the key makes acquire return false and other calls fail with WRONGTYPE',
   async (world) => {
     const { distLock, client, redis } = world
     await redis.command('SET', 'lock:a', 'text')
@@ -92,17 +95,20 @@ same(
   },
 )
 
-same('a hash without id is taken, but held by nobody', async ({ distLock, client, redis }) => {
-  await redis.command('HSET', 'lock:a', 'owner', 'me')
-  const locks = distLock(client, { maxRetries: 0 })
+same(
+  'a hash without an id blocks acquire but has no holder',
+  async ({ distLock, client, redis }) => {
+    await redis.command('HSET', 'lock:a', 'owner', 'me')
+    const locks = distLock(client, { maxRetries: 0 })
 
-  return [
-    await callAsync(locks.acquire, 'a'),
-    await callAsync(locks.getAcquiredLock, 'a'),
-    await callAsync(locks.releaseLock, 'a', 'id'),
-    await callAsync(locks.extendLock, 'a', 'id', 1000),
-  ]
-})
+    return [
+      await callAsync(locks.acquire, 'a'),
+      await callAsync(locks.getAcquiredLock, 'a'),
+      await callAsync(locks.releaseLock, 'a', 'id'),
+      await callAsync(locks.extendLock, 'a', 'id', 1000),
+    ]
+  },
+)
 
 same('a hash without owner has the owner null', async ({ locks, redis }) => {
   await redis.command('HSET', 'lock:a', 'id', 'mine')
@@ -113,7 +119,7 @@ same('a hash without owner has the owner null', async ({ locks, redis }) => {
   return [call, await callAsync(locks.releaseLock, 'a', 'mine')]
 })
 
-same('a hash with empty fields and others beside them is read', async ({ locks, redis }) => {
+same('a hash with empty and unknown fields is read', async ({ locks, redis }) => {
   await redis.command('HSET', 'lock:a', 'x', 'y', 'owner', '', 'id', '', 'fence', '7')
 
   return recordCall((callback) => locks.getAcquiredLock('a', callback))
@@ -135,7 +141,7 @@ const BYTES = {
 }
 
 for (const [what, bytes] of Object.entries(BYTES)) {
-  same(`${what} in id and owner decodes as it did`, async ({ locks, redis }) => {
+  same(`${what} in id and owner decodes as in version 2`, async ({ locks, redis }) => {
     const value = Buffer.from(bytes)
     await redis.command('HSET', 'lock:a', 'id', value, 'owner', value)
 
@@ -161,10 +167,10 @@ const NAMES = {
 }
 
 for (const [what, name] of Object.entries(NAMES)) {
-  same(`a name ${what} makes the same key, and is unlocked again`, async ({ locks, redis }) => {
+  same(`a name ${what} maps to the same key and can be released`, async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, name, name)
 
-    // On its way the key is UTF-8, whatever the name.
+    // The key is always sent as UTF-8, whatever the name contains.
     assert.deepEqual(await redis.lockKeys(), [`lock:${Buffer.from(name)}`])
     const found = await callAsync(locks.getAcquiredLock, name)
     assert.equal(found.id, lock.id)
@@ -197,7 +203,7 @@ each('an owner of 1 MB is kept', async ({ locks }) => {
   assert.equal((await callAsync(locks.getAcquiredLock, 'a')).owner, owner)
 })
 
-each('the texts of many answers at once are kept apart', async ({ locks }) => {
+each('strings from many concurrent replies are not mixed up', async ({ locks }) => {
   const owners = Array.from({ length: 200 }, (_, index) => '🔒é'.repeat(index % 7) + index)
   await Promise.all(owners.map((owner) => callAsync(locks.acquire, owner, owner)))
 

@@ -1,16 +1,16 @@
 'use strict'
 
-// What of version 2's data in Redis survives trouble.
+// Version 2's behaviour when Redis or the connection fails.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions, recordCall, normalize } = require('../support/both-versions.js')
 const { startRedis } = require('../support/redis.js')
 
 const { each, same, differs } = bothVersions()
-// Where the connection is ours, the client does not matter.
-const ONE = { kinds: ['redis-3.1'] }
+// These tests concern dist-lock's own connection, so one kind of client is enough.
+const ONE_CLIENT = { kinds: ['redis-3.1'] }
 
-/** The four methods, one after the other. */
+/** Calls the four methods in sequence. */
 async function lockAndUnlock(locks, name) {
   const { id } = await callAsync(locks.acquire, name, 'me')
   const found = await callAsync(locks.getAcquiredLock, name)
@@ -19,17 +19,17 @@ async function lockAndUnlock(locks, name) {
   assert.deepEqual([found.id, extended, released], [id, true, true])
 }
 
-/** An acquire that has been told once that the lock is taken. */
+/** Starts an acquire and waits until its first attempt has found the lock busy. */
 async function startWaiting({ locks, redis }) {
   await redis.command('HSET', 'lock:a', 'id', 'other', 'owner', 'other')
   const waiting = callAsync(locks.acquire, 'a')
-  waiting.catch(() => {}) // Whoever awaits it is told.
-  // Answered after the first try, which left before it.
+  waiting.catch(() => {}) // The caller still sees a rejection when it awaits the promise.
+  // This reply follows that of the first attempt, which was sent earlier.
   await callAsync(locks.getAcquiredLock, 'b')
   return { waiting }
 }
 
-each('it survives SCRIPT FLUSH', async ({ locks, redis }) => {
+each('all methods survive SCRIPT FLUSH', async ({ locks, redis }) => {
   await lockAndUnlock(locks, 'a')
   await redis.command('SCRIPT', 'FLUSH')
   await lockAndUnlock(locks, 'a')
@@ -50,7 +50,7 @@ each('a waiter survives SCRIPT FLUSH', async (world) => {
   assert.equal((await waiting).key, 'lock:a')
 })
 
-each('out of memory only acquire fails: the rest still works', async ({ locks, redis }) => {
+each('when Redis is out of memory, only acquire fails', async ({ locks, redis }) => {
   const lock = await callAsync(locks.acquire, 'a')
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
   try {
@@ -66,29 +66,35 @@ each('out of memory only acquire fails: the rest still works', async ({ locks, r
   await lockAndUnlock(locks, 'b')
 })
 
-each('out of memory release and extend work beside an acquire that fails', async (world) => {
-  const { locks, redis } = world
-  const [first, second] = [await callAsync(locks.acquire, 'a'), await callAsync(locks.acquire, 'b')]
-  await redis.command('CONFIG', 'SET', 'maxmemory', '1')
-  try {
-    const [acquired, ...others] = await Promise.allSettled([
-      callAsync(locks.acquire, 'c'),
-      callAsync(first.extend, 5000),
-      callAsync(second.release),
-    ])
+each(
+  'when Redis is out of memory, release and extend succeed in the same tick as a failing acquire',
+  async (world) => {
+    const { locks, redis } = world
+    const [first, second] = [
+      await callAsync(locks.acquire, 'a'),
+      await callAsync(locks.acquire, 'b'),
+    ]
+    await redis.command('CONFIG', 'SET', 'maxmemory', '1')
+    try {
+      const [acquired, ...others] = await Promise.allSettled([
+        callAsync(locks.acquire, 'c'),
+        callAsync(first.extend, 5000),
+        callAsync(second.release),
+      ])
 
-    assert.equal(normalize(acquired.reason), 'refused by Redis: OOM')
-    assert.deepEqual(
-      others.map(({ value }) => value),
-      [true, true],
-    )
-    assert.deepEqual(await redis.command('KEYS', 'lock:*'), ['lock:a'])
-  } finally {
-    await redis.command('CONFIG', 'SET', 'maxmemory', '0')
-  }
-})
+      assert.equal(normalize(acquired.reason), 'refused by Redis: OOM')
+      assert.deepEqual(
+        others.map(({ value }) => value),
+        [true, true],
+      )
+      assert.deepEqual(await redis.command('KEYS', 'lock:*'), ['lock:a'])
+    } finally {
+      await redis.command('CONFIG', 'SET', 'maxmemory', '0')
+    }
+  },
+)
 
-each('out of memory an acquire of a taken lock is still answered false', async (world) => {
+each('when Redis is out of memory, acquiring a busy lock still returns false', async (world) => {
   const { locks, distLock, client, redis } = world
   await callAsync(locks.acquire, 'a')
   await redis.command('CONFIG', 'SET', 'maxmemory', '1')
@@ -100,7 +106,7 @@ each('out of memory an acquire of a taken lock is still answered false', async (
 })
 
 same(
-  'what a replica that is read-only refuses is an error',
+  'writes to a read-only replica fail with READONLY',
   async ({ t, locks, redis, distLock, open }) => {
     const replica = await startRedis(t, { replicaOf: redis })
     const { id } = await callAsync(locks.acquire, 'a', 'me')
@@ -122,7 +128,7 @@ same(
     )
     return calls
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 async function replicated(replica, key) {
@@ -132,7 +138,7 @@ async function replicated(replica, key) {
 }
 
 each(
-  'calls during CLIENT PAUSE are answered after it',
+  'calls during CLIENT PAUSE complete after it',
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
     await redis.command('CLIENT', 'PAUSE', '100')
@@ -149,7 +155,7 @@ each(
     assert.equal(found.id, lock.id)
     assert.equal(released, true)
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
@@ -162,11 +168,11 @@ each(
 
     assert.equal((await waiting).key, 'lock:a')
   },
-  ONE,
+  ONE_CLIENT,
 )
 
-// Version 2 told whoever called before its client noticed that the connection was broken.
-differs('a waiter survives that its connection is killed', async (world) => {
+// Version 2 failed calls that were made before its client noticed the broken connection.
+differs('a waiter survives a killed connection', async (world) => {
   const { waiting } = await startWaiting(world)
 
   await world.redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
@@ -184,18 +190,18 @@ differs('a waiter survives a restart', async (world) => {
 })
 
 differs(
-  'calls go on at once when the connection was killed',
+  'calls work immediately after the connection was killed',
   async ({ locks, redis }) => {
     await lockAndUnlock(locks, 'a')
     await redis.command('CLIENT', 'KILL', 'TYPE', 'normal')
 
     await lockAndUnlock(locks, 'a')
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 differs(
-  'calls under way when the connection is killed are answered',
+  'calls in flight when the connection is killed still complete',
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
 
@@ -212,11 +218,11 @@ differs(
       assert.equal(found.id, lock.id)
     }
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 differs(
-  'calls made while the server restarts are answered by the new one',
+  'calls made during a restart complete on the restarted server',
   async (world) => {
     const { locks, redis } = world
     const lock = await callAsync(locks.acquire, 'a')
@@ -234,10 +240,10 @@ differs(
     assert.equal(extended, false)
     assert.equal(found, null)
   },
-  ONE,
+  ONE_CLIENT,
 )
 
-each('it goes on after a restart', async ({ locks, redis, client, kind }) => {
+each('all methods work after a restart', async ({ locks, redis, client, kind }) => {
   await lockAndUnlock(locks, 'a')
 
   const again = new Promise((resolve) => client.once('ready', resolve))

@@ -1,6 +1,6 @@
 'use strict'
 
-// How long a process lives, and what it still does at its end.
+// What keeps a process alive, and what it still does when it exits.
 
 const assert = require('node:assert/strict')
 const { test, beforeEach } = require('node:test')
@@ -12,13 +12,13 @@ const { VERSIONS } = require('../support/versions.js')
 const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
-/** Version 2 has quirks of its own with the other clients when these are closed. */
+/** With the other clients, version 2 has its own quirks on close. */
 const KINDS = {
   'version 2': ['redis-3.1'],
   'version 3': ['redis-0.12', 'redis-3.1', 'ioredis-5'],
 }
 
-/** Runs a program with each version, or those named, each client and each closer, all at once. */
+/** Runs a program concurrently for every combination of version, client and close method. */
 async function runAll(t, main, { closers = [undefined], versions = VERSIONS, ...others } = {}) {
   const runs = []
   for (const version of versions) {
@@ -33,8 +33,8 @@ async function runAll(t, main, { closers = [undefined], versions = VERSIONS, ...
   return Promise.all(runs)
 }
 
-/** It ended by itself, without complaints. */
-function endedWell(outcome) {
+/** Asserts that the process exited by itself, with code 0 and nothing on stderr. */
+function assertCleanExit(outcome) {
   const { version, kind, closer } = outcome
   const who = `${version} on ${kind}, ${closer ?? 'not closed'}`
   assert.equal(outcome.signal, null, `${who}: did not end`)
@@ -48,7 +48,7 @@ test('a process stays alive while its client is open, though nothing is pending'
   const outcomes = await runAll(t, ({ locks, name, send }) => {
     locks.acquire(name, (error, lock) => {
       lock.release(() => {
-        // Comes only where something else keeps the process alive.
+        // Fires only if something else keeps the process alive.
         setTimeout(() => process.exit(send('alive')), 200).unref()
       })
     })
@@ -68,7 +68,7 @@ test('a process stays alive while it waits for a lock', async (t) => {
   for (const { messages } of outcomes) assert.deepEqual(messages, [['alive']])
 })
 
-test('a process ends after its client was closed, with a lock held', async (t) => {
+test('a process exits after its client is closed while a lock is held', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, close, name }) => {
@@ -77,10 +77,10 @@ test('a process ends after its client was closed, with a lock held', async (t) =
     { closers: CLOSERS },
   )
 
-  outcomes.forEach(endedWell)
+  outcomes.forEach(assertCleanExit)
 })
 
-test('a process ends after its client was closed, with a lock waited for', async (t) => {
+test('a process exits after its client is closed while an acquire is waiting', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, close, name }) => {
@@ -92,10 +92,10 @@ test('a process ends after its client was closed, with a lock waited for', async
     { closers: CLOSERS },
   )
 
-  outcomes.forEach(endedWell)
+  outcomes.forEach(assertCleanExit)
 })
 
-test('who waits for a lock when the client is closed is told so, once', async (t) => {
+test('each waiter gets exactly one error when the client is closed', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, close, name, send }) => {
@@ -109,7 +109,7 @@ test('who waits for a lock when the client is closed is told so, once', async (t
   )
 
   for (const outcome of outcomes) {
-    endedWell(outcome)
+    assertCleanExit(outcome)
     assert.deepEqual(outcome.messages.slice().sort(), [
       [1, 'ERR_LOCK_CLOSED'],
       ['promise', 'ERR_LOCK_CLOSED'],
@@ -126,13 +126,13 @@ test('a release and a quit in one tick still release', async (t) => {
   })
 
   for (const outcome of outcomes) {
-    endedWell(outcome)
+    assertCleanExit(outcome)
     assert.deepEqual(outcome.messages, [[null, true]])
     assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0)
   }
 })
 
-test('a bare release and a quit in one tick still release', async (t) => {
+test('a release without a callback and a quit in one tick still release', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, client, name }) => {
@@ -145,7 +145,7 @@ test('a bare release and a quit in one tick still release', async (t) => {
   )
 
   for (const outcome of outcomes) {
-    endedWell(outcome)
+    assertCleanExit(outcome)
     assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0)
   }
 })
@@ -162,12 +162,12 @@ test('a release and a quit in the first tick, before any connection, still relea
 
   for (const outcome of outcomes) {
     assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0, outcome.kind)
-    endedWell(outcome)
+    assertCleanExit(outcome)
     assert.deepEqual(outcome.messages, [[null, true]])
   }
 })
 
-test('an acquire and a quit in one tick end once, with the lock or without one', async (t) => {
+test('an acquire and a quit in one tick call back once, with a result that matches Redis', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, client, name, send }) => {
@@ -180,7 +180,7 @@ test('an acquire and a quit in one tick end once, with the lock or without one',
   )
 
   for (const outcome of outcomes) {
-    endedWell(outcome)
+    assertCleanExit(outcome)
     const holder = await redis.command('HGET', `lock:${outcome.name}`, 'id')
     assert.deepEqual(outcome.messages, [[holder ?? 'ERR_LOCK_CLOSED']])
   }
@@ -198,7 +198,7 @@ test('process.exit() ends a process at once, whatever is pending', async (t) => 
     assert.deepEqual([messages, code, signal], [[], 7, null])
 })
 
-test('a lock that a listener of the end releases is free, whenever the listener was added', async (t) => {
+test("an 'exit' listener can release a lock, whenever the listener was added", async (t) => {
   const outcomes = await runAll(t, ({ locks, name }) => {
     locks.acquire(name, (error, lock) => {
       process.on('exit', () => lock.release(() => {}))
@@ -207,13 +207,13 @@ test('a lock that a listener of the end releases is free, whenever the listener 
   })
 
   for (const outcome of outcomes) {
-    endedWell(outcome)
+    assertCleanExit(outcome)
     const who = `${outcome.version} on ${outcome.kind}`
     assert.equal(await redis.command('EXISTS', `lock:${outcome.name}`), 0, who)
   }
 })
 
-test('a release right before the end or in it frees the lock, though the client still keeps commands', async (t) => {
+test('a release just before or during exit frees the lock, even if the client has buffered commands', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, client, name, send }) => {
@@ -231,14 +231,14 @@ test('a release right before the end or in it frees the lock, though the client 
   )
 
   for (const outcome of outcomes) {
-    endedWell(outcome)
+    assertCleanExit(outcome)
     assert.deepEqual(outcome.messages, [])
     const isFree = async () => (await redis.command('KEYS', `lock:${outcome.name} *`)).length === 0
     await eventually(isFree, outcome.kind)
   }
 })
 
-test('process.exit() in a callback leaves no lock that no callback got', async (t) => {
+test('process.exit() in a callback rolls back the grants that no callback has received', async (t) => {
   const locksLeft = async () => {
     const outcomes = await runAll(
       t,
@@ -249,21 +249,21 @@ test('process.exit() in a callback leaves no lock that no callback got', async (
       },
       { versions: ['version 3'] },
     )
-    outcomes.forEach(endedWell)
+    outcomes.forEach(assertCleanExit)
     const left = outcomes.map(({ name }) => redis.command('KEYS', `lock:${name} *`))
     const counts = (await Promise.all(left)).map((keys) => keys.length)
     await redis.command('FLUSHALL')
     return Math.max(...counts)
   }
 
-  // A process that ends waits for Redis for 100 ms only, which a machine may be frozen for.
+  // Retry, because an exiting process waits only 100 ms for Redis and a machine stall can exceed that.
   const left = []
   while (left.length < 5 && left.at(-1) !== 1) left.push(await locksLeft())
 
   assert.equal(left.at(-1), 1, `locks left: ${left}`)
 })
 
-test('a program without an error listener survives that there is no server', async (t) => {
+test('a program without an error listener survives an unreachable server', async (t) => {
   const outcomes = await runAll(
     t,
     ({ locks, client, send }) => {
@@ -279,12 +279,12 @@ test('a program without an error listener survives that there is no server', asy
   }
 })
 
-test('without a client a process ends when no call is pending, with a lock held', async (t) => {
+test('without a client, a process exits when no call is pending, even with a lock held', async (t) => {
   const options = { version: 'version 3', kind: 'redis-3.1', port: redis.port, url: redis.url }
 
   const outcome = await runProgram(t, options, async ({ client, distLock, url, send }) => {
     client.end(true)
-    // On a slow machine, so short a ttl is warned of.
+    // On a slow machine, such a short TTL triggers a warning.
     process.removeAllListeners('warning')
     const locks = distLock(url)
     const lock = await locks.acquire('without a client', { ttl: 300 })
@@ -292,6 +292,6 @@ test('without a client a process ends when no call is pending, with a lock held'
     send(lock.id !== waited.id)
   })
 
-  endedWell(outcome)
+  assertCleanExit(outcome)
   assert.deepEqual(outcome.messages, [[true]])
 })

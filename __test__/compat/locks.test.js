@@ -1,6 +1,6 @@
 'use strict'
 
-// What a lock of version 2 is.
+// The shape and behaviour of version 2's lock object.
 
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
@@ -11,7 +11,7 @@ const { each, same, differs } = bothVersions()
 const FIELDS = ['key', 'id', 'owner', 'release', 'extend', 'acquiredOnAttempt', 'acquireDelay']
 const PLAIN = { writable: true, enumerable: true, configurable: true }
 
-/** How an object is made, as opposed to what is in it. */
+/** Describes an object's properties without their values. */
 function shape(object) {
   return Object.entries(Object.getOwnPropertyDescriptors(object)).map(
     ([name, { value, ...flags }]) => [name, typeof value, value?.length, flags],
@@ -22,7 +22,7 @@ each('a lock has its properties in order', async ({ locks }) => {
   assert.deepEqual(Object.keys(await callAsync(locks.acquire, 'a')), FIELDS)
 })
 
-each('a lock that was looked up has the first five', async ({ locks }) => {
+each('a lock from getAcquiredLock has the first five properties', async ({ locks }) => {
   await callAsync(locks.acquire, 'a')
 
   assert.deepEqual(Object.keys(await callAsync(locks.getAcquiredLock, 'a')), FIELDS.slice(0, 5))
@@ -43,7 +43,7 @@ each('a lock is a plain object with plain, writable properties', async ({ locks 
   }
 })
 
-same('locks are made alike', async ({ locks }) => {
+same('lock objects have the same shape in both versions', async ({ locks }) => {
   const acquired = await callAsync(locks.acquire, 'a', 'me')
   const found = await callAsync(locks.getAcquiredLock, 'a')
 
@@ -52,7 +52,7 @@ same('locks are made alike', async ({ locks }) => {
   return [acquired, found].map((lock) => [enumerable(lock), json(lock)])
 })
 
-each('an id is c and 24 characters of [a-z0-9], and each is new', async ({ locks }) => {
+each('ids are unique and consist of c and 24 characters from [a-z0-9]', async ({ locks }) => {
   const ids = new Set()
   for (let index = 0; index < 200; index++)
     ids.add((await callAsync(locks.acquire, `a${index}`)).id)
@@ -61,16 +61,16 @@ each('an id is c and 24 characters of [a-z0-9], and each is new', async ({ locks
   for (const id of ids) assert.match(id, ID)
 })
 
-each('a lock that was free is acquired on attempt 1', async ({ locks }) => {
+each('an uncontended lock is acquired on attempt 1', async ({ locks }) => {
   assert.equal((await callAsync(locks.acquire, 'a')).acquiredOnAttempt, 1)
 })
 
-each('a lock that was taken is acquired on a later attempt', async ({ distLock, client }) => {
+each('a contended lock is acquired on a later attempt', async ({ distLock, client }) => {
   const patient = distLock(client, { retryDelay: 10 })
   const lock = await callAsync(patient.acquire, 'a')
 
   const waiting = callAsync(patient.acquire, 'a')
-  // Answered after the first try.
+  // This reply follows that of the first attempt.
   await callAsync(patient.getAcquiredLock, 'a')
   await callAsync(lock.release)
   const { acquiredOnAttempt } = await waiting
@@ -115,7 +115,7 @@ each(
   },
 )
 
-each('release and extend work when they are taken off the lock', async ({ locks }) => {
+each('release and extend work when destructured from the lock', async ({ locks }) => {
   const { release, extend } = await callAsync(locks.acquire, 'a')
   assert.equal(await callAsync(extend, 5000), true)
   assert.equal(await callAsync(release), true)
@@ -126,7 +126,7 @@ each('release and extend work when they are taken off the lock', async ({ locks 
   assert.equal(await callAsync(found.release), true)
 })
 
-each("a lock's methods go through the manager's as they are then", async ({ locks }) => {
+each("a lock's methods delegate to the manager's current methods", async ({ locks }) => {
   const acquired = await callAsync(locks.acquire, 'a')
   const found = await callAsync(locks.getAcquiredLock, 'a')
   const calls = []
@@ -151,7 +151,7 @@ each("a lock's methods go through the manager's as they are then", async ({ lock
   assert.deepEqual(calls, [...both, ...both])
 })
 
-each('a stub that is taken away again is not seen any more', async ({ locks }) => {
+each('a lock stops using a stubbed manager method once it is restored', async ({ locks }) => {
   const lock = await callAsync(locks.acquire, 'a')
   const { releaseLock } = locks
   locks.releaseLock = (name, id, callback) => callback(new Error('stubbed'))
@@ -175,7 +175,7 @@ differs('without a callback release() and extend() return promises', async ({ lo
   assert.equal(await found.release(), true)
 })
 
-differs('a callback that is undefined is none', async ({ locks }) => {
+differs('an undefined callback counts as no callback', async ({ locks }) => {
   const lock = await locks.acquire('a', 'me', undefined)
 
   assert.equal((await locks.getAcquiredLock('a', undefined)).id, lock.id)
@@ -185,15 +185,18 @@ differs('a callback that is undefined is none', async ({ locks }) => {
   assert.equal(await locks.releaseLock('a', lock.id, undefined), false)
 })
 
-differs('a bare lock.release(), as the README of version 2 has it, releases', async (world) => {
-  const { locks } = world
+differs(
+  "lock.release() without a callback, as in version 2's README, releases the lock",
+  async (world) => {
+    const { locks } = world
 
-  await new Promise((resolve) => {
-    locks.acquire('a', (error, lock) => {
-      lock.release()
-      resolve()
+    await new Promise((resolve) => {
+      locks.acquire('a', (error, lock) => {
+        lock.release()
+        resolve()
+      })
     })
-  })
 
-  assert.equal((await locks.acquire('a')).acquiredOnAttempt, 1)
-})
+    assert.equal((await locks.acquire('a')).acquiredOnAttempt, 1)
+  },
+)

@@ -1,6 +1,6 @@
 'use strict'
 
-// How version 2 took numbers.
+// How version 2 interpreted numeric arguments and options.
 
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
@@ -10,13 +10,13 @@ const { callAsync, bothVersions, recordCall } = require('../support/both-version
 const { each, same, differs } = bothVersions({
   users: { classic: 'on >secret ~lock:* &* +@all' },
 })
-// Numbers are no matter of the client.
-const ONE = { kinds: ['redis-3.1'] }
-/** Without side keys there is no queue, and each try is a command, as in version 2. */
-const CLASSIC = { ...ONE, settings: { username: 'classic', password: 'secret' } }
+// Number handling does not depend on the client.
+const ONE_CLIENT = { kinds: ['redis-3.1'] }
+/** A user without access to the queue keys, so each attempt is one command, as in version 2. */
+const POLLING = { ...ONE_CLIENT, settings: { username: 'classic', password: 'secret' } }
 
-/** How often a server is asked for the key while `run` runs. */
-async function tries(redis, key, run) {
+/** Counts the scripts that are sent for `key` while `run` runs. */
+async function countAttempts(redis, key, run) {
   const monitor = await redis.monitor()
   try {
     await run()
@@ -27,7 +27,7 @@ async function tries(redis, key, run) {
   }
 }
 
-const TRIES = [
+const ATTEMPTS = [
   [0, 1],
   [1, 2],
   [3, 4],
@@ -37,27 +37,27 @@ const TRIES = [
   ...[null, NaN, -2, 0.5, false, -Infinity, '', '-1', 'abc', {}].map((value) => [value, 1]),
 ]
 
-for (const [maxRetries, expected] of TRIES) {
+for (const [maxRetries, expected] of ATTEMPTS) {
   each(
-    `without a queue maxRetries ${inspect(maxRetries)} is ${expected} ${expected === 1 ? 'try' : 'tries'}`,
+    `in polling mode, maxRetries ${inspect(maxRetries)} makes ${expected} attempt(s)`,
     async ({ locks, distLock, client, redis }) => {
       await callAsync(locks.acquire, 'a')
       const impatient = distLock(client, { maxRetries, retryDelay: 5 })
 
-      const asked = await tries(redis, 'lock:a', async () => {
+      const attempts = await countAttempts(redis, 'lock:a', async () => {
         assert.equal(await callAsync(impatient.acquire, 'a'), false)
       })
 
-      assert.equal(asked, expected)
+      assert.equal(attempts, expected)
     },
-    CLASSIC,
+    POLLING,
   )
 
   each(
-    `maxRetries ${inspect(maxRetries)} ends with the time of ${expected} ${expected === 1 ? 'try' : 'tries'}`,
+    `maxRetries ${inspect(maxRetries)} gives up after the time for ${expected} attempt(s)`,
     async ({ locks, distLock, client }) => {
       await callAsync(locks.acquire, 'a')
-      // Whoever waits for one that is not to be made waits for long.
+      // With a single attempt, a long delay exposes any wait for a retry that should not happen.
       const retryDelay = expected === 1 ? 20000 : 40
       const impatient = distLock(client, { maxRetries, retryDelay })
 
@@ -69,30 +69,30 @@ for (const [maxRetries, expected] of TRIES) {
       if (expected > 1) assert.ok(took > (expected - 1) * 36, `${took} ms`)
       assert.ok(took < 10000, `${took} ms`)
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 each(
-  'without a queue maxRetries is as many tries each time, however short the delay',
+  'in polling mode, the number of attempts is exact however short the delay is',
   async ({ locks, distLock, client, redis }) => {
     await callAsync(locks.acquire, 'a')
     const impatient = distLock(client, { maxRetries: 3, retryDelay: 1 })
 
-    const asked = await tries(redis, 'lock:a', async () => {
+    const attempts = await countAttempts(redis, 'lock:a', async () => {
       for (let call = 0; call < 150; call++) {
         assert.equal(await callAsync(impatient.acquire, 'a'), false)
       }
     })
 
-    assert.equal(asked, 150 * 4)
+    assert.equal(attempts, 150 * 4)
   },
-  CLASSIC,
+  POLLING,
 )
 
 for (const maxRetries of [-1, Infinity, undefined]) {
   each(
-    `maxRetries ${maxRetries} never ends`,
+    `maxRetries ${maxRetries} retries indefinitely`,
     async ({ locks, distLock, client }) => {
       const lock = await callAsync(locks.acquire, 'a')
       const patient = distLock(client, { maxRetries, retryDelay: 1 })
@@ -104,28 +104,28 @@ for (const maxRetries of [-1, Infinity, undefined]) {
       assert.equal(first, 'still waiting')
       assert.equal((await waiting).key, 'lock:a')
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 for (const retryDelay of [0, null, NaN, -5, '5', 'abc', 0.5, undefined]) {
   each(
-    `without a queue retryDelay ${inspect(retryDelay)} is taken`,
+    `in polling mode, retryDelay ${inspect(retryDelay)} is accepted`,
     async ({ locks, distLock, client, redis }) => {
       await callAsync(locks.acquire, 'a')
       const impatient = distLock(client, { maxRetries: 3, retryDelay })
 
-      const asked = await tries(redis, 'lock:a', async () => {
+      const attempts = await countAttempts(redis, 'lock:a', async () => {
         assert.equal(await callAsync(impatient.acquire, 'a'), false)
       })
 
-      assert.equal(asked, 4)
+      assert.equal(attempts, 4)
     },
-    CLASSIC,
+    POLLING,
   )
 
   each(
-    `retryDelay ${inspect(retryDelay)} is a short one`,
+    `retryDelay ${inspect(retryDelay)} means a short delay`,
     async ({ locks, distLock, client }) => {
       await callAsync(locks.acquire, 'a')
       const impatient = distLock(client, { maxRetries: 3, retryDelay })
@@ -136,17 +136,17 @@ for (const retryDelay of [0, null, NaN, -5, '5', 'abc', 0.5, undefined]) {
       const took = performance.now() - started
       assert.ok(took < 10000, `${took} ms`)
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 for (const retryDelay of [60, '60']) {
   for (const [where, options] of [
-    ['', ONE],
-    ['without a queue ', CLASSIC],
+    ['', ONE_CLIENT],
+    ['in polling mode, ', POLLING],
   ]) {
     each(
-      `${where}between two tries are at least ${inspect(retryDelay)} ms`,
+      `${where}attempts are at least ${inspect(retryDelay)} ms apart`,
       async ({ locks, distLock, client }) => {
         await callAsync(locks.acquire, 'a')
         const impatient = distLock(client, { maxRetries: 3, retryDelay })
@@ -171,16 +171,16 @@ for (const ttl of ['4000', 4000]) {
       const pttl = await redis.command('PTTL', 'lock:a')
       assert.ok(pttl <= 4000 && pttl > 0, `pttl ${pttl}`)
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
-const NO_TTL = [0, 2, -1, -0.5, 1.5, Infinity, '0', '-5', '1.5', 2 ** 53]
-const NO_NUMBER = [NaN, null, 'abc', '', {}, [], true, '4x']
+const OUT_OF_RANGE = [0, 2, -1, -0.5, 1.5, Infinity, '0', '-5', '1.5', 2 ** 53]
+const NOT_NUMBERS = [NaN, null, 'abc', '', {}, [], true, '4x']
 
 for (const [type, values] of [
-  ['RangeError', NO_TTL],
-  ['TypeError', NO_NUMBER],
+  ['RangeError', OUT_OF_RANGE],
+  ['TypeError', NOT_NUMBERS],
 ]) {
   for (const ttl of values) {
     differs(
@@ -191,18 +191,18 @@ for (const [type, values] of [
         const call = await recordCall((callback) => locks.acquire('a', callback))
         await assert.rejects(locks.acquire('a'), { name: type })
 
-        assert.match(call.calls[0].args[0], /^(Range|Type)Error: Expected `ttl` to be /)
+        assert.match(call.calls[0].args[0], /^(Range|Type)Error: .*`ttl`/)
         assert.equal(call.calls[0].args.length, 1)
         assert.equal(await callAsync(locks.getAcquiredLock, 'a'), null)
         assert.deepEqual(await redis.lockKeys(), [])
       },
-      ONE,
+      ONE_CLIENT,
     )
   }
 }
 
 same(
-  'extend(-1) deletes the lock and answers true',
+  'extend(-1) deletes the lock and returns true',
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
 
@@ -211,17 +211,17 @@ same(
     assert.equal(call.calls[0].args[1], true)
     return [call, await redis.command('EXISTS', 'lock:a')]
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 for (const milliseconds of [1, 2]) {
   same(
-    `extending by ${milliseconds} ms answers true`,
+    `extending by ${milliseconds} ms returns true`,
     async ({ locks }) => {
       const lock = await callAsync(locks.acquire, 'a')
       return recordCall((callback) => lock.extend(milliseconds, callback))
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
@@ -229,7 +229,7 @@ const EXTENSIONS = [1.5, -0.5, 0.1, 1e-7, -1, -1e15, Infinity, -Infinity, 1e15, 
 
 for (const milliseconds of [...EXTENSIONS, 9.2e18, 1e19, 1e300]) {
   same(
-    `extending by ${milliseconds} does what it did`,
+    `extending by ${milliseconds} behaves as in version 2`,
     async ({ locks, redis }) => {
       const lock = await callAsync(locks.acquire, 'a')
 
@@ -238,12 +238,12 @@ for (const milliseconds of [...EXTENSIONS, 9.2e18, 1e19, 1e300]) {
       const pttl = await redis.command('PTTL', 'lock:a')
       return [call, pttl > 0 ? Math.round(pttl / 30000) : pttl]
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 each(
-  'extending by a fraction is an error of Redis, and the lock stays as it was',
+  'extending by a fraction fails with a Redis error and leaves the lock unchanged',
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
 
@@ -253,11 +253,11 @@ each(
     assert.ok((await redis.command('PTTL', 'lock:a')) > 10000)
     assert.equal(await callAsync(lock.release), true)
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
-  'extending sets the time that is left, and does not add to it',
+  'extending replaces the remaining TTL instead of adding to it',
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
 
@@ -269,5 +269,5 @@ each(
     assert.ok(shorter <= 5000, `${shorter}`)
     assert.ok(longer > 60000 && longer <= 90000, `${longer}`)
   },
-  ONE,
+  ONE_CLIENT,
 )

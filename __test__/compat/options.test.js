@@ -1,6 +1,6 @@
 'use strict'
 
-// The options of version 2, as it took them.
+// How version 2 read its options.
 
 const assert = require('node:assert/strict')
 const { callAsync, bothVersions, normalize } = require('../support/both-versions.js')
@@ -49,7 +49,7 @@ each('the defaults are a ttl of 30000 and the prefix lock:', async ({ locks, red
   assert.ok(pttl > 20000 && pttl <= 30000, `pttl ${pttl}`)
 })
 
-each('a ttl that is changed later counts from the next call on', async (world) => {
+each('a changed ttl applies from the next call', async (world) => {
   const { distLock, client, redis } = world
   const options = { ttl: 1000 }
   const locks = distLock(client, options)
@@ -62,7 +62,7 @@ each('a ttl that is changed later counts from the next call on', async (world) =
   assert.ok((await redis.command('PTTL', 'lock:b')) > 60000)
 })
 
-each('a keyPrefix that is changed later counts from the next call on', async (world) => {
+each('a changed keyPrefix applies from the next call', async (world) => {
   const { distLock, client, redis } = world
   const options = {}
   const locks = distLock(client, options)
@@ -77,23 +77,20 @@ each('a keyPrefix that is changed later counts from the next call on', async (wo
   assert.equal(await callAsync(locks.releaseLock, 'a', first.id), false)
 })
 
-each(
-  'maxRetries and retryDelay that are changed later count from the next call on',
-  async (world) => {
-    const { distLock, client } = world
-    const options = { maxRetries: -1, retryDelay: 100000 }
-    const locks = distLock(client, options)
-    const lock = await callAsync(locks.acquire, 'a')
+each('changed maxRetries and retryDelay apply from the next call', async (world) => {
+  const { distLock, client } = world
+  const options = { maxRetries: -1, retryDelay: 100000 }
+  const locks = distLock(client, options)
+  const lock = await callAsync(locks.acquire, 'a')
 
-    options.maxRetries = 0
-    assert.equal(await callAsync(locks.acquire, 'a'), false)
-    options.maxRetries = -1
-    options.retryDelay = 1
-    const [next] = await Promise.all([callAsync(locks.acquire, 'a'), callAsync(lock.release)])
+  options.maxRetries = 0
+  assert.equal(await callAsync(locks.acquire, 'a'), false)
+  options.maxRetries = -1
+  options.retryDelay = 1
+  const [next] = await Promise.all([callAsync(locks.acquire, 'a'), callAsync(lock.release)])
 
-    assert.notEqual(next, false)
-  },
-)
+  assert.notEqual(next, false)
+})
 
 each('frozen options work', async ({ distLock, client, redis }) => {
   const options = { ttl: 5000, retryDelay: 10, maxRetries: 0, keyPrefix: 'frozen:' }
@@ -106,7 +103,7 @@ each('frozen options work', async ({ distLock, client, redis }) => {
   assert.equal(await callAsync(locks.acquire, 'a'), false)
 })
 
-differs('frozen options without some are completed by the defaults', async (world) => {
+differs('incomplete frozen options fall back to the defaults', async (world) => {
   const { distLock, client, redis } = world
 
   const locks = distLock(client, Object.freeze({ maxRetries: 0 }))
@@ -124,7 +121,7 @@ each('inherited options work', async ({ distLock, client, redis }) => {
   assert.ok((await redis.command('PTTL', 'inherited:a')) > 60000)
 })
 
-each('options that are getters are asked at each call', async ({ distLock, client }) => {
+each('option getters are read on each call', async ({ distLock, client }) => {
   let count = 0
   class Settings {
     get keyPrefix() {
@@ -145,7 +142,7 @@ each('a manager can be made with new', async ({ distLock, client }) => {
   assert.equal((await callAsync(locks.acquire, 'a')).key, 'new:a')
 })
 
-each('the methods work when they are taken off the manager', async ({ locks }) => {
+each('the methods work when destructured from the manager', async ({ locks }) => {
   const { acquire, getAcquiredLock, releaseLock, extendLock } = locks
 
   const { id } = await callAsync(acquire, 'a')
@@ -154,7 +151,7 @@ each('the methods work when they are taken off the manager', async ({ locks }) =
   assert.equal(await callAsync(releaseLock, 'a', id), true)
 })
 
-same('a manager has the four methods first', async ({ locks }) =>
+same("version 2's four methods are the manager's first properties", async ({ locks }) =>
   properties(locks)
     .slice(0, 4)
     .map(([name, { value, ...flags }]) => [name, typeof value, value.length, flags]),
@@ -163,7 +160,7 @@ same('a manager has the four methods first', async ({ locks }) =>
 const PREFIXES = [null, 5, '', 'a b:', 0, false, true, NaN, ['x', 'y'], { toString: () => 'o:' }]
 
 for (const keyPrefix of PREFIXES) {
-  same(`keyPrefix ${JSON.stringify(keyPrefix)} is joined as text`, async (world) => {
+  same(`keyPrefix ${JSON.stringify(keyPrefix)} is converted to a string`, async (world) => {
     const { distLock, client, redis } = world
     const locks = distLock(client, { keyPrefix, maxRetries: 0 })
 

@@ -1,6 +1,6 @@
 'use strict'
 
-// The tests that version 2 was published with, unchanged, with version 3 in its place.
+// Runs version 2's published test suite, unchanged, against version 3.
 
 const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
@@ -18,7 +18,7 @@ const PACKAGE = {
 const MOCHA = require.resolve('mocha-1/bin/_mocha')
 
 for (const [version, redis] of [
-  ['version 2', 'redis-0.12'], // What it was tested with: this shows that the tests run at all.
+  ['version 2', 'redis-0.12'], // The original combination, which proves that the harness works.
   ['version 3', 'redis-0.12'],
   ['version 3', 'redis-2.8'],
   ['version 3', 'redis-3.1'],
@@ -37,7 +37,7 @@ for (const [version, redis] of [
   })
 }
 
-/** A directory as the tests expect it: the package in `../`, and their libraries by their names. */
+/** Creates the layout that the suite expects: the package in `../`, and its dependencies under their real names. */
 function arrange(t, version, redis) {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-original-'))
   t.after(() => fs.rmSync(directory, { recursive: true }))
@@ -51,7 +51,7 @@ function arrange(t, version, redis) {
   write('test/test.js', fs.readFileSync(path.join(PACKAGE['version 2'], 'test/test.js')))
   write('node_modules/should/index.js', library('should-4'))
   write('node_modules/async/index.js', library('async-0.9'))
-  // Their createClient() means the port 6379, where the server of somebody else may be.
+  // The suite's createClient() defaults to port 6379, where an unrelated server may be running.
   write(
     'node_modules/redis/index.js',
     `const redis = require(${JSON.stringify(require.resolve(redis))})

@@ -1,6 +1,7 @@
 'use strict'
 
-// Calls in any order, alone and many in one tick: what they answer is what they answered.
+// Differential test: random call sequences, single and batched in one tick, give the same results in both
+// versions.
 
 const { callAsync, bothVersions, normalize } = require('../support/both-versions.js')
 
@@ -11,7 +12,7 @@ const ROUNDS = 150
 
 for (const seed of [1, 2, 3, 4]) {
   same(
-    `calls in any order answer alike (seed ${seed})`,
+    `random call sequences give the same results (seed ${seed})`,
     async ({ distLock, client, redis }) => {
       const random = numbersFrom(seed)
       const one = (list) => list[Math.floor(random() * list.length)]
@@ -24,10 +25,10 @@ for (const seed of [1, 2, 3, 4]) {
         const tick = []
         const names = new Set(NAMES)
         for (let call = Math.floor(random() * 6); call >= 0; call--) tick.push(start())
-        for (const result of await Promise.allSettled(tick)) history.push(told(result))
+        for (const result of await Promise.allSettled(tick)) history.push(describeResult(result))
         history.push(await stored())
 
-        // One acquire of a name in a tick: later ones wait for the first one's answer.
+        // At most one acquire per name and tick, because later ones wait for the first one's reply.
         function start() {
           const name = one(NAMES)
           const id =
@@ -49,8 +50,8 @@ for (const seed of [1, 2, 3, 4]) {
         return lock
       }
 
-      /** What there is, with ids by their numbers, as they differ from run to run. */
-      function told({ value, reason }) {
+      /** Normalises a result. Ids differ between runs, so they are replaced by their index. */
+      function describeResult({ value, reason }) {
         if (reason) return normalize(reason)
         if (!value) return value
         return value === true ? true : { ...normalize(value), holds: held.indexOf(value.id) }
@@ -70,7 +71,7 @@ for (const seed of [1, 2, 3, 4]) {
   )
 }
 
-/** Numbers from 0 to 1, the same ones each time: mulberry32. */
+/** A seeded generator of numbers from 0 to 1 (mulberry32). */
 function numbersFrom(seed) {
   return () => {
     seed = (seed + 0x6d2b79f5) | 0

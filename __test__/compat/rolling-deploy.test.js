@@ -8,7 +8,7 @@ const { test } = require('node:test')
 const { runProgram } = require('../support/program.js')
 const { sharedRedis } = require('../support/redis.js')
 
-/** How long they contend: enough for the luck of a few turns not to decide. */
+/** How long the processes contend: long enough that a few lucky turns do not decide the result. */
 const TIME = 5000
 
 const OLD = ['version 2', 'version 2', 'version 2', 'version 2']
@@ -26,11 +26,12 @@ test('four old and four new processes exclude each other, and neither starves th
   const total = sum()
   const seen = shares.map(({ version, turns }) => `${version}: ${turns}`).join(', ')
   assert.equal(Number(await redis.command('GET', 'counter')), total, 'an update was lost')
-  // Each has its time, in which version 2 takes more turns: one process after the other, without handing on.
+  // Each version gets its share of time. Version 2 fits more turns into its share because it needs no
+  // handoffs.
   for (const version of ['version 2', 'version 3']) {
     assert.ok(sum(version) >= total / 2 / 10, `the processes of ${version} starve: ${seen}`)
   }
-  // Those of version 2 may starve one another, as ever.
+  // Version 2 processes may starve one another, as they always could.
   for (const { version, turns } of shares.filter(({ version }) => version === 'version 3')) {
     assert.ok(turns >= sum(version) / NEW.length / 2, `a process of ${version} starves: ${seen}`)
   }
@@ -40,7 +41,7 @@ for (const [holder, other] of [
   ['version 2', 'version 3'],
   ['version 3', 'version 2'],
 ]) {
-  test(`a process of ${other} reads and releases what one of ${holder} holds`, async (t) => {
+  test(`a ${other} process reads and releases a lock held by a ${holder} process`, async (t) => {
     await redis.command('FLUSHALL')
     const options = { kind: 'redis-3.1', port: redis.port }
     const holding = runProgram(t, { ...options, version: holder }, ({ locks, client, send }) => {
@@ -71,7 +72,7 @@ for (const [holder, other] of [
     assert.deepEqual(ended.messages[1], [null, false])
   })
 
-  test(`a process of ${other} gets what one of ${holder} releases`, async (t) => {
+  test(`a ${other} process acquires a lock released by a ${holder} process`, async (t) => {
     await redis.command('FLUSHALL')
     const options = { kind: 'redis-3.1', port: redis.port }
     const holding = runProgram(t, { ...options, version: holder }, ({ locks, client, send }) => {
@@ -88,7 +89,7 @@ for (const [holder, other] of [
         send(lock.key, lock.acquiredOnAttempt > 1)
         client.quit()
       })
-      // Answered after the first try.
+      // This reply follows that of the first attempt.
       locks.getAcquiredLock('a', () => {
         const another = open()
         another.rpush('waiting', 'b', () => another.quit())
@@ -100,7 +101,7 @@ for (const [holder, other] of [
   })
 }
 
-/** Processes that count together, each as often as it gets the lock. */
+/** Runs processes that increment a shared counter under the lock, and returns each one's number of turns. */
 async function contend(t, versions) {
   await redis.command('FLUSHALL')
   const programs = versions.map((version) => {
@@ -119,7 +120,7 @@ async function contend(t, versions) {
   })
 }
 
-/** Reads a counter and writes one more, which only a lock makes safe; without a pause. */
+/** Increments a counter in a tight loop with a read and a write, which is safe only under the lock. */
 function countUnderLock({ locks, client, send }) {
   let turns = 0
   send('ready')

@@ -1,30 +1,33 @@
 'use strict'
 
-// What version 2 checked, and what it said.
+// Version 2's argument validation and its exact messages.
 
 const assert = require('node:assert/strict')
 const { inspect } = require('node:util')
 const { callAsync, bothVersions, recordCall, normalize } = require('../support/both-versions.js')
 
 const { each, same, differs } = bothVersions()
-// What is refused never reaches a client.
-const ONE = { kinds: ['redis-3.1'] }
+// Invalid arguments never reach a client, so one kind of client is enough.
+const ONE_CLIENT = { kinds: ['redis-3.1'] }
 
 const NAME = 'Error: resourceName is required and must be a string'
 const ID = 'Error: id is required and must be a string'
 const MILLISECONDS = 'Error: milliseconds is required and must be a number'
 const OWNER = 'Error: owner must be a string'
 
-/** A call that told its callback of an error before it returned, and returned what that returned. */
+/**
+ * The record of a call that invoked its callback synchronously with an error and returned the callback's
+ * result.
+ */
 const refused = (text) => ({
   calls: [{ args: [text], sync: true, this: undefined }],
   returned: 'what the callback returned',
 })
 
 const objects = [null, {}, [], ['a'], new String('a'), new Date(0), /a/, () => {}]
-const noNames = [undefined, '', 0, 7, NaN, true, false, 10n, Symbol('a'), ...objects]
+const invalidNames = [undefined, '', 0, 7, NaN, true, false, 10n, Symbol('a'), ...objects]
 
-for (const name of noNames) {
+for (const name of invalidNames) {
   const shown = inspect(name)
 
   each(
@@ -35,14 +38,14 @@ for (const name of noNames) {
         await recordCall((callback) => locks.releaseLock(name, 'id', callback)),
         await recordCall((callback) => locks.extendLock(name, 'id', 1000, callback)),
       ]
-      // Version 3 takes the locks of all names in a list.
+      // Version 3 accepts an array of names as a multi-lock.
       if (!Array.isArray(name)) {
         calls.push(await recordCall((callback) => locks.acquire(name, 'owner', callback)))
       }
 
       assert.deepEqual(calls, Array(calls.length).fill(refused(NAME)))
     },
-    ONE,
+    ONE_CLIENT,
   )
 
   each(
@@ -55,18 +58,18 @@ for (const name of noNames) {
 
       assert.deepEqual(calls, Array(2).fill(refused(ID)))
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 differs(
-  'acquire(name, callback) tells the callback of a bad name',
+  'acquire(name, callback) reports an invalid name to the callback',
   async ({ locks }) => {
     for (const name of ['', 7, undefined, new String('a')]) {
       assert.deepEqual(await recordCall((callback) => locks.acquire(name, callback)), refused(NAME))
     }
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 for (const owner of [undefined, null, 0, 7, NaN, true, false, 10n, Symbol('o'), [], ['o']]) {
@@ -77,7 +80,7 @@ for (const owner of [undefined, null, 0, 7, NaN, true, false, 10n, Symbol('o'), 
 
       assert.deepEqual(call, refused(OWNER))
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
@@ -89,12 +92,12 @@ for (const owner of [new String('o'), new Date(0), /o/, new Map(), new Error('o'
 
       assert.deepEqual(call, refused(OWNER))
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 differs(
-  'a plain object in place of the owner is the options of the call',
+  "a plain object in place of the owner is used as the call's options",
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a', { owner: 'me', ttl: 90000 })
 
@@ -103,7 +106,7 @@ differs(
     assert.equal((await callAsync(locks.acquire, 'b', {})).owner, '')
     assert.equal((await callAsync(locks.acquire, 'c', Object.create(null))).owner, '')
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 for (const milliseconds of [
@@ -133,12 +136,12 @@ for (const milliseconds of [
       assert.deepEqual(onManager, refused(MILLISECONDS))
       assert.deepEqual(onLock, { ...refused(MILLISECONDS), returned: undefined })
     },
-    ONE,
+    ONE_CLIENT,
   )
 }
 
 each(
-  'the name is looked at before the id, and the id before the milliseconds',
+  'the name is validated before the id, and the id before the milliseconds',
   async ({ locks }) => {
     const calls = [
       await recordCall((callback) => locks.extendLock('', '', 0, callback)),
@@ -150,11 +153,11 @@ each(
 
     assert.deepEqual(calls, [NAME, NAME, NAME, ID, MILLISECONDS].map(refused))
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
-  'nothing that is refused reaches Redis',
+  'calls with invalid arguments send nothing to Redis',
   async ({ locks, client, kind, redis }) => {
     await callAsync(locks.getAcquiredLock, 'a')
     await kind.command(client, 'ping')
@@ -168,15 +171,15 @@ each(
     await callAsync(locks.getAcquiredLock, 'the end')
 
     const lines = await monitor.lines()
-    const asked = lines.filter((line) => line.includes('lock:') && !line.includes(' lua]'))
-    assert.equal(asked.length, 1)
+    const sent = lines.filter((line) => line.includes('lock:') && !line.includes(' lua]'))
+    assert.equal(sent.length, 1)
     monitor.stop()
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
-  'what a callback throws when it is told of a bad argument reaches the caller',
+  'an exception from a callback that receives a validation error reaches the caller',
   async ({ locks }) => {
     const thrown = new Error('thrown')
     const callback = () => {
@@ -195,7 +198,7 @@ each(
       assert.throws(call, (error) => error === thrown)
     }
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
@@ -208,11 +211,11 @@ each(
     assert.equal(call.calls[0].args[1].aLock.find(([name]) => name === 'owner')[1], '')
     assert.equal(other, 0)
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 same(
-  'a callback that is no function is a TypeError where a bad argument comes with it',
+  'a non-function callback together with an invalid argument throws a TypeError',
   async ({ locks }) => {
     const lock = await callAsync(locks.acquire, 'a')
     const threw = []
@@ -231,11 +234,11 @@ same(
 
     return threw
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 differs(
-  'a callback that is no function is a TypeError at once',
+  'a non-function callback throws a TypeError synchronously',
   async ({ locks, redis }) => {
     const lock = await callAsync(locks.acquire, 'a')
     for (const callback of [null, 5, 'callback', {}, true]) {
@@ -254,7 +257,7 @@ differs(
     await callAsync(locks.getAcquiredLock, 'a')
     assert.deepEqual(await redis.lockKeys(), ['lock:a'])
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
@@ -272,18 +275,18 @@ each(
       'TypeError: callback is not a function',
     )
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 each(
-  'without a client there is no manager',
+  'distLock() throws a TypeError without a client',
   async ({ distLock }) => {
     for (const nothing of [undefined, null, 7, true, {}, []]) {
       assert.throws(() => distLock(nothing), TypeError)
     }
     assert.throws(() => distLock(), TypeError)
   },
-  ONE,
+  ONE_CLIENT,
 )
 
 function thrownBy(call) {

@@ -1,6 +1,6 @@
 'use strict'
 
-/** Milliseconds on the monotonic clock of the machine, the same in all its processes. */
+/** Milliseconds on the machine's monotonic clock, which all its processes share. */
 const now = () => Number(process.hrtime.bigint() / 1000n) / 1000
 
 module.exports = { now }

@@ -7,30 +7,30 @@ const readline = require('node:readline')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { now } = require('./clock.js')
 
-/** The processes that contend. */
+/** Starts, pauses, kills and stops the contending processes. */
 class Contenders {
-  /** Processes that ended although nobody ended them. */
+  /** The errors of processes that exited unexpectedly. */
   crashes = []
   #history
-  #chance
+  #random
   #data
   #running = new Map()
   #next = 0
 
   /**
-   * @param {import('./history.js').History} history   where what they say goes
-   * @param {import('./random.js').Random} chance
+   * @param {import('./history.js').History} history   receives their events
+   * @param {import('./random.js').Random} random
    * @param {object} data   for `contender.js`
    */
-  constructor(history, chance, data) {
+  constructor(history, random, data) {
     this.#history = history
-    this.#chance = chance
+    this.#random = random
     this.#data = data
   }
 
   start() {
     const number = this.#next++
-    const data = { ...this.#data, seed: Math.floor(this.#chance.between(0, 2 ** 32)) }
+    const data = { ...this.#data, seed: Math.floor(this.#random.between(0, 2 ** 32)) }
     const program = path.join(__dirname, 'contender.js')
     const child = spawn(process.execPath, [program, JSON.stringify(data)])
     const contender = { number, child, isDone: false, isKilled: false, errors: '' }
@@ -55,7 +55,7 @@ class Contenders {
     this.#running.set(number, contender)
   }
 
-  /** Fails when all of them have crashed. */
+  /** Throws if all processes have crashed. */
   assertAlive() {
     if (this.#running.size > 0) return
     throw new Error(`all processes have ended:\n${this.crashes.join('\n')}`)
@@ -78,7 +78,7 @@ class Contenders {
     this.start()
   }
 
-  /** Ends them after what they are at. Says how many had to be killed after `limit` milliseconds. */
+  /** Lets each process finish its current work and exit. Returns how many had to be killed after `limit` ms. */
   async stop(limit) {
     const all = [...this.#running.values()]
     for (const { child } of all) child.stdin.write('stop\n')
@@ -104,7 +104,7 @@ class Contenders {
 
   #any() {
     this.assertAlive()
-    return this.#chance.oneOf([...this.#running.values()])
+    return this.#random.oneOf([...this.#running.values()])
   }
 }
 

@@ -2,34 +2,34 @@
 
 const { now } = require('./clock.js')
 
-/** Sooner than a holder that looks every 2 ms finds its lease over by itself, in milliseconds. */
+/** A loss seen this many milliseconds before the lease ends is not an expiry, since holders check every 2 ms. */
 const EARLY = 200
 
-/** What any time may be longer by on a loaded machine, in milliseconds. */
+/** The allowance on every time limit for a loaded machine, in milliseconds. */
 const TIMING_SLACK = 2500
 
 /**
- * What several processes said of one run, and whether that is as promised.
+ * The events that the processes logged in one run, and the checks of the guarantees.
  *
- * A process's `hold` is an interval in which it surely believed to have the lock: from when it was told so
- * to the last moment at which it asked `lock.remaining` and there was some. So an overlap of two is
- * one, whatever the clocks of timers did.
+ * A `hold` is an interval in which a process definitely considered its lease valid: from the grant to the
+ * last check that found `lock.remaining` above 0. An overlap of two holds is therefore a real violation,
+ * however inaccurate timers were.
  */
 class History {
   calls = []
   holds = []
   #open = new Map()
   #grants = new Map()
-  /** By process: when it stood still. */
+  /** The intervals in which each process was paused. */
   #pauses = new Map()
   #log
 
-  /** @param {(event: object) => void} [log]   is told all that happens, in the order it is heard */
+  /** @param {(event: object) => void} [log]   receives every event, in order of arrival */
   constructor(log = () => {}) {
     this.#log = log
   }
 
-  /** Adds an event that a process said. */
+  /** Adds an event from a process. */
   add(process, event) {
     this.#log({ process, ...event })
     const key = `${process} ${event.number}`
@@ -51,18 +51,18 @@ class History {
     this.#pauses.set(process, [...(this.#pauses.get(process) ?? []), { from, to }])
   }
 
-  /** A fault begins or ends, or whatever else is of interest to who reads the log. */
+  /** Logs the start or end of a fault, or another event that helps to read the log. */
   note(is, more) {
     this.#log({ is, at: now(), ...more })
   }
 
-  /** A process was killed: what it was at is not known. */
+  /** Records that a process was killed. The outcome of its pending calls is unknown. */
   killed(process) {
     this.#log({ process, is: 'killed' })
     for (const [key, call] of this.#open) if (call.process === process) this.#open.delete(key)
   }
 
-  /** All holds, and those of processes that were killed as far as they are known. */
+  /** All holds, including the known part of those of killed processes. */
   get allHolds() {
     return this.#holdsFrom(0)
   }
@@ -73,12 +73,12 @@ class History {
     return known.sort((one, other) => one.from - other.from)
   }
 
-  /** How much was heard until now. */
+  /** The number of calls and holds recorded so far. */
   get checkpoint() {
     return { calls: this.calls.length, holds: this.holds.length }
   }
 
-  /** Pairs of holds of one name in which two believed at the same time. */
+  /** Pairs of holds of the same lock that overlap. */
   overlaps() {
     const found = []
     for (const holds of this.#byName()) {
@@ -91,12 +91,12 @@ class History {
     return found
   }
 
-  /** Holds whose holder was told that the lock is lost before its lease was over. */
+  /** Holds whose holder was notified of a loss before the lease expired. */
   lost() {
     return this.holds.filter(({ how, seen, until }) => how === 'over' && until - seen > EARLY)
   }
 
-  /** Pairs in which a holder that began to ask after another had the lock got no larger token. */
+  /** Pairs in which an acquire that started after another's grant did not get a larger fencing token. */
   disorders() {
     const found = []
     for (const holds of this.#byName()) {
@@ -117,7 +117,7 @@ class History {
     return [...this.#open.values()]
   }
 
-  /** Calls that took longer than they may, apart from pauses of their process. */
+  /** Calls that exceeded their time limit, not counting pauses of their process. */
   late() {
     return this.calls.filter(({ process, at, ended, limit }) => {
       if (limit === undefined) return false
@@ -126,12 +126,12 @@ class History {
   }
 
   /**
-   * How long after `moment` each of these names was granted to somebody who asked for it, at the most. With what was
-   * `checkpoint` by then, this takes no time in which the proxies of a trial would stand still.
+   * The longest time from `moment` until one of the requested `names` was granted. Passing the `checkpoint`
+   * taken at that moment skips older events, so that this method does not stall the trial's proxies.
    */
-  recovery(names, moment, heard = { calls: 0, holds: 0 }) {
-    const grants = this.#holdsFrom(heard.holds).filter(({ from }) => from > moment)
-    const calls = [...this.calls.slice(heard.calls), ...this.#open.values()]
+  recovery(names, moment, checkpoint = { calls: 0, holds: 0 }) {
+    const grants = this.#holdsFrom(checkpoint.holds).filter(({ from }) => from > moment)
+    const calls = [...this.calls.slice(checkpoint.calls), ...this.#open.values()]
     const isWanted = (name) =>
       calls.some((call) => call.name === name && (call.ended ?? Infinity) > moment)
     const after = (name) => grants.find((hold) => hold.name === name)?.from - moment

@@ -1,6 +1,6 @@
 'use strict'
 
-/** Random choices that a seed repeats (mulberry32). */
+/** A seeded random number generator (mulberry32). */
 class Random {
   #state
 
@@ -28,7 +28,7 @@ class Random {
     return choices[Math.floor(this.next() * choices.length)]
   }
 
-  /** A stream of its own. */
+  /** Returns an independent generator. */
   fork() {
     return new Random(Math.floor(this.next() * 2 ** 32))
   }

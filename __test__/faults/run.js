@@ -13,9 +13,9 @@ const { values } = parseArgs({
     seconds: { type: 'string', default: '60' },
     seed: { type: 'string', default: String(Date.now() % 1e6) },
     topology: { type: 'string', multiple: true, default: Object.keys(topologies) },
-    // Only what asynchronous failover loses, with locks that are held for long.
+    // Injects only the failover that loses unreplicated writes, with long-held locks.
     loss: { type: 'boolean', default: false },
-    // A file for all that happened, a line each.
+    // A file that receives every event, one per line.
     log: { type: 'string' },
     verbose: { type: 'boolean', default: false },
   },
@@ -33,7 +33,7 @@ async function main() {
     const t = { after: (end) => ends.push(end) }
     const plan = { topology, seconds: Number(values.seconds), seed: Number(values.seed) }
     if (values.log) {
-      // At once, so that a run that does not end leaves it, too.
+      // Write synchronously, so that a run that hangs still leaves its log.
       plan.log = (event) => appendFileSync(values.log, `${JSON.stringify(event)}\n`)
       plan.log({ is: 'trial', ...plan })
     }
@@ -56,8 +56,8 @@ function report(result, found) {
   const number = Object.values(faults).reduce((sum, count) => sum + count, 0)
   console.log(
     `${topology}: seed ${seed}, ${seconds} s, ${number} faults, ${calls} calls, ${grants} grants; ` +
-      `${found.length} violations; ${lost.length} locks lost and told, ${overlaps.length} overlaps; ` +
-      `back after ${Math.round(recovery)} ms`,
+      `${found.length} violations; ${lost.length} locks lost and detected, ${overlaps.length} overlaps; ` +
+      `recovered after ${Math.round(recovery)} ms`,
   )
   if (values.verbose) console.log({ faults, outcomes: result.outcomes, overlaps, lost })
   for (const violation of found) console.log(`  ${violation}`)

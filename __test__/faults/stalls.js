@@ -2,9 +2,8 @@
 
 // npm run test:stalls [-- --seed 1] [--at-once 4] [file…]
 //
-// Runs test files, by default all, a few at once, while their processes stand still now and then, all
-// of them or some, for up to half a second: as on a machine that has too much to do. Each must pass all the
-// same. Needs Linux.
+// Runs test files (all by default), a few at a time, while pausing some or all of their processes at random
+// for up to half a second, as on an overloaded machine. Every file must still pass. Needs Linux.
 
 const { spawn } = require('node:child_process')
 const { once } = require('node:events')
@@ -17,9 +16,9 @@ const { NODE_SUITES, testFiles } = require('../support/suites.js')
 const { Random } = require('./random.js')
 
 const TESTS = path.join(__dirname, '..')
-/** Milliseconds between two stalls, and how long one is, at the most. */
-const BETWEEN = 600
-const LONGEST = 500
+/** The longest interval between two stalls and the longest stall, in milliseconds. */
+const MAX_INTERVAL = 600
+const MAX_STALL = 500
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -30,10 +29,10 @@ const { values, positionals } = parseArgs({
 })
 
 /**
- * A process and all that it has started, but those that somebody has stopped, and those on a terminal of their own:
- * there a stall would be taken for Ctrl-Z.
+ * Returns a process and its descendants. Skips processes that are already stopped, and those with their own
+ * terminal, where a stall would look like Ctrl-Z.
  */
-function family(ancestor) {
+function processTree(ancestor) {
   const ownTerminal = statusOf(process.pid)[4]
   const children = new Map()
   for (const pid of fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
@@ -46,7 +45,7 @@ function family(ancestor) {
   return found
 }
 
-/** Its state, parent, group, session and terminal; nothing, if it has ended. */
+/** Returns a process's state, parent, group, session and terminal, or an empty array if it has exited. */
 function statusOf(pid) {
   try {
     return fs
@@ -58,7 +57,10 @@ function statusOf(pid) {
   }
 }
 
-/** Whether a test has stopped it, too, and so is the one to wake it: the second SIGSTOP stays pending. */
+/**
+ * Whether a test has also stopped the process and must be the one to resume it. The second SIGSTOP stays
+ * pending.
+ */
 function isStoppedTwice(pid) {
   try {
     const status = fs.readFileSync(`/proc/${pid}/status`, 'latin1')
@@ -74,20 +76,20 @@ function signal(pids, name) {
     try {
       process.kill(Number(pid), name)
     } catch {
-      // It has ended.
+      // The process has exited.
     }
   }
 }
 
-/** Stops some of them at a time until `child` has ended. Says how often. */
-async function disturb(child, chance) {
+/** Pauses random processes until `child` exits. Returns the number of stalls. */
+async function disturb(child, random) {
   let stalls = 0
   for (; child.exitCode === null && child.signalCode === null; stalls++) {
-    await sleep(chance.between(0, BETWEEN))
-    const all = family(child.pid)
-    const some = chance.is(0.4) ? all : [...new Set([chance.oneOf(all), chance.oneOf(all)])]
+    await sleep(random.between(0, MAX_INTERVAL))
+    const all = processTree(child.pid)
+    const some = random.is(0.4) ? all : [...new Set([random.oneOf(all), random.oneOf(all)])]
     signal(some, 'SIGSTOP')
-    await sleep(chance.between(0, LONGEST))
+    await sleep(random.between(0, MAX_STALL))
     signal(
       some.filter((pid) => !isStoppedTwice(pid)),
       'SIGCONT',
@@ -96,11 +98,11 @@ async function disturb(child, chance) {
   return stalls
 }
 
-async function run(file, chance) {
+async function run(file, random) {
   const child = spawn(process.execPath, ['--test', '--test-reporter=spec', file])
   let output = ''
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text))
-  const [[code], stalls] = await Promise.all([once(child, 'close'), disturb(child, chance)])
+  const [[code], stalls] = await Promise.all([once(child, 'close'), disturb(child, random)])
   console.log(`${code === 0 ? 'passed' : 'FAILED'} ${path.relative(TESTS, file)}, ${stalls} stalls`)
   if (code === 0) return
   console.log(output)

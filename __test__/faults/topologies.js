@@ -5,21 +5,21 @@ const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 const { startSentinels, until } = require('../support/sentinels.js')
 
-/** What a server that is killed has said is still there when it is started again. */
+/** Makes acknowledged writes survive a kill and restart. */
 const DURABLE = ['--appendonly', 'yes', '--appendfsync', 'always']
 
 /**
- * Ways to run Redis, by name. Each starts its servers, with a proxy in front of each.
+ * The Redis topologies, by name. Each starts its servers with a proxy in front of every one.
  *
  * @typedef {object} Topology
- * @property {any} source   what the processes make their manager from: JSON
- * @property {object} [options]   of the manager
- * @property {{ server: any, proxy: any }[]} nodes   where locks are
- * @property {string[]} names   of locks
- * @property {() => Promise<void>} [failover]   makes another server the primary, as an administrator does
- * @property {() => Promise<any>} [primary]   the node whose death makes another one the primary
- * @property {() => Promise<void>} [whole]   resolves once all servers are as they should be
- * @property {(note: (event: object) => void) => Promise<void>} [watch]   notes what else is said of the servers
+ * @property {any} source   the manager's source; must be serialisable as JSON
+ * @property {object} [options]   the manager's options
+ * @property {{ server: any, proxy: any }[]} nodes   the servers that store locks
+ * @property {string[]} names   the lock names to contend for
+ * @property {() => Promise<void>} [failover]   triggers a manual failover
+ * @property {() => Promise<any>} [primary]   returns a node whose crash causes a failover
+ * @property {() => Promise<void>} [waitUntilHealthy]   resolves once all servers are healthy
+ * @property {(note: (event: object) => void) => Promise<void>} [watch]   logs the sentinels' events
  * @property {boolean} isAsynchronous   whether a failover may lose a lock
  *
  * @type {Record<string, (t: { after(fn: () => unknown): void }) => Promise<Topology>>}
@@ -59,8 +59,8 @@ async function sentinels(t, options) {
     watch: (note) => started.watch(note),
     failover: () => started.failover(),
     primary: async () => nodeOf(nodes, await started.primary()),
-    async whole() {
-      // Where sentinels have just put a server in its place, others may still see it in another.
+    async waitUntilHealthy() {
+      // Just after a reconfiguration, some sentinels may still report a server's old role.
       await until(async () => (await areLinked(nodes)) && (await started.agree()))
     },
   }
@@ -96,7 +96,7 @@ async function cluster(t, options) {
       const all = await primaries()
       return all[turn++ % all.length]
     },
-    async whole() {
+    async waitUntilHealthy() {
       await until(async () => (await primaries()).length === 3)
       await until(() => areLinked(nodes))
       await started.settled('cluster_state:ok')
@@ -124,7 +124,7 @@ async function roleOf({ server }) {
   return role
 }
 
-/** Whether each has a replica, or is one that hears its primary. */
+/** Whether every node is a primary with a replica, or a replica with a working link. */
 async function areLinked(nodes) {
   const all = await Promise.all(
     nodes.map(({ server }) => server.command('INFO', 'replication').catch(() => '')),

@@ -9,52 +9,52 @@ const { History, TIMING_SLACK } = require('./history.js')
 const { topologies } = require('./topologies.js')
 
 const OPTIONS = { connectTimeout: 6000, commandTimeout: 1000, nodeTimeout: 250 }
-/** A waiter's process beats at least that often. */
-const BEAT = 1000
-/** Processes that have held nothing by then never will. */
-const LONGEST_BEGINNING = 60_000
+/** The longest interval between two heartbeats of a waiting process. */
+const HEARTBEAT_INTERVAL = 1000
+/** The trial fails if the processes have not acquired locks within this time. */
+const STARTUP_TIMEOUT = 60_000
 
 /**
- * Lets processes contend on a topology while faults come and go, and tells what came of it.
+ * Runs contending processes on a topology while injecting faults, and returns the results.
  *
- * @param {{ after(fn: () => unknown): void }} t whose end ends everything
+ * @param {{ after(fn: () => unknown): void }} t registers the cleanup of servers and processes
  * @param {object} plan
- * @param {string} plan.topology its name
- * @param {number} plan.seconds how long there are faults
- * @param {number} plan.seed what repeats the choices of faults, though not of the scheduler
+ * @param {string} plan.topology the topology's name
+ * @param {number} plan.seconds how long faults are injected
+ * @param {number} plan.seed reproduces the faults, but not the scheduling
  * @param {number} [plan.processes]
- * @param {number} [plan.ttl] of the locks, in milliseconds
- * @param {number} [plan.longHolds] the share of locks that are held for up to twice that
+ * @param {number} [plan.ttl] the locks' TTL in milliseconds
+ * @param {number} [plan.longHolds] the share of locks that are held for up to twice the TTL
  * @param {string[]} [plan.only] the names of the faults that may happen
- * @param {(event: object) => void} [plan.log] is told all that happens
+ * @param {(event: object) => void} [plan.log] receives every event
  */
 async function trial(t, plan) {
   const { topology: name, seconds, seed, processes = 4, ttl = 1500, longHolds = 0.005 } = plan
-  const chance = new Random(seed)
+  const random = new Random(seed)
   const topology = await topologies[name](t)
   const history = new History(plan.log)
   const { source, names } = topology
   const options = { ...OPTIONS, ...topology.options }
   const data = { source, options, names, ttl, longHolds, workers: 3 }
-  const contenders = new Contenders(history, chance.fork(), data)
+  const contenders = new Contenders(history, random.fork(), data)
   t.after(() => contenders.kill())
   for (let number = 0; number < processes; number++) contenders.start()
-  await begun(history, contenders)
+  await waitForFirstGrants(history, contenders)
 
-  // Once servers are back, a lock of who has died ends with its ttl, and a beat finds that out.
-  const limit = 2 * ttl + BEAT + OPTIONS.commandTimeout + TIMING_SLACK
+  // Once the servers are back, a dead holder's lock expires with its TTL and a heartbeat detects that.
+  const limit = 2 * ttl + HEARTBEAT_INTERVAL + OPTIONS.commandTimeout + TIMING_SLACK
   const recover = async () => {
-    // As long as there is no primary, or sentinels are about to replace it, nobody can be served.
-    await topology.whole?.()
-    const [healed, heard] = [now(), history.checkpoint]
-    const recovery = () => history.recovery(names, healed, heard)
+    // No lock can be granted while there is no primary or the sentinels are about to replace it.
+    await topology.waitUntilHealthy?.()
+    const [healed, checkpoint] = [now(), history.checkpoint]
+    const recovery = () => history.recovery(names, healed, checkpoint)
     while (recovery() === Infinity && now() < healed + limit) await sleep(50)
     history.note('recovered', { after: recovery() })
     return recovery()
   }
   await topology.watch?.((more) => history.note('sentinel', more))
-  const scene = { topology, contenders, history, chance, seconds, only: plan.only, recover }
-  const { faults, recovery } = await breakThings(scene)
+  const scene = { topology, contenders, history, random, seconds, only: plan.only, recover }
+  const { faults, recovery } = await injectFaults(scene)
   history.note('stop')
   const stuck = await contenders.stop(2 * ttl + OPTIONS.connectTimeout + 2 * TIMING_SLACK)
   await sleep(2 * ttl)
@@ -82,46 +82,45 @@ async function trial(t, plan) {
   }
 }
 
-/** After this share of the faults, there is time to recover. */
-const RESTS = 0.3
+/** The share of faults after which recovery is awaited and measured. */
+const RECOVERY_CHECK_RATE = 0.3
 
-/** Resolves once all have had the time to connect, and something was granted. */
-async function begun(history, contenders) {
-  const end = now() + LONGEST_BEGINNING
+/** Resolves once the processes have connected and acquired their first locks. */
+async function waitForFirstGrants(history, contenders) {
+  const end = now() + STARTUP_TIMEOUT
   while (history.holds.length < 20) {
     contenders.assertAlive()
-    if (now() > end)
-      throw new Error(`only ${history.holds.length} locks in ${LONGEST_BEGINNING} ms`)
+    if (now() > end) throw new Error(`only ${history.holds.length} locks in ${STARTUP_TIMEOUT} ms`)
     await sleep(50)
   }
 }
 
-/** Counts the faults by name, and measures how long it took at most until all were served again. */
-async function breakThings({ topology, contenders, history, chance, seconds, only, recover }) {
+/** Injects faults. Returns their counts by name and the longest recovery time. */
+async function injectFaults({ topology, contenders, history, random, seconds, only, recover }) {
   const end = now() + seconds * 1000
   const counts = {}
   let recovery = 0
   while (now() < end) {
-    await sleep(chance.between(50, 600))
-    const [name, fault] = chance.oneOf(faultsOf(topology, only))
+    await sleep(random.between(50, 600))
+    const [name, fault] = random.oneOf(faultsOf(topology, only))
     counts[name] = (counts[name] ?? 0) + 1
     history.note('fault', { name })
-    await fault({ topology, contenders, chance: chance.fork() })
+    await fault({ topology, contenders, random: random.fork() })
     history.note('mended', { name })
-    // Mostly, the next one hits who still suffers from this one.
-    if (chance.is(RESTS)) recovery = Math.max(recovery, await recover())
+    // Usually the next fault hits processes that are still recovering from this one.
+    if (random.is(RECOVERY_CHECK_RATE)) recovery = Math.max(recovery, await recover())
   }
   return { faults: counts, recovery: Math.max(recovery, await recover()) }
 }
 
-/** Locks that are still there, and keys that never end. */
+/** Returns the remaining lock keys and any keys without a TTL. */
 async function left({ nodes }) {
   const keys = await Promise.all(
     nodes.map(async ({ server }) => {
       const all = await server.command('KEYS', '*')
       const lasting = []
       for (const key of all) {
-        // In a Cluster only the primary of a key tells.
+        // In a Cluster, only the key's primary replies to PTTL.
         const pttl = await server.command('PTTL', key).catch(() => 0)
         const isForever = pttl === -1
         if (isForever || key.startsWith('lock:')) lasting.push(key)
@@ -132,7 +131,7 @@ async function left({ nodes }) {
   return keys.flat()
 }
 
-/** What was not as promised, in words. */
+/** Describes each violated guarantee. */
 function violations(result) {
   const {
     overlaps,
@@ -153,7 +152,7 @@ function violations(result) {
     ...left.map((key) => `left behind: ${key}`),
   ]
   if (!isAsynchronous) {
-    found.push(...overlaps.map((pair) => `two believed at once: ${JSON.stringify(pair)}`))
+    found.push(...overlaps.map((pair) => `two holders at once: ${JSON.stringify(pair)}`))
   }
   if (!(recovery <= recoversWithin)) found.push(`back after ${recovery} ms, not ${recoversWithin}`)
   return found

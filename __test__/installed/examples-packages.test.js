@@ -8,7 +8,7 @@ const { before, describe, test } = require('node:test')
 const { installPackages } = require('../../scripts/packages.js')
 const { sharedRedis } = require('../support/redis.js')
 
-/** The examples that show dist-lock in a program of some size, most of them with another package. */
+/** Larger examples, most of which combine dist-lock with another package. */
 
 const EXAMPLES = path.join(__dirname, '../../examples')
 const redis = sharedRedis()
@@ -19,14 +19,14 @@ before(() => {
 })
 
 describe('each example runs', { concurrency: 2 }, () => {
-  test('express.js sells what there is and no more', async () => {
+  test('express.js does not oversell its stock', async () => {
     const { code, output } = await run('express.js')
 
     assert.equal(output, '5 chairs sold, 15 requests rejected as sold out\n')
     assert.equal(code, 0)
   })
 
-  test('bullmq.js works on jobs side by side, but not on two of one customer', async () => {
+  test('bullmq.js runs jobs concurrently, but only one per customer', async () => {
     const { code, output } = await run('bullmq.js')
 
     assert.match(output, /^15 jobs, up to [23] at once, 1 at a time for one customer\n$/)
@@ -74,7 +74,7 @@ describe('each example runs', { concurrency: 2 }, () => {
     assert.equal(second.code, 0)
   })
 
-  test('leader-election.js has one leader, whom another follows when it dies or ends', async (t) => {
+  test('leader-election.js has one leader, which is replaced when it crashes or resigns', async (t) => {
     const ada = start(t, 'leader-election.js', 'ada')
     await ada.says(/ada leads/)
     const bob = start(t, 'leader-election.js', 'bob')
@@ -102,7 +102,7 @@ function run(name) {
   return start({ after() {} }, name).ended
 }
 
-/** Starts an example on the Redis; `says` waits until it has printed something. */
+/** Starts an example against the shared Redis. `says` waits until its output matches a pattern. */
 function start(t, name, ...args) {
   const env = { ...process.env, REDIS_URL: redis.url }
   const child = spawn(process.execPath, [path.join(EXAMPLES, name), ...args], {

@@ -11,7 +11,7 @@ const { freePort, startRedis } = require('../support/redis.js')
 
 const EXAMPLES = path.join(__dirname, '../../examples')
 
-/** Starts an example; `ended()` resolves with its exit code and all that it printed. */
+/** Starts an example. `ended()` resolves with its exit code and output. */
 function start(args, env) {
   const [file, ...rest] = args
   const child = spawn(process.execPath, [path.join(EXAMPLES, file), ...rest], {
@@ -28,7 +28,7 @@ function run(args, env) {
   return start(args, env).ended()
 }
 
-/** Both results of the demo: how many increments there were, and what was counted. */
+/** Parses the demo's two results: the increments made, and the counter's final value. */
 function results(output) {
   const lines = output.matchAll(/ ([\d,]+) increments, .* is at ([\d,]+): (.+)\.$/gm)
   const number = (text) => Number(text.replaceAll(',', ''))
@@ -43,7 +43,7 @@ async function until(condition) {
   while (!(await condition())) await new Promise((resolve) => setTimeout(resolve, 10))
 }
 
-test('the example for OpenTelemetry makes a span of every wait and hold, and metrics', async () => {
+test('the OpenTelemetry example records metrics and a span for every wait and hold', async () => {
   const { code, output } = await run(['opentelemetry.js'], { REDIS_URL: 'memory:' })
 
   assert.equal(code, 0, output)
@@ -84,13 +84,13 @@ test('the demo loses updates without a lock and none with it, on a server of its
     fate: 'none lost',
   })
   for (const name of ['v3-1', 'v3-2', 'v3-3', 'v2-1', 'v2-2', 'v2-3']) {
-    // One of version 2 may have hardly any turns in so short a time.
+    // A version 2 process may get hardly any turns in such a short run.
     assert.match(output, new RegExp(`${name}  █* +[\\d,]+, longest wait \\d+ ms`))
   }
   assert.equal(code, 0)
 })
 
-test('the demo runs without a server, and says so', async () => {
+test('the demo runs without a server and reports that', async () => {
   const { code, output } = await run(['demo.js', '--short'], { REDIS_URL: 'memory:' })
 
   const [without, guarded] = results(output)
@@ -127,7 +127,7 @@ test('the demo fails when an update is lost', async (t) => {
   assert.equal(code, 1)
 })
 
-test('the demo says when it cannot reach Redis', async () => {
+test('the demo reports an unreachable Redis', async () => {
   const { code, output } = await run(['demo.js'], {
     REDIS_URL: `redis://127.0.0.1:${await freePort()}`,
   })
@@ -149,7 +149,7 @@ test('an interrupted demo on the Redis at REDIS_URL leaves no key and no process
   assert.match(output, /Interrupted\.\n$/)
   assert.equal(code, 130)
   assert.deepEqual(await ownKeys(redis), [])
-  // Soon the only connection there is the one that asks.
+  // Eventually the only connection left is the one that sends CLIENT LIST.
   await until(async () => (await redis.command('CLIENT', 'LIST')).trim().split('\n').length === 1)
 })
 

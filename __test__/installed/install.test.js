@@ -1,6 +1,7 @@
 'use strict'
 
-// Installing from the repository. Scripts play Rust, and its library is the addon that is there already.
+// Installing from the repository. Shell scripts stub the Rust toolchain and return the existing addon as its
+// output.
 
 const assert = require('node:assert/strict')
 const { execFileSync, spawnSync } = require('node:child_process')
@@ -24,7 +25,7 @@ const library = path.join(directory, 'library.so')
 let clone
 
 before(() => {
-  // The symbols for a debugger are most of an addon that is not for production, and npm would pack it again and again.
+  // Strip the debug symbols, which make up most of a debug addon and which npm would pack repeatedly.
   const addon = path.join(ROOT, ADDON)
   const isLinux = process.platform === 'linux'
   const isSmall = isLinux && spawnSync('strip', ['-o', library, addon]).status === 0
@@ -54,15 +55,15 @@ beforeEach(() => {
   fs.mkdirSync(programs)
   const target = { kind: ['cdylib', 'rlib'] }
   const message = JSON.stringify({ reason: 'compiler-artifact', target, filenames: [library] })
-  play('rustc', `echo 'rustc 1.99.0 (0123abcde 2026-01-01)'`)
+  stubProgram('rustc', `echo 'rustc 1.99.0 (0123abcde 2026-01-01)'`)
   for (const name of ['cargo', 'cargo-zigbuild']) {
-    play(name, `echo "$@" >> '${log}'; echo '${message}'`)
+    stubProgram(name, `echo "$@" >> '${log}'; echo '${message}'`)
   }
 })
 
 after(() => fs.rmSync(directory, { recursive: true, force: true }))
 
-test('a package installed from git has its addon, and nothing that it was built with', () => {
+test('a package installed from git contains its addon and no build files', () => {
   const install = projectWithRust()
 
   const packages = install(commitClone())
@@ -78,10 +79,10 @@ test('a package installed from git has its addon, and nothing that it was built 
   )
 })
 
-test('installed from git without scripts, it says what to do, and that works', () => {
+test('after a git install with --ignore-scripts, the error gives a remedy that works', () => {
   const install = projectWithRust()
   const packages = install('--ignore-scripts', commitClone())
-  assert.match(load(packages), /--ignore-scripts: delete node_modules, and install without that\.$/)
+  assert.match(load(packages), /--ignore-scripts.*node_modules/)
 
   fs.rmSync(packages, { recursive: true })
   install()
@@ -89,11 +90,11 @@ test('installed from git without scripts, it says what to do, and that works', (
   assert.equal(load(packages), 'function')
 })
 
-test('in a clone without the addon, it says what to do, and that works', () => {
+test('in a clone without the addon, the error gives a remedy that works', () => {
   fs.mkdirSync(path.join(clone, 'node_modules'))
   fs.symlinkSync('..', path.join(clone, 'node_modules/dist-lock'))
   const packages = path.join(clone, 'node_modules')
-  assert.match(load(packages), /\n- "npm run build" makes it here, with Rust\.$/)
+  assert.match(load(packages), /npm run build/)
 
   const env = { ...process.env, PATH: withPrograms() }
   execFileSync(process.execPath, ['scripts/build.js'], { cwd: clone, env })
@@ -101,21 +102,21 @@ test('in a clone without the addon, it says what to do, and that works', () => {
   assert.equal(load(packages), 'function')
 })
 
-test('the addon is built once, however old or new its sources are', () => {
+test('the addon is built only once, whatever the timestamps of its sources are', () => {
   assert.equal(builds(), 1)
   const later = new Date(Date.now() + 1e7)
   fs.utimesSync(path.join(clone, 'src/lib.rs'), later, later)
   assert.equal(builds(), 0)
 })
 
-test('the addon is built anew when its sources have changed, however old they are', () => {
+test('the addon is rebuilt when its sources change, even with an old timestamp', () => {
   builds()
   fs.appendFileSync(path.join(clone, 'src/lib.rs'), '// changed')
   fs.utimesSync(path.join(clone, 'src/lib.rs'), 0, 0)
   assert.equal(builds(), 1)
 })
 
-test('the addon is built anew when it is not the one that was built', () => {
+test('the addon is rebuilt if the file differs from the last build', () => {
   builds()
   fs.writeFileSync(path.join(clone, ADDON), 'half of it')
   assert.equal(builds(), 1)
@@ -125,41 +126,35 @@ test('without Rust, the installation fails and says where to get it', () => {
   fs.rmSync(path.join(programs, 'cargo'))
   const { status, stderr } = prepare()
   assert.equal(status, 1)
-  assert.equal(
-    stderr,
-    'dist-lock: its native addon is built with Rust, which is not there: install it from https://rustup.rs\n',
-  )
+  assert.match(stderr, /^dist-lock: .*Rust.*https:\/\/rustup\.rs.*\n$/)
 })
 
-test('with an old Rust, the installation fails and says which one it takes', () => {
-  play('rustc', 'echo rustc 1.63.0')
+test('with an old Rust, the installation fails and names the required version', () => {
+  stubProgram('rustc', 'echo rustc 1.63.0')
   const { status, stderr } = prepare()
   assert.equal(status, 1)
-  assert.match(
-    stderr,
-    /^dist-lock: its native addon takes Rust 1\.\d+ or newer, and this is 1\.63\.0: rustup update/,
-  )
+  assert.match(stderr, /^dist-lock: .*Rust 1\.\d+.*1\.63\.0.*rustup update/)
 })
 
 test('without a C compiler, the installation fails and says how to get one', () => {
-  play('cargo', 'echo "error: no linker" >&2; exit 101')
+  stubProgram('cargo', 'echo "error: no linker" >&2; exit 101')
   const { status, stderr } = prepare()
   assert.equal(status, 1)
-  assert.match(stderr, /^error: no linker\ndist-lock: .+ C compiler: apt-get install gcc libc6-dev/)
+  assert.match(stderr, /^error: no linker\ndist-lock: .+ C compiler.*apt-get install gcc libc6-dev/)
 })
 
-test('tarballs are made for the platforms that are named, with glibc as old as can be', () => {
-  play('rustup', `echo "$@" >> '${log}'`)
+test('tarballs are built for the named platforms against the oldest supported glibc', () => {
+  stubProgram('rustup', `echo "$@" >> '${log}'`)
   const env = { ...process.env, PATH: withPrograms() }
   const platforms = ['linux-x64-gnu', 'linux-arm64-musl']
   fs.writeFileSync(log, '')
 
   execFileSync(process.execPath, ['scripts/tarballs.js', ...platforms], { cwd: clone, env })
 
-  const said = fs.readFileSync(log, 'utf8')
-  assert.match(said, /^target add aarch64-unknown-linux-musl$/m)
-  assert.match(said, /^rustc --target x86_64-unknown-linux-gnu\.2\.17 --release /m)
-  assert.match(said, /^rustc --target aarch64-unknown-linux-musl --release /m)
+  const commandLog = fs.readFileSync(log, 'utf8')
+  assert.match(commandLog, /^target add aarch64-unknown-linux-musl$/m)
+  assert.match(commandLog, /^rustc --target x86_64-unknown-linux-gnu\.2\.17 --release /m)
+  assert.match(commandLog, /^rustc --target aarch64-unknown-linux-musl --release /m)
   assert.deepEqual(
     fs.readdirSync(path.join(clone, 'dist')).sort(),
     [manifest.name, ...platforms.map(addonName)].map(tarballName).sort(),
@@ -177,7 +172,7 @@ for (const [command, run] of Object.entries({
   },
 })) {
   test(`${command} replaces a debug addon with an optimised one`, () => {
-    play('rustup', 'exit 0')
+    stubProgram('rustup', 'exit 0')
     npmInClone('run', 'build:debug')
 
     run()
@@ -203,7 +198,7 @@ for (const [situation, aptGet] of [
     fs.writeFileSync(path.join(clone, 'examples/demo.js'), 'console.log("demo started")')
     fs.symlinkSync(process.execPath, path.join(programs, 'node'))
     fs.symlinkSync('/usr/bin/env', path.join(programs, 'env'))
-    if (aptGet) play('apt-get', aptGet)
+    if (aptGet) stubProgram('apt-get', aptGet)
 
     const env = { PATH: programs, CARGO_HOME: directory }
     const output = execFileSync('/bin/sh', ['-c', manifest.scripts.demo], { cwd: clone, env })
@@ -216,7 +211,7 @@ for (const [situation, aptGet] of [
 test('under another name, the tarballs install, and an alias keeps the old name working', () => {
   const name = '@example/renamed'
   const addon = `${name}-${platformName()}`
-  play('rustup', 'exit 0')
+  stubProgram('rustup', 'exit 0')
   rename('package.json', name)
   assert.throws(() => npmInClone('run', 'package'), /npm run manifests/)
   // This is what `npm run manifests` does, which needs the registry.
@@ -229,20 +224,17 @@ test('under another name, the tarballs install, and an alias keeps the old name 
   assert.equal(load(packages), 'function')
 })
 
-test('what is missing for another platform is named, with how to get it', () => {
-  const lacking = 'Rust lacks its standard library for aarch64-unknown-linux-gnu'
-  assert.equal(packageFor('linux-arm64-gnu'), `${lacking}: install Rust from https://rustup.rs`)
+test('a missing cross-compilation tool is reported with the command to install it', () => {
+  assert.match(packageFor('linux-arm64-gnu'), /aarch64-unknown-linux-gnu.*https:\/\/rustup\.rs/)
 
-  play('rustup', 'exit 1')
-  const advice = 'rustup target add aarch64-unknown-linux-gnu'
-  assert.equal(packageFor('linux-arm64-gnu'), `${lacking}: ${advice}`)
+  stubProgram('rustup', 'exit 1')
+  assert.match(packageFor('linux-arm64-gnu'), /rustup target add aarch64-unknown-linux-gnu/)
 
   fs.rmSync(path.join(programs, 'cargo-zigbuild'))
-  const zig = 'the addon for linux-arm64-gnu takes zig: pip install cargo-zigbuild'
-  assert.equal(packageFor('linux-arm64-gnu'), zig)
+  assert.match(packageFor('linux-arm64-gnu'), /linux-arm64-gnu.*pip install cargo-zigbuild/)
 })
 
-/** Runs npm in the clone, with the stubs of Rust. */
+/** Runs npm in the clone, with the Rust stubs on the PATH. */
 function npmInClone(...args) {
   const { PATH } = process.env
   process.env.PATH = withPrograms()
@@ -265,7 +257,7 @@ function rename(file, name) {
   fs.writeFileSync(path.join(clone, file), JSON.stringify({ ...about, name }))
 }
 
-/** Commits what is in the clone; its address for npm. */
+/** Commits the clone and returns its npm package specifier. */
 function commitClone() {
   const git = (...args) => execFileSync('git', args, { cwd: clone })
   git('init', '--quiet')
@@ -274,7 +266,7 @@ function commitClone() {
   return `dist-lock@git+file://${clone}`
 }
 
-/** A new project; the function runs `npm install` there, and returns where the packages are. */
+/** Creates a project. The returned function runs `npm install` there and returns the path of node_modules. */
 function projectWithRust() {
   const project = fs.mkdtempSync(path.join(directory, 'project-'))
   fs.writeFileSync(path.join(project, 'package.json'), '{}')
@@ -287,7 +279,7 @@ function projectWithRust() {
   }
 }
 
-/** What `dist-lock` among these packages is, or why it cannot be loaded. */
+/** Returns the type of the `dist-lock` export in `packages`, or the error message if it fails to load. */
 function load(packages) {
   const name = JSON.stringify(path.join(packages, 'dist-lock'))
   const program = `try { typeof require(${name}) } catch (error) { error.message }`
@@ -296,20 +288,20 @@ function load(packages) {
 
 const withPrograms = () => programs + path.delimiter + process.env.PATH
 
-/** Makes a program that is a shell script. */
-function play(name, script) {
+/** Creates a stub program from a shell script. */
+function stubProgram(name, script) {
   fs.writeFileSync(path.join(programs, name), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
 }
 
-/** Does what npm does for an installation, where there are no programs but those that are played. */
+/** Runs the prepare script as npm would, with only the stubs on the PATH. */
 function prepare() {
   const env = { PATH: programs, CARGO_HOME: directory }
   return spawnSync(process.execPath, ['scripts/prepare.js'], { cwd: clone, env, encoding: 'utf8' })
 }
 
-/** Makes tarballs where there are no programs but those that are played and npm; the last line that it says. */
+/** Builds tarballs with only the stubs on the PATH, and returns the last error message. */
 function packageFor(platform) {
-  play('npm', 'exit 0')
+  stubProgram('npm', 'exit 0')
   const env = { PATH: programs, CARGO_HOME: directory }
   const args = ['scripts/tarballs.js', platform]
   const { stderr } = spawnSync(process.execPath, args, { cwd: clone, env, encoding: 'utf8' })

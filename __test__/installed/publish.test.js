@@ -82,13 +82,13 @@ test('nothing is published if the main package would not install its addon', () 
   assert.deepEqual(published(), [])
 })
 
-/** @param {object} about   its package.json */
+/** @param {object} about   the main package's package.json */
 function packMain(about) {
   fs.writeFileSync(path.join(clone, 'package/package.json'), JSON.stringify(about))
   execFileSync('tar', ['czf', `dist/${MAIN}`, 'package/package.json'], { cwd: clone })
 }
 
-/** @param {Record<string, string>} [settings]   for the stub */
+/** @param {Record<string, string>} [settings]   environment variables for the npm stub */
 function publish(settings) {
   const env = { ...settings, PATH: path.join(clone, 'bin') + path.delimiter + process.env.PATH }
   return spawnSync(process.execPath, ['scripts/publish.js'], { cwd: clone, env, encoding: 'utf8' })

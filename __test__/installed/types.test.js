@@ -9,30 +9,30 @@ const { after, before, describe, test } = require('node:test')
 
 const TYPES = path.join(__dirname, '../types')
 
-/** Checks how the declarations are used, and not again whether they are right in themselves. */
+/** Checks only how the declarations are used, without checking the declarations themselves again. */
 const QUICK = ['--skipLibCheck']
 
 for (const compiler of ['typescript', 'typescript-7']) {
   describe(`TypeScript ${version(compiler)}`, () => {
-    test('compiles what is right and nothing that is wrong, from ESM and CommonJS', async () => {
+    test('accepts valid code and rejects invalid code, from ESM and CommonJS', async () => {
       assert.equal(await compile(compiler, 'tsconfig.json'), '')
     })
 
-    test('needs no types of Node or the browser', async () => {
+    test('needs neither Node nor DOM types', async () => {
       assert.equal(await compile(compiler, 'tsconfig.bare.json'), '')
     })
   })
 }
 
-// Both compilers understand the same declarations, as seen above. This one takes a fifth of the time.
+// The tests above show that both compilers agree. This one is five times as fast.
 const FAST = 'typescript-7'
 
-test('modules are found as Node 16 and bundlers find them', async () => {
+test('the types resolve with node16 and bundler module resolution', async () => {
   assert.equal(await compile(FAST, 'tsconfig.json', '--module', 'node16', ...QUICK), '')
   assert.equal(await compile(FAST, 'tsconfig.bundler.json', ...QUICK), '')
 })
 
-test('clients are accepted as they declare themselves', async () => {
+test('clients are accepted with their own type declarations', async () => {
   assert.equal(await compile(FAST, 'tsconfig.clients.json'), '')
 })
 
@@ -67,7 +67,7 @@ function examples() {
   return blocks.map(([, code]) => code.replace(/^ *\* ?/gm, ''))
 }
 
-/** The names an example uses without saying where they are from. */
+/** Declares the names that an example uses without defining them. */
 function surroundings(code) {
   const lines = [`import distLock, { LockError, type Lock } from 'dist-lock'`]
   const declarations = {
@@ -86,7 +86,7 @@ function surroundings(code) {
   return lines.join('\n')
 }
 
-/** What the compiler complains of: nothing, if all is well. */
+/** Returns the compiler's diagnostics, or an empty string on success. */
 function compile(compiler, project, ...options) {
   const tsc = path.join(packageDirectory(compiler), 'bin/tsc')
   const args = [tsc, '--pretty', 'false', '-p', path.resolve(TYPES, project), ...options]

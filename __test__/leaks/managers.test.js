@@ -1,6 +1,6 @@
 'use strict'
 
-// What nobody holds any more is gone: connections, memory, listeners.
+// Unreferenced managers leak no connections, memory or listeners.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -16,7 +16,7 @@ async function connections() {
   return list.split('\n').filter((line) => line.includes(' name=dist-lock ')).length
 }
 
-/** Makes managers, uses each and drops it; says by how much memory has grown meanwhile. */
+/** Creates, uses and drops managers, and reports how much memory has grown. */
 async function makeAndDrop({ distLock, send, kind, count, url, port }) {
   const Redis = require('ioredis-5')
   const client = new Redis({ port, host: '127.0.0.1', db: 1 })
@@ -49,7 +49,7 @@ async function makeAndDrop({ distLock, send, kind, count, url, port }) {
     }
   }
 
-  /** What is not the heap, whose reserve comes and goes. */
+  /** Memory outside the JS heap, whose reserved size fluctuates. */
   const native = ({ rss, heapTotal }) => rss - heapTotal
 
   await client.ping()
@@ -61,16 +61,16 @@ async function makeAndDrop({ distLock, send, kind, count, url, port }) {
   send('grown', native(after) - native(before), after.heapUsed - before.heapUsed)
   send('listeners', after.listeners - before.listeners)
   client.disconnect()
-  // Alive, so that nothing but the end of the managers closes their connections.
+  // Keep the process alive, so that only garbage collection of the managers can close their connections.
   const alive = setInterval(() => global.gc(), 50)
   process.once('SIGTERM', () => clearInterval(alive))
 }
 
 for (const [kind, count] of Object.entries({
-  // So many that what Rust keeps of each would show.
+  // Enough that a per-manager leak in Rust would show.
   url: 10_000,
   memory: 10_000,
-  // To Rust these are as from a URL, and the heap is less noisy.
+  // Rust treats these like a URL, and the JS heap is less noisy, so fewer are enough.
   settings: 2000,
   client: 2000,
 })) {
@@ -102,13 +102,13 @@ test('managers with different settings close their connections when they are dro
     setInterval(() => global.gc(), 50)
   }
   const child = runChild(t, { url: redis.url }, program, ['--expose-gc'])
-  // More than `maxclients`, if they were kept.
+  // If the connections leaked, they would exceed `maxclients`.
   await child.waitFor('dropped')
 
   await eventually(async () => (await connections()) === 0, 'the connections are closed')
 })
 
-test('a client that was closed leaves no memory while other calls wait', async (t) => {
+test('a closed client is garbage-collected while other calls are waiting', async (t) => {
   const program = async ({ distLock, send, until, port }) => {
     const Redis = require('ioredis-5')
     const others = distLock('memory:')
@@ -134,7 +134,7 @@ test('a client that was closed leaves no memory while other calls wait', async (
   assert.deepEqual(messages, [['collected']])
 })
 
-test('of the locks that were lost with an earlier password only their number is kept', async (t) => {
+test('after a password change, only the count of earlier lost locks is retained', async (t) => {
   const program = async ({ distLock, send, until, port }) => {
     const Redis = require('ioredis-5')
     const { Lock } = require('./lib/operations/lock.js')
@@ -160,7 +160,7 @@ test('of the locks that were lost with an earlier password only their number is 
   assert.deepEqual(messages, [['lost', 1, 1]])
 })
 
-test('a manager that is dropped while a lock of it is held can still release it', async (t) => {
+test('a lock can be released after its manager was dropped', async (t) => {
   const program = async ({ distLock, send, url }) => {
     const lock = await distLock(url).acquire('dropped')
     for (let turn = 0; turn < 10; turn++) {
@@ -201,18 +201,18 @@ test('30,000 calls that fail, are aborted or run out of time leave no memory', a
     const after = process.memoryUsage()
     send('grown', native(after) - native(before), after.heapUsed - before.heapUsed)
   }
-  // Or the heap would take memory that it had reserved before.
+  // A small semi-space keeps the heap from growing into memory that it had only reserved.
   const flags = ['--expose-gc', '--max-semi-space-size=1']
   const { messages, errors } = await runChild(t, {}, program, flags)
 
   assert.equal(errors, '')
   const [[, outside, heap]] = messages
   assert.ok(heap < 2e6, `the heap has grown by ${heap} bytes`)
-  // The ids of callers that gave up are remembered for a minute: 100 bytes each. A call itself takes many times that.
+  // The ids of cancelled calls are kept for a minute, at 100 bytes each. A leaked call would take far more.
   assert.ok(outside < 10e6, `memory outside of the heap has grown by ${outside} bytes`)
 })
 
-test('what a test runner loads into a context of its own is collected with that', async (t) => {
+test('a copy that a test runner loads into its own context is collected with that context', async (t) => {
   const program = async ({ distLock, send, until }) => {
     const fs = require('node:fs')
     const { createRequire } = require('node:module')
@@ -255,17 +255,17 @@ test('what a test runner loads into a context of its own is collected with that'
   assert.deepEqual(messages, [['collected'], ['acquired', 'lock:left']], errors)
 })
 
-test('a client that changes its database again and again does not make its manager grow', async (t) => {
+test('repeated database changes do not make a manager grow', async (t) => {
   const client = new (require('ioredis-5'))(redis.port, redis.host)
   t.after(() => client.disconnect())
   const locks = distLock(client)
   const held = await locks.acquire('held all along')
-  const looks = t.mock.method(require('../../lib/binding/engine.js'), 'census')
+  const census = t.mock.method(require('../../lib/binding/engine.js'), 'census')
   const change = async (at) => {
     await client.select(at % 2)
-    looks.mock.resetCalls()
+    census.mock.resetCalls()
     await locks.getAcquiredLock('a')
-    return looks.mock.callCount()
+    return census.mock.callCount()
   }
   const counts = []
 
@@ -275,7 +275,7 @@ test('a client that changes its database again and again does not make its manag
   assert.equal(await held.release(), true)
 })
 
-test('nor does a manager keep anything of connections that it has left', async (t) => {
+test('a manager retains nothing for connections that it no longer uses', async (t) => {
   const main = async ({ distLock, send }) => {
     const options = {}
     const locks = distLock('memory:', options)
@@ -284,7 +284,7 @@ test('nor does a manager keep anything of connections that it has left', async (
         options.commandTimeout = 5000 + (at % 2)
         await locks.getAcquiredLock('a')
       }
-      // What is registered for a collected object goes a turn later.
+      // Finalizers run one event loop turn after their object is collected.
       for (let round = 0; round < 6; round++) {
         await new Promise((resolve) => setTimeout(resolve, 30))
         globalThis.gc()

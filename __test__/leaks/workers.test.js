@@ -1,13 +1,13 @@
 'use strict'
 
-// `memory:` is one store for all threads of a process, by name.
+// All threads of a process share each named `memory:` backend.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../../index.js')
 const { runChild } = require('../support/child.js')
 
-/** Has a worker try to acquire what the main thread holds; whether it could. */
+/** Returns whether a worker can acquire a lock that the main thread holds. */
 async function acquiredInThread(t, mine, its) {
   const program = async ({ distLock, thread, send, mine, its }) => {
     const lock = await distLock(mine).acquire('a')
@@ -30,7 +30,7 @@ for (const source of ['memory:', 'memory:name']) {
   })
 }
 
-test('memory: stores of different names know nothing of each other', async (t) => {
+test('memory: backends with different names are independent', async (t) => {
   assert.equal(await acquiredInThread(t, 'memory:one', 'memory:another'), true)
   assert.equal(await acquiredInThread(t, 'memory:', 'memory:name'), true)
 })
@@ -102,7 +102,7 @@ test('a waiter for memory: whose thread is terminated never keeps the lock', asy
   assert.deepEqual([messages, code, signal], [[['free']], 0, null])
 })
 
-test('a lock in memory: outlives the thread that took it, up to its ttl', async (t) => {
+test('a lock in memory: outlives the thread that acquired it, until its TTL ends', async (t) => {
   const program = async ({ distLock, thread, send }) => {
     const worker = thread({}, async ({ distLock, send }) => {
       await distLock('memory:').acquire('a', { ttl: 4000 })

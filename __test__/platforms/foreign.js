@@ -1,7 +1,7 @@
 'use strict'
 
-// Runs Node for musl or for arm64 on Debian on x64. Nothing is installed there; arm64 programs are emulated, and root tells the
-// kernel how.
+// Runs musl and arm64 builds of Node on x64 Debian without installing any package. arm64 is emulated with
+// qemu, which root must register with the kernel.
 
 const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
@@ -10,7 +10,7 @@ const { fail, log } = require('../../scripts/progress.js')
 const { isOnPath } = require('../../scripts/programs.js')
 const { once, unpack } = require('../support/node-binaries.js')
 
-/** What starts a program on each platform; its C library is in the same folder. */
+/** The dynamic loader of each platform. Its C library is in the same folder. */
 const LOADERS = {
   'linux-x64-musl': 'usr/lib/ld-musl-x86_64.so.1',
   'linux-arm64-musl': 'usr/lib/ld-musl-aarch64.so.1',
@@ -18,7 +18,7 @@ const LOADERS = {
 }
 
 /**
- * A Node of another platform that starts here.
+ * Prepares a Node binary for another platform so that it runs on this machine.
  *
  * @param {string} platform   such as `linux-arm64-musl`
  * @param {string} version   such as 24.19.0
@@ -26,7 +26,7 @@ const LOADERS = {
  */
 function foreignNode(platform, version) {
   if (!isOnPath('apt-get') || process.platform !== 'linux' || process.arch !== 'x64') {
-    fail(`${platform} can be tested on Debian on x64, or where it is at home, by npm test`)
+    fail(`${platform} can be tested on Debian on x64, or natively with npm test`)
   }
   const system = once('debian', unpackDebian)
   if (platform.includes('arm64')) emulateArm(path.join(system, 'usr/bin/qemu-aarch64'))
@@ -43,7 +43,7 @@ function foreignNode(platform, version) {
   return path.join(directory, program)
 }
 
-/** Has a program start with this loader, and take the libraries beside it if it brings none. */
+/** Patches a program to use `loader`, and the libraries next to it unless the program has its own rpath. */
 function startWith(loader, program) {
   const directory = once('patchelf', (download) => pip(download, 'patchelf==0.19.3.0'))
   const patchelf = path.join(directory, 'bin/patchelf')
@@ -54,12 +54,12 @@ function startWith(loader, program) {
   }
 }
 
-/** Lets the kernel start arm64 programs with qemu, until the machine restarts. */
+/** Registers qemu with the kernel for arm64 programs, until the next reboot. */
 function emulateArm(qemu) {
   const formats = '/proc/sys/fs/binfmt_misc'
   const isKnown = () => fs.readdirSync(formats).some((name) => name.startsWith('qemu-aarch64'))
   if (isKnown()) return
-  if (process.getuid() !== 0) fail('arm64 is emulated, which root must tell the kernel')
+  if (process.getuid() !== 0) fail('registering the arm64 emulator with the kernel needs root')
 
   if (!fs.existsSync(`${formats}/register`)) {
     execFileSync('mount', ['-t', 'binfmt_misc', 'binfmt_misc', formats])
@@ -70,7 +70,7 @@ function emulateArm(qemu) {
   fs.writeFileSync(`${formats}/register`, format.replace(/:[^:]+(?=:\w+\s*$)/, `:${qemu}`))
 }
 
-/** Unpacks packages of Debian 13: the musl of earlier releases is too old for Node. */
+/** Unpacks Debian 13 packages, because musl in earlier releases is too old for Node. */
 function unpackDebian(directory) {
   log('downloading libraries of other platforms…')
   const own = ['/etc/apt/sources.list.d/debian.sources', '/etc/apt/sources.list'].find(
@@ -99,7 +99,7 @@ function unpackDebian(directory) {
   fs.rmSync(apt, { recursive: true })
 }
 
-/** Unpacks a package of Python's registry, whatever machine it is for. */
+/** Unpacks a PyPI package, which may be built for another platform. */
 function pip(directory, name, ...options) {
   const quiet = ['--quiet', '--no-deps', '--only-binary=:all:', '--root-user-action=ignore']
   const args = ['-m', 'pip', 'install', ...quiet, '--target', directory, ...options, name]

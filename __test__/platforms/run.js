@@ -1,7 +1,7 @@
 'use strict'
 
-// `npm run test:platforms [RUN…]`: builds the addons, runs tests with them, and ends with a table. A run is named by any part of
-// its name: `npm run test:platforms arm64 bun 'musl node@24'`.
+// `npm run test:platforms [RUN…]` builds the addons, runs tests with them and prints a table. Any part of a
+// run's name selects it: `npm run test:platforms arm64 bun 'musl node@24'`.
 
 const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
@@ -17,7 +17,7 @@ const { foreignNode } = require('./foreign.js')
 const TESTS = path.join(__dirname, '..')
 const LOGS = path.join(TESTS, '../target/platforms')
 
-/** What may differ from one Node to another: the binding, sockets, threads, callbacks, types and programs. */
+/** Tests that depend on the Node version: the binding, sockets, threads, callbacks, types and child processes. */
 const SENSITIVE = [
   ...[
     'locking/await-using',
@@ -38,7 +38,7 @@ const SENSITIVE = [
   ],
   ...['tls/options-parity', 'installed/types', 'runtime/workers', 'leaks/workers'],
 ]
-/** Emulated, it takes seconds to start a process: these start few, and none has a limit of time that is short. */
+/** Tests for emulated platforms, where starting a process takes seconds: few processes and no short timeouts. */
 const QUICK = [
   ...[
     'locking/await-using',
@@ -56,7 +56,7 @@ const NEWEST = VERSIONS.at(-2)
 
 const RUNS = [
   ...VERSIONS.map((version) =>
-    // One release is enough for the rest.
+    // The remaining tests need to run on only one version.
     onNode('linux-x64-gnu', version, version === NEWEST ? ALL : SENSITIVE),
   ),
   ...['20.18.0', '22.20.0', '24.19.0'].map((version) =>
@@ -74,7 +74,7 @@ function onNode(platform, version, tests) {
   return { platform, runtime: `node@${version}`, tests, program }
 }
 
-/** The tests run on Node, find the other runtime on the PATH, and start programs with it. */
+/** A run for Bun or Deno. The tests run on Node and start programs with the other runtime, found on the PATH. */
 function onOther(runtime, name, file) {
   const [, version] = runtime.split('@')
   const find = () => path.dirname(programFromNpm(`${name}@${version}`, file))
@@ -111,7 +111,7 @@ async function main(names) {
   }
 }
 
-/** Runs tests, and shows those that fail; the rest of what they say is in a file. */
+/** Runs tests and prints the failures. The full output goes to a log file. */
 function test({ platform, runtime, tests, program, find }) {
   const node = program()
   const folders = [path.dirname(node), ...(find ? [find()] : []), process.env.PATH]
@@ -128,18 +128,18 @@ function test({ platform, runtime, tests, program, find }) {
     stdio: ['ignore', output, output],
   })
   fs.closeSync(output)
-  const said = fs.readFileSync(logFile, 'utf8')
-  const count = (what) => new RegExp(`^\\S+ ${what} (\\d+)$`, 'm').exec(said)?.[1] ?? '?'
+  const logText = fs.readFileSync(logFile, 'utf8')
+  const count = (what) => new RegExp(`^\\S+ ${what} (\\d+)$`, 'm').exec(logText)?.[1] ?? '?'
   const passed = count('pass')
-  // It counts what it has, even if it is stopped.
+  // The runner prints its counts even if it is stopped early.
   const failed = status !== 0 && count('fail') === '0' ? 'ended early' : count('fail')
   log(`${passed} passed, ${failed} failed`)
-  const [, failures] = said.split('failing tests:\n')
+  const [, failures] = logText.split('failing tests:\n')
   if (failures) console.log(failures)
   return { passed, failed }
 }
 
-/** The oldest glibc that has all that an addon uses. */
+/** Returns the oldest glibc version that provides every symbol that the addon uses. */
 function libraryOf(addon) {
   const versions = fs.readFileSync(addon, 'latin1').match(/(?<=GLIBC_)\d[\d.]+/g)
   if (!versions) return 'musl'

@@ -1,6 +1,6 @@
 'use strict'
 
-/** An outcome without what it has more than an earlier one: new properties harm nobody. */
+/** Strips the properties that the earlier outcome `then` lacks, because new properties are compatible. */
 function asBefore(now, then) {
   if (!isObject(now) || !isObject(then)) return now
   if (Array.isArray(now)) return now.map((item, index) => asBefore(item, then[index]))

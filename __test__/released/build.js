@@ -1,7 +1,7 @@
 'use strict'
 
-// Checks out each release that `commits.txt` names and builds its addon, unless that is there. The commits must be in this
-// clone; a shallow one lacks them.
+// Checks out each release in `commits.txt` and builds its addon if it is missing. The commits must be in this
+// clone, so a shallow clone does not work.
 
 const fs = require('node:fs')
 const path = require('node:path')
@@ -10,7 +10,7 @@ const { fail, runQuietly, log } = require('../../scripts/progress.js')
 const { buildLibrary, findRust } = require('../../scripts/rust.js')
 const { RELEASES, ROOT } = require('./versions.js')
 
-// It is built only once, and today's version keeps what speeds up its next build.
+// A release is built only once, and must not replace the current version's incremental cache.
 process.env.CARGO_INCREMENTAL = '0'
 
 async function buildReleases() {
@@ -39,8 +39,8 @@ function checkOut({ commit, folder }) {
 async function build(folder, addon) {
   findRust()
   log(`building the released addon in ${path.relative(ROOT, folder)}…`)
-  // Beside today's, so that the crates that both use are compiled once. Cargo may take the two for one package, and goes
-  // by the times of files: a new one makes it build.
+  // Share the current target directory, so that common crates are compiled once. Cargo may mistake both
+  // versions for one package and compares timestamps, so touch a source file to force the build.
   fs.utimesSync(path.join(folder, 'src/lib.rs'), new Date(), new Date())
   const manifest = ['--manifest-path', path.join(folder, 'Cargo.toml')]
   const target = ['--target-dir', path.join(ROOT, 'target')]

@@ -1,12 +1,12 @@
 'use strict'
 
-// A program written for the declarations of 8f13efd: every call, option and class that they offer. It runs on each
-// version, and `calls.test.js` compares what comes out.
+// A program that uses every call, option and class in the declarations of 8f13efd. It runs on each version,
+// and `calls.test.js` compares the outcomes.
 
 const { subscribe } = require('node:diagnostics_channel')
 const { promisify } = require('node:util')
 
-/** Each gets a manager and a name of its own; `distLock`, `source`, and the URLs of real `servers` are for more. */
+/** Each call gets its own manager and lock name, plus `distLock`, `source` and the URLs of real `servers`. */
 const CALLS = {
   'a manager made with new': ({ distLock, source, name }) => new distLock(source).acquire(name),
   'a manager for an address': ({ distLock, servers, name }) =>
@@ -51,7 +51,7 @@ const CALLS = {
   'acquire with an owner and a callback': ({ locks, name }) => promisify(locks.acquire)(name, 'me'),
   'acquire with options and a callback': ({ locks, name }) =>
     promisify(locks.acquire)(name, { owner: 'me' }),
-  'acquire what is taken': async ({ locks, name }) => {
+  'acquire a busy lock': async ({ locks, name }) => {
     await locks.acquire(name)
     return [
       await locks.acquire(name, { timeout: 0 }),
@@ -95,7 +95,7 @@ const CALLS = {
     const outcomes = [await all.extend(50000), await extend(60000), all.state]
     return [...outcomes, await all.release(), await release(), all.state]
   },
-  'extend by a time that is none': async ({ locks, name }) => (await locks.acquire(name)).extend(0),
+  'extend by an invalid time': async ({ locks, name }) => (await locks.acquire(name)).extend(0),
   'releaseLock and extendLock': async ({ locks, name }) => {
     const { id } = await locks.acquire(name)
     return [
@@ -144,18 +144,18 @@ const CALLS = {
     const options = { mode: 'shared', owner: 'me', signal: AbortSignal.timeout(60000), ...numbers }
     return locks.request(name, options, () => locks.query())
   },
-  'request what is taken': ({ locks, name }) =>
+  'request a busy lock': ({ locks, name }) =>
     locks.request(name, async () => [
       await locks.request(name, { ifAvailable: true }, (lock) => lock),
       await locks.request(name, { timeout: 600 }, () => 'held').catch((error) => error),
     ]),
-  'request what somebody steals': async ({ locks, name }) => {
+  'request a lock that is then stolen': async ({ locks, name }) => {
     let stealing
-    const robbed = locks.request(name, () => {
+    const revoked = locks.request(name, () => {
       stealing = locks.request(name, { steal: true }, () => 'stolen')
       return new Promise(() => {})
     })
-    return [await robbed.catch((error) => error), await stealing]
+    return [await revoked.catch((error) => error), await stealing]
   },
   'request with a callback that fails': ({ locks, name }) =>
     locks.request(name, () => {
@@ -175,23 +175,23 @@ const CALLS = {
   },
 
   diagnostics: async ({ locks, name }) => {
-    const heard = []
+    const received = []
     const events = ['start', 'end', 'asyncStart', 'asyncEnd']
     const channels = ['grant', 'release', 'extend', 'lost'].map((event) => `dist-lock:${event}`)
     for (const event of events) channels.push(`tracing:dist-lock:acquire:${event}`)
     for (const channel of channels) {
       subscribe(channel, (message) => {
-        if (message.resource === name) heard.push([channel, { ...message }])
+        if (message.resource === name) received.push([channel, { ...message }])
       })
     }
     const lock = await locks.acquire(name)
     await lock.extend(50000)
     await lock.release()
-    return heard
+    return received
   },
 }
 
-/** A good and a bad value for every option of a manager, and of an acquire. */
+/** A valid and an invalid value for each option of a manager and of an acquire. */
 const OPTIONS = {
   ttl: [5000, 0],
   retryDelay: [10, 'soon'],
@@ -230,7 +230,7 @@ for (const [option, values] of Object.entries(ACQUIRE_OPTIONS)) {
   }
 }
 
-/** Makes all calls, one after the other, and returns what came out, as JSON. */
+/** Makes all calls in sequence and returns their outcomes as JSON. */
 async function makeCalls({ distLock }, source, servers) {
   const outcomes = {}
   for (const [name, call] of Object.entries(CALLS)) {
@@ -245,18 +245,20 @@ async function makeCalls({ distLock }, source, servers) {
   return outcomes
 }
 
-/** What differs from run to run: only its type counts. */
-const CHANGING = /^(id|clientId|fencingToken|remaining|age|acquireDelay|waited|held|sum|counts)$/
+/** Properties that differ between runs. Only their type is compared. */
+const VOLATILE_KEYS =
+  /^(id|clientId|fencingToken|remaining|age|acquireDelay|waited|held|sum|counts)$/
 
-/** A value without what differs from run to run, and with the names of what only its class has. */
+/** Normalises a value for comparison: volatile values become their type, and inherited properties are included. */
 function outline(value, key = '') {
   if (typeof value === 'function') return 'a function'
   if (value === undefined) return 'undefined'
-  if (typeof value !== 'object' || value === null) return CHANGING.test(key) ? typeof value : value
+  if (typeof value !== 'object' || value === null)
+    return VOLATILE_KEYS.test(key) ? typeof value : value
   if (value instanceof AbortSignal) return `a signal, aborted: ${value.aborted}`
   if (value instanceof Promise) return 'a promise'
   if (Array.isArray(value)) return value.map((item) => outline(item, key))
-  // Messages may get better.
+  // Messages may be reworded.
   if (value instanceof Error || value instanceof DOMException) {
     const { name, code, resource, redisCode } = value
     return outline({ name, code, resource, redisCode })
@@ -265,7 +267,7 @@ function outline(value, key = '') {
   return Object.fromEntries(names.map((name) => [name, outline(value[name], name)]))
 }
 
-/** The names of what the class of an object gives it. */
+/** Returns the names of the properties that an object inherits from its class. */
 function inheritedNames(value) {
   const prototype = Object.getPrototypeOf(value)
   if (!prototype || prototype === Object.prototype) return []

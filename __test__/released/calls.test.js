@@ -13,7 +13,7 @@ before(async () => (servers = await starting))
 
 for (const release of RELEASES) {
   for (const where of ['memory:', 'Redis']) {
-    test(`every call has the outcome that it had in ${release.name}, on ${where}`, async (t) => {
+    test(`every call has the same outcome as in ${release.name}, on ${where}`, async (t) => {
       const outcomes = []
       for (const version of [release, TODAY]) {
         await Promise.all(servers.map((server) => server.command('FLUSHALL')))

@@ -11,7 +11,7 @@ const { PAIRS, RELEASES, TODAY } = require('./versions.js')
 
 const PRINT = ['sh', '-c', 'echo "$DIST_LOCK_RESOURCE $DIST_LOCK_KEY $DIST_LOCK_OWNER"']
 
-/** Command lines for the declarations of 8f13efd: every command, option and exit code that it offers. */
+/** Command lines that cover every command, option and exit code of 8f13efd. */
 const COMMANDS = [
   [[], 64],
   [['--help'], 0],
@@ -66,17 +66,17 @@ const COMMANDS = [
   [['release', '--json', 'held'], 0],
 ]
 
-const CHANGING = /^(at|clientId|url|findings)$/
+const VOLATILE_KEYS = /^(at|clientId|url|findings)$/
 
 for (const release of RELEASES) {
-  test(`every command line does what it did in ${release.name}`, async (t) => {
+  test(`every command line behaves as in ${release.name}`, async (t) => {
     const [then, now] = await Promise.all(
       [release, TODAY].map(async (version) => {
         const redis = await startRedis(t)
         const holder = startProcess(t, TODAY, redis.url)
         await holder.take('held', 'the holder', { ttl: 600000 })
         const outcomes = []
-        for (const [args] of COMMANDS) outcomes.push(await carryOut(t, version, redis, args))
+        for (const [args] of COMMANDS) outcomes.push(await runCli(t, version, redis, args))
         return outcomes
       }),
     )
@@ -92,14 +92,14 @@ for (const release of RELEASES) {
 }
 
 for (const [version, other] of PAIRS) {
-  test(`the commands of ${version.name} show who of ${other.name} holds a lock and who waits`, async (t) => {
+  test(`the CLI of ${version.name} shows the holders and waiters of ${other.name}`, async (t) => {
     const redis = await startRedis(t)
     const processes = [1, 2].map(() => startProcess(t, other, redis.url))
     const token = await processes[0].take('a', 'the holder')
     const waiting = processes[1].take('a', 'the waiter')
     await processes[0].sees('a', 'the waiter')
 
-    const shown = await carryOut(t, version, redis, ['show', '--json', 'a'])
+    const shown = await runCli(t, version, redis, ['show', '--json', 'a'])
     const { held, pending } = JSON.parse(shown.stdout)
     assert.deepEqual(
       held.map(({ owner, fencingToken }) => [owner, fencingToken]),
@@ -109,27 +109,27 @@ for (const [version, other] of PAIRS) {
       pending.map(({ owner, position }) => [owner, position]),
       [['the waiter', 1]],
     )
-    const released = await carryOut(t, version, redis, ['release', 'a'])
+    const released = await runCli(t, version, redis, ['release', 'a'])
     assert.equal(released.code, 0)
     assert.ok((await waiting) > token)
   })
 }
 
-function carryOut(t, version, redis, args) {
+function runCli(t, version, redis, args) {
   const program = path.join(version.folder, 'bin/dist-lock.js')
   return cli(t, args, { DIST_LOCK_URL: redis.url }, program)
 }
 
-/** What programs read of an output: not the words for people. */
+/** Returns the machine-readable part of a command's output. */
 function output(args, { stdout }) {
   if (!args.includes('--json')) return args[0] === 'run' ? stdout : ''
   const lines = args[0] === 'watch' ? stdout.trim().split('\n') : [stdout]
   return lines.filter(Boolean).map((line) => outline(JSON.parse(line)))
 }
 
-/** Of numbers, and of what differs from run to run or is for people, only the type counts. */
+/** Replaces numbers, volatile values and human-readable text by their type. */
 function outline(value, name) {
-  if (typeof value === 'number' || CHANGING.test(name)) return typeof value
+  if (typeof value === 'number' || VOLATILE_KEYS.test(name)) return typeof value
   if (Array.isArray(value)) return value.map((item) => outline(item))
   if (typeof value !== 'object' || value === null) return value
   const all = Object.entries(value).map(([name, value]) => [name, outline(value, name)])

@@ -7,7 +7,7 @@ const { eventually } = require('../support/outcome.js')
 const { startProcess } = require('./process.js')
 const { RELEASES, TODAY } = require('./versions.js')
 
-/** How often they count together: enough for the luck of a few turns not to decide. */
+/** The total number of increments: enough that a few lucky turns do not decide the result. */
 const TURNS = 800
 
 const redis = sharedRedis()
@@ -38,7 +38,10 @@ function waiting({ run }) {
   return run(async ({ locks }) => (await locks.query()).pending.length)
 }
 
-/** Reads a counter and writes one more, which only a lock makes safe; without a pause. Returns how often. */
+/**
+ * Increments a counter in a tight loop with a read and a write, which is safe only under the lock. Returns
+ * the number of turns.
+ */
 async function countUnderLock({ locks, connect }, limit) {
   const redis = await connect()
   for (let turns = 0; ; turns++) {

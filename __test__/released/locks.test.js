@@ -18,7 +18,7 @@ for (const [version, otherVersion] of PAIRS) {
       other = startProcess(t, otherVersion, redis.url)
     })
 
-    test('share a lock, and keep out who wants it alone', async () => {
+    test('hold a shared lock together and exclude writers', async () => {
       await one.take('a', 'reader', { mode: 'shared' })
       assert.ok(await other.take('a', 'another reader', { mode: 'shared', timeout: 0 }))
       const writing = other.take('a', 'writer')
@@ -31,7 +31,7 @@ for (const [version, otherVersion] of PAIRS) {
       assert.ok(await writing)
     })
 
-    test('share the permits of a lock', async () => {
+    test('share the permits of a semaphore', async () => {
       await one.take('a', 'first', { permits: 2 })
       await other.take('a', 'second', { permits: 2 })
       assert.equal(await one.take('a', 'too many', { permits: 2, timeout: 0 }), false)
@@ -43,7 +43,7 @@ for (const [version, otherVersion] of PAIRS) {
       await assert.rejects(other.take('a', 'in error', { permits: 3 }), /ERR_LOCK_PERMITS|permits/)
     })
 
-    test('take several locks at once: all or none', async () => {
+    test('acquire multi-locks atomically', async () => {
       await one.take('b', 'holder')
       assert.equal(await other.take(['a', 'b'], 'both', { timeout: 0 }), false)
       const taking = other.take(['a', 'b'], 'both')
@@ -57,7 +57,7 @@ for (const [version, otherVersion] of PAIRS) {
       assert.ok(await one.take('a', 'late', { timeout: 0 }))
     })
 
-    test('steal locks from each other, and the other is told', async () => {
+    test("steal each other's locks and notify the holder", async () => {
       await one.run(request, 'a')
       const failing = one.run(({ kept }) => kept.failure)
       const stolen = await other.run(({ locks }) =>
@@ -68,7 +68,7 @@ for (const [version, otherVersion] of PAIRS) {
       assert.equal(await failing, 'AbortError')
     })
 
-    test('release locks of each other by force, and the other is told', async () => {
+    test("force-release each other's locks and notify the holder", async () => {
       await one.take('a', 'holder')
       const lost = one.run(lossOf, 'holder')
       const waiting = other.take('a', 'next')
@@ -80,13 +80,13 @@ for (const [version, otherVersion] of PAIRS) {
       assert.equal(await one.release('holder'), false)
     })
 
-    test('extend what the other has handed on', async () => {
+    test('extend a lock that the other has handed off', async () => {
       await one.take('a', 'holder')
       const waiting = other.take('a', 'next', { ttl: 20000 })
       await one.sees('a', 'next')
       await one.release('holder')
       await waiting
-      // The release sets the ttl of a lock that was handed to it a moment later, whatever its holder has set since.
+      // This release sets the TTL shortly after a handoff, overwriting any extension made in between.
       while ((await redis.command('PTTL', 'lock:a')) <= 2000);
 
       const extended = await other.run(({ kept }) => kept.next.extend(600000))
@@ -98,7 +98,7 @@ for (const [version, otherVersion] of PAIRS) {
       assert.equal(await one.run(({ locks }, id) => locks.releaseLock('a', id), id), true)
     })
 
-    test('renew what the other has handed on', async () => {
+    test('renew a lock that the other has handed off', async () => {
       await one.take('a', 'holder')
       const waiting = other.take('a', 'next', { ttl: 3000, autoExtend: true })
       await one.sees('a', 'next')
@@ -134,7 +134,10 @@ for (const [version, otherVersion] of PAIRS) {
   })
 }
 
-/** Requests a lock for ever, and keeps the name of the error with which that fails. Returns once it is held. */
+/**
+ * Holds a lock indefinitely with request(), and stores the name of the error that ends it. Resolves once it
+ * is held.
+ */
 function request({ locks, kept }, name) {
   return new Promise((resolve) => {
     const hold = () => new Promise(() => resolve())
@@ -142,7 +145,7 @@ function request({ locks, kept }, name) {
   })
 }
 
-/** Waits until a lock is lost; returns the code of the reason. */
+/** Waits until a lock is lost and returns the error code. */
 function lossOf({ kept }, owner) {
   const { signal } = kept[owner]
   return new Promise((resolve) =>

@@ -7,13 +7,14 @@ const { eventually } = require('../support/outcome.js')
 require('../support/environment.js')
 
 /**
- * Starts a process of a version, in which a test runs functions:
+ * Starts a process of the given version, in which a test can run functions:
  *
  *     const { run } = startProcess(t, TODAY, redis.url)
  *     const token = await run(async ({ locks }, name) => (await locks.acquire(name)).fencingToken, 'a')
  *
- * They are passed as text, so they see only their arguments: as JSON what `run` is given, and before that `distLock`,
- * `locks`, `url`, `require`, `kept`, an object that lasts until the process ends, and `connect()`, a raw connection to the Redis.
+ * The functions are sent as source text, so they see only their arguments. The first argument has `distLock`,
+ * `locks`, `url`, `require`, `kept` (an object that lives as long as the process) and `connect()` (opens a
+ * raw Redis connection). The other arguments of `run` follow, passed as JSON.
  *
  * @param {{ after(fn: () => unknown): void }} t kills the process when it ends
  * @param {import('./versions.js').Version} version
@@ -52,25 +53,25 @@ function startProcess(t, version, url) {
     version,
     run,
     kill,
-    /** Acquires a lock, which `kept` then has under the name of its owner, and returns its token. */
+    /** Acquires a lock, stores it in `kept` under its owner's name, and returns its fencing token. */
     take: (name, owner, options) => run(take, name, { ...options, owner }),
-    /** Releases what `take` took. */
+    /** Releases a lock that `take` acquired. */
     release: (owner) => run(({ kept }, owner) => kept[owner].release(), owner),
-    /** Waits until this process sees that the last who waits for a lock is this owner. */
+    /** Waits until this process sees `owner` as the lock's last waiter. */
     sees: (name, owner) =>
-      eventually(async () => (await run(lastInLine, name)) === owner, `${owner} waits for ${name}`),
+      eventually(async () => (await run(lastWaiter, name)) === owner, `${owner} waits for ${name}`),
   }
 }
 
 async function take({ locks, kept }, name, options) {
-  // So long that nobody gets a lock by trying again.
+  // A delay so long that the lock can only arrive by handoff, never by a retry.
   const lock = await locks.acquire(name, { retryDelay: 600000, ...options })
   if (!lock) return false
   kept[options.owner] = lock
   return lock.fencingToken
 }
 
-async function lastInLine({ locks }, name) {
+async function lastWaiter({ locks }, name) {
   const { pending } = await locks.query()
   return pending.filter((waiter) => waiter.name === name).at(-1)?.owner
 }

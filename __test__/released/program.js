@@ -1,6 +1,6 @@
 'use strict'
 
-// What runs in a process that `process.js` starts.
+// The entry point of the processes that `process.js` starts.
 
 const { runInThisContext } = require('node:vm')
 const { openConnection } = require('../support/connection.js')
@@ -18,7 +18,7 @@ const here = {
 
 process.on('message', async ({ number, main, args }) => {
   try {
-    // Brackets around it make it an expression.
+    // The parentheses make the function an expression.
     const value = await runInThisContext(`(${main})`)(here, ...args)
     process.send({ number, value })
   } catch (error) {

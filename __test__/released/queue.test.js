@@ -10,14 +10,14 @@ const { PAIRS, RELEASES, TODAY } = require('./versions.js')
 const redis = sharedRedis()
 
 for (const release of RELEASES) {
-  test(`waiters of ${release.name} and of today get the lock in the order in which they joined`, async (t) => {
+  test(`waiters of ${release.name} and of the current version get the lock in FIFO order`, async (t) => {
     const versions = [release, TODAY, release, TODAY]
     const processes = versions.map((version) => startProcess(t, version, redis.url))
     const name = `order:${release.name}`
     const served = []
     const tokens = [await processes[0].take(name, 'the holder')]
 
-    // Two of each process.
+    // Two waiters per process.
     const waiters = [...processes, ...processes].map((process, index) => ({
       process,
       owner: `waiter ${index}`,
@@ -33,7 +33,7 @@ for (const release of RELEASES) {
     for (const [index, next] of waiters.entries()) {
       assert.equal(await holder.process.release(holder.owner), true)
       assert.equal(await redis.command('HGET', `lock:${name}`, 'owner'), next.owner)
-      await eventually(() => served.length > index, `${next.owner} hears that it has the lock`)
+      await eventually(() => served.length > index, `${next.owner} receives the grant`)
       holder = next
     }
 
@@ -51,7 +51,7 @@ for (const release of RELEASES) {
 for (const [one, other] of PAIRS) {
   const pair = `${one.name} and ${other.name}`
 
-  test(`a waiter of ${one.name} that is killed holds up nobody of ${other.name}`, async (t) => {
+  test(`a killed waiter of ${one.name} does not block waiters of ${other.name}`, async (t) => {
     const [holder, killed, waiter] = [other, one, other].map((version) =>
       startProcess(t, version, redis.url),
     )
@@ -67,12 +67,12 @@ for (const [one, other] of PAIRS) {
     await holder.release('the holder')
     await token
 
-    // Far below the 30 seconds for which it would have had the lock.
+    // Far below the 30 seconds for which the killed waiter would have held the lock.
     const elapsed = performance.now() - released
     assert.ok(elapsed < 10000, `it took ${elapsed} ms`)
   })
 
-  test(`a holder of ${one.name} that is killed is followed by a waiter of ${other.name}`, async (t) => {
+  test(`a waiter of ${other.name} gets the lock of a killed holder of ${one.name}`, async (t) => {
     const [holder, waiter] = [one, other].map((version) => startProcess(t, version, redis.url))
     const name = `followed: ${pair}`
     const before = await holder.take(name, 'the holder', { ttl: 1500, autoExtend: true })

@@ -9,14 +9,14 @@ const { RELEASES, ROOT } = require('./versions.js')
 
 const TSC = path.join(path.dirname(require.resolve('typescript-7/package.json')), 'bin/tsc')
 
-/** Programs that each release has compiled with its own declarations; they use all that these offer. */
+/** Programs that each release compiled against its own declarations. They use the whole API. */
 const PROGRAMS = ['api.mts', 'commonjs.cts', 'clients.mts']
 
 for (const release of RELEASES) {
-  test(`programs for the declarations of ${release.name} compile with today's`, () => {
+  test(`programs written for ${release.name} compile against the current declarations`, () => {
     const project = path.join(release.folder, '__test__/types/tsconfig.today.json')
     const paths = { 'dist-lock': [path.join(ROOT, 'index.d.ts')] }
-    // The declarations of the clients are theirs to check.
+    // Checking the clients' own declarations is not this test's job.
     const compilerOptions = { paths, skipLibCheck: true }
     const config = { extends: './tsconfig.json', compilerOptions, files: PROGRAMS }
     fs.writeFileSync(project, JSON.stringify(config))

@@ -9,15 +9,15 @@ const ROOT = path.join(__dirname, '../..')
  * A version of this package, built and ready to be loaded.
  *
  * @typedef {object} Version
- * @property {string} name for people
+ * @property {string} name shown in test titles
  * @property {string} folder
- * @property {string} [commit] of a release
+ * @property {string} [commit] set for releases only
  */
 
 /** @type {Version} */
 const TODAY = { name: 'today', folder: ROOT }
 
-/** Every release whose processes may share a Redis with today's; `build.js` puts them there. */
+/** The releases whose processes may share a Redis with the current version. `build.js` builds them. */
 const RELEASES = fs
   .readFileSync(path.join(__dirname, 'commits.txt'), 'utf8')
   .split(/\s+/)
@@ -28,7 +28,7 @@ const RELEASES = fs
     commit,
   }))
 
-/** Each release with today's version, in both orders. */
+/** Each release paired with the current version, in both orders. */
 const PAIRS = RELEASES.flatMap((release) => [
   [release, TODAY],
   [TODAY, release],

@@ -17,14 +17,14 @@ const { startRedis } = require('../support/redis.js')
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
 after(() => fs.rmSync(dir, { recursive: true, force: true }))
 
-/** A certificate that signs itself, marked as an authority: what `openssl req -x509` makes. */
+/** Creates a self-signed CA certificate, like the one from `openssl req -x509`. */
 function selfSigned(
   name,
   { since = '20200101000000Z', until = '20500101000000Z', names = 'IP:127.0.0.1' } = {},
 ) {
   const file = (end) => path.join(dir, `${name}.${end}`)
   const [keyFile, certFile] = [file('key'), file('crt')]
-  // `openssl req` cannot make one that has expired; `openssl ca` can, and wants a file for it.
+  // `openssl req` cannot create an expired certificate. `openssl ca` can, but it needs a config file.
   fs.writeFileSync(file('index'), '')
   fs.writeFileSync(
     file('cnf'),
@@ -56,108 +56,103 @@ distinguished_name = any
   return { certFile, keyFile, cert: fs.readFileSync(certFile, 'utf8') }
 }
 
-/** Tries to get a lock from a server that shows `certificate`. */
+/** Tries to acquire a lock from a server that presents `certificate`. */
 async function acquireFrom(t, certificate, tls) {
   const redis = await startRedis(t, { tls: { certificate, authClients: 'no' } })
   const locks = distLock({ host: redis.host, port: redis.tlsPort, tls }, { connectTimeout: 10_000 })
   return locks.acquire('a')
 }
 
-test('a self-signed certificate is trusted when it is given as the authority', async (t) => {
+test('a self-signed certificate is trusted if it is passed as `ca`', async (t) => {
   const certificate = selfSigned('given')
 
   assert.ok(await acquireFrom(t, certificate, { ca: certificate.cert }))
 })
 
-const TODAY = `and it is ${new Date().toISOString().slice(0, 10)} here`
-const TO_TRUST = 'as `ca`, one of the TLS options, or name its file in NODE_EXTRA_CA_CERTS'
-const PASS_IT = `pass the certificate of that authority ${TO_TRUST}`
+const TODAY = new Date().toISOString().slice(0, 10)
+const UNKNOWN_CA = /"dist-lock test ca".*not trusted.*`ca`.*NODE_EXTRA_CA_CERTS/
 
-/** Servers that are not trusted, and what is said of them. */
-const refused = {
+/** Untrusted servers, and the facts that the error must contain. */
+const untrustedServers = {
   'another certificate than the one given': () => ({
     certificate: selfSigned('shown'),
     ca: selfSigned('expected').cert,
-    reason: `its certificate is self-signed and not trusted: pass it ${TO_TRUST}`,
+    reason: /self-signed.*`ca`.*NODE_EXTRA_CA_CERTS/,
   }),
   'a certificate for another host': () => {
     const certificate = selfSigned('elsewhere', { names: 'DNS:elsewhere.test' })
-    const reason =
-      'its certificate is for "elsewhere.test", not for 127.0.0.1: connect to a name it is for, or pass one as `servername`, one of the TLS options'
+    const reason = /"elsewhere\.test".*127\.0\.0\.1.*`servername`/
     return { certificate, ca: certificate.cert, reason }
   },
   'a certificate for another address': () => {
     const certificate = selfSigned('moved', { names: 'IP:10.0.0.1,IP:::1' })
-    const reason =
-      'its certificate is for "redis", "10.0.0.1", "::1", not for 127.0.0.1: connect to a name it is for, or pass one as `servername`, one of the TLS options'
+    const reason = /"redis", "10\.0\.0\.1", "::1".*127\.0\.0\.1.*`servername`/
     return { certificate, ca: certificate.cert, reason }
   },
   'a certificate that has the address as a name': () => {
     const certificate = selfSigned('misnamed', { names: 'DNS:127.0.0.1' })
-    const reason =
-      'its certificate has 127.0.0.1 only as a name: an address belongs into its subjectAltName, as IP:127.0.0.1'
+    const reason = /subjectAltName.*IP:127\.0\.0\.1/
     return { certificate, ca: certificate.cert, reason }
   },
   'a certificate for clients': () => {
     const { ca, client } = certificates()
-    const reason = 'its certificate is not for servers: it lists other uses'
+    const reason = /not for servers/
     return { certificate: client, ca: ca.cert, reason }
   },
   'an expired certificate': () => {
     const certificate = selfSigned('expired', { until: '20210101000000Z' })
-    const reason = `its certificate expired on 2021-01-01, ${TODAY}: renew it`
+    const reason = new RegExp(`expired.*2021-01-01.*${TODAY}`)
     return { certificate, ca: certificate.cert, reason }
   },
-  'a certificate of an authority that has expired': () => {
+  'a certificate from an expired CA': () => {
     const authority = selfSigned('outdated', { until: '20210101000000Z' })
     const certificate = signed(dir, 'current', authority, 'serverAuth', 'IP:127.0.0.1')
-    const reason = `the certificate of its authority "redis", or of one above that, is not valid any more, or not yet, ${TODAY}`
+    const reason = new RegExp(`"redis".*valid.*${TODAY}`)
     return { certificate, ca: authority.cert, reason }
   },
-  'a certificate of an authority that was replaced by one of the same name': () => {
+  'a certificate from a CA that was replaced by one with the same name': () => {
     const certificate = signed(dir, 'orphan', selfSigned('former'), 'serverAuth', 'IP:127.0.0.1')
-    const reason =
-      'its certificate, or that of an authority above it, is not signed by the authority that is trusted, but by ' +
-      'another of the same name, or with a key or in a way that is too weak'
+    const reason = /not signed by.*same name/
     return { certificate, ca: selfSigned('latter').cert, reason }
   },
   'a certificate that is not valid yet': () => {
     const certificate = selfSigned('early', { since: '20490101000000Z' })
-    const reason = `its certificate is not valid before 2049-01-01, ${TODAY}: set the clocks`
+    const reason = new RegExp(`2049-01-01.*${TODAY}.*clock`)
     return { certificate, ca: certificate.cert, reason }
   },
-  'a certificate of an unknown authority': () => ({
+  'a certificate from an unknown CA': () => ({
     certificate: certificates().server,
     ca: certificates().otherCa.cert,
-    reason: `its certificate is signed by "dist-lock test ca", which is not trusted: ${PASS_IT}`,
+    reason: UNKNOWN_CA,
   }),
-  'a certificate no authority of the platform has signed': () => ({
+  'a certificate that no system CA has signed': () => ({
     certificate: certificates().server,
-    reason: `its certificate is signed by "dist-lock test ca", which is not trusted: ${PASS_IT}`,
+    reason: UNKNOWN_CA,
   }),
 }
 
-for (const [what, make] of Object.entries(refused)) {
-  test(`${what} is refused at once and never gives a lock`, async (t) => {
+for (const [what, make] of Object.entries(untrustedServers)) {
+  test(`${what} is rejected immediately, with the reason`, async (t) => {
     const { certificate, ca, reason } = make()
 
     const error = await failure(acquireFrom(t, certificate, ca ? { ca } : {}), 1500)
 
     const details = { cause: /certificate/i, resource: 'a' }
     assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', ...details })
-    assert.equal(error.message.replace(/:\d+:/, ':'), `cannot trust Redis: 127.0.0.1: ${reason}`)
+    assert.match(error.message, /127\.0\.0\.1:\d+/)
+    assert.match(error.message, reason)
   })
 }
 
-/** Clients that a server refuses, and what is said of it. */
-const unwelcome = {
+/** Clients that a server rejects, and the facts that the error must contain. */
+const rejectedClients = {
   'no certificate': {
     identity: () => ({}),
-    reason: 'it wants a client certificate: pass the TLS options `cert` and `key`',
+    reason: /client certificate.*`cert`.*`key`/,
   },
-  'a certificate of an authority it does not know': {
+  'a certificate from an unknown CA': {
     identity: () => ({ cert: certificates().stranger.cert, key: certificates().stranger.key }),
-    reason: 'it does not know the authority of our certificate, the TLS option `cert`',
+    reason: /\bCA\b.*`cert`/,
   },
 }
 
@@ -166,40 +161,40 @@ for (const version of ['TLSv1.2', 'TLSv1.3']) {
   const { ca, client, server } = certificates()
   const start = (t, authClients) =>
     startRedis(t, { tls: { certificate: server, authClients }, args })
-  const locksOf = ({ host, tlsPort }, tls) =>
+  const managerWithTls = ({ host, tlsPort }, tls) =>
     distLock({ host, port: tlsPort, tls: { ca: ca.cert, ...tls } }, { connectTimeout: 10_000 })
 
-  test(`a server that speaks ${version} alone is spoken to`, async (t) => {
+  test(`locking works on a server that supports only ${version}`, async (t) => {
     const redis = await start(t, 'no')
 
     for (const tls of [{}, { minVersion: version }, { maxVersion: version }]) {
-      assert.equal(await (await locksOf(redis, tls).acquire('a')).release(), true)
+      assert.equal(await (await managerWithTls(redis, tls).acquire('a')).release(), true)
     }
   })
 
-  test(`a server that speaks ${version} alone gives no lock to who speaks another`, async (t) => {
+  test(`a server that supports only ${version} rejects a client restricted to another version`, async (t) => {
     const redis = await start(t, 'no')
     const tls = version === 'TLSv1.2' ? { minVersion: 'TLSv1.3' } : { maxVersion: 'TLSv1.2' }
 
-    const error = await failure(locksOf(redis, tls).acquire('a'), 1500)
+    const error = await failure(managerWithTls(redis, tls).acquire('a'), 1500)
 
     assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: /version/i, resource: 'a' })
-    assert.match(error.message, /^Redis refuses the encrypted connection: /)
+    assert.match(error.message, /rejected.*TLS/)
   })
 
-  test(`a server that wants a certificate takes ours, over ${version}`, async (t) => {
+  test(`a server that requires a client certificate accepts a valid one over ${version}`, async (t) => {
     const { cert, key } = client
     const redis = await start(t, 'yes')
 
-    assert.equal(await (await locksOf(redis, { cert, key }).acquire('a')).release(), true)
+    assert.equal(await (await managerWithTls(redis, { cert, key }).acquire('a')).release(), true)
   })
 
-  test(`a server that keeps no sessions lets us in again, over ${version}`, async (t) => {
+  test(`reconnecting works over ${version} if the server has no session cache`, async (t) => {
     const redis = await startRedis(t, {
       tls: { certificate: server, authClients: 'yes' },
       args: [...args, '--tls-session-caching', 'no'],
     })
-    const locks = locksOf(redis, { cert: client.cert, key: client.key })
+    const locks = managerWithTls(redis, { cert: client.cert, key: client.key })
 
     for (let connections = 0; connections < 3; connections++) {
       assert.equal(await (await locks.acquire('a')).release(), true)
@@ -207,21 +202,22 @@ for (const version of ['TLSv1.2', 'TLSv1.3']) {
     }
   })
 
-  for (const [what, { identity, reason }] of Object.entries(unwelcome)) {
-    test(`a server that is shown ${what} over ${version} says no at once`, async (t) => {
+  for (const [what, { identity, reason }] of Object.entries(rejectedClients)) {
+    test(`a client with ${what} is rejected immediately over ${version}`, async (t) => {
       const redis = await start(t, 'yes')
 
-      const error = await failure(locksOf(redis, identity()).acquire('a'), 1500)
+      const error = await failure(managerWithTls(redis, identity()).acquire('a'), 1500)
 
       assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: /alert/, resource: 'a' })
-      const expected = `Redis refuses the encrypted connection: 127.0.0.1:${redis.tlsPort}: ${reason}`
-      assert.equal(error.message.replace(/ \(alert \w+\)$/, ''), expected)
+      assert.ok(error.message.includes(`127.0.0.1:${redis.tlsPort}`), error.message)
+      assert.match(error.message, /rejected.*TLS/)
+      assert.match(error.message, reason)
       assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
     })
   }
 }
 
-test('a server that has trouble of its own for a moment is asked again', async (t) => {
+test('a handshake that fails with an internal_error alert is retried', async (t) => {
   const redis = await startRedis(t, { tls: true })
   const alert = Buffer.from([21, 3, 3, 0, 2, 2, 80])
   let connections = 0

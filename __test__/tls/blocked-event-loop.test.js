@@ -1,6 +1,6 @@
 'use strict'
 
-// The tests for a blocked event loop again, over TLS.
+// Runs the blocked event loop tests over TLS.
 
 require('../support/encryption.js').encrypt()
 require('../runtime/blocked-event-loop.test.js')

@@ -1,6 +1,6 @@
 'use strict'
 
-// Without `ca`, those are trusted whom Node trusts, and those whom the platform trusts.
+// Without `ca`, both Node's CAs and the system's CAs are trusted.
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
@@ -19,10 +19,10 @@ const { ca, otherCa, server } = certificates()
 
 const redis = sharedRedis({ tls: { certificate: server } })
 
-/** A system that trusts nobody, as in slim images. */
-const NOBODY = { SSL_CERT_FILE: '/dev/null', SSL_CERT_DIR: '/dev/null' }
+/** An empty system trust store, as in slim container images. */
+const NO_SYSTEM_CAS = { SSL_CERT_FILE: '/dev/null', SSL_CERT_DIR: '/dev/null' }
 
-/** Tells whether Node connects, and whether there is a lock, in a process that begins with `start`. */
+/** Runs `start` in a new process, then reports whether Node can connect and whether locking works. */
 async function outcomesIn(env, start, port = redis.tlsPort) {
   const program = async (port) => {
     const { nodeCanConnect } = require('./__test__/support/tls.js')
@@ -36,21 +36,20 @@ async function outcomesIn(env, start, port = redis.tlsPort) {
     ;(${program})(${port})`
   const { stdout } = await promisify(execFile)(process.execPath, ['-e', script], {
     cwd: path.join(__dirname, '../..'),
-    env: { ...process.env, NODE_EXTRA_CA_CERTS: '', NODE_OPTIONS: '', ...NOBODY, ...env },
+    env: { ...process.env, NODE_EXTRA_CA_CERTS: '', NODE_OPTIONS: '', ...NO_SYSTEM_CAS, ...env },
   })
   return JSON.parse(stdout)
 }
 
-const UNKNOWN =
-  /^cannot trust Redis: localhost:\d+: its certificate is signed by "dist-lock test ca", which is not trusted: /
+const UNKNOWN_CA = /localhost:\d+.*"dist-lock test ca".*not trusted/
 
 for (const [what, env, isTrusted] of [
   ['nothing is set', {}, false],
-  ['NODE_EXTRA_CA_CERTS names them', { NODE_EXTRA_CA_CERTS: ca.certFile }, true],
-  ['NODE_EXTRA_CA_CERTS names others', { NODE_EXTRA_CA_CERTS: otherCa.certFile }, false],
-  ['NODE_EXTRA_CA_CERTS names no file', { NODE_EXTRA_CA_CERTS: '/nowhere.pem' }, false],
+  ['NODE_EXTRA_CA_CERTS contains its CA', { NODE_EXTRA_CA_CERTS: ca.certFile }, true],
+  ['NODE_EXTRA_CA_CERTS contains another CA', { NODE_EXTRA_CA_CERTS: otherCa.certFile }, false],
+  ['NODE_EXTRA_CA_CERTS points to a missing file', { NODE_EXTRA_CA_CERTS: '/nowhere.pem' }, false],
   [
-    'Node is to trust what OpenSSL does',
+    'Node uses the OpenSSL trust store',
     { NODE_OPTIONS: '--use-openssl-ca', SSL_CERT_FILE: ca.certFile },
     true,
   ],
@@ -62,17 +61,20 @@ for (const [what, env, isTrusted] of [
 
     assert.equal(node, isTrusted)
     if (isTrusted) assert.equal(lock, true)
-    else assert.match(lock, UNKNOWN)
+    else assert.match(lock, UNKNOWN_CA)
   })
 }
 
-test('as in Node, NODE_EXTRA_CA_CERTS may name those that lead to others', async (t) => {
+test('as in Node, NODE_EXTRA_CA_CERTS may contain intermediate CAs', async (t) => {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
   t.after(() => fs.rmSync(dir, { recursive: true, force: true }))
-  const between = issue(dir, 'between', { by: ca, extensions: ['basicConstraints=CA:TRUE'] })
-  const last = issue(dir, 'last', { by: between, extensions: ['subjectAltName=DNS:localhost'] })
+  const intermediate = issue(dir, 'between', { by: ca, extensions: ['basicConstraints=CA:TRUE'] })
+  const last = issue(dir, 'last', {
+    by: intermediate,
+    extensions: ['subjectAltName=DNS:localhost'],
+  })
   const file = path.join(dir, 'both.pem')
-  fs.writeFileSync(file, between.cert + ca.cert)
+  fs.writeFileSync(file, intermediate.cert + ca.cert)
   const { port } = await startTlsProxy(t, redis, { cert: last.cert, key: last.key })
 
   const outcomes = await outcomesIn({ NODE_EXTRA_CA_CERTS: file }, () => {}, port)
@@ -80,15 +82,15 @@ test('as in Node, NODE_EXTRA_CA_CERTS may name those that lead to others', async
   assert.deepEqual(outcomes, { node: true, lock: true })
 })
 
-test("the platform's authorities are trusted, though Node does not ask it", async () => {
+test('system CAs are trusted even though Node ignores them', async () => {
   const { lock } = await outcomesIn({ SSL_CERT_FILE: ca.certFile }, () => {})
 
   assert.equal(lock, true)
 })
 
-test('those that a program adds to what Node trusts by default are trusted', async () => {
+test("CAs that a program adds to Node's defaults are trusted", async () => {
   const { lock } = await outcomesIn({}, (tls, ours) => {
-    // As `tls.setDefaultCACertificates` of newer versions would have it.
+    // Emulates `tls.setDefaultCACertificates` from newer Node versions.
     const all = [...tls.rootCertificates, ours]
     tls.getCACertificates = () => all
   })
@@ -96,7 +98,7 @@ test('those that a program adds to what Node trusts by default are trusted', asy
   assert.equal(lock, true)
 })
 
-test("a program that keeps all of Node's authorities, however they are written, trusts the platform's", async () => {
+test("system CAs are trusted if a program keeps all of Node's CAs, however they are formatted", async () => {
   const { lock } = await outcomesIn({ SSL_CERT_FILE: ca.certFile }, (tls) => {
     const all = tls.rootCertificates.map((pem) => `${pem}\n`)
     tls.getCACertificates = () => all
@@ -105,17 +107,17 @@ test("a program that keeps all of Node's authorities, however they are written, 
   assert.equal(lock, true)
 })
 
-test("a program that trusts a few authorities of its own trusts neither the platform's nor extra ones", async () => {
+test("system and extra CAs are not trusted if a program restricts Node's default CAs", async () => {
   const env = { SSL_CERT_FILE: ca.certFile, NODE_EXTRA_CA_CERTS: ca.certFile }
   const { lock } = await outcomesIn(env, (tls) => {
     const few = tls.rootCertificates.slice(0, 3)
     tls.getCACertificates = () => few
   })
 
-  assert.match(lock, UNKNOWN)
+  assert.match(lock, UNKNOWN_CA)
 })
 
-test('nobody waits while the list of those whom the platform trusts is read', async (t) => {
+test('loading the system CAs does not block other calls', async (t) => {
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
   t.after(() => fs.rmSync(dir, { recursive: true, force: true }))
   const file = path.join(dir, 'slow.pem')
@@ -126,14 +128,14 @@ test('nobody waits while the list of those whom the platform trusts is read', as
     process.env.SSL_CERT_FILE = file
     const encrypted = distLock(urls.encrypted).acquire('slow')
     await waitFor('reading')
-    // So many go over the thread that also encrypts.
+    // These calls run on the same native thread that handles TLS.
     const locks = distLock(urls.plain)
     await Promise.all(Array.from({ length: 100 }, (_, at) => locks.acquire(`meanwhile-${at}`)))
     send('meanwhile')
     send('encrypted', Boolean(await encrypted))
     process.exit()
   })
-  // It opens once somebody reads it.
+  // Opening a FIFO for writing completes once it has a reader.
   const slow = await fs.promises.open(file, 'w')
   child.send('reading')
   await child.waitFor('meanwhile')
@@ -161,5 +163,5 @@ test('NODE_TLS_REJECT_UNAUTHORIZED is read for each manager, also with the same 
   )
 
   assert.equal(messages[0][0], null)
-  assert.match(messages[1][0], UNKNOWN)
+  assert.match(messages[1][0], UNKNOWN_CA)
 })

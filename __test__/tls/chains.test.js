@@ -1,6 +1,6 @@
 'use strict'
 
-// As in Node, what a client's certificate and key lack is completed.
+// As in Node, missing parts of a client's certificate chain and key are filled in.
 
 const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
@@ -23,33 +23,33 @@ const openssl = (...args) => execFileSync('openssl', args, { stdio: 'pipe' })
 const { ca, otherCa, server } = certificates()
 const redis = sharedRedis({ tls: { certificate: server, authClients: 'yes' } })
 
-const between = issue(dir, 'between', { by: ca, extensions: ['basicConstraints=CA:TRUE'] })
+const intermediate = issue(dir, 'between', { by: ca, extensions: ['basicConstraints=CA:TRUE'] })
 const { cert, key, certFile, keyFile } = issue(dir, 'ours', {
-  by: between,
+  by: intermediate,
   extensions: ['basicConstraints=CA:FALSE'],
 })
 const [request, extensions] = ['csr', 'ext'].map((end) => path.join(dir, `between.${end}`))
-const again = ({ certFile, keyFile }, days) =>
+const reissue = ({ certFile, keyFile }, days) =>
   openssl(
     ...['x509', '-req', '-in', request, '-extfile', extensions, '-days', days],
     ...['-CA', certFile, '-CAkey', keyFile, '-CAcreateserial'],
   )
-const [expired, crossed] = [again(ca, '-1'), again(otherCa, '90')]
+const [expired, crossed] = [reissue(ca, '-1'), reissue(otherCa, '90')]
 const pfx = openssl('pkcs12', '-export', '-in', certFile, '-inkey', keyFile, '-passout', 'pass:x')
-const both = [between.cert, ca.cert]
+const both = [intermediate.cert, ca.cert]
 
 for (const [what, options] of Object.entries({
-  'with the authority between': { ca: both },
+  'with the intermediate CA': { ca: both },
   'in a pfx': { ca: both, cert: undefined, key: undefined, pfx, passphrase: 'x' },
-  'and its key, which has no public part': {
+  'for a key without its public part': {
     ca: both,
     key: openssl('ec', '-in', keyFile, '-no_public'),
   },
-  'also if the server is not checked': { ca: between.cert, rejectUnauthorized: false },
-  'with the first of two that are valid': { ca: [between.cert, crossed, ca.cert] },
-  'with the one that has not expired': { ca: [expired, between.cert, ca.cert] },
+  'even if the server is not verified': { ca: intermediate.cert, rejectUnauthorized: false },
+  'with the first of two valid intermediates': { ca: [intermediate.cert, crossed, ca.cert] },
+  'with the intermediate that has not expired': { ca: [expired, intermediate.cert, ca.cert] },
 })) {
-  test(`the chain of a client is completed ${what}`, async () => {
+  test(`a client's certificate chain is completed ${what}`, async () => {
     const [where, tls] = [
       { host: '127.0.0.1', port: redis.tlsPort },
       { cert, key, ...options },
@@ -60,7 +60,7 @@ for (const [what, options] of Object.entries({
   })
 }
 
-test('without `ca`, it is completed from those that Node trusts', async (t) => {
+test("without `ca`, a client's chain is completed from the CAs that Node trusts", async (t) => {
   const file = path.join(dir, 'both.pem')
   fs.writeFileSync(file, both.join(''))
   const settings = { host: '127.0.0.1', port: redis.tlsPort, tls: { cert, key } }

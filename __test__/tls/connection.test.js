@@ -16,7 +16,7 @@ for (const version of ['TLSv1.2', 'TLSv1.3']) {
   const start = (t) => startRedis(t, { tls: true, args: ['--tls-protocols', version] })
   const settings = (port) => ({ host: '127.0.0.1', port, tls: { ca: certificates().ca.cert } })
 
-  test(`over ${version}, bytes may be split and connections cut anywhere`, async (t) => {
+  test(`over ${version}, locking survives fragmented records and a disconnect at any point`, async (t) => {
     const redis = await start(t)
     const proxy = await startProxy(t, { port: redis.tlsPort })
     proxy.piece = 29
@@ -34,7 +34,7 @@ for (const version of ['TLSv1.2', 'TLSv1.3']) {
     }
   })
 
-  test(`a release right before a long computation arrives though the server has closed its connection over ${version}`, async (t) => {
+  test(`over ${version}, a release before a long computation arrives even if the server closed the connection`, async (t) => {
     const redis = await start(t)
     const data = settings(redis.tlsPort)
     const child = runChild(t, data, async ({ distLock, send, ...settings }) => {

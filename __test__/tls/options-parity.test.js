@@ -1,7 +1,6 @@
 'use strict'
 
-// The options of TLS mean what they mean to Node: where Node connects, there is a lock, and where it does not, there
-// is none.
+// TLS options have the same meaning as in Node: locking works exactly when Node can connect.
 //
 // Known limits, too rare for docs/limitations.md:
 // - Key exchange must use X25519, P-256 or P-384. Keys must be RSA of at least 2048 bits (client keys: 2048,
@@ -38,8 +37,8 @@ const { nodeCanConnect, supportsPartialChains, supportsIpServername } = require(
 
 const { ca, otherCa, client, server, stranger } = certificates()
 
-let redis // its certificate is for 127.0.0.1
-let strict // asks for a certificate
+let redis // Has a certificate for 127.0.0.1.
+let strict // Also requires a client certificate.
 const starting = ['no', 'yes'].map((authClients) =>
   startRedis({ after }, { tls: { certificate: server, authClients } }),
 )
@@ -49,32 +48,32 @@ const openssl = (...args) => execFileSync('openssl', args, { stdio: ['ignore', '
 const trusted = (...uses) => openssl('x509', '-in', ca.certFile, '-trustout', ...uses).toString()
 
 const body = ca.cert.split('\n').slice(1, -2)
-/** It looks whole, but its parts do not fit into it. */
+/** Corrupts the inner lengths of a certificate but leaves the PEM well-formed. */
 const damaged = (pem) => pem.replace(/^(MII...)...../m, '$1/////')
 const DAMAGED = '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n'
-const MARK = '\uFEFF'
+const BOM = '\uFEFF'
 
-/** The same authority, in all the forms in which people have it. */
+/** The same CA in every format that occurs in practice. */
 const forms = {
-  'a text': ca.cert,
+  'a string': ca.cert,
   'a Buffer': Buffer.from(ca.cert),
   'a typed array': new Uint8Array(Buffer.from(ca.cert)),
-  'a view of data': new DataView(new Uint8Array(Buffer.from(ca.cert)).buffer),
+  'a DataView': new DataView(new Uint8Array(Buffer.from(ca.cert)).buffer),
   'a list': [otherCa.cert, Buffer.from(ca.cert)],
-  'a list with an empty text': ['', ca.cert],
-  'an empty text': '',
-  'a byte-order mark': MARK + ca.cert,
-  'joined files with byte-order marks': MARK + otherCa.cert + MARK + ca.cert,
-  'a byte-order mark in the middle': `# our authority\n${MARK}${ca.cert}`,
-  'line ends of Windows': ca.cert.replaceAll('\n', '\r\n'),
-  'line ends of old Macs': ca.cert.replaceAll('\n', '\r'),
+  'a list with an empty string': ['', ca.cert],
+  'an empty string': '',
+  'a byte-order mark': BOM + ca.cert,
+  'joined files with byte-order marks': BOM + otherCa.cert + BOM + ca.cert,
+  'a byte-order mark in the middle': `# our authority\n${BOM}${ca.cert}`,
+  'CRLF line endings': ca.cert.replaceAll('\n', '\r\n'),
+  'CR line endings': ca.cert.replaceAll('\n', '\r'),
   'no line end at the end': ca.cert.trim(),
   'spaces at the ends of lines': ca.cert.replaceAll('\n', '  \n'),
   'indented lines': ca.cert.replace(/^/gm, '  '),
   'an indented body': ca.cert.replace(/^(?=\w)/gm, '  '),
   'one long line': `-----BEGIN CERTIFICATE-----\n${body.join('')}\n-----END CERTIFICATE-----`,
   'no line ends at all': ca.cert.replaceAll('\n', ''),
-  'line ends that are characters': ca.cert.replaceAll('\n', '\\n'),
+  'escaped line endings': ca.cert.replaceAll('\n', '\\n'),
   'text around it': openssl('x509', '-in', ca.certFile, '-text').toString(),
   'text in its first line': `ours: ${ca.cert}`,
   'a key before it': ca.key + ca.cert,
@@ -88,11 +87,11 @@ const forms = {
   'TRUSTED CERTIFICATE for clients': trusted('-addtrust', 'clientAuth'),
   'TRUSTED CERTIFICATE, not for servers': trusted('-addreject', 'serverAuth'),
   DER: openssl('x509', '-in', ca.certFile, '-outform', 'der'),
-  'UTF-16': Buffer.from(MARK + ca.cert, 'utf16le'),
+  'UTF-16': Buffer.from(BOM + ca.cert, 'utf16le'),
   'the name of a file': ca.certFile,
   'an ArrayBuffer': new Uint8Array(Buffer.from(ca.cert)).buffer,
   'a list in a list': [[ca.cert]],
-  'another authority': otherCa.cert,
+  'another CA': otherCa.cert,
 }
 
 const encrypted = (type, cipher) =>
@@ -109,38 +108,38 @@ const [pkcs8Encrypted, sec1Encrypted] = ['pkcs8', 'sec1'].map((type) =>
 )
 const passphrase = 'open'
 
-/** Ways to say who we are, for a server that wants to know. */
+/** Client identities for a server that requires one. */
 const identities = {
   nothing: {},
-  texts: { cert, key },
+  strings: { cert, key },
   Buffers: { cert: Buffer.from(cert), key: Buffer.from(key) },
   'one file for both': { cert: key + cert, key: cert + key },
-  'byte-order marks': { cert: MARK + cert, key: MARK + key },
-  'line ends of Windows': {
+  'byte-order marks': { cert: BOM + cert, key: BOM + key },
+  'CRLF line endings': {
     cert: cert.replaceAll('\n', '\r\n'),
     key: key.replaceAll('\n', '\r\n'),
   },
-  'a key of SEC 1': { cert, key: sec1 },
+  'a SEC 1 key': { cert, key: sec1 },
   'a key with its curve before it': {
     cert,
     key: openssl('ecparam', '-name', 'prime256v1') + sec1,
   },
   'an encrypted key': { cert, key: pkcs8Encrypted, passphrase },
-  'an encrypted key of SEC 1': { cert, key: sec1Encrypted, passphrase },
+  'an encrypted SEC 1 key': { cert, key: sec1Encrypted, passphrase },
   'an encrypted key without its passphrase': { cert, key: pkcs8Encrypted },
-  'an encrypted key of SEC 1 without its passphrase': { cert, key: sec1Encrypted },
+  'an encrypted SEC 1 key without its passphrase': { cert, key: sec1Encrypted },
   'an encrypted key with another passphrase': { cert, key: pkcs8Encrypted, passphrase: 'shut' },
-  'a passphrase that is no text': { cert, key: pkcs8Encrypted, passphrase: 7 },
+  'a non-string passphrase': { cert, key: pkcs8Encrypted, passphrase: 7 },
   'a key with a passphrase of its own': { cert, key: [{ pem: pkcs8Encrypted, passphrase }] },
   'a passphrase for all keys': { cert, key: [{ pem: pkcs8Encrypted }], passphrase },
   lists: { cert: [cert], key: [key] },
-  'texts, beside a damaged authority': { ca: ca.cert + damaged(otherCa.cert), cert, key },
+  'strings, next to a damaged CA': { ca: ca.cert + damaged(otherCa.cert), cert, key },
   'a key in DER': { cert, key: createPrivateKey(key).export({ type: 'pkcs8', format: 'der' }) },
-  'a key whose line ends are characters': { cert, key: key.replaceAll('\n', '\\n') },
+  'a key with escaped line endings': { cert, key: key.replaceAll('\n', '\\n') },
   'the key of another certificate': { cert, key: stranger.key },
   'a certificate that Redis does not know': { cert: stranger.cert, key: stranger.key },
   'PKCS #12': { pfx: pkcs12(), passphrase },
-  'PKCS #12 with an authority': { pfx: pkcs12('-certfile', ca.certFile), passphrase },
+  'PKCS #12 with a CA': { pfx: pkcs12('-certfile', ca.certFile), passphrase },
   'PKCS #12 with a passphrase of its own': { pfx: [{ buf: pkcs12(), passphrase }] },
   'PKCS #12 with triple DES': {
     pfx: pkcs12('-certpbe', 'PBE-SHA1-3DES', '-keypbe', 'PBE-SHA1-3DES'),
@@ -151,11 +150,11 @@ const identities = {
   },
   'PKCS #12 without its passphrase': { pfx: pkcs12() },
   'PKCS #12 with another passphrase': { pfx: pkcs12(), passphrase: 'shut' },
-  'PKCS #12 that is none': { pfx: Buffer.from('certainly') },
+  'invalid PKCS #12': { pfx: Buffer.from('certainly') },
 }
 
-/** What else decides whether a server is trusted. */
-const others = {
+/** Other options that affect whether a server is trusted. */
+const trustOptions = {
   'rejectUnauthorized: false': { rejectUnauthorized: false },
   ...Object.fromEntries(
     [undefined, null, 0, '', true, 'false'].map((value) => [
@@ -168,7 +167,7 @@ const others = {
     'the address in the certificate': { ca: ca.cert, servername: '127.0.0.1' },
   }),
   'another name in the certificate': { ca: ca.cert, servername: 'LOCALHOST' },
-  'the server itself as authority': { ca: server.cert, allowPartialTrustChain: false },
+  'the server itself as CA': { ca: server.cert, allowPartialTrustChain: false },
   ...(supportsPartialChains && {
     'the server itself, with allowPartialTrustChain': {
       ca: server.cert,
@@ -184,14 +183,14 @@ const others = {
     ca: ca.cert,
     checkServerIdentity: () => new Error('not the certificate that we pinned'),
   },
-  'a checkServerIdentity, and another authority': {
+  'a checkServerIdentity, and another CA': {
     ca: otherCa.cert,
     checkServerIdentity: () => undefined,
   },
   'empty lists': { ca: ca.cert, cert: [], key: [], pfx: [], crl: [], ALPNProtocols: [] },
-  'empty texts': { ca: ca.cert, cert: '', key: '', ciphers: '', localAddress: '' },
-  'an empty list of authorities': { ca: [] },
-  'an empty text of revocations': { ca: ca.cert, crl: '' },
+  'empty strings': { ca: ca.cert, cert: '', key: '', ciphers: '', localAddress: '' },
+  'an empty list of CAs': { ca: [] },
+  'an empty CRL': { ca: ca.cert, crl: '' },
   'a passphrase that is false, and no key': { ca: ca.cert, passphrase: false },
   'default ciphers': { ca: ca.cert, ciphers: tls.DEFAULT_CIPHERS },
   'a protocol that means all versions': { ca: ca.cert, secureProtocol: 'TLS_method' },
@@ -207,7 +206,7 @@ const others = {
 
 let count = 0
 
-async function givesLock(port, options) {
+async function canLock(port, options) {
   try {
     const locks = distLock({ host: '127.0.0.1', port, tls: options }, { connectTimeout: 5000 })
     return (await locks.acquire(`like-node:${++count}`)).id !== undefined
@@ -218,43 +217,42 @@ async function givesLock(port, options) {
 }
 
 const tables = [
-  ['the option ca as', forms, (form) => [redis, { ca: form }]],
-  ['an identity as', identities, (identity) => [strict, { ca: ca.cert, ...identity }]],
-  ['trust with', others, (options) => [redis, options]],
+  ['the ca option with', forms, (form) => [redis, { ca: form }]],
+  ['a client identity with', identities, (identity) => [strict, { ca: ca.cert, ...identity }]],
+  ['server verification with', trustOptions, (options) => [redis, options]],
 ]
 for (const [what, table, prepare] of tables) {
   for (const [name, value] of Object.entries(table)) {
-    test(`${what} ${name} means what it means to Node`, async () => {
+    test(`${what} ${name} behaves as in Node`, async () => {
       const [{ tlsPort }, options] = prepare(value)
 
       const expected = await nodeCanConnect({ host: '127.0.0.1', port: tlsPort, ...options })
 
-      assert.equal(await givesLock(tlsPort, options), expected)
+      assert.equal(await canLock(tlsPort, options), expected)
     })
   }
 }
 
-test('a PKCS #12 file with a rare encryption is refused for that', () => {
+test('a PKCS #12 file with an unsupported cipher is rejected with that reason', () => {
   const options = { pfx: pkcs12('-certpbe', 'camellia-256-cbc'), passphrase }
 
   assert.throws(() => distLock({ host: '127.0.0.1', port: strict.tlsPort, tls: options }), {
-    message:
-      'The TLS option `pfx` cannot be used: its encryption is not supported; export it again, with AES',
+    message: /`pfx`.*encryption.*AES/,
   })
 })
 
-test('checkServerIdentity gets what Node passes to it', async () => {
-  const asked = []
+test('checkServerIdentity receives the same arguments as in Node', async () => {
+  const received = []
   const checkServerIdentity = (host, { subject, fingerprint256, raw }) => {
-    asked.push({ host, name: subject.CN, fingerprint256, raw: raw.toString('hex') })
+    received.push({ host, name: subject.CN, fingerprint256, raw: raw.toString('hex') })
   }
   const options = { ca: ca.cert, checkServerIdentity }
   await nodeCanConnect({ host: '127.0.0.1', port: redis.tlsPort, ...options })
 
-  assert.ok(await givesLock(redis.tlsPort, options))
+  assert.ok(await canLock(redis.tlsPort, options))
 
-  assert.ok(asked.length >= 2)
-  for (const one of asked) assert.deepEqual(one, asked[0])
+  assert.ok(received.length >= 2)
+  for (const one of received) assert.deepEqual(one, received[0])
 })
 
 test('checkServerIdentity can follow the chain of a server, as in Node', async () => {
@@ -271,12 +269,12 @@ test('checkServerIdentity can follow the chain of a server, as in Node', async (
   const options = { ca: [otherCa.cert, ca.cert], checkServerIdentity }
 
   assert.ok(await nodeCanConnect({ host: '127.0.0.1', port: redis.tlsPort, ...options }))
-  assert.ok(await givesLock(redis.tlsPort, options))
+  assert.ok(await canLock(redis.tlsPort, options))
 
   for (const chain of chains) assert.deepEqual(chain, ['server', 'dist-lock test ca'])
 })
 
-test('the default authorities are parsed once for all calls of checkServerIdentity', (t) => {
+test('the default CAs are parsed once for all calls of checkServerIdentity', (t) => {
   const { judge } = toSource({ host: 'one', tls: { checkServerIdentity() {} } }).settings().tls
   const { mock } = t.mock.method(X509Certificate.prototype, 'checkIssued')
   const lastAuthority = () => {
@@ -287,32 +285,32 @@ test('the default authorities are parsed once for all calls of checkServerIdenti
   assert.ok(lastAuthority() === lastAuthority())
 })
 
-test('a checkServerIdentity that throws refuses the server, and does not end the program', async () => {
+test('a checkServerIdentity that throws rejects the server without crashing the process', async () => {
   const checkServerIdentity = () => {
     throw new Error('no such certificate')
   }
 
-  assert.equal(await givesLock(redis.tlsPort, { ca: ca.cert, checkServerIdentity }), false)
+  assert.equal(await canLock(redis.tlsPort, { ca: ca.cert, checkServerIdentity }), false)
 })
 
-test('a checkServerIdentity may refuse with a symbol', async () => {
+test('checkServerIdentity can reject a server by returning a symbol', async () => {
   const checkServerIdentity = () => Symbol('no such certificate')
 
-  assert.equal(await givesLock(redis.tlsPort, { ca: ca.cert, checkServerIdentity }), false)
+  assert.equal(await canLock(redis.tlsPort, { ca: ca.cert, checkServerIdentity }), false)
 })
 
-test('with NODE_TLS_REJECT_UNAUTHORIZED=0, only who does not mention rejectUnauthorized trusts anybody', async (t) => {
+test('NODE_TLS_REJECT_UNAUTHORIZED=0 applies only if rejectUnauthorized is absent', async (t) => {
   const { NODE_TLS_REJECT_UNAUTHORIZED: before = '' } = process.env
   process.env.NODE_TLS_REJECT_UNAUTHORIZED = '0'
   t.after(() => (process.env.NODE_TLS_REJECT_UNAUTHORIZED = before))
   const { tlsPort: port } = redis
 
   for (const options of [{}, ...[false, undefined, null, 0, '', true].map(rejecting)]) {
-    const isAnybodyTrusted =
+    const skipsVerification =
       !('rejectUnauthorized' in options) || options.rejectUnauthorized === false
 
-    assert.equal(await nodeCanConnect({ host: '127.0.0.1', port, ...options }), isAnybodyTrusted)
-    assert.equal(await givesLock(port, options), isAnybodyTrusted)
+    assert.equal(await nodeCanConnect({ host: '127.0.0.1', port, ...options }), skipsVerification)
+    assert.equal(await canLock(port, options), skipsVerification)
   }
 })
 

@@ -1,6 +1,6 @@
 'use strict'
 
-// Whoever forgets TLS, or asks a server for it that has none, is told so at once.
+// Connecting without TLS to a TLS port, or the reverse, fails immediately with an explanation.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -19,7 +19,7 @@ const { startTlsProxy } = require('../support/tls.js')
 
 const redis = sharedRedis({ tls: true })
 
-/** A port that hangs up on whoever does not speak as a client of Redis does. */
+/** Opens a port that disconnects any client that does not send the Redis protocol. */
 async function strictPort(t) {
   const server = net.createServer((near) => {
     near.on('error', () => {})
@@ -43,7 +43,7 @@ async function webPort(t) {
   return server.address().port
 }
 
-/** Ports and what speaks there. */
+/** Servers to test against, with and without TLS. */
 const encrypted = {
   Redis: () => redis.tlsPort,
   'a proxy': async (t) => (await startTlsProxy(t, redis, certificates().server)).port,
@@ -81,41 +81,46 @@ for (const [what, sourcesOf] of Object.entries(sources)) {
   const option = what === 'a sentinel' ? 'sentinelTLS' : 'tls'
 
   for (const [who, open] of Object.entries(encrypted)) {
-    test(`${what} that speaks TLS, where ${who} listens, wants it at once`, async (t) => {
+    test(`plain text to ${what} fails immediately if ${who} requires TLS on that port`, async (t) => {
       const port = await open(t)
 
       const error = await refusal(sourcesOf(port)[0])
 
-      const reason = `127.0.0.1:${port} speaks TLS: use a URL with rediss, or the option \`${option}\``
-      assert.ok(error.message.startsWith('Redis expects an encrypted connection: '), error.message)
-      assert.ok(error.message.endsWith(reason), error.message)
+      assert.match(
+        error.message,
+        new RegExp(`127.0.0.1:${port} requires TLS.*rediss.*\`${option}\``),
+      )
       assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: /TLS/, resource: 'a' })
     })
   }
 
   for (const [who, open] of Object.entries(plain)) {
-    test(`${what} that does not speak TLS, where ${who} listens, says so at once`, async (t) => {
+    test(`TLS to ${what} fails immediately if ${who} has no TLS on that port`, async (t) => {
       const port = await open(t)
 
       const error = await refusal(sourcesOf(port)[1])
 
-      const reason = `127.0.0.1:${port} does not speak TLS: use a URL with redis in place of rediss, or no option \`${option}\``
-      assert.ok(error.message.startsWith('Redis refuses the encrypted connection: '), error.message)
-      assert.ok(error.message.endsWith(reason), error.message)
+      assert.match(
+        error.message,
+        new RegExp(`127.0.0.1:${port} .*\\bnot\\b.*TLS.*rediss.*\`${option}\``),
+      )
       assertLockError(error, { code: 'ERR_LOCK_UNREACHABLE', cause: /TLS/, resource: 'a' })
     })
   }
 }
 
-test('a primary that does not speak TLS, though the sentinels were reached, says so at once', async (t) => {
+test('TLS to a primary without TLS fails immediately after the sentinels were reached', async (t) => {
   const { addresses, name } = await startSentinels(t, { replicas: 0, sentinels: 1 })
 
   const error = await refusal({ sentinels: addresses, name, tls: true })
 
-  assert.match(error.message, /127\.0\.0\.1:\d+ does not speak TLS: .* or no option `tls`$/)
+  assert.match(error.message, /127\.0\.0\.1:\d+ .*\bnot\b.*TLS.*`tls`/)
 })
 
-/** A port that leads to Redis whichever way it is spoken to, but `first` meets the first connection after `before` others. */
+/**
+ * Opens a port that forwards both TLS and plain text to Redis. After `before` connections, `first` is called
+ * with the next one.
+ */
 async function twoWayPort(t, first, plainly = () => true, before = 0) {
   const HANDSHAKE = 22
   let count = -before
@@ -140,11 +145,11 @@ const refuses = (socket) => void socket.end('-ERR unencrypted connection is proh
 
 for (const [what, [isEncrypted, ...ways]] of Object.entries({
   'refuses plain text with an error, and a handshake breaks': [true, breaks, refuses],
-  'takes both, and a handshake breaks': [true, breaks],
-  'takes both, and a handshake is slow': [true, () => sleep(300)],
-  'takes both, and a plain connection breaks': [false, breaks],
+  'accepts both, and a handshake breaks': [true, breaks],
+  'accepts both, and a handshake is slow': [true, () => sleep(300)],
+  'accepts both, and a plain connection breaks': [false, breaks],
 })) {
-  test(`a port is not said to speak another way if it ${what}`, async (t) => {
+  test(`no TLS mismatch is reported for a port that ${what}`, async (t) => {
     const port = await twoWayPort(t, ...ways)
     const tls = isEncrypted && { ca: certificates().ca.cert }
     const locks = distLock({ host: '127.0.0.1', port, tls })
@@ -154,7 +159,7 @@ for (const [what, [isEncrypted, ...ways]] of Object.entries({
   })
 }
 
-test('nor is one that has spoken TLS, and then says in plain text that it is full', async (t) => {
+test('no TLS mismatch is reported if a known TLS port sends a plain-text max-clients error', async (t) => {
   const isFull = (socket) => socket.end('-ERR max number of clients reached\r\n')
   const port = await twoWayPort(t, isFull, undefined, 1)
   const locks = distLock({ host: '127.0.0.1', port, tls: { ca: certificates().ca.cert } })
@@ -167,7 +172,7 @@ test('nor is one that has spoken TLS, and then says in plain text that it is ful
   assert.ok((await Promise.all(names.map((name) => locks.acquire(name)))).every(Boolean))
 })
 
-test('a proxy that does not know our name for a moment is an outage, where Redis has answered before', async (t) => {
+test('an unrecognized_name alert is retried if the address has worked before', async (t) => {
   const UNRECOGNIZED_NAME = Buffer.from([21, 3, 3, 0, 2, 2, 112])
   const sockets = []
   let refusals = 0

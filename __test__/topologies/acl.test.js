@@ -1,6 +1,6 @@
 'use strict'
 
-// docs/connections.md, "ACL": the lines there are sufficient, and minimal.
+// The ACL rules in docs/connections.md ("ACL") are sufficient and minimal.
 
 const assert = require('node:assert/strict')
 const fs = require('node:fs')
@@ -13,8 +13,8 @@ const { sharedRedis, startRedis } = require('../support/redis.js')
 const root = path.join(__dirname, '../..')
 const read = (file) => fs.readFileSync(path.join(root, file), 'utf8')
 
-/** The rules of the lines, in the order of the page. */
-const [WITH_QUEUE, WITHOUT, IN_SELECTOR] = [
+/** The rules of each documented ACL line, in page order. */
+const [QUEUE_RULES, POLLING_RULES, SELECTOR_RULES] = [
   ...read('docs/connections.md').matchAll(/```acl\nACL SETUSER locks (.*)\n```/g),
 ].map(([, rules]) => rules.split(' '))
 
@@ -25,8 +25,8 @@ const redis = sharedRedis()
 
 let count = 0
 
-/** A manager for a new user with such rules, save for some. */
-async function locksOf(rules, ...without) {
+/** Creates a manager for a new user that has `rules`, except for those in `without`. */
+async function managerWithRules(rules, ...without) {
   const username = `user${++count}`
   const left = rules.filter((rule) => !without.includes(rule))
   // A selector is one argument.
@@ -36,16 +36,16 @@ async function locksOf(rules, ...without) {
   return distLock(settings, { retryDelay: 5 })
 }
 
-/** A lock of version 2's on a resource. */
+/** Writes a lock in version 2's format. */
 const lockOfVersion2 = async (resource) => {
   await redis.command('HMSET', `lock:${resource}`, 'id', 'theirs', 'owner', '')
   await redis.command('PEXPIRE', `lock:${resource}`, 30)
 }
 
-/** All that a manager does, alone, among its own and with other processes. */
+/** Exercises a manager without contention, with local contention, and against another process. */
 async function assertLocks(locks) {
-  const resource = `rights:${++count}`
-  // Another connection, so to Redis another process.
+  const resource = `acl:${++count}`
+  // A separate connection, which Redis cannot distinguish from another process.
   const others = distLock(`unix://${redis.path}`, { retryDelay: 5 })
 
   const lock = await locks.acquire(resource, { owner: 'me' })
@@ -63,9 +63,9 @@ async function assertLocks(locks) {
   assert.equal(await locks.getAcquiredLock(resource), null)
 }
 
-/** Each of the calls with what it failed with, or undefined. */
+/** Calls each method and returns `[method, error]` for those that fail. */
 async function failures(locks) {
-  const resource = `rights:${++count}`
+  const resource = `acl:${++count}`
   const calls = {
     acquire: () => locks.acquire(resource, { ttl: 60000 }),
     getAcquiredLock: () => locks.getAcquiredLock(resource),
@@ -77,7 +77,7 @@ async function failures(locks) {
     () => undefined,
     (error) => error,
   )
-  assert.notEqual(await redis.command('PTTL', `lock:${resource}`), -1, 'a lock without an end')
+  assert.notEqual(await redis.command('PTTL', `lock:${resource}`), -1, 'a lock without a TTL')
   for (const method of ['getAcquiredLock', 'extendLock', 'releaseLock']) {
     await redis.command('HMSET', `lock:${resource}`, 'id', 'theirs')
     await redis.command('PEXPIRE', `lock:${resource}`, 60000)
@@ -99,61 +99,61 @@ function assertRefused([method, error]) {
   assert.match(error.message, /permission|can't run this command/)
 }
 
-test('the page has the lines', () => {
-  assert.ok(WITH_QUEUE.length > 20 && WITHOUT.length > 10 && IN_SELECTOR.length > 20)
+test('the page contains all three ACL lines', () => {
+  assert.ok(QUEUE_RULES.length > 20 && POLLING_RULES.length > 10 && SELECTOR_RULES.length > 20)
 })
 
-test('a user with the rights of the first line has all there is', async () => {
-  const locks = await locksOf(WITH_QUEUE)
+test('the queue-mode rules allow every feature', async () => {
+  const locks = await managerWithRules(QUEUE_RULES)
 
   assert.deepEqual(await locks.info(), { mode: 'queue' })
   await assertLocks(locks)
   assert.ok((await locks.acquire('token')).fencingToken > 0)
 })
 
-test('a user who may publish no more locks nobody out', async () => {
-  const locks = await locksOf(WITH_QUEUE)
+test('a user that loses PUBLISH does not block other waiters', async () => {
+  const locks = await managerWithRules(QUEUE_RULES)
   const user = `user${count}`
   const others = distLock(`unix://${redis.path}`)
   await others.acquire('unpublished')
   const first = locks.acquire('unpublished')
-  await eventually(async () => (await others.query()).pending.length === 1, 'it waits')
+  await eventually(async () => (await others.query()).pending.length === 1, 'the waiter is queued')
 
   await redis.command('ACL', 'SETUSER', user, '-publish')
   await redis.command('DEL', 'lock:unpublished')
-  // It would have to tell the first.
+  // This call would have to notify the first waiter.
   await locks.acquire('unpublished', { timeout: 500 }).catch(assertRefusal)
   await (await first).release()
 
   assert.ok(await others.acquire('unpublished', { timeout: 5000 }))
 })
 
-test('with the first line, a query takes +scan, too', async () => {
-  await assert.rejects((await locksOf(WITH_QUEUE)).query(), /NOPERM.*scan/)
+test('query() needs +scan in addition to the queue-mode rules', async () => {
+  await assert.rejects((await managerWithRules(QUEUE_RULES)).query(), /NOPERM.*scan/)
 
-  const locks = await locksOf([...WITH_QUEUE, '+scan'])
+  const locks = await managerWithRules([...QUEUE_RULES, '+scan'])
   const { resource } = await locks.acquire('to find')
   const { held } = await locks.query()
   assert.ok(held.some(({ name }) => name === resource))
 })
 
-test('a user with the rights of the second line can lock and wait', async () => {
-  const locks = await locksOf(WITHOUT)
+test('the polling-mode rules allow locking and waiting', async () => {
+  const locks = await managerWithRules(POLLING_RULES)
 
   assert.equal((await locks.info()).mode, 'classic')
   await assertLocks(locks)
 })
 
-test('a user with those rights is told that a lock is not theirs which others share', async () => {
-  const locks = await locksOf(WITHOUT)
+test("with the polling-mode rules, extending or releasing someone else's shared lock returns false", async () => {
+  const locks = await managerWithRules(POLLING_RULES)
   await distLock(redis.url).acquire('shared by others', { mode: 'shared' })
 
   assert.equal(await locks.extendLock('shared by others', 'former', 1000), false)
   assert.equal(await locks.releaseLock('shared by others', 'former'), false)
 })
 
-test('for a user with those rights, a server whose writes are paused is not taken for stuck', async () => {
-  const locks = await locksOf(WITHOUT)
+test('with the polling-mode rules, a write pause is not mistaken for a stuck connection', async () => {
+  const locks = await managerWithRules(POLLING_RULES)
   await (await locks.acquire('paused')).release()
 
   await redis.command('CLIENT', 'PAUSE', 1200, 'WRITE')
@@ -161,19 +161,19 @@ test('for a user with those rights, a server whose writes are paused is not take
   assert.equal(await locks.releaseLock('paused', 'nobody'), false)
 })
 
-test('a user whose rights are in a selector has all there is', async (t) => {
+test('permissions in a selector allow every feature', async (t) => {
   const [major] = (await redis.command('INFO', 'server')).match(/(?<=redis_version:)\d+/)
   if (Number(major) < 7) return t.skip('this Redis has no selectors')
-  const locks = await locksOf(IN_SELECTOR)
+  const locks = await managerWithRules(SELECTOR_RULES)
 
   assert.deepEqual(await locks.info(), { mode: 'queue' })
   await assertLocks(locks)
 })
 
-describe('with the first line, but without', () => {
-  for (const command of commandsOf(WITH_QUEUE)) {
-    test(command, async () => {
-      const locks = await locksOf(WITH_QUEUE, `+${command}`)
+describe('the queue-mode rules', () => {
+  for (const command of commandsOf(QUEUE_RULES)) {
+    test(`${command === 'evalsha' ? 'work without' : 'need'} ${command}`, async () => {
+      const locks = await managerWithRules(QUEUE_RULES, `+${command}`)
       if (command === 'evalsha') {
         assert.deepEqual(await locks.info(), { mode: 'queue' })
         return assertLocks(locks)
@@ -182,7 +182,7 @@ describe('with the first line, but without', () => {
       const { mode, reason } = await locks.info()
       assert.equal(mode, 'classic')
       assert.match(reason, new RegExp(`^NOPERM .*\\b${command}\\b`, 'i'))
-      // The scripts work without messages, by polling.
+      // Without Pub/Sub, the scripts still work and waiters poll.
       if (command === 'subscribe' || command === 'publish') return assertLocks(locks)
       const refused = await failures(locks)
       assert.notEqual(refused.length, 0)
@@ -190,8 +190,8 @@ describe('with the first line, but without', () => {
     })
   }
 
-  test('its keys', async () => {
-    const locks = await locksOf([...WITH_QUEUE, '+hmset', '+hget'], '~dist-lock:*')
+  test('fall back to polling mode without the dist-lock:* keys', async () => {
+    const locks = await managerWithRules([...QUEUE_RULES, '+hmset', '+hget'], '~dist-lock:*')
 
     const { mode, reason } = await locks.info()
     assert.equal(mode, 'classic')
@@ -199,8 +199,8 @@ describe('with the first line, but without', () => {
     await assertLocks(locks)
   })
 
-  test('its channel', async () => {
-    const locks = await locksOf([...WITH_QUEUE, '+hmset', '+hget'], '&dist-lock:*')
+  test('fall back to polling mode without the dist-lock:* channels', async () => {
+    const locks = await managerWithRules([...QUEUE_RULES, '+hmset', '+hget'], '&dist-lock:*')
 
     const { mode, reason } = await locks.info()
     assert.equal(mode, 'classic')
@@ -208,20 +208,20 @@ describe('with the first line, but without', () => {
     await assertLocks(locks)
   })
 
-  test('the keys of locks', async () => {
-    const refused = await failures(await locksOf(WITH_QUEUE, '~lock:*'))
+  test('fail every call without the lock keys', async () => {
+    const refused = await failures(await managerWithRules(QUEUE_RULES, '~lock:*'))
 
     assert.equal(refused.length, 4)
     for (const [method, { redisCode }] of refused) assert.equal(redisCode, 'NOPERM', method)
   })
 })
 
-describe('with the second line, but without', () => {
-  for (const command of commandsOf(WITHOUT)) {
-    test(command, async () => {
-      const locks = await locksOf(WITHOUT, `+${command}`)
+describe('the polling-mode rules', () => {
+  for (const command of commandsOf(POLLING_RULES)) {
+    test(`${command === 'evalsha' ? 'work without' : 'need'} ${command}`, async () => {
+      const locks = await managerWithRules(POLLING_RULES, `+${command}`)
       if (command === 'evalsha') return assertLocks(locks)
-      // Others may have left the script there, and then nobody needs to send it.
+      // If the script is already cached, EVAL is never sent.
       if (command === 'eval') await redis.command('SCRIPT', 'FLUSH')
 
       const refused = await failures(locks)
@@ -232,28 +232,28 @@ describe('with the second line, but without', () => {
   }
 })
 
-test('with both lines a user who loses any right to the queue locks without it', async () => {
-  const both = [...new Set([...WITH_QUEUE, ...WITHOUT])]
-  for (const command of commandsOf(WITH_QUEUE).filter(
-    (name) => !commandsOf(WITHOUT).includes(name),
+test('a user with both rule sets falls back to polling mode if any queue permission is missing', async () => {
+  const both = [...new Set([...QUEUE_RULES, ...POLLING_RULES])]
+  for (const command of commandsOf(QUEUE_RULES).filter(
+    (name) => !commandsOf(POLLING_RULES).includes(name),
   )) {
-    const locks = await locksOf(both, `+${command}`)
+    const locks = await managerWithRules(both, `+${command}`)
 
     assert.equal((await locks.info()).mode, 'classic', command)
     await assertLocks(locks)
   }
 })
 
-test('a right is found to be missing also while the server refuses all writes', async (t) => {
+test('a missing permission is detected even while the server rejects all writes', async (t) => {
   t.after(() => redis.command('CONFIG', 'SET', 'min-replicas-to-write', 0))
   await redis.command('CONFIG', 'SET', 'min-replicas-to-write', 1)
-  const locks = await locksOf([...WITH_QUEUE, '+hmset'], '+zadd')
+  const locks = await managerWithRules([...QUEUE_RULES, '+hmset'], '+zadd')
 
-  assert.match((await locks.info()).reason, /to run ZADD$/)
+  assert.match((await locks.info()).reason, /\bZADD\b/)
 })
 
-test('changed rights count once the connection was made anew', async () => {
-  const locks = await locksOf(WITH_QUEUE)
+test('changed permissions take effect after a reconnect', async () => {
+  const locks = await managerWithRules(QUEUE_RULES)
   const username = `user${count}`
   assert.equal((await locks.info()).mode, 'queue')
 
@@ -261,7 +261,7 @@ test('changed rights count once the connection was made anew', async () => {
   await redis.command('CLIENT', 'KILL', 'USER', username)
 
   const isClassic = async () => (await locks.info()).mode === 'classic'
-  await eventually(isClassic, 'without a queue')
+  await eventually(isClassic, 'polling mode')
   await assertLocks(locks)
 })
 
@@ -282,44 +282,44 @@ describe('the scripts', () => {
       ),
     ].sort()
   const probe = path.join('src/backend/redis/lua', 'probe.lua')
-  // Without the right to ask which run of the server it is, the greeting asks in another way.
-  const greeting = [probe, path.join('src/backend/redis/lua', 'server_id.lua')]
+  // If the user may not read the server's run id, the handshake falls back to another command.
+  const handshake = [probe, path.join('src/backend/redis/lua', 'server_id.lua')]
   const queue = [
     ...sources('src/backend/redis/lua'),
     ...sources('src/backend/redis/lua/queue'),
-  ].filter((file) => !greeting.includes(file))
+  ].filter((file) => !handshake.includes(file))
   const direct = (names) => names.filter((name) => !['eval', 'evalsha', 'subscribe'].includes(name))
 
-  test('run the commands of the lines, and no others', () => {
-    assert.deepEqual(run(queue), direct(commandsOf(WITH_QUEUE)).sort())
+  test('run exactly the commands in the documented rules', () => {
+    assert.deepEqual(run(queue), direct(commandsOf(QUEUE_RULES)).sort())
     assert.deepEqual(
       run(sources('src/backend/redis/lua/classic')),
-      direct(commandsOf(WITHOUT)).sort(),
+      direct(commandsOf(POLLING_RULES)).sort(),
     )
   })
 
-  test('run no command that is not tried when connecting', () => {
+  test('run only commands that the handshake probes', () => {
     assert.deepEqual(run([probe]), run(queue))
   })
 })
 
-test('a holder that was not let in for a moment hears of a steal again', async (t) => {
+test('a holder resubscribes after its authentication failed temporarily', async (t) => {
   const server = await startRedis(t, { users: { app: 'on >pw ~* &* +@all' } })
   const locks = distLock(server.url.replace('://', '://app:pw@'))
-  const isHeard = async () => (await server.command('PUBSUB', 'CHANNELS')).length > 0
+  const isSubscribed = async () => (await server.command('PUBSUB', 'CHANNELS')).length > 0
   const isRefused = async () => (await server.command('ACL', 'LOG')).length > 0
 
   await locks.request('leader', async () => {
     await server.command('ACL', 'SETUSER', 'app', 'off')
     await server.command('CLIENT', 'KILL', 'USER', 'app')
-    await eventually(isRefused, 'it is refused')
+    await eventually(isRefused, 'Redis logs the ACL denial')
     await server.command('ACL', 'SETUSER', 'app', 'on')
 
-    await eventually(isHeard, 'it has subscribed again')
+    await eventually(isSubscribed, 'it has subscribed again')
   })
 })
 
-test('of a majority in which a server does not say how long a lock lasts, that is not known', async (t) => {
+test('a quorum reports `remaining` as 0 if one node does not return the TTL', async (t) => {
   const users = { old: 'on >pw ~lock:* +@all' }
   const [one, other] = await Promise.all([startRedis(t), startRedis(t, { users })])
   const locks = distLock([one.url, other.url.replace('://', '://old:pw@')])

@@ -1,6 +1,6 @@
 'use strict'
 
-// Servers whose scripts lack something get a mode that works.
+// If a server restricts what scripts may do, the manager falls back to a mode that works.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -39,7 +39,7 @@ async function assertTakesTurns(url) {
 }
 
 for (const command of ['TIME', 'ZADD', 'HGETALL']) {
-  test(`an unrecognised refusal of ${command} selects classic mode`, async (t) => {
+  test(`an unrecognised error for ${command} selects polling mode`, async (t) => {
     const { url } = await startRefusing(t, command)
 
     await assertTakesTurns(url)
@@ -67,7 +67,7 @@ test('without PUBLISH, waiters poll and keep fencing tokens, shared locks, permi
   assert.match(reason, /not on this plan/)
 })
 
-test('a process that cannot publish hands a lock to a waiter that can', async (t) => {
+test('a process that cannot publish hands off a lock to a waiter that can', async (t) => {
   const { server, url } = await startRefusing(t, 'PUBLISH')
   const [restricted, other] = [distLock(url), distLock(server.url)]
   const held = await restricted.acquire('job')
@@ -80,7 +80,7 @@ test('a process that cannot publish hands a lock to a waiter that can', async (t
   assert.ok((await waiting).fencingToken > held.fencingToken)
 })
 
-test('an unrecognised refusal does not downgrade a server that has passed before', async (t) => {
+test('an unrecognised error does not downgrade a server that passed the probe earlier', async (t) => {
   const { server, url } = await startRefusing(t, 'HGETALL')
   await server.command('SET', 'allowed', 1)
   const locks = distLock(url)
@@ -92,7 +92,7 @@ test('an unrecognised refusal does not downgrade a server that has passed before
   assert.ok((await locks.acquire('job')).fencingToken > 0)
 })
 
-test('a refusal that has ended is noticed without reconnecting', async (t) => {
+test('a lifted restriction is detected without reconnecting', async (t) => {
   const { server, url } = await startRefusing(t, 'TIME')
   const locks = distLock(url)
   assert.equal((await locks.info()).mode, 'classic')

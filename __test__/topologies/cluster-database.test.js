@@ -78,7 +78,7 @@ test('locks in the database of a Cluster exclude those of version 2, on every no
   }
 })
 
-test('a Cluster without that database refuses the lock', async (t) => {
+test('locking fails if the Cluster does not have the database', async (t) => {
   const cluster = await startCluster(t)
   const locks = managerFor(t, { ...cluster.source, db: 3 }, { connectTimeout: 1000 })
 

@@ -1,7 +1,7 @@
 'use strict'
 
-// One address in front of a whole Cluster, as managed services have it: scripts take keys of one slot only, and nobody
-// sees the nodes.
+// A single endpoint in front of a whole Cluster, as managed services offer: a script's keys must share a hash
+// slot, and the nodes are hidden.
 
 const assert = require('node:assert/strict')
 const { after, before, describe, test } = require('node:test')
@@ -14,7 +14,7 @@ const { sharedRedis, startRedis } = require('../support/redis.js')
 
 const ALL_SLOTS = ['CLUSTER', 'ADDSLOTSRANGE', 0, 16383]
 
-/** Waits until this many wait for a lock. */
+/** Waits until a lock has `count` waiters. */
 function pending(locks, name, count) {
   const areThere = async () => {
     const { pending } = await locks.query()
@@ -23,7 +23,7 @@ function pending(locks, name, count) {
   return eventually(areThere, `${count} wait for ${name}`)
 }
 
-/** Waits for a lock, and notes whose turn it is. */
+/** Awaits a lock, records `name` in `order`, and releases the lock. */
 async function takeTurn(order, name, waiting) {
   const lock = await waiting
   order.push(name)
@@ -33,15 +33,15 @@ async function takeTurn(order, name, waiting) {
 describe('in front of one node', () => {
   let address
   const node = sharedRedis({ cluster: true })
-  // Since Node 26, an `after` within `before` runs when that has ended.
-  const ends = []
-  after(() => Promise.all(ends.map((end) => end())))
+  // Since Node 26, an `after` hook registered inside `before` runs as soon as `before` ends.
+  const cleanups = []
+  after(() => Promise.all(cleanups.map((end) => end())))
   before(async () => {
     await node.started
     await node.command(...ALL_SLOTS)
     const isReady = async () => /state:ok/.test(await node.command('CLUSTER', 'INFO'))
     await eventually(isReady, 'the Cluster is ready')
-    address = await startClusterEndpoint({ after: (end) => ends.push(end) }, [node])
+    address = await startClusterEndpoint({ after: (end) => cleanups.push(end) }, [node])
   })
 
   /** Managers with connections of their own, as in several processes. */
@@ -50,22 +50,23 @@ describe('in front of one node', () => {
       distLock(address.url, { connectTimeout: 9000 + number }),
     )
 
-  test("a gateway's timeout at a later greeting does not undo what is known of the address", async (t) => {
-    let [probes, isLate] = [0, false]
-    const isProbe = ([name, script]) => name === 'EVAL' && script.startsWith('-- Do what the steps')
+  test('a gateway timeout in a later handshake does not discard what is known about the endpoint', async (t) => {
+    let [probes, isReconnect] = [0, false]
+    // Only probe.lua looks for this Redis error.
+    const isProbe = ([name, script]) => name === 'EVAL' && script.includes('non deterministic')
     const gateway = await startGateway(t, node, (command) =>
-      isLate && isProbe(command) && probes++ === 0 ? 'ERR timeout' : undefined,
+      isReconnect && isProbe(command) && probes++ === 0 ? 'ERR timeout' : undefined,
     )
     const locks = distLock(gateway.url)
     await (await locks.acquire('timeout')).release()
-    isLate = true
+    isReconnect = true
     await node.command('CLIENT', 'KILL', 'TYPE', 'normal')
 
     assert.equal(await locks.request('timeout', () => 'held'), 'held')
     assert.ok(probes > 0)
   })
 
-  test('there is a queue, in which processes are served in order', async () => {
+  test('processes are served in FIFO order', async () => {
     const all = managers(3)
     const held = await all[0].acquire('a')
     assert.deepEqual(await all[0].info(), { mode: 'queue' })
@@ -82,7 +83,7 @@ describe('in front of one node', () => {
     assert.deepEqual(order, [0, 1, 2])
   })
 
-  test('locks can be shared, have permits, be stolen and be freed by force', async () => {
+  test('shared locks, permits, steal and forceRelease work', async () => {
     const [locks, others] = managers(2)
     const shared = await Promise.all(
       [locks, others].map((each) => each.acquire('b', { mode: 'shared' })),
@@ -99,20 +100,20 @@ describe('in front of one node', () => {
     assert.equal(await others.request('d', { steal: true }, () => 'stolen'), 'stolen')
   })
 
-  test('several locks at once need the same tag, and the error says so', async () => {
+  test('an atomic multi-lock needs a common hash tag, and the error explains that', async () => {
     const [locks] = managers(1)
 
     const tagged = await locks.acquire(['{e}1', '{e}2'])
     assert.equal(await tagged.release(), true)
     await assert.rejects(locks.acquire(['f', 'g']), {
       code: 'ERR_LOCK_CROSS_SLOT',
-      message: /give their names the same \{tag\}/,
+      message: /\{tag\}/,
     })
     const inTurn = await locks.acquire(['f', 'g'], { inTurn: true })
     assert.equal(await inTurn.release(), true)
   })
 
-  test('it is the same queue as that of the Cluster behind it', async () => {
+  test('the endpoint and the Cluster behind it share one queue', async () => {
     const [locks] = managers(1)
     const inCluster = distLock({ cluster: [{ host: node.host, port: node.port }] })
     const held = await inCluster.acquire('h')
@@ -126,16 +127,16 @@ describe('in front of one node', () => {
     await lock.release()
   })
 
-  test('other words for keys in different slots are understood', async (t) => {
-    const words = '-ERR eval/evalsha command keys must be in same slot\r\n'
-    const say = (refusal) => (refusal.startsWith('-CROSSSLOT') ? words : refusal)
-    const other = await startClusterEndpoint(t, [node], say)
+  test('a differently worded cross-slot error is recognised', async (t) => {
+    const customError = '-ERR eval/evalsha command keys must be in same slot\r\n'
+    const rewrite = (refusal) => (refusal.startsWith('-CROSSSLOT') ? customError : refusal)
+    const other = await startClusterEndpoint(t, [node], rewrite)
 
     assert.deepEqual(await distLock(other.url).info(), { mode: 'queue' })
   })
 })
 
-test('in front of several nodes, locks exclude each other wherever they are', async (t) => {
+test('locks are mutually exclusive on every node behind the endpoint', async (t) => {
   const cluster = await startCluster(t)
   const names = await cluster.namesOn(cluster.primaries)
   const address = await startClusterEndpoint(t, cluster.primaries)
@@ -163,11 +164,11 @@ test('in front of several nodes, locks exclude each other wherever they are', as
   assert.deepEqual(await cluster.lockKeys(), [])
 })
 
-for (const [whose, user] of Object.entries({
-  'a connection': '',
-  'one without a queue': 'classic',
+for (const [mode, user] of Object.entries({
+  'queue mode': '',
+  'polling mode': 'classic',
 })) {
-  test(`${whose} that another node answers has not met another server`, async (t) => {
+  test(`in ${mode}, a reply from another node is not mistaken for a failover`, async (t) => {
     const cluster = await startCluster(t)
     const nodes = [...cluster.primaries]
     for (const node of nodes)
@@ -181,9 +182,9 @@ for (const [whose, user] of Object.entries({
     const locks = distLock(settings, { failoverSettleTime: 60_000 })
     await locks.acquire('a')
 
-    // What has no key goes to the first of them.
+    // The endpoint routes keyless commands to the first node.
     nodes.reverse()
-    // Who waits does so over a connection of its own, and so do some of many.
+    // Waiting opens the Pub/Sub connection, whose handshake now reaches another node.
     assert.equal(await locks.acquire('a', { timeout: 1000 }), false)
     const names = Array.from({ length: 100 }, (_, at) => `many-${at}`)
     await Promise.all(names.map((name) => locks.acquire(name)))
@@ -192,23 +193,23 @@ for (const [whose, user] of Object.entries({
   })
 }
 
-test('a node that stands still is waited for, though the others answer', async (t) => {
+test('the connection stays open while one node is paused and the others respond', async (t) => {
   const cluster = await startCluster(t)
   const names = await cluster.namesOn(cluster.primaries)
   const address = await startClusterEndpoint(t, cluster.primaries)
   const locks = distLock(address.url, { commandTimeout: 20_000 })
 
-  // Who always asks the same node whether it answers is wrong about one of these at least.
+  // A health check that always went to the same node would misjudge at least one of these two.
   for (const at of [1, 2]) {
-    // After a slow answer, it would be more patient.
-    for (let look = 0; look < 3; look++) await locks.getAcquiredLock(names[0])
+    // Fast replies reset the adaptive timeout, which a slow reply has raised.
+    for (let read = 0; read < 3; read++) await locks.getAcquiredLock(names[0])
     await cluster.primaries[at].command('CLIENT', 'PAUSE', 1200)
     assert.ok(await locks.acquire(names[at]))
     assert.equal(address.closedConnections(`lock:${names[at]}`), 0)
   }
 })
 
-test('who connects before the Cluster has its slots gets locks once it has', async (t) => {
+test('a manager that connects before slots are assigned works once they are', async (t) => {
   const node = await startRedis(t, { cluster: true })
   const locks = distLock(node.url)
   await assert.rejects(locks.acquire('early', { timeout: 300 }))

@@ -16,11 +16,11 @@ before(async () => (cluster = await starting))
 
 afterEach(async () => {
   for (const node of await cluster.owners()) {
-    assert.deepEqual(await node.lockKeys(), []) // And all else expires.
+    assert.deepEqual(await node.lockKeys(), []) // Also asserts that all other keys expire.
   }
 })
 
-/** A lock that is held by one manager, and waited for by both. */
+/** Acquires a lock with one manager and queues waiters from both. */
 async function heldAndWaitedFor([one, other], name, waiters = 4) {
   const key = `lock:${name}`
   const held = await one.acquire(name)
@@ -29,9 +29,9 @@ async function heldAndWaitedFor([one, other], name, waiters = 4) {
   let inside = 0
   const waiting = Array.from({ length: waiters }, async (_, number) => {
     const lock = await (number % 2 ? one : other).acquire(name)
-    assert.equal(inside++, 0, 'two have it')
+    assert.equal(inside++, 0, 'the lock has two holders')
     tokens.push(lock.fencingToken)
-    // Longer than it takes to hear of a grant that was not.
+    // Long enough for a spurious second grant to arrive.
     await new Promise((resolve) => setTimeout(resolve, 20))
     inside--
     assert.equal(await lock.release(), true)
@@ -43,14 +43,17 @@ async function heldAndWaitedFor([one, other], name, waiters = 4) {
 
 const grows = (tokens) => tokens.every((token, at) => at === 0 || token > tokens[at - 1])
 
-test('a failover on command keeps a lock that is held and those who wait for it', async () => {
+test('a manual failover preserves a held lock and its waiters', async () => {
   const managers = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[0]])
   const { held, tokens, all } = await heldAndWaitedFor(managers, name)
 
   const [standby] = cluster.standby
   await standby.command('CLUSTER', 'FAILOVER')
-  await eventually(async () => (await standby.command('ROLE'))[0] === 'master', 'it took over')
+  await eventually(
+    async () => (await standby.command('ROLE'))[0] === 'master',
+    'the replica is promoted',
+  )
 
   assert.equal(await held.extend(30000), true)
   assert.equal(held.state, 'held')
@@ -59,7 +62,7 @@ test('a failover on command keeps a lock that is held and those who wait for it'
   assert.ok(grows(tokens), 'tokens')
 })
 
-test('a primary that crashes is followed by its replica: locks are held, renewed, waited for', async () => {
+test('holding, renewing and waiting continue on the replica after its primary crashes', async () => {
   const managers = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const [other] = await cluster.namesOn([cluster.primaries[2]])
@@ -71,24 +74,27 @@ test('a primary that crashes is followed by its replica: locks are held, renewed
   })
   const { held, tokens, all } = await heldAndWaitedFor(managers, name)
   const standby = cluster.standby[1]
-  // What a replica has not heard of is lost, which is not what is tested here.
+  // Unreplicated writes would be lost, which is not the subject of this test.
   await cluster.primaries[1].command('WAIT', 1, 5000)
 
   await cluster.primaries[1].stop()
 
   const during = await managers[0].acquire(other)
   assert.equal(await during.release(), true, 'locks of other nodes go on')
-  await eventually(async () => (await standby.command('ROLE'))[0] === 'master', 'it took over')
+  await eventually(
+    async () => (await standby.command('ROLE'))[0] === 'master',
+    'the replica is promoted',
+  )
   assert.equal(await held.extend(30000), true)
   assert.equal(await held.release(), true)
   await all
   assert.ok(grows(tokens), 'tokens')
-  // It was suspect meanwhile.
+  // The lock was suspect during the failover.
   await eventually(() => renewed.state === 'held', 'renewed again')
   assert.equal(await renewed.release(), true)
 })
 
-test('a Cluster that is down ends calls by their deadline, and goes on when it is up again', async () => {
+test('calls fail by their deadline while the Cluster is down, and work once it recovers', async () => {
   const [locks] = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[2]])
   const held = await locks.acquire(name)
@@ -106,9 +112,9 @@ test('a Cluster that is down ends calls by their deadline, and goes on when it i
   assert.equal(await held.release(), true)
 })
 
-test('`run` starts its command at once though another node hangs', async (t) => {
+test('`run` starts its command immediately even if another node hangs', async (t) => {
   const [locks] = cluster.twoManagers()
-  // Both have taken over by now, and nobody takes over from the other.
+  // The first two replicas have been promoted by now, and the third primary has no replica left.
   const [node] = cluster.standby
   const [name] = await cluster.namesOn([node])
   const other = cluster.primaries[2]
@@ -116,7 +122,7 @@ test('`run` starts its command at once though another node hangs', async (t) => 
 
   const url = `redis+cluster://127.0.0.1:${node.port}`
   const run = cli(t, ['run', '--url', url, '--wait', '0', name, '--', 'echo', 'runs'])
-  // It asks all nodes.
+  // info() queries every node.
   const info = locks.info().catch(() => undefined)
 
   const first = await Promise.race([run, info])
@@ -125,8 +131,8 @@ test('`run` starts its command at once though another node hangs', async (t) => 
   assert.equal(first?.stdout, 'runs\n')
 })
 
-test('several locks are had behind an earlier call though another node hangs', async () => {
-  // Connections of its own, which have not found out yet whether there is a queue.
+test('a multi-lock queued behind an earlier call is granted even if another node hangs', async () => {
+  // Use new connections, which have not yet detected the mode.
   const [locks] = cluster.twoManagers({ commandTimeout: 4999 })
   const tag = `{${await cluster.namesOn([cluster.standby[0]], '')}}`
   const other = cluster.primaries[2]
@@ -134,21 +140,21 @@ test('several locks are had behind an earlier call though another node hangs', a
   await other.pause()
 
   const earlier = locks.acquire(`${tag}a`).then((lock) => lock.release())
-  const asked = locks.acquire([`${tag}a`, `${tag}b`], { timeout: 1200 })
-  const both = await asked.finally(() => other.resume())
+  const acquiring = locks.acquire([`${tag}a`, `${tag}b`], { timeout: 1200 })
+  const both = await acquiring.finally(() => other.resume())
 
   assert.deepEqual([await earlier, await both.release()], [true, true])
 })
 
-test('info() finds the one that took over from the only primary', async (t) => {
+test('info() finds the replica that replaced the only primary', async (t) => {
   const [old, next] = await Promise.all([0, 1].map(() => startRedis(t, { cluster: true })))
-  const says = (node, text, ...command) =>
+  const replyIncludes = (node, text, ...command) =>
     eventually(async () => (await node.command(...command).catch(String)).includes(text), text)
   await old.command('CLUSTER', 'ADDSLOTS', ...Array(16384).keys())
   await old.command('CLUSTER', 'MEET', next.host, next.port, next.busPort)
-  await says(next, 'OK', 'CLUSTER', 'REPLICATE', await old.command('CLUSTER', 'MYID'))
-  await says(old, 'state:ok', 'CLUSTER', 'INFO')
-  await says(next, 'state:ok', 'CLUSTER', 'INFO')
+  await replyIncludes(next, 'OK', 'CLUSTER', 'REPLICATE', await old.command('CLUSTER', 'MYID'))
+  await replyIncludes(old, 'state:ok', 'CLUSTER', 'INFO')
+  await replyIncludes(next, 'state:ok', 'CLUSTER', 'INFO')
   const locks = managerFor(t, { cluster: [old.port, next.port] })
   await locks.getAcquiredLock('a')
 

@@ -1,6 +1,6 @@
 'use strict'
 
-// A Redis Cluster in which a replica takes over that does not know a lock of its primary.
+// A Redis Cluster failover to a replica that is missing one of its primary's locks.
 
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')
@@ -12,11 +12,11 @@ const { eventually } = require('../support/outcome.js')
 const TTL = 60_000
 
 let cluster
-const args = ['--cluster-replica-validity-factor', 0] // However long it was cut off.
+const args = ['--cluster-replica-validity-factor', 0] // Allows promotion however stale the replica is.
 const starting = startCluster({ after }, { replicas: 1, nodeTimeout: 1500, args })
 before(async () => (cluster = await starting))
 
-/** From now on, the replica hears of nothing. */
+/** Stops replication to `replica`. */
 async function cutOff(primary, replica) {
   await replica.command('CONFIG', 'SET', 'masteruser', 'nobody', 'masterauth', 'nothing')
   await primary.command('CLIENT', 'KILL', 'TYPE', 'replica')
@@ -24,8 +24,8 @@ async function cutOff(primary, replica) {
   await eventually(isDown, 'cut off')
 }
 
-/** Until all nodes know, some may still say that nothing has changed. */
-function takesOver(replica) {
+/** Waits until every node knows of the promotion. Until then, some still report the old topology. */
+function waitForPromotion(replica) {
   const failed = [0, 1, 2].map(pair).find((pair) => pair.includes(replica))
   const others = [...cluster.primaries, ...cluster.standby].filter(
     (node) => node === replica || !failed.includes(node),
@@ -35,7 +35,7 @@ function takesOver(replica) {
     return slots?.some(([, , [, port]]) => port === replica.port) ?? 'it is stopped'
   }
   const all = async () => (await Promise.all(others.map(knows))).every(Boolean)
-  return eventually(all, 'it took over')
+  return eventually(all, 'the replica is promoted')
 }
 
 for (const [what, fail] of [
@@ -48,7 +48,7 @@ for (const [what, fail] of [
     },
   ],
 ]) {
-  test(`a holder that calls nothing hears that its lock is lost when the primary ${what}`, async (t) => {
+  test(`an idle holder detects that its lock is lost when the primary ${what}`, async (t) => {
     const [primary, replica] = what === 'dies' ? pair(0) : pair(1)
     const [one, other] = cluster.twoManagers({ ttl: TTL })
     const [name] = await cluster.namesOn([primary])
@@ -57,46 +57,52 @@ for (const [what, fail] of [
 
     await fail(primary, t)
     await replica.command('CLUSTER', 'FAILOVER', 'TAKEOVER')
-    await takesOver(replica)
+    await waitForPromotion(replica)
     const next = await other.acquire(name)
 
-    await eventually(() => lock.state === 'lost', 'told')
+    await eventually(() => lock.state === 'lost', 'the lock is lost')
     assert.equal(lock.remaining, 0)
     assert.equal(await next.release(), true)
   })
 }
 
-test('what a primary grants that wakes up after it was replaced does not count', async () => {
+test('a grant from a primary that resumes after it was replaced is discarded', async () => {
   const [primary, replica] = pair(2)
   const managers = cluster.twoManagers({ ttl: TTL, commandTimeout: TTL })
   const [name] = await cluster.namesOn([primary])
   for (const locks of managers) await (await locks.acquire(name)).release()
   await primary.pause()
-  // Both ask the old primary, which carries that out when it wakes up, and then the new one.
+  // Both requests go to the old primary, which executes them when it resumes, and then to the new one.
   const calls = managers.map((locks) => locks.acquire(name))
   await replica.command('CLUSTER', 'FAILOVER', 'TAKEOVER')
-  await takesOver(replica)
-  // An answer that comes sooner is believed.
+  await waitForPromotion(replica)
+  // A faster reply would be trusted.
   await sleep(100)
 
   primary.resume()
   const queue = `dist-lock:queue:{lock:${name}}`
-  const waits = eventually(() => replica.command('ZCOUNT', queue, 0, '+inf'), 'one waits')
-  await Promise.race([waits, Promise.all(calls).then(() => assert.fail('two have it'))])
+  const waits = eventually(
+    () => replica.command('ZCOUNT', queue, 0, '+inf'),
+    'one caller is queued',
+  )
+  await Promise.race([
+    waits,
+    Promise.all(calls).then(() => assert.fail('the lock has two holders')),
+  ])
 
   assert.equal(await (await Promise.race(calls)).release(), true)
   const locks = await Promise.all(calls)
   assert.deepEqual((await Promise.all(locks.map((lock) => lock.release()))).sort(), [false, true])
 })
 
-test('what a primary that hangs was asked is asked of the replica that took over', async (t) => {
+test('a request to a hung primary is retried on the promoted replica', async (t) => {
   // Another test may have swapped them.
   const replica = await eventually(() => replicaOf(pair(2)), 'one replicates')
   const primary = pair(2).find((node) => node !== replica)
   const [locks] = cluster.twoManagers({ ttl: TTL, commandTimeout: TTL, connectTimeout: TTL })
   const [name] = await cluster.namesOn([primary])
   const lock = await locks.acquire(name)
-  // WAIT covers what its own connection wrote, and all before.
+  // WAIT covers the writes of its own connection, and all earlier ones.
   await primary.command('SET', `after{lock:${name}}`, '')
   assert.equal(await primary.command('WAIT', 1, 5000), 1)
 
@@ -115,7 +121,7 @@ async function replicaOf(nodes) {
 
 const pair = (number) => [cluster.primaries[number], cluster.standby[number]]
 
-test('a node that still lets read while its Cluster is down counts as down, so that another is looked for', async (t) => {
+test('a node that allows reads while its Cluster is down is still treated as down', async (t) => {
   const args = ['--cluster-allow-reads-when-down', 'yes']
   const cluster = await startCluster(t, { args })
   const [node] = cluster.primaries

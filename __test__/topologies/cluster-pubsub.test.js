@@ -1,6 +1,6 @@
 'use strict'
 
-// A Redis Cluster with one node whose messages do not reach a process.
+// A Redis Cluster in which a process cannot receive Pub/Sub messages from one node.
 
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')
@@ -13,21 +13,24 @@ let cluster
 const starting = startCluster({ after })
 before(async () => (cluster = await starting))
 
-/** A manager that has subscribed to all nodes, and the name of a lock on the one that then lets it subscribe no more. */
-async function deafTo(node, username) {
-  const rights = ['on', '>secret', '~*', '&*', '+@all']
-  for (const one of cluster.primaries) await one.command('ACL', 'SETUSER', username, ...rights)
+/** Subscribes a manager to all nodes, then revokes SUBSCRIBE on `node`. Also returns a lock name on that node. */
+async function withoutPubSubOn(node, username) {
+  const permissions = ['on', '>secret', '~*', '&*', '+@all']
+  for (const one of cluster.primaries) await one.command('ACL', 'SETUSER', username, ...permissions)
   const locks = distLock({ ...cluster.source, username, password: 'secret' })
   await locks.info()
   await node.command('ACL', 'SETUSER', username, '-subscribe')
   await node.command('CLIENT', 'KILL', 'USER', username)
-  await eventually(async () => (await node.command('ACL', 'LOG')).length > 0, 'it is refused')
+  await eventually(
+    async () => (await node.command('ACL', 'LOG')).length > 0,
+    'Redis logs the ACL denial',
+  )
   const [name] = await cluster.namesOn([node])
   return { locks, name }
 }
 
-test('a waiter is told that its lock there is taken, and gets it once it is free', async () => {
-  const { locks, name } = await deafTo(cluster.primaries[0], 'ada')
+test('a waiter without Pub/Sub times out on a busy lock, and acquires it once it is released', async () => {
+  const { locks, name } = await withoutPubSubOn(cluster.primaries[0], 'ada')
   const lock = await locks.acquire(name)
 
   assert.equal(await locks.acquire(name, { timeout: 1500 }), false)
@@ -37,18 +40,18 @@ test('a waiter is told that its lock there is taken, and gets it once it is free
   assert.equal(await (await polling).release(), true)
 })
 
-test('it has its turn though others queue there all the time', async () => {
-  const { locks, name } = await deafTo(cluster.primaries[1], 'bob')
+test('a waiter without Pub/Sub is not starved by queued waiters', async () => {
+  const { locks, name } = await withoutPubSubOn(cluster.primaries[1], 'bob')
   const others = distLock(cluster.source)
   let turns = 0
-  let goesOn = true
+  let isRunning = true
   const takeTurns = async () => {
-    while (goesOn) await others.request(name, () => sleep(20).then(() => (turns += 1)))
+    while (isRunning) await others.request(name, () => sleep(20).then(() => (turns += 1)))
   }
   const busy = [takeTurns(), takeTurns(), takeTurns()]
   await eventually(() => turns > 0, 'they take turns')
 
-  const lock = await locks.acquire(name, { timeout: 20_000 }).finally(() => (goesOn = false))
+  const lock = await locks.acquire(name, { timeout: 20_000 }).finally(() => (isRunning = false))
 
   assert.ok(lock)
   await lock.release()

@@ -1,6 +1,6 @@
 'use strict'
 
-// A Redis Cluster whose slots are moved while locks in them are held and waited for.
+// A Redis Cluster whose slots are migrated while their locks have holders and waiters.
 //
 // Known limits, too rare for docs/limitations.md:
 // - During a migration, `forceRelease` fails, waiters are not listed, and after 3 seconds they may lose their
@@ -27,11 +27,11 @@ before(async () => (cluster = await starting))
 
 afterEach(async () => {
   for (const node of await cluster.owners()) {
-    assert.deepEqual(await node.lockKeys(), []) // And all else expires.
+    assert.deepEqual(await node.lockKeys(), []) // Also asserts that all other keys expire.
   }
 })
 
-/** A lock that is held by one manager, and waited for by both: in the order in which they asked. */
+/** Acquires a lock with one manager and queues waiters from both, in a known order. */
 async function heldAndWaitedFor([one, other], name, waiters = 3) {
   const key = `lock:${name}`
   const held = await one.acquire(name)
@@ -55,7 +55,7 @@ async function heldAndWaitedFor([one, other], name, waiters = 3) {
 const inOrder = (count) => Array.from({ length: count }, (_, number) => number)
 const grows = (tokens) => tokens.every((token, at) => at === 0 || token > tokens[at - 1])
 
-test('a slot that has been moved takes its lock along, and those who wait for it', async () => {
+test('a lock and its waiters move with a migrated slot', async () => {
   const managers = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[0]])
   const { held, order, all } = await heldAndWaitedFor(managers, name)
@@ -78,17 +78,17 @@ for (const [what, keysOf] of Object.entries({
   'after its queue': (name) => [`dist-lock:queue:{lock:${name}}`],
   'after all its keys': () => undefined,
 })) {
-  test(`while a slot is moved, ${what}, nobody else gets the lock, and its holder keeps it`, async () => {
+  test(`during a slot migration, ${what}, the holder keeps the lock and nobody else gets it`, async () => {
     const managers = cluster.twoManagers()
     const [name] = await cluster.namesOn([cluster.primaries[1]])
     const { held, order, all } = await heldAndWaitedFor(managers, name)
     const move = await cluster.beginMove(`lock:${name}`, cluster.spares[0])
     await move.moveKeys(keysOf(name))
 
-    const stranger = managers[1].acquire(name, { timeout: 1500 }).catch(({ code }) => code)
+    const contender = managers[1].acquire(name, { timeout: 1500 }).catch(({ code }) => code)
     assert.equal(await held.extend(30000), true)
     assert.equal((await managers[1].getAcquiredLock(name)).id, held.id)
-    const outcome = await stranger
+    const outcome = await contender
     assert.ok(outcome === false || outcome === 'ERR_LOCK_REDIS', String(outcome))
     assert.equal(await held.release(), true)
     assert.equal(await held.release(), false)
@@ -102,11 +102,11 @@ for (const [what, keysOf] of Object.entries({
   })
 }
 
-test('while a slot is moved, a lock is renewed, and its holder hears that another process releases it', async () => {
+test('during a slot migration, a lock is renewed and its holder detects a release by another process', async () => {
   const [one, other] = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const key = `lock:${name}`
-  // Once a request has its lock, messages reach its process.
+  // Once request() has been granted, the process is subscribed.
   await one.request(name, () => {})
   const renewed = await one.acquire(name, { ttl: 2000, autoExtend: true })
   const move = await cluster.beginMove(key, cluster.spares[0])
@@ -116,16 +116,16 @@ test('while a slot is moved, a lock is renewed, and its holder hears that anothe
   await eventually(() => renewed.remaining > 1500, 'it was renewed')
   assert.ok((await cluster.primaries[1].command('PTTL', key)) > 30_000)
 
-  // No renewal comes in time to tell it.
+  // With this TTL, no renewal happens in time to detect the loss.
   assert.equal(await renewed.extend(600_000), true)
   assert.equal(await other.releaseLock(name, renewed.id), true)
-  await eventually(() => renewed.state === 'lost', 'its holder knows')
+  await eventually(() => renewed.state === 'lost', 'the holder detects the loss')
   await move.moveKeys()
   await move.end()
   await cluster.move(key, cluster.primaries[1])
 })
 
-test('while a slot is moved, a lock in it that is shared waits for the end of that, and is not denied', async () => {
+test('during a slot migration, calls on a shared lock fail with TRYAGAIN instead of returning false', async () => {
   const [locks] = cluster.twoManagers({ connectTimeout: 1500 })
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const shared = await locks.acquire(name, { mode: 'shared' })
@@ -137,12 +137,12 @@ test('while a slot is moved, a lock in it that is shared waits for the end of th
   await move.moveKeys()
   await move.end()
 
-  // Its release goes on in the background.
+  // The release is retried in the background.
   await eventually(async () => (await locks.getAcquiredLock(name)) === null, 'released')
   await cluster.move(`lock:${name}`, cluster.primaries[1])
 })
 
-test('while a slot is moved, no step fails halfway though all keys of its lock are still there', async () => {
+test("during a slot migration, no operation fails halfway while the lock's keys are still on the source", async () => {
   const [one, other] = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const held = await one.acquire(name)
@@ -163,7 +163,7 @@ test('while a slot is moved, no step fails halfway though all keys of its lock a
   await cluster.move(`lock:${name}`, cluster.primaries[1])
 })
 
-test('while a slot is moved, however long that takes, those who wait for a lock that is held keep waiting', async () => {
+test('waiters keep waiting for a held lock however long a slot migration takes', async () => {
   const managers = cluster.twoManagers({ connectTimeout: 1000 })
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const { held, all } = await heldAndWaitedFor(managers, name)
@@ -182,7 +182,7 @@ test('while a slot is moved, however long that takes, those who wait for a lock 
   await cluster.move(`lock:${name}`, cluster.primaries[1])
 })
 
-test('while a slot is moved, its locks are listed, and whose time is over is told that they are taken', async () => {
+test('during a slot migration, locks are listed and an acquire that times out returns false', async () => {
   const managers = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const { held, all } = await heldAndWaitedFor(managers, name, 1)
@@ -202,7 +202,7 @@ test('while a slot is moved, its locks are listed, and whose time is over is tol
   await cluster.move(`lock:${name}`, cluster.primaries[1])
 })
 
-test('while an empty slot is moved, a lock in it is taken once it has been', async () => {
+test('a lock in an empty migrating slot is granted once the migration ends', async () => {
   const [locks] = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[2]], 'lock:empty')
   const move = await cluster.beginMove(`lock:empty${name}`, cluster.spares[0])
@@ -219,14 +219,14 @@ test('while an empty slot is moved, a lock in it is taken once it has been', asy
   await cluster.move(`lock:empty${name}`, cluster.primaries[2])
 })
 
-test('slots that are moved to and fro while many take turns never give one lock to two', async () => {
+test('mutual exclusion holds under contention while slots migrate back and forth', async () => {
   const managers = cluster.twoManagers()
   const names = await cluster.namesOn([cluster.primaries[0], cluster.primaries[1]], 'lock:turns')
   const inside = new Map()
   let turns = 0
-  let isOver = false
+  let isDone = false
   const takeTurns = async (locks, name) => {
-    while (!isOver) {
+    while (!isDone) {
       const lock = await locks.acquire(`turns${name}`)
       assert.equal(inside.get(name) ?? 0, 0, name)
       inside.set(name, 1)
@@ -245,18 +245,18 @@ test('slots that are moved to and fro while many take turns never give one lock 
       const before = turns
       await cluster.move(`lock:turns${name}`, cluster.spares[0])
       await cluster.move(`lock:turns${name}`, cluster.primaries[at])
-      await eventually(() => turns > before + 4, 'they go on')
+      await eventually(() => turns > before + 4, 'the contenders make progress')
     }
   }
-  isOver = true
+  isDone = true
   await Promise.all(all)
 })
 
-test('without a queue, an acquire right behind a release gets its lock while the slot is moved', async (t) => {
-  const rights =
+test('in polling mode, an acquire right after a release succeeds during a slot migration', async (t) => {
+  const permissions =
     '-@all +eval +evalsha +exists +hmset +pexpire +hget +hmget +del +cluster|slots +asking'
   for (const node of cluster.nodes) {
-    await node.command('ACL', 'SETUSER', 'few', 'on', '>pw', '~lock:*', ...rights.split(' '))
+    await node.command('ACL', 'SETUSER', 'few', 'on', '>pw', '~lock:*', ...permissions.split(' '))
   }
   const locks = managerFor(t, { ...cluster.source, username: 'few', password: 'pw' })
   const [name] = await cluster.namesOn([cluster.primaries[0]], 'lock:few')

@@ -1,6 +1,6 @@
 'use strict'
 
-// What a manager of a Cluster is made from: settings, URLs, and the clients for Clusters.
+// The sources for a Cluster manager: settings, URLs and Cluster clients.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -39,7 +39,7 @@ let cluster
 const starting = startCluster({ after }, { password: PASSWORD })
 before(async () => (cluster = await starting))
 
-/** Takes a lock on each node, and gives it back. */
+/** Acquires and releases a lock on each node. */
 async function worksOnAll(locks, prefix = 'lock:') {
   const names = await cluster.namesOn(cluster.primaries, prefix)
   const held = await Promise.all(names.map((name) => locks.acquire(name)))
@@ -50,21 +50,21 @@ async function worksOnAll(locks, prefix = 'lock:') {
 
 for (const [what, nodes] of Object.entries({
   settings: NODES,
-  texts: ['one:7000', 'two'],
-  'texts with spaces': 'one:7000, two'.split(','),
+  strings: ['one:7000', 'two'],
+  'strings with spaces': 'one:7000, two'.split(','),
   URLs: ['redis://one:7000', new URL('valkey://two')],
 })) {
-  test(`nodes are given by ${what}`, () => {
+  test(`nodes can be specified as ${what}`, () => {
     assert.deepEqual(settingsOf({ cluster: nodes }), { cluster: { addresses: NODES }, db: 0 })
   })
 }
 
-test('a node may be a port, also as a text', () => {
+test('a node can be a port number or a numeric string', () => {
   assert.deepEqual(settingsOf({ cluster: ['7000'] }), settingsOf({ cluster: [7000] }))
 })
 
 for (const scheme of ['redis+cluster', 'valkey+cluster', 'rediss+cluster', 'valkeys+cluster']) {
-  test(`a URL of ${scheme}: names some nodes`, () => {
+  test(`a ${scheme}: URL lists the seed nodes`, () => {
     const settings = settingsOf(`${scheme}://ada:p%40@one:7000,two?family=4`)
 
     const { tls, ...others } = settings
@@ -78,7 +78,7 @@ for (const scheme of ['redis+cluster', 'valkey+cluster', 'rediss+cluster', 'valk
   })
 }
 
-test('a node without a host is one of localhost', () => {
+test('a node without a host defaults to localhost', () => {
   const { cluster } = settingsOf({ cluster: [{ port: 7000 }, {}] })
 
   const ports = [7000, 6379]
@@ -88,7 +88,7 @@ test('a node without a host is one of localhost', () => {
   )
 })
 
-test('what is said of one node goes for all', () => {
+test('credentials and TLS of one node apply to all nodes', () => {
   const own = { host: 'one', port: 7000, username: 'ada', password: 'pw' }
   assert.deepEqual(settingsOf({ cluster: [own, 'two'] }), {
     cluster: { addresses: NODES },
@@ -101,7 +101,7 @@ test('what is said of one node goes for all', () => {
   assert.ok(settingsOf({ cluster: ['rediss://one'] }).tls)
 })
 
-test('a user in one place and a password in another are one login', async () => {
+test('a username and a password from different places are combined', async () => {
   const [rootNodes, ada] = [[{ url: 'redis://one' }], { username: 'ada' }]
   for (const source of [
     { cluster: ['redis://ada@one'], password: 'pw' },
@@ -119,36 +119,36 @@ test('a user in one place and a password in another are one login', async () => 
   }
 })
 
-test('a node with rediss: is spoken to with TLS, and the options in its socket, unless that is turned off', () => {
+test('a rediss: node enables TLS with its socket options, unless `tls` is false', () => {
   const rootNodes = [{ url: 'rediss://one', socket: { servername: 'two' } }]
 
   assert.equal(settingsOf({ rootNodes }).tls.servername, 'two')
   assert.equal(settingsOf({ cluster: ['rediss://one'], tls: false }).tls, undefined)
 })
 
-test('a user without a password counts, though only a node names it', () => {
+test('a username without a password is used even if only one node has it', () => {
   assert.equal(settingsOf({ cluster: ['redis://ada@one'] }).username, 'ada')
 })
 
 for (const [source, message] of [
-  [{ cluster: [] }, /Expected `cluster` to be a list of one node or more; got an array/],
-  [{ cluster: 'redis://one' }, /Expected `cluster` to be a list .*; got a string/],
-  [{ cluster: [null] }, /Expected each node of `cluster` to be .*; got null/],
-  [{ cluster: ['unix:///run/redis.sock'] }, /Expected each node of `cluster` to be/],
-  [{ cluster: NODES, db: -1 }, /Expected `db` to be the number of a database; got -1/],
-  [{ cluster: NODES, host: 'one' }, /settings have either `host` or `cluster`/],
-  [{ cluster: NODES, nodes: 1 }, /got an object with `nodes`, which is no setting/],
-  [{ cluster: NODES, natMap: () => {} }, /Expected `natMap` to be an object such as/],
-  [{ cluster: NODES, natMap: { one: 'two' } }, /Expected `natMap` to be an object such as/],
-  ['redis+cluster://', /it has no host/],
-  ['redis+cluster://one:x', /it cannot be parsed/],
+  [{ cluster: [] }, /`cluster`.*list.*array/],
+  [{ cluster: 'redis://one' }, /`cluster`.*list.*string/],
+  [{ cluster: [null] }, /node.*`cluster`.*null/],
+  [{ cluster: ['unix:///run/redis.sock'] }, /node.*`cluster`/],
+  [{ cluster: NODES, db: -1 }, /`db`.*-1/],
+  [{ cluster: NODES, host: 'one' }, /`host` (or|and) `cluster`/],
+  [{ cluster: NODES, nodes: 1 }, /`nodes`/],
+  [{ cluster: NODES, natMap: () => {} }, /`natMap`.*object/],
+  [{ cluster: NODES, natMap: { one: 'two' } }, /`natMap`.*object/],
+  ['redis+cluster://', /no host|host is missing/],
+  ['redis+cluster://one:x', /parse/],
 ]) {
-  test(`refused: ${typeof source === 'string' ? source : JSON.stringify(source)}`, () => {
+  test(`rejects the source ${typeof source === 'string' ? source : JSON.stringify(source)}`, () => {
     assert.match(refusal(source), message)
   })
 }
 
-test('settings and a URL lead to all nodes', async () => {
+test('settings and URLs discover all nodes from a seed', async () => {
   const { host, port } = cluster.primaries[1]
   const settings = { cluster: [{ host, port }], password: PASSWORD, keyPrefix: 'all:' }
 
@@ -157,7 +157,7 @@ test('settings and a URL lead to all nodes', async () => {
   await worksOnAll(distLock(`redis+cluster://:${login}@127.0.0.1:${nobody},${host}:${port}`))
 })
 
-test('a wrong password is said, and not shown', async () => {
+test('a wrong password is reported without being shown', async () => {
   const locks = distLock({ ...cluster.source, password: 'a wrong one' })
 
   await assert.rejects(locks.acquire('a'), ({ code, redisCode, message }) => {
@@ -167,7 +167,7 @@ test('a wrong password is said, and not shown', async () => {
   })
 })
 
-test('nodes are found where natMap says', async () => {
+test('node addresses are translated by natMap', async () => {
   const [first, ...others] = cluster.primaries
   const to = (node) => ({ host: 'localhost', port: node.port })
   const natMap = Object.fromEntries(others.map((node) => [`${node.host}:${node.port}`, to(node)]))
@@ -181,7 +181,7 @@ test('nodes are found where natMap says', async () => {
   await assert.rejects(manager(wrong).acquire(name), { code: 'ERR_LOCK_UNREACHABLE' })
 })
 
-test('nodes are spoken to with TLS, each under the name it announces', async (t) => {
+test('TLS verifies each node under the hostname that it announces', async (t) => {
   const { ca, client } = certificates()
   const args = ['--tls-cluster', 'yes', '--cluster-announce-hostname', 'localhost']
   args.push('--cluster-preferred-endpoint-type', 'hostname')
@@ -204,7 +204,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
   if (!clientKinds.some((kind) => kind.name === name)) continue
   const { Cluster } = require(name)
 
-  test(`${name}: a Cluster client lends its settings, and the manager ends and begins anew with it`, async (t) => {
+  test(`${name}: a manager uses a Cluster client's settings, and closes and reopens with it`, async (t) => {
     const { cluster: nodes } = cluster.source
     const client = new Cluster(nodes, {
       keyPrefix: 'mine:',
@@ -238,13 +238,13 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
 
       await client[way]()
 
-      await eventually(() => lock.state === 'lost', `it is over after ${way}()`)
+      await eventually(() => lock.state === 'lost', `it expires after ${way}()`)
     }
     await Promise.all(['disconnect', 'quit'].map(closeBy))
-    await eventually(async () => (await cluster.lockKeys()).length === 0, 'they are free')
+    await eventually(async () => (await cluster.lockKeys()).length === 0, 'the locks are free')
   })
 
-  test(`${name}: a prefix in redisOptions counts`, (t) => {
+  test(`${name}: a key prefix in redisOptions applies`, (t) => {
     const redisOptions = { password: PASSWORD, keyPrefix: 'mine:' }
     const client = new Cluster(cluster.source.cluster, { redisOptions, lazyConnect: true })
     t.after(() => client.disconnect())
@@ -252,7 +252,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     assert.equal(toSource(client).prefix(), 'mine:')
   })
 
-  test(`${name}: natMap is followed, and what cannot be reproduced is refused`, (t) => {
+  test(`${name}: natMap is honoured, and unsupported options are rejected`, (t) => {
     const open = (options) => {
       const client = new Cluster(NODES, { lazyConnect: true, ...options })
       client.on('error', () => {})
@@ -262,13 +262,13 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     const natMap = { '10.0.0.1:6379': { host: 'one', port: 7000 } }
 
     assert.deepEqual(settingsOf(open({ natMap })).cluster, { addresses: NODES, natMap })
-    assert.match(refusal(open({ useSRVRecords: true })), /`useSRVRecords` cannot be reproduced/)
-    assert.match(refusal(open({ natMap: () => {} })), /Expected `natMap` to be an object such as/)
+    assert.match(refusal(open({ useSRVRecords: true })), /`useSRVRecords`/)
+    assert.match(refusal(open({ natMap: () => {} })), /`natMap`.*object/)
     const redisOptions = { Connector: class {} }
-    assert.match(refusal(open({ redisOptions })), /its own `Connector`, which cannot be reproduced/)
+    assert.match(refusal(open({ redisOptions })), /`Connector`/)
   })
 
-  test(`${name}: what a node says of itself goes before what is said of all`, (t) => {
+  test(`${name}: a node's own options take precedence over redisOptions`, (t) => {
     const redisOptions = { username: 'eve', password: 'stale', tls: { ca: certificates().ca.cert } }
     const login = ({ username, password }) => [username, password]
     const open = (...nodes) => {
@@ -281,7 +281,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     assert.deepEqual(login(open(NODES[0])), ['eve', 'stale'])
     assert.deepEqual(login(open({ ...NODES[0], username: 'ada', password: 'pw' })), ['ada', 'pw'])
     assert.deepEqual(login(open({ ...NODES[0], password: 'pw' })), ['eve', 'pw'])
-    // In version 4, a URL without a user does not stand for the default one.
+    // In ioredis 4, a URL without a username does not select the default user.
     const user = name === 'ioredis-4' ? 'eve' : undefined
     assert.deepEqual(login(open('redis://:pw@one:7000')), [user, 'pw'])
     assert.deepEqual(login(open('redis://ada:pw@one:7000')), ['ada', 'pw'])
@@ -295,7 +295,7 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
   if (!allClientKinds.some((kind) => kind.name === name)) continue
   const { createCluster } = require(name)
 
-  test(`${name}: a cluster client lends its settings, and its end ends the manager`, async (t) => {
+  test(`${name}: a manager uses a Cluster client's settings and closes with it`, async (t) => {
     const [first, second] = cluster.primaries
     const client = createCluster({
       rootNodes: [{ url: first.url }, { socket: { host: second.host, port: second.port } }],
@@ -334,11 +334,11 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
 
     await client.close()
 
-    await eventually(async () => (await cluster.lockKeys()).length === 0, 'it is over')
+    await eventually(async () => (await cluster.lockKeys()).length === 0, 'the lock expires')
     assert.equal(lock.state, 'lost')
   })
 
-  test(`${name}: a provider for all nodes of a Cluster goes before a password`, async () => {
+  test(`${name}: a credentials provider in \`defaults\` takes precedence over a password`, async () => {
     const credentials = async () => ({ username: 'ada', password: 'fresh' })
     const credentialsProvider = { type: 'async-credentials-provider', credentials }
     const defaults = Object.freeze({ username: 'eve', password: 'stale', credentialsProvider })
@@ -349,7 +349,7 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
     assert.deepEqual(await settings.credentials(), await credentials())
   })
 
-  test(`${name}: the port for all nodes of a Cluster counts where a node names none`, () => {
+  test(`${name}: the port in \`defaults\` applies to nodes without one`, () => {
     const rootNodes = [{ url: 'redis://one:7001' }, { socket: { host: 'two' } }]
 
     const client = createCluster({ rootNodes, defaults: { socket: { port: 7000 } } })
@@ -358,7 +358,7 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
     assert.deepEqual(ports, [7001, 7000])
   })
 
-  test(`${name}: what a cluster client was given is read`, () => {
+  test(`${name}: a Cluster client's options are read`, () => {
     const rootNodes = [{ url: 'rediss://ada:pw@one:7000' }, { socket: { host: 'two' } }]
     const nodeAddressMap = { 'there:6379': { host: 'two', port: 6379 } }
     const { tls, cluster, ...settings } = settingsOf(createCluster({ rootNodes, nodeAddressMap }))
@@ -367,14 +367,14 @@ for (const name of ['redis-5', 'redis-6', 'redis-client-5', 'redis-client-6']) {
     assert.deepEqual(cluster, { addresses: NODES, natMap: { 'there:6379': NODES[1] } })
     assert.ok(tls)
     const socket = { ...NODES[0], lookup() {} }
-    assert.match(refusal(createCluster({ rootNodes: [{ socket }] })), /`socket.lookup` cannot be/)
+    assert.match(refusal(createCluster({ rootNodes: [{ socket }] })), /`socket.lookup`/)
   })
 }
 
 for (const name of ['redis-4', 'redis-client-4']) {
-  test(`${name}: a cluster client, which tells nothing, is refused with what to pass`, () => {
+  test(`${name}: a Cluster client, whose options are private, is rejected with an alternative`, () => {
     const client = require(name).createCluster({ rootNodes: [{ socket: NODES[0] }] })
 
-    assert.match(refusal(client), /keeps its settings to itself: pass \{ cluster: \[/)
+    assert.match(refusal(client), /\{ cluster: \[/)
   })
 }

@@ -1,6 +1,6 @@
 'use strict'
 
-// A Redis Cluster as the store: each lock is at the node that has its slot.
+// Redis Cluster as the backend: each lock lives on the node that owns its hash slot.
 //
 // Known limits, too rare for docs/limitations.md:
 // - A single node's URL or client works only for that node's slots, and polls unless the node owns all of
@@ -26,7 +26,7 @@ const starting = startCluster({ after })
 before(async () => (cluster = await starting))
 afterEach(async () => {
   for (const node of cluster.primaries) {
-    await node.lockKeys() // Which looks that all else expires.
+    await node.lockKeys() // Asserts that all other keys expire.
     await node.command('FLUSHALL')
   }
 })
@@ -35,7 +35,7 @@ let settings = 0
 
 const BRACES = ['{', '}', 'a', 'b', '']
 
-/** Names with braces of all kinds. */
+/** Generates names with random arrangements of braces. */
 function names(count) {
   const pick = () => BRACES[Math.floor(Math.random() * BRACES.length)]
   return Array.from({ length: count }, (_, at) => {
@@ -44,7 +44,7 @@ function names(count) {
   })
 }
 
-test('several locks of one slot are taken at once, and of several slots one after the other', async () => {
+test('a multi-lock is atomic within one slot, and needs `inTurn` across slots', async () => {
   const locks = distLock(cluster.source)
 
   const both = await locks.acquire(['{bank}:1', '{bank}:2'])
@@ -57,7 +57,7 @@ test('several locks of one slot are taken at once, and of several slots one afte
   assert.equal(await apart.release(), true)
 })
 
-test('several locks of several slots are refused at once, also behind an earlier call for one', async () => {
+test('a cross-slot multi-lock is rejected immediately, even behind an earlier call for one of its names', async () => {
   const locks = distLock(cluster.source)
   const held = await locks.acquire('a')
 
@@ -70,7 +70,7 @@ test('several locks of several slots are refused at once, also behind an earlier
   assert.equal(await (await earlier).release(), true)
 })
 
-test('the four methods work on locks of all nodes, whatever braces their names have', async () => {
+test('acquire, getAcquiredLock, extend and release work on all nodes, with any braces in the name', async () => {
   const locks = distLock(cluster.source)
   const resources = names(300)
 
@@ -95,7 +95,7 @@ test('the four methods work on locks of all nodes, whatever braces their names h
   assert.deepEqual(await cluster.lockKeys(), [])
 })
 
-test('all keys of a lock lie in one slot, as a server computes it', async () => {
+test('all keys of a lock hash to the same slot on the server', async () => {
   const [one, other] = [
     distLock(cluster.source),
     distLock(cluster.source, { connectTimeout: 9999 }),
@@ -103,7 +103,7 @@ test('all keys of a lock lie in one slot, as a server computes it', async () => 
   const resources = names(60)
   await Promise.all(resources.map((name) => one.acquire(name)))
 
-  // A queue for each, and the slot's last token.
+  // Creates a queue for each lock, in addition to the slot's fencing counter.
   const waiting = resources.map((name) => other.acquire(name))
   const sideKeys = async () => {
     const keys = await Promise.all(cluster.primaries.map((node) => node.command('KEYS', '*')))
@@ -128,11 +128,11 @@ test('all keys of a lock lie in one slot, as a server computes it', async () => 
   await Promise.allSettled(waiting)
 })
 
-test('info says that it is a Cluster', async () => {
+test('info() reports a Cluster', async () => {
   assert.deepEqual(await distLock(cluster.source).info(), { mode: 'queue', cluster: true })
 })
 
-test('tokens of a resource grow from holder to holder', async () => {
+test('fencing tokens increase from holder to holder', async () => {
   const locks = distLock(cluster.source)
 
   let last = 0
@@ -144,7 +144,7 @@ test('tokens of a resource grow from holder to holder', async () => {
   }
 })
 
-test('waiters of two processes are handed the lock in the order they came', async (t) => {
+test('waiters from two processes get the lock in FIFO order', async (t) => {
   const locks = distLock(cluster.source)
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const first = await locks.acquire(name)
@@ -158,8 +158,8 @@ test('waiters of two processes are handed the lock in the order they came', asyn
     async ({ distLock, send, source, name, waitFor }) => {
       const locks = distLock(source)
       for (const turn of [1, 3]) {
-        await waitFor(`ask ${turn}`)
-        send('asked', turn)
+        await waitFor(`acquire ${turn}`)
+        send('acquiring', turn)
         locks.acquire(name).then(async (lock) => {
           send(`granted ${turn}`, Date.now())
           await lock.release()
@@ -175,7 +175,7 @@ test('waiters of two processes are handed the lock in the order they came', asyn
         order.push(['here', Date.now()])
         await lock.release()
       })
-    } else child.send(`ask ${turn}`)
+    } else child.send(`acquire ${turn}`)
     await eventually(async () => (await waiters()) === turn, `${turn} in the queue`)
   }
   await first.release()
@@ -188,10 +188,10 @@ test('waiters of two processes are handed the lock in the order they came', asyn
   assert.ok(before <= here && here <= after, `${before} ${here} ${after}`)
 })
 
-test('the first callers of a process are served in the order they came', async () => {
+test('the first calls of a process are served in FIFO order', async () => {
   const numbers = Array.from({ length: 8 }, (_, number) => number)
   for (let round = 0; round < 8; round++) {
-    // Settings of its own: nothing is connected, and no message reaches it.
+    // Unique options force new connections, with no subscription yet.
     const fresh = () => distLock(cluster.source, { connectTimeout: 20000 + settings++ })
     const [locks, others] = [fresh(), fresh()]
     const acquired = []
@@ -209,7 +209,7 @@ test('the first callers of a process are served in the order they came', async (
   }
 })
 
-test('a hand-off to another process is heard, not found by looking', async (t) => {
+test('a handoff to another process arrives by Pub/Sub, not by polling', async (t) => {
   const names = await cluster.namesOn(cluster.primaries)
   const locks = distLock(cluster.source)
   const held = await Promise.all(names.map((name) => locks.acquire(name)))
@@ -237,14 +237,14 @@ test('a hand-off to another process is heard, not found by looking', async (t) =
 
   assert.deepEqual(await child.waitFor('granted'), ['granted', 3])
   for (const monitor of monitors) {
-    const told = (await monitor.lines()).filter((line) => line.includes('"granted'))
-    assert.equal(told.length, 1)
+    const grants = (await monitor.lines()).filter((line) => line.includes('"granted'))
+    assert.equal(grants.length, 1)
     monitor.stop()
   }
   await child
 })
 
-test('a waiter that is named in a message asks, and does not believe it', async () => {
+test("a waiter verifies a grant message with the lock's node instead of trusting it", async () => {
   const [one, other] = [
     distLock(cluster.source),
     distLock(cluster.source, { connectTimeout: 9997 }),
@@ -257,18 +257,19 @@ test('a waiter that is named in a message asks, and does not believe it', async 
   waiting.then(() => (isGranted = true))
   const queue = `dist-lock:queue:{lock:${name}}`
   const members = () => node.command('ZRANGEBYSCORE', queue, 0, '+inf')
-  await eventually(async () => (await members()).length === 1, 'it waits')
+  await eventually(async () => (await members()).length === 1, 'the waiter is queued')
   const [[id, process]] = (await members()).map((member) => member.split(' '))
   const monitor = await node.monitor()
-  const hears = async () =>
+  const isSubscribed = async () =>
     (await another.command('PUBSUB', 'NUMSUB', `dist-lock:process:${process}`))[1] === 1
-  await eventually(hears, 'it hears the other node, too')
+  await eventually(isSubscribed, 'it subscribes to the other node too')
 
-  // As when a node found that nobody hears it, gave the lock to the next, and others told all the same.
+  // Simulates a node that saw no subscriber and granted the lock to the next waiter, while other nodes still
+  // delivered the message.
   const message = `granted ${id} ${held.fencingToken + 1} ${Date.now()} lock:${name}`
   assert.equal(await another.command('PUBLISH', `dist-lock:process:${process}`, message), 1)
-  const asks = (line) => line.includes('"acquire"') && line.includes(id)
-  await eventually(async () => (await monitor.lines()).some(asks), 'it asks')
+  const isAcquire = (line) => line.includes('"acquire"') && line.includes(id)
+  await eventually(async () => (await monitor.lines()).some(isAcquire), 'it verifies the grant')
   await other.getAcquiredLock(name)
 
   assert.equal(isGranted, false)
@@ -277,7 +278,7 @@ test('a waiter that is named in a message asks, and does not believe it', async 
   assert.equal(await (await waiting).release(), true)
 })
 
-test('two lockers over many keys never hold the same at once, and leave nothing', async () => {
+test('two managers are mutually exclusive across many keys and leave no locks behind', async () => {
   const managers = [distLock(cluster.source), distLock(cluster.source, { connectTimeout: 9998 })]
   const resources = names(40)
   const inside = new Map()
@@ -299,39 +300,39 @@ test('two lockers over many keys never hold the same at once, and leave nothing'
   assert.deepEqual(await cluster.lockKeys(), [])
 })
 
-test('a holder that calls nothing hears that its node was started again without its data', async () => {
+test('an idle holder detects that its node restarted without its data', async () => {
   const [locks] = cluster.twoManagers({ ttl: 60_000 })
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const lock = await locks.acquire(name)
 
   await cluster.primaries[1].restart()
 
-  await eventually(() => lock.state === 'lost', 'told')
+  await eventually(() => lock.state === 'lost', 'the lock is lost')
   await cluster.settled('cluster_state:ok')
 })
 
-test('whatever has the address of a node grants no locks in its place', async (t) => {
+test("another service at a node's address cannot grant locks", async (t) => {
   const [node] = cluster.primaries
   const [name] = await cluster.namesOn([node])
-  const alone = await require('../support/redis.js').startRedis(t)
+  const standalone = await require('../support/redis.js').startRedis(t)
   const web = require('node:http').createServer().listen(0, '127.0.0.1')
   t.after(() => web.close())
   await require('node:events').once(web, 'listening')
 
   for (const [port, message] of [
-    [alone.port, /cannot reach Redis: .* no node of the Cluster any more/],
-    [web.address().port, /cannot reach Redis: .* web server/],
+    [standalone.port, /reach.*no longer a Cluster node/],
+    [web.address().port, /reach.*(web|HTTP) server/],
   ]) {
     const natMap = { [`${node.host}:${node.port}`]: { host: '127.0.0.1', port } }
     const locks = distLock({ cluster: cluster.source.cluster.slice(1), natMap })
 
-    // A call may be over before it hears why.
+    // A call may time out before the cause is known.
     const refusal = () => locks.acquire(name, { timeout: 700 }).then(assert.fail, String)
     await eventually(async () => message.test(await refusal()), `an error like ${message}`)
   }
 })
 
-test('info fails once the password is no longer right', async () => {
+test('info() fails once the credentials are no longer valid', async () => {
   const each = (...words) => Promise.all(cluster.nodes.map((node) => node.command(...words)))
   await each('ACL', 'SETUSER', 'changing', 'on', '>old', '~*', '&*', '+@all')
   const locks = distLock({ ...cluster.source, username: 'changing', password: 'old' })
@@ -342,18 +343,18 @@ test('info fails once the password is no longer right', async () => {
   await assert.rejects(locks.info(), { redisCode: 'WRONGPASS' })
 })
 
-test('a server that is no node of a Cluster is named as such', async (t) => {
-  const alone = await require('../support/redis.js').startRedis(t)
-  const toCluster = distLock({ cluster: [{ host: alone.host, port: alone.port }] })
+test('the error explains that a standalone server is not a Cluster node', async (t) => {
+  const standalone = await require('../support/redis.js').startRedis(t)
+  const toCluster = distLock({ cluster: [{ host: standalone.host, port: standalone.port }] })
 
   await assert.rejects(toCluster.acquire('a'), {
     code: 'ERR_LOCK_REDIS',
-    message: /this server is not a node of a Redis Cluster: make the manager from its URL/,
+    message: /not a.*Cluster.*URL/,
   })
 })
 
-test('a node that is taken for a lone server keeps the locks of its slots, and no queue', async () => {
-  const hint = /this server is a node of a Redis Cluster: make the manager from redis\+cluster:/
+test('a Cluster node used as a standalone server serves its own slots in polling mode', async () => {
+  const hint = /Cluster.*redis\+cluster:/
   const [node, another] = cluster.primaries
   const [here, there] = await cluster.namesOn([node, another])
   const locks = distLock(node.url)

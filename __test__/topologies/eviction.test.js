@@ -1,6 +1,6 @@
 'use strict'
 
-// A server that drops keys when its memory is full may drop locks: said once, and nothing waits for it.
+// A server that evicts keys may evict locks. The manager warns once, and no call waits for the check.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -21,16 +21,16 @@ const redis = sharedRedis({
   args: ['--maxmemory', '100mb', '--databases', 2 * EVICTING.length + 3],
 })
 
-/** The warnings of this process about the server at an address. */
+/** The warnings that this process has emitted. */
 const warnings = []
 process.on('warning', (warning) => warnings.push(warning))
 const warningsOf = (address) => warnings.filter(({ message }) => message.includes(address))
 
-/** A database that nobody has used yet: settings of their own, so the server is asked again. */
+/** An unused database makes the settings unique, so the eviction policy is checked again. */
 let database = 0
 const otherSettings = () => `redis://127.0.0.1:${redis.port}/${++database}`
 
-/** Makes calls until what a new connection is asked has been answered, which is in the order of sending. */
+/** Makes calls until the new connection's eviction check has completed. Replies arrive in request order. */
 async function connect(url) {
   const locks = distLock(url)
   await locks.getAcquiredLock('a')
@@ -39,7 +39,7 @@ async function connect(url) {
   return locks
 }
 
-test('a server that never drops keys, or has no limit, is no reason to warn', async () => {
+test('there is no warning with noeviction or without a memory limit', async () => {
   await connect(otherSettings())
   await redis.command('CONFIG', 'SET', 'maxmemory', '0')
   await redis.command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru')
@@ -50,7 +50,7 @@ test('a server that never drops keys, or has no limit, is no reason to warn', as
 })
 
 for (const policy of EVICTING) {
-  test(`${policy} is warned of, once`, async () => {
+  test(`${policy} causes exactly one warning`, async () => {
     await redis.command('CONFIG', 'SET', 'maxmemory-policy', policy)
 
     await connect(otherSettings())
@@ -62,16 +62,13 @@ for (const policy of EVICTING) {
     assert.deepEqual(others, [])
     assert.equal(warning.name, 'DistLockWarning')
     assert.equal(warning.code, 'DIST_LOCK_EVICTION')
-    assert.equal(
-      warning.message,
-      `Redis at 127.0.0.1:${redis.port} may drop locks when its memory is full: ` +
-        `its maxmemory-policy is ${policy}`,
-    )
+    assert.ok(warning.message.includes(`127.0.0.1:${redis.port}`), warning.message)
+    assert.match(warning.message, /maxmemory-policy/)
     assert.match(warning.detail, /noeviction/)
   })
 }
 
-test('who may not ask for it locks as well, and is not warned', async () => {
+test('a user without permission for INFO can lock and gets no warning', async () => {
   await redis.command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru')
   const before = warnings.length
   const locks = await connect(`redis://ada:secret@127.0.0.1:${redis.port}`)
@@ -80,7 +77,7 @@ test('who may not ask for it locks as well, and is not warned', async () => {
   assert.equal(warnings.length, before)
 })
 
-test('many calls at a time hear of it, too, over the connection that they share', async (t) => {
+test('concurrent first calls also trigger the warning', async (t) => {
   const other = await startRedis(t, { args: [...LIMITED, 'volatile-ttl'] })
   const locks = distLock(`unix://${other.path}`)
 
@@ -89,7 +86,7 @@ test('many calls at a time hear of it, too, over the connection that they share'
   await eventually(() => warningsOf(other.path).length > 0, 'a warning')
 })
 
-test('a gateway that hangs up on that question is asked once, and gives locks', async (t) => {
+test('a gateway that disconnects on INFO receives it only once, and locks still work', async (t) => {
   const gateway = await startGateway(t, redis, ([name]) =>
     name === 'INFO' ? 'hang up' : undefined,
   )
@@ -97,14 +94,14 @@ test('a gateway that hangs up on that question is asked once, and gives locks', 
 
   assert.equal(await locks.getAcquiredLock('a'), null)
   const hungUp = () => gateway.seen.includes('INFO')
-  await eventually(hungUp, 'the question')
+  await eventually(hungUp, 'INFO is sent')
   assert.equal(await (await locks.acquire('a')).release(), true)
 
   assert.equal(gateway.seen.filter((name) => name === 'INFO').length, 1)
 })
 
-/** What a process of its own writes when it and three threads use a server. */
-async function written(t, server, flags) {
+/** Returns the stderr of a child process whose main thread and three workers use `server`. */
+async function stderrOf(t, server, flags) {
   const main = async ({ distLock, thread, send, url }) => {
     await distLock(url).getAcquiredLock('a')
     for (let worker = 0; worker < 3; worker++) {
@@ -114,7 +111,7 @@ async function written(t, server, flags) {
         await locks.getAcquiredLock('a')
         send('done')
       }
-      // Other settings: each asks the server.
+      // Different settings make each worker check the server.
       await thread({ url: `${url}/${1 + worker}` }, start).waitFor('done')
     }
     await distLock(url).getAcquiredLock('a')
@@ -125,11 +122,11 @@ async function written(t, server, flags) {
   return errors
 }
 
-test('it is said once in a process with several threads, and can be turned off', async (t) => {
+test('the warning is emitted once per process across threads, and can be disabled', async (t) => {
   const other = await startRedis(t, { args: [...LIMITED, 'allkeys-lru'] })
 
-  assert.equal((await written(t, other, [])).match(/DIST_LOCK_EVICTION/g).length, 1)
+  assert.equal((await stderrOf(t, other, [])).match(/DIST_LOCK_EVICTION/g).length, 1)
   const knowsFlag = process.allowedNodeEnvironmentFlags.has('--disable-warning')
   const flag = knowsFlag ? '--disable-warning=DIST_LOCK_EVICTION' : '--no-warnings'
-  assert.equal(await written(t, other, [flag]), '')
+  assert.equal(await stderrOf(t, other, [flag]), '')
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// `failoverSettleTime` after a restart: who notices it, and who remembers.
+// `failoverSettleTime` after a restart: which managers detect the restart, and which remember it.
 //
 // Known limits, too rare for docs/limitations.md:
 // - The grace period starts when the process notices the change, which may be at its next call. Calls that
@@ -19,7 +19,7 @@ const { startCluster } = require('../support/cluster.js')
 const { eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
 
-test('a server that was started again without its data settles', async (t) => {
+test('a restart without data starts the grace period', async (t) => {
   const redis = await startRedis(t)
   const locks = distLock(redis.url, { failoverSettleTime: 1400 })
   await (await locks.acquire('a')).release()
@@ -49,7 +49,7 @@ for (const [where, start] of Object.entries({
     return { source: cluster.source, name, restart }
   },
 })) {
-  test(`a manager for each job notices that ${where} was started again, and so do the next`, async (t) => {
+  test(`short-lived managers all detect that ${where} has restarted`, async (t) => {
     const { source, name, restart } = await start(t)
     const job = async (connectTimeout) => {
       const locks = distLock(source, { failoverSettleTime: 60_000, connectTimeout })
@@ -63,7 +63,7 @@ for (const [where, start] of Object.entries({
 
     await restart()
 
-    // With other options, they share nothing else.
-    for (const time of [1500, 1501]) await assert.rejects(job(time), { message: /took over/ })
+    // Different options, so that the managers share no other state.
+    for (const time of [1500, 1501]) await assert.rejects(job(time), { message: /grace period/ })
   })
 }

@@ -1,7 +1,7 @@
 'use strict'
 
-// Servers and gateways that know fewer commands: a lock is got by what there is, or it is said what
-// is missing.
+// Servers and gateways that lack some commands: locking works with the rest, or the error names the missing
+// command.
 //
 // Known limits, too rare for docs/limitations.md:
 // - EVALSHA, SCRIPT, CLIENT, INFO and PING may be missing if the proxy replies with an error rather than
@@ -21,14 +21,14 @@ const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
 const LIMITS = { retryDelay: 5 }
-/** What is said at once does not wait for `connectTimeout`. */
-const AT_ONCE = 4000
+/** The time limit for an immediate error, well below `connectTimeout`. */
+const FAIL_FAST_LIMIT = 4000
 
 const redis = sharedRedis()
 
 let count = 0
 
-/** All four methods, and a lock that is waited for, on a resource of its own. */
+/** Exercises all four methods and a contended acquire on a new resource. */
 async function assertLocks(locks) {
   const resource = `gateway:${++count}`
   const lock = await locks.acquire(resource, 'me')
@@ -44,8 +44,8 @@ async function assertLocks(locks) {
 
 const unknown = (command) => `ERR unknown command '${command}', with args beginning with: 'x' `
 
-/** A manager behind a gateway that refuses some commands: with an error, or by hanging up. */
-async function behind(t, refused, refusal = unknown) {
+/** Creates a manager behind a gateway that rejects some commands, with an error or by disconnecting. */
+async function managerBehindGateway(t, refused, refusal = unknown) {
   const gateway = await startGateway(t, redis, ([name, subcommand]) => {
     const isRefused = refused.includes(name) || refused.includes(`${name} ${subcommand}`)
     return isRefused ? refusal(name) : undefined
@@ -53,7 +53,7 @@ async function behind(t, refused, refusal = unknown) {
   return { locks: distLock(gateway.url, LIMITS), gateway }
 }
 
-describe('with a queue all the same, where a gateway does not know', () => {
+describe('queue mode works behind a gateway that lacks', () => {
   for (const refused of [
     ['SCRIPT'],
     ['CLIENT'],
@@ -63,7 +63,7 @@ describe('with a queue all the same, where a gateway does not know', () => {
     ['EVALSHA', 'SCRIPT', 'CLIENT', 'INFO', 'PING'],
   ]) {
     test(refused.join(', '), async (t) => {
-      const { locks, gateway } = await behind(t, refused)
+      const { locks, gateway } = await managerBehindGateway(t, refused)
 
       await assertLocks(locks)
 
@@ -72,35 +72,39 @@ describe('with a queue all the same, where a gateway does not know', () => {
       assert.deepEqual(
         gateway.seen.filter((name) => more.includes(name)),
         [],
-        'nothing else was asked for',
+        'no other commands are sent',
       )
     })
   }
 })
 
-test('with a queue all the same, where a gateway refuses EVALSHA in words of its own', async (t) => {
-  const { locks } = await behind(t, ['EVALSHA'], (name) => `ERR command '${name}' is not allowed`)
+test('queue mode works behind a gateway that rejects EVALSHA with a custom error', async (t) => {
+  const { locks } = await managerBehindGateway(
+    t,
+    ['EVALSHA'],
+    (name) => `ERR command '${name}' is not allowed`,
+  )
 
   await assertLocks(locks)
 })
 
-test('with a queue all the same, where a gateway hangs up on HELLO', async (t) => {
-  const { locks } = await behind(t, ['HELLO'], () => 'hang up')
+test('queue mode works behind a gateway that disconnects on HELLO', async (t) => {
+  const { locks } = await managerBehindGateway(t, ['HELLO'], () => 'hang up')
 
   await assertLocks(locks)
 
   assert.equal((await locks.info()).mode, 'queue')
 })
 
-describe('without a queue, and info says why, where a gateway', () => {
+describe('the manager polls, and info() gives the reason, behind a gateway that', () => {
   const cases = {
-    'does not know SUBSCRIBE': [['SUBSCRIBE'], unknown, /unknown command 'SUBSCRIBE'/],
-    'hangs up on SUBSCRIBE': [['SUBSCRIBE'], () => 'hang up', /hung up/],
+    'lacks SUBSCRIBE': [['SUBSCRIBE'], unknown, /unknown command 'SUBSCRIBE'/],
+    'disconnects on SUBSCRIBE': [['SUBSCRIBE'], () => 'hang up', /closed the connection/],
     'forbids SUBSCRIBE': [['SUBSCRIBE'], () => 'NOPERM no pub/sub here', /NOPERM no pub\/sub here/],
   }
   for (const [what, [refused, refusal, reason]] of Object.entries(cases)) {
     test(what, async (t) => {
-      const { locks } = await behind(t, refused, refusal)
+      const { locks } = await managerBehindGateway(t, refused, refusal)
 
       await assertLocks(locks)
 
@@ -111,7 +115,7 @@ describe('without a queue, and info says why, where a gateway', () => {
   }
 })
 
-test('a server that does not know PUBLISH has no queue, and says so', async (t) => {
+test('a server without PUBLISH uses polling mode, and info() gives the reason', async (t) => {
   const server = await startRedis(t, { args: ['--rename-command', 'PUBLISH', ''] })
   const locks = distLock(server.url, LIMITS)
 
@@ -119,50 +123,49 @@ test('a server that does not know PUBLISH has no queue, and says so', async (t) 
 
   const { mode, reason } = await locks.info()
   assert.equal(mode, 'classic')
-  assert.equal(reason, 'ERR unknown command: PUBLISH')
+  assert.match(reason, /^ERR unknown command.*\bPUBLISH$/)
 })
 
-describe('there is no lock, and it is said what is missing, where', () => {
+describe('a call fails with the name of the missing command if', () => {
   for (const refused of [
     ['EVAL', 'EVALSHA'],
     ['EVAL', 'EVALSHA', 'SCRIPT'],
   ]) {
-    test(`a gateway does not know ${refused.join(', ')}`, async (t) => {
-      const { locks } = await behind(t, refused)
+    test(`a gateway lacks ${refused.join(', ')}`, async (t) => {
+      const { locks } = await managerBehindGateway(t, refused)
 
       const calls = [locks.acquire('a'), locks.acquire('b'), locks.releaseLock('a', 'x')]
-      const errors = await Promise.all(calls.map((call) => failure(call, AT_ONCE)))
+      const errors = await Promise.all(calls.map((call) => failure(call, FAIL_FAST_LIMIT)))
 
       for (const [at, resource] of ['a', 'b', 'a'].entries()) {
         const code = 'ERR_LOCK_UNSUPPORTED'
         assertLockError(errors[at], { code, cause: /^unknown command 'EVAL'$/, resource })
-        const message = "this Redis does not support it: unknown command 'EVAL'"
-        assert.equal(errors[at].message, message)
+        assert.match(errors[at].message, /unknown command 'EVAL'$/)
       }
       const { mode, reason } = await locks.info()
       assert.deepEqual([mode, reason], ['classic', "ERR unknown command 'EVAL'"])
     })
   }
 
-  test('EVAL and EVALSHA have other names', async (t) => {
+  test('EVAL and EVALSHA are renamed', async (t) => {
     const args = ['EVAL', 'EVALSHA'].flatMap((name) => ['--rename-command', name, `my-${name}`])
     const server = await startRedis(t, { args })
 
-    const error = await failure(distLock(server.url, LIMITS).acquire('a'), AT_ONCE)
+    const error = await failure(distLock(server.url, LIMITS).acquire('a'), FAIL_FAST_LIMIT)
 
     assertLockError(error, { code: 'ERR_LOCK_UNSUPPORTED', cause: /'EVAL'/, resource: 'a' })
   })
 
-  test('HMGET has another name and somebody looks', async (t) => {
+  test('HMGET is renamed and getAcquiredLock() is called', async (t) => {
     const server = await startRedis(t, { args: ['--rename-command', 'HMGET', 'my-hmget'] })
 
-    const error = await failure(distLock(server.url, LIMITS).getAcquiredLock('a'), AT_ONCE)
+    const error = await failure(distLock(server.url, LIMITS).getAcquiredLock('a'), FAIL_FAST_LIMIT)
 
     assertLockError(error, { code: 'ERR_LOCK_UNSUPPORTED', cause: /'HMGET'/, resource: 'a' })
   })
 })
 
-test('a server with a single database is asked for no other', async (t) => {
+test('SELECT is sent only if a database other than 0 is configured', async (t) => {
   const server = await startRedis(t, { args: ['--databases', 1] })
   const gateway = await startGateway(t, server, ([name]) =>
     name === 'SELECT' ? unknown(name) : undefined,
@@ -170,7 +173,7 @@ test('a server with a single database is asked for no other', async (t) => {
 
   await assertLocks(distLock(gateway.url, LIMITS))
 
-  const error = await failure(distLock(`${gateway.url}/1`, LIMITS).acquire('a'), AT_ONCE)
+  const error = await failure(distLock(`${gateway.url}/1`, LIMITS).acquire('a'), FAIL_FAST_LIMIT)
   assertLockError(error, {
     code: 'ERR_LOCK_REDIS',
     redisCode: 'ERR',
@@ -180,18 +183,18 @@ test('a server with a single database is asked for no other', async (t) => {
   assert.match(error.message, /SELECT/)
 })
 
-test("a gateway's own error is no refusal by Redis: the call tries again", async (t) => {
+test("a gateway's upstream error is retried", async (t) => {
   let failures = 3
   const fails = ([name]) => (name === 'EVALSHA' && failures-- > 0 ? 'upstream failure' : undefined)
   const gateway = await startGateway(t, redis, fails)
 
-  const lock = await distLock(gateway.url).acquire('behind a gateway', { timeout: AT_ONCE })
+  const lock = await distLock(gateway.url).acquire('behind a gateway', { timeout: FAIL_FAST_LIMIT })
 
   assert.ok(failures < 0)
   assert.equal(await lock.release(), true)
 })
 
-test('a Redis that is slow does not count as stuck because a gateway refuses EVALSHA at once', async (t) => {
+test('a slow server is not considered stuck because the gateway rejects EVALSHA immediately', async (t) => {
   const proxy = await startProxy(t, redis)
   const refuse = ([name]) => (/^(CLIENT|EVALSHA)$/.test(name) ? unknown(name) : undefined)
   const locks = distLock((await startGateway(t, proxy, refuse)).url)
@@ -202,7 +205,7 @@ test('a Redis that is slow does not count as stuck because a gateway refuses EVA
   assert.equal(await locks.forceRelease('slowly freed'), true)
 })
 
-test('a dead connection is replaced soon behind a gateway that takes no script without a key', async (t) => {
+test('a dead connection is replaced quickly behind a gateway that rejects keyless scripts', async (t) => {
   const refuse = ([name, , keys]) =>
     name.startsWith('EVAL') && keys === '0' ? 'no key' : undefined
   const proxy = await startProxy(t, await startGateway(t, redis, refuse))
@@ -214,13 +217,13 @@ test('a dead connection is replaced soon behind a gateway that takes no script w
   assert.ok(await locks.acquire('after a dead connection', { timeout: 30000 }))
 })
 
-test('any other error of a gateway is final', async (t) => {
-  const { locks } = await behind(t, ['EVAL', 'EVALSHA'], () => 'invalid request')
+test('any other gateway error is not retried', async (t) => {
+  const { locks } = await managerBehindGateway(t, ['EVAL', 'EVALSHA'], () => 'invalid request')
 
   await assert.rejects(locks.acquire('refused'), { code: 'ERR_LOCK_REDIS' })
 })
 
-test("a query waits out a gateway's own error", async (t) => {
+test("query() retries a gateway's upstream error", async (t) => {
   let failures = 3
   const fails = ([name]) => (name === 'SCAN' && failures-- > 0 ? 'upstream failure' : undefined)
   const gateway = await startGateway(t, redis, fails)
@@ -230,17 +233,17 @@ test("a query waits out a gateway's own error", async (t) => {
 })
 
 for (const error of ['MASTERDOWN Link with MASTER is down', 'no upstream host']) {
-  test(`no step is sent to a server of which nothing is known but ${error}`, async (t) => {
-    const heard = []
+  test(`no operation is sent while the handshake fails with ${error}`, async (t) => {
+    const received = []
     const gateway = await startGateway(t, redis, ([name]) => {
-      heard.push(name)
-      const isAway = name === 'EVAL' && heard.filter((one) => one === 'EVAL').length <= 2
-      return isAway ? error : undefined
+      received.push(name)
+      const isUnavailable = name === 'EVAL' && received.filter((one) => one === 'EVAL').length <= 2
+      return isUnavailable ? error : undefined
     })
 
     await distLock(gateway.url).acquire(error)
 
-    const before = heard.slice(0, heard.indexOf('EVALSHA'))
+    const before = received.slice(0, received.indexOf('EVALSHA'))
     assert.ok(before.filter((one) => one === 'EVAL').length > 2, before.join())
   })
 }

@@ -1,7 +1,6 @@
 'use strict'
 
-// Where there can be no queue, a manager
-// works as version 2 did, and says so.
+// If the queue is unavailable, a manager polls as version 2 did, and info() reports that.
 //
 // Known limits, too rare for docs/limitations.md:
 // - If only SUBSCRIBE is refused, callers that could share a lock get it one after another, and one whose
@@ -17,58 +16,61 @@ const { startGateway } = require('../support/gateway.js')
 const { eventually } = require('../support/outcome.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
 
-/** Users for whom there is no queue, and what the reason must name. */
-const CLASSIC = {
-  'whose keys are lock:*': { rules: 'on >secret ~lock:* &* +@all', reason: /NOPERM|permission/i },
-  'who may not publish': {
+/** Users that cannot use the queue, and what the reported reason must contain. */
+const POLLING_USERS = {
+  'restricted to lock:* keys': {
+    rules: 'on >secret ~lock:* &* +@all',
+    reason: /NOPERM|permission/i,
+  },
+  'without PUBLISH': {
     rules: 'on >secret ~* &* +@all -publish',
     reason: /publish|can't run this command/i,
   },
-  'without rights to channels': {
+  'without channel permissions': {
     rules: 'on >secret ~* resetchannels +@all',
     reason: /channel|permission/i,
   },
-  'who may not subscribe': {
+  'without SUBSCRIBE': {
     rules: 'on >secret ~* &* +@all -subscribe',
     reason: /subscribe/i,
   },
 }
-const names = Object.keys(CLASSIC).map((_, index) => `user${index}`)
+const names = Object.keys(POLLING_USERS).map((_, index) => `user${index}`)
 const users = Object.fromEntries(
-  Object.values(CLASSIC).map(({ rules }, index) => [names[index], rules]),
+  Object.values(POLLING_USERS).map(({ rules }, index) => [names[index], rules]),
 )
 
 const redis = sharedRedis({ users })
 beforeEach(() => redis.command('FLUSHALL'))
 
-/** A manager for one of the users, with a connection of its own. */
-function locksOf(username, options) {
+/** Creates a manager with its own connection for one of the users. */
+function managerForUser(username, options) {
   const { host, port } = redis
   return distLock({ host, port, username, password: 'secret' }, options)
 }
 
-/** Takes turns with others, and finds out when it was not alone. */
-async function takeTurns(locks, room, turns) {
+/** Acquires the lock repeatedly and records the highest number of simultaneous holders. */
+async function takeTurns(locks, usage, turns) {
   for (let turn = 0; turn < turns; turn++) {
     const lock = await locks.acquire('a')
-    room.inside += 1
-    room.most = Math.max(room.most, room.inside)
+    usage.inside += 1
+    usage.most = Math.max(usage.most, usage.inside)
     await new Promise(setImmediate)
-    room.inside -= 1
-    room.turns += 1
+    usage.inside -= 1
+    usage.turns += 1
     assert.equal(await lock.release(), true)
   }
 }
 
-test('an ordinary server has a queue', async () => {
+test('an unrestricted server uses queue mode', async () => {
   assert.deepEqual(await distLock(redis.url).info(), { mode: 'queue' })
 })
 
-test('memory: has a queue', async () => {
+test('memory: uses queue mode', async () => {
   assert.deepEqual(await distLock('memory:').info(), { mode: 'queue' })
 })
 
-test('info calls a callback, too', async () => {
+test('info() accepts a callback', async () => {
   const locks = distLock(redis.url)
 
   const outcome = await new Promise((resolve) => {
@@ -82,31 +84,31 @@ test('info calls a callback, too', async () => {
   assert.throws(() => locks.info(5), { name: 'TypeError', message: 'callback is not a function' })
 })
 
-test('info fails where there is no server', async () => {
+test('info() fails if the server is unreachable', async () => {
   const locks = distLock(`redis://127.0.0.1:${await freePort()}`, { connectTimeout: 200 })
 
   await assert.rejects(locks.info(), { name: 'LockError', code: 'ERR_LOCK_UNREACHABLE' })
 })
 
-test('info changes nothing in Redis that stays, but the counter of tokens', async () => {
+test('info() leaves no persistent key except the fencing counter', async () => {
   await distLock(redis.url).info()
 
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-for (const [index, [who, { reason }]] of Object.entries(CLASSIC).entries()) {
-  const locks = (options) => locksOf(names[index], options)
+for (const [index, [who, { reason }]] of Object.entries(POLLING_USERS).entries()) {
+  const locks = (options) => managerForUser(names[index], options)
 
-  test(`for a user ${who} there is no queue, and info says why`, async () => {
+  test(`a user ${who} gets polling mode, and info() gives the reason`, async () => {
     const info = await locks().info()
 
     assert.deepEqual(Object.keys(info), ['mode', 'reason'])
     assert.equal(info.mode, 'classic')
     assert.match(info.reason, reason)
-    assert.doesNotMatch(info.reason, /user_script/, 'nobody else knows our scripts')
+    assert.doesNotMatch(info.reason, /user_script/, 'script internals are not shown')
   })
 
-  test(`a user ${who} can lock, look, extend and release`, async () => {
+  test(`a user ${who} can acquire, read, extend and release a lock`, async () => {
     const manager = locks()
     const lock = await manager.acquire('a', 'me')
 
@@ -130,21 +132,21 @@ for (const [index, [who, { reason }]] of Object.entries(CLASSIC).entries()) {
     assert.deepEqual(await Promise.all(served), [true, true])
   })
 
-  test(`a user ${who} and processes with a queue exclude each other`, async () => {
-    const room = { inside: 0, most: 0, turns: 0 }
+  test(`a user ${who} and queue-mode processes exclude each other`, async () => {
+    const usage = { inside: 0, most: 0, turns: 0 }
     const managers = [
       locks({ retryDelay: 2 }),
       distLock(redis.url),
       distLock(`unix://${redis.path}`),
     ]
 
-    await Promise.all(managers.map((manager) => takeTurns(manager, room, 30)))
+    await Promise.all(managers.map((manager) => takeTurns(manager, usage, 30)))
 
-    assert.deepEqual(room, { inside: 0, most: 1, turns: 90 })
+    assert.deepEqual(usage, { inside: 0, most: 1, turns: 90 })
   })
 }
 
-test('where no connection for messages can be had a waiter polls', async (t) => {
+test('a waiter polls if the Pub/Sub connection cannot be opened', async (t) => {
   const server = await startRedis(t)
   const held = await distLock(`unix://${server.path}`).acquire('a')
   const locks = distLock(server.url, { retryDelay: 5 })
@@ -163,14 +165,14 @@ test('where no connection for messages can be had a waiter polls', async (t) => 
   assert.equal(await (await waiting).release(), true)
   const { mode, reason } = await locks.info()
   assert.equal(mode, 'classic')
-  // What Redis says of it may be cut off by its hanging up.
-  assert.match(reason, /max number of clients|cannot reach Redis/)
+  // Redis may close the connection before its error is received.
+  assert.match(reason, /max number of clients|reach Redis/)
 })
 
-test('a user who loses the right to the queue while waiting waits on, or is told', async () => {
+test('a waiter that loses its queue permissions either acquires the lock or fails with an error', async () => {
   await redis.command('ACL', 'SETUSER', 'changing', 'on', '>secret', '~*', '&*', '+@all')
   const held = await distLock(redis.url).acquire('a')
-  const locks = locksOf('changing', { retryDelay: 5 })
+  const locks = managerForUser('changing', { retryDelay: 5 })
   const waiting = locks.acquire('a').catch((error) => error)
   const isQueued = async () => (await redis.command('EXISTS', 'dist-lock:queue:{lock:a}')) === 1
   await eventually(isQueued, 'in the queue')
@@ -181,16 +183,16 @@ test('a user who loses the right to the queue while waiting waits on, or is told
   const outcome = await waiting
   if (outcome instanceof Error) assert.equal(outcome.code, 'ERR_LOCK_REDIS')
   else assert.equal(await outcome.release(), true)
-  assert.ok(await distLock(redis.url).acquire('a', { timeout: 10000 }), 'it was kept')
+  assert.ok(await distLock(redis.url).acquire('a', { timeout: 10000 }), 'the lock was leaked')
 })
 
-test('info() fails where no connection gets as far as a lock', async () => {
+test('info() fails if the handshake fails', async () => {
   const locks = distLock({ host: redis.host, port: redis.port, db: 99 })
 
   await assert.rejects(locks.info(), { code: 'ERR_LOCK_REDIS', message: /DB index/ })
 })
 
-test('info() fails once no connection gets as far as a lock any more', async (t) => {
+test('info() fails if the handshake starts failing after a reconnect', async (t) => {
   const server = await startRedis(t, { users: { ada: 'on >secret ~* &* +@all' } })
   const locks = distLock(`redis://ada:secret@${server.host}:${server.port}/3`)
   await locks.info()
@@ -201,7 +203,7 @@ test('info() fails once no connection gets as far as a lock any more', async (t)
   await assert.rejects(locks.info(), { redisCode: 'NOPERM' })
 })
 
-test('a subscription that has failed once is not taken for a server without a queue', async (t) => {
+test('a single failed subscription does not select polling mode', async (t) => {
   let subscriptions = 0
   const hangsUp = ([command]) =>
     command === 'SUBSCRIBE' && ++subscriptions === 1 ? 'hang up' : undefined

@@ -1,6 +1,6 @@
 'use strict'
 
-// Another server becomes the primary behind an address that stays the same: a name, a service, a proxy.
+// Failovers behind a fixed address, such as a DNS name, a service or a proxy.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -11,7 +11,7 @@ const distLock = require('../../index.js')
 const { eventually } = require('../support/outcome.js')
 const { freePort, startRedis } = require('../support/redis.js')
 
-/** An address that leads to the server in `to`; the connections that are open stay where they are. */
+/** Starts a proxy that sends new connections to the server in `to`. Open connections are not redirected. */
 async function startAddress(t, to) {
   const address = { to }
   const sockets = new Set()
@@ -34,19 +34,19 @@ async function startAddress(t, to) {
 
 for (const [how, close] of Object.entries({
   'all its connections': () => {},
-  'the one for messages': (server) => server.command('CLIENT', 'KILL', 'TYPE', 'normal'),
+  'the Pub/Sub connection': (server) => server.command('CLIENT', 'KILL', 'TYPE', 'normal'),
 })) {
-  test(`messages follow the primary behind a fixed address, though the old one keeps ${how}`, async (t) => {
+  test(`the subscription follows a failover behind a fixed address, even if the old primary keeps ${how}`, async (t) => {
     const before = await startRedis(t)
     const next = await startRedis(t, { replicaOf: before })
     const address = await startAddress(t, before)
     const isUp = async () => /master_link_status:up/.test(await next.command('INFO', 'replication'))
-    await eventually(isUp, 'it replicates')
+    await eventually(isUp, 'the replica is in sync')
     const locks = distLock({ host: '127.0.0.1', port: address.port })
     const channels = (server) => server.command('PUBSUB', 'CHANNELS', 'dist-lock:process:*')
     const held = await locks.acquire('before')
     const waiting = locks.acquire('before')
-    await eventually(async () => (await channels(before)).length === 1, 'it listens')
+    await eventually(async () => (await channels(before)).length === 1, 'the process subscribes')
     await held.release()
     await (await waiting).release()
 
@@ -57,19 +57,22 @@ for (const [how, close] of Object.entries({
     const lock = await locks.acquire('after')
     const waiter = locks.acquire('after')
 
-    await eventually(async () => (await channels(next)).length === 1, 'it listens to the new one')
+    await eventually(
+      async () => (await channels(next)).length === 1,
+      'the process subscribes on the new primary',
+    )
     assert.deepEqual(await channels(before), [])
     assert.equal(await lock.release(), true)
     assert.equal(await (await waiter).release(), true)
   })
 }
 
-test('once the old primary has refused a step, none of the others reaches it', async (t) => {
+test('once the old primary has rejected an operation, no further operation reaches it', async (t) => {
   const before = await startRedis(t)
   const next = await startRedis(t, { replicaOf: before })
   const address = await startAddress(t, before)
   const isUp = async () => /master_link_status:up/.test(await next.command('INFO', 'replication'))
-  await eventually(isUp, 'it replicates')
+  await eventually(isUp, 'the replica is in sync')
   const locks = distLock({ host: '127.0.0.1', port: address.port })
   const acquireMany = () =>
     Promise.all(Array.from({ length: 100 }, (_, at) => locks.acquire(`many-${at}`)))
@@ -85,12 +88,12 @@ test('once the old primary has refused a step, none of the others reaches it', a
 })
 
 for (const [which, options] of Object.entries({
-  'none stays': {},
-  'with failoverSettleTime, none stays': { failoverSettleTime: 100 },
-  'of a user without a queue, none stays': { username: 'classic', password: 'secret' },
-  'of one who may read only a part of INFO, none stays': { username: 'few', password: 'secret' },
+  'by default': {},
+  'with failoverSettleTime': { failoverSettleTime: 100 },
+  'in polling mode': { username: 'classic', password: 'secret' },
+  'with access to only part of INFO': { username: 'few', password: 'secret' },
 })) {
-  test(`${which} at an old primary after reconnecting`, async (t) => {
+  test(`${which}, no connection stays on the old primary after a reconnect`, async (t) => {
     const classic = 'on >secret ~lock:* +@all'
     const users = { classic, few: `${classic} -info +info|server` }
     const [before, next] = [await startRedis(t, { users }), await startRedis(t, { users })]
@@ -104,13 +107,17 @@ for (const [which, options] of Object.entries({
     await before.command('CLIENT', 'KILL', 'TYPE', 'normal')
     const lock = await locks.acquire('one')
 
-    assert.equal(await distLock(next.url).acquire('one', { timeout: 0 }), false, 'two have it')
+    assert.equal(
+      await distLock(next.url).acquire('one', { timeout: 0 }),
+      false,
+      'the lock has two holders',
+    )
     assert.equal(await lock.release(), true)
-    await eventually(() => held.state === 'lost', 'the new one does not know it')
+    await eventually(() => held.state === 'lost', 'the loss is detected on the new primary')
   })
 }
 
-test('a process whose subscription reaches a new primary leaves the old one, although that still accepts writes', async (t) => {
+test('a process whose subscription reaches a new primary leaves the old one, even if that accepts writes', async (t) => {
   const [before, next] = [await startRedis(t), await startRedis(t)]
   const address = await startAddress(t, before)
   const locks = distLock({ host: '127.0.0.1', port: address.port })
@@ -123,7 +130,7 @@ test('a process whose subscription reaches a new primary leaves the old one, alt
   assert.equal((await distLock(next.url).getAcquiredLock('one')).id, lock.id)
 })
 
-/** A server that refuses to write, and hears of nothing that is written elsewhere. */
+/** Starts a read-only replica whose primary does not exist. */
 async function startStaleReplica(t, users) {
   return startRedis(t, { users, replicaOf: { port: await freePort() } })
 }
@@ -131,9 +138,9 @@ async function startStaleReplica(t, users) {
 for (const [way, count, login] of [
   ['a single call', 1],
   ['many calls', 20],
-  ['a user without a queue', 1, { username: 'classic', password: 'secret' }],
+  ['a user in polling mode', 1, { username: 'classic', password: 'secret' }],
 ]) {
-  test(`a replica that becomes the primary while it is connected to settles, for ${way}`, async (t) => {
+  test(`the promotion of a connected replica starts the grace period, for ${way}`, async (t) => {
     const users = { classic: 'on >secret ~lock:* +@all' }
     const [before, next] = [await startRedis(t, { users }), await startStaleReplica(t, users)]
     const address = await startAddress(t, before)
@@ -148,53 +155,61 @@ for (const [way, count, login] of [
     await before.stop()
     await all(() => locks.getAcquiredLock('a'))
     await all(() => locks.getAcquiredLock('a'))
-    // What counted from the first connection would be over.
+    // A grace period that had started with the first connection would have ended after this.
     await sleep(1000)
 
     const promoted = performance.now()
     await next.command('REPLICAOF', 'NO', 'ONE')
-    const isLate = () => assert.ok(performance.now() - promoted >= 1000, 'it has not settled')
-    const saysWhy = (error) => assert.match(error.message, /another server took over/)
+    const assertAfterGracePeriod = () =>
+      assert.ok(performance.now() - promoted >= 1000, 'it was granted during the grace period')
+    const assertGracePeriodError = (error) => assert.match(error.message, /grace period/)
 
-    await all(() => locks.acquire('a', { timeout: 0 }).then(isLate, saysWhy))
+    await all(() =>
+      locks.acquire('a', { timeout: 0 }).then(assertAfterGracePeriod, assertGracePeriodError),
+    )
   })
 }
 
-test('who met a replica at the address releases and looks at the primary once that is there', async (t) => {
+test('after connecting to a replica, releases and reads go to the primary once the address points to it', async (t) => {
   const [replica, primary] = [await startStaleReplica(t), await startRedis(t)]
   const names = Array.from({ length: 20 }, (_, at) => `many-${at}`)
-  const firsts = {
-    look: async (locks, lock) => (await locks.getAcquiredLock(lock.resource))?.id === lock.id,
+  const firstCalls = {
+    read: async (locks, lock) => (await locks.getAcquiredLock(lock.resource))?.id === lock.id,
     release: (_, lock) => lock.release(),
   }
-  for (const [name, first] of Object.entries(firsts)) {
+  for (const [name, first] of Object.entries(firstCalls)) {
     const address = await startAddress(t, replica)
     const locks = distLock({ host: '127.0.0.1', port: address.port }, { keyPrefix: name })
-    // So many go over another connection than a single one.
+    // Connects while the address still points to the replica.
     await Promise.all(names.map((one) => locks.getAcquiredLock(one)))
     address.to = primary
     const held = []
     for (const one of names) held.push(await locks.acquire(one))
 
-    const answers = await Promise.all(held.map((lock) => first(locks, lock)))
+    const results = await Promise.all(held.map((lock) => first(locks, lock)))
 
-    assert.deepEqual(new Set(answers), new Set([true]), name)
+    assert.deepEqual(new Set(results), new Set([true]), name)
   }
 })
 
-test('a primary that was a replica meanwhile settles, and its holders hear what it has lost', async (t) => {
+test('a primary that was demoted in between starts the grace period, and holders detect lost locks', async (t) => {
   const [ours, other] = await Promise.all([startRedis(t), startRedis(t)])
   await other.command('CONFIG', 'SET', 'repl-diskless-sync-delay', 0)
   const locks = distLock(ours.url, { failoverSettleTime: 60_000 })
   const held = await locks.acquire('a')
   await ours.command('REPLICAOF', other.host, other.port)
-  await eventually(async () => !(await ours.command('EXISTS', 'lock:a')), 'it is a copy')
+  await eventually(
+    async () => !(await ours.command('EXISTS', 'lock:a')),
+    'it has synced from its new primary',
+  )
   await assert.rejects(locks.acquire('b', { timeout: 0 }), { redisCode: 'READONLY' })
 
   await ours.command('REPLICAOF', 'NO', 'ONE')
 
-  const settles = () =>
-    locks.acquire('a', { timeout: 0 }).then(assert.fail, ({ message }) => /took over/.test(message))
-  await eventually(settles, 'it settles')
-  await eventually(() => held.state === 'lost', 'its holder knows')
+  const isInGracePeriod = () =>
+    locks
+      .acquire('a', { timeout: 0 })
+      .then(assert.fail, ({ message }) => /grace period/.test(message))
+  await eventually(isInGracePeriod, 'the grace period starts')
+  await eventually(() => held.state === 'lost', 'the holder detects the loss')
 })

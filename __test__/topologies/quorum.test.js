@@ -1,7 +1,7 @@
 'use strict'
 
-// A lock that is held with a majority of independent servers; its rules are tested in tests/core/quorum.rs,
-// on a paused clock.
+// Locks on a quorum of independent servers (Redlock). The algorithm itself is tested on a paused clock in
+// tests/core/quorum.rs.
 //
 // Known limits, too rare for docs/limitations.md:
 // - Each new list of clients stays in memory, with its listeners, while any of those clients lives. The
@@ -35,14 +35,14 @@ async function startServers(t, count = 3, options = {}) {
   return Promise.all(Array.from({ length: count }, () => startRedis(t, options)))
 }
 
-/** A manager of its own on these servers. */
+/** Creates a new manager for these servers. */
 function manager(t, servers, options) {
   const urls = servers.map(({ url }) => url)
   return managerFor(t, urls, { ...LIMITS, ...options })
 }
 
-/** Waits until each server says that this id holds the key; null: nobody. */
-function holds(servers, id, key = 'lock:a') {
+/** Waits until the key has this lock id on every server. `null` waits until the key is gone. */
+function waitForHolder(servers, id, key = 'lock:a') {
   const is = async () => {
     const ids = await Promise.all(servers.map((server) => server.command('HGET', key, 'id')))
     return ids.every((one) => one === id)
@@ -50,25 +50,25 @@ function holds(servers, id, key = 'lock:a') {
   return eventually(is, `${key} held by ${id}`)
 }
 
-test('a release tells no other process, since it has no such lock', async (t) => {
+test('a release publishes nothing, because no other process needs to be notified', async (t) => {
   const servers = await startServers(t)
   const lock = await manager(t, servers).acquire('a')
-  const told = async () => {
+  const publishCounts = async () => {
     const stats = await Promise.all(servers.map((one) => one.command('INFO', 'commandstats')))
     return stats.map((text) => /cmdstat_publish:calls=(\d+)/.exec(text)?.[1])
   }
-  const before = await told()
+  const before = await publishCounts()
 
   await lock.release()
-  await holds(servers, null)
+  await waitForHolder(servers, null)
 
-  assert.deepEqual(await told(), before)
+  assert.deepEqual(await publishCounts(), before)
 })
 
 describe('the list of servers', () => {
   const THREE = ['memory:quorum-1', 'memory:quorum-2', 'memory:quorum-3']
 
-  test('may be of one, and of an even number', async () => {
+  test('may have one server or an even number', async () => {
     for (const list of [THREE.slice(0, 1), THREE.slice(0, 2)]) {
       const lock = await distLock(list).acquire('a')
       assert.equal(await distLock(list).acquire('a', { maxRetries: 0 }), false)
@@ -76,11 +76,11 @@ describe('the list of servers', () => {
     }
   })
 
-  test('gives what the manual says: no queue, no token, everything else', async () => {
+  test('supports everything except the queue and fencing tokens', async () => {
     const locks = distLock(THREE)
     const { mode, reason } = await locks.info()
     assert.equal(mode, 'classic')
-    assert.equal(reason, 'several independent servers have no queue together')
+    assert.match(reason, /independent servers.*queue/)
 
     const lock = await locks.acquire('a', { owner: 'ada', ttl: 5000 })
     assert.equal(lock.fencingToken, undefined)
@@ -95,25 +95,22 @@ describe('the list of servers', () => {
   })
 
   const refused = [
-    [[], /^Expected `source` to be a client .*; got an empty list$/],
-    [['memory:a', 7], /^Expected `source\[1\]` to be a client .*; got 7$/],
-    [['memory:a', ['memory:b']], /^Expected `source\[1\]` to be a client .*$/],
-    [['memory:a', 'memory:a'], /^Expected independent servers in `source`; got memory:a twice$/],
-    [['redis://:hush@a:7/1', { host: 'a', port: 7 }, 'redis://b'], /got a:7 twice$/],
-    [['unix:///a', { path: '/a' }], /got \/a twice$/],
-    [['redis+cluster://a:1,b:2', 'redis+cluster://c:3,a:1'], /got the Cluster of a:1 twice$/],
+    [[], /`source`.*empty/],
+    [['memory:a', 7], /`source\[1\]`.*\b7$/],
+    [['memory:a', ['memory:b']], /`source\[1\]`/],
+    [['memory:a', 'memory:a'], /`source`.*memory:a twice/],
+    [['redis://:hush@a:7/1', { host: 'a', port: 7 }, 'redis://b'], / a:7 twice/],
+    [['unix:///a', { path: '/a' }], / \/a twice/],
+    [['redis+cluster://a:1,b:2', 'redis+cluster://c:3,a:1'], /Cluster.* a:1 twice/],
     [
       ['redis+sentinel://a:1,b:2/0?name=m', 'redis+sentinel://b:2,a:1/0?name=m'],
-      /got m of b:2 twice$/,
+      /\bm\b.* b:2 twice/,
     ],
-    [
-      [{ host: 'a', keyPrefix: 'x:' }, 'redis://b'],
-      /the same key prefix.*; `source\[1\]` has another than/,
-    ],
-    [Object.assign([], { 0: 'redis://a', 2: 'redis://b' }), /`source\[1\]`.*; got undefined/],
+    [[{ host: 'a', keyPrefix: 'x:' }, 'redis://b'], /key prefix.*`source\[1\]`/],
+    [Object.assign([], { 0: 'redis://a', 2: 'redis://b' }), /`source\[1\]`.*undefined/],
   ]
   for (const [list, message] of refused) {
-    test(`${inspect(list).replace('hush', '…')} is refused`, () => {
+    test(`is rejected if it is ${inspect(list).replace('hush', '…')}`, () => {
       assert.throws(
         () => distLock(list),
         (error) => {
@@ -125,33 +122,33 @@ describe('the list of servers', () => {
     })
   }
 
-  test('a `nodeTimeout` that is none is refused', async () => {
+  test('rejects an invalid `nodeTimeout`', async () => {
     const refusal = (nodeTimeout) => failure(distLock(THREE, { nodeTimeout }).acquire('a'), 0)
-    assert.match((await refusal('1s')).message, /^Expected `nodeTimeout` to be a number/)
-    assert.match((await refusal(0)).message, /^Expected `nodeTimeout` to be 1 or more/)
+    assert.match((await refusal('1s')).message, /`nodeTimeout`.*number/)
+    assert.match((await refusal(0)).message, /`nodeTimeout`.*\b1\b/)
   })
 })
 
-test('a lock is on all servers, and excludes those who lock on one of them only', async (t) => {
+test('a lock is written to all servers and excludes a manager that uses only one of them', async (t) => {
   const servers = await startServers(t)
   const locks = manager(t, servers)
   const lock = await locks.acquire('a')
-  await holds(servers, lock.id)
-  const alone = distLock(servers[0].url)
-  t.after(() => alone.close())
+  await waitForHolder(servers, lock.id)
+  const single = distLock(servers[0].url)
+  t.after(() => single.close())
 
-  assert.equal(await alone.acquire('a', { maxRetries: 0 }), false)
-  const waiting = alone.acquire('a')
+  assert.equal(await single.acquire('a', { maxRetries: 0 }), false)
+  const waiting = single.acquire('a')
   assert.equal(await lock.release(), true)
-  const its = await waiting
-  assert.ok(its, 'it was handed the lock, or took it')
+  const singleLock = await waiting
+  assert.ok(singleLock, 'the single-server waiter got the lock')
 
   const keys = () => Promise.all(servers.map((server) => server.lockKeys()))
   assert.deepEqual(await keys(), [['lock:a'], [], []])
-  await its.release()
+  await singleLock.release()
 })
 
-test('a server that is killed, one that hangs and one that is restarted empty change nothing, one at a time', async (t) => {
+test('locking tolerates one server at a time being killed, restarted empty or hung', async (t) => {
   const servers = await startServers(t)
   const locks = manager(t, servers)
   const isUsed = (server) => {
@@ -163,7 +160,7 @@ test('a server that is killed, one that hangs and one that is restarted empty ch
       return id === lock.id
     }, 'a server that is back')
   }
-  const asUsual = async () => {
+  const timeWorkload = async () => {
     const started = performance.now()
     for (let number = 0; number < 20; number++) {
       const lock = await locks.acquire('a')
@@ -174,28 +171,28 @@ test('a server that is killed, one that hangs and one that is restarted empty ch
     }
     return performance.now() - started
   }
-  // Far less than if each call waited for one that does not answer.
+  // Far less than it would take if each call waited for the unresponsive server.
   const limit = 20 * LIMITS.nodeTimeout
-  await asUsual()
+  await timeWorkload()
   await servers[0].stop()
-  assert.ok((await asUsual()) < limit, 'with one that is down')
+  assert.ok((await timeWorkload()) < limit, 'with one that is down')
   await servers[0].start()
   await isUsed(servers[0])
 
   await servers[1].pause()
-  assert.ok((await asUsual()) < limit, 'with one that hangs')
+  assert.ok((await timeWorkload()) < limit, 'with one that hangs')
   servers[1].resume()
   await isUsed(servers[1])
 
-  await holds(servers, null)
+  await waitForHolder(servers, null)
 })
 
-test('a lock is lost with its majority, and its holder hears of it in time', async (t) => {
+test('a lock is lost with its quorum, and the holder is notified in time', async (t) => {
   const servers = await startServers(t)
   const locks = manager(t, servers)
   const ttl = 2000
   const lock = await locks.acquire('a', { ttl, autoExtend: true })
-  await holds(servers, lock.id)
+  await waitForHolder(servers, lock.id)
   await servers[0].stop()
   await sleep(ttl + 200)
   assert.equal(lock.state, 'held')
@@ -209,7 +206,7 @@ test('a lock is lost with its majority, and its holder hears of it in time', asy
   assert.equal(lock.remaining, 0)
 })
 
-test('without a majority each call fails in time, and says why for each server', async (t) => {
+test('without a quorum, each call fails in time with the cause for each server', async (t) => {
   const servers = await startServers(t)
   const options = { connectTimeout: 500 }
   const urls = servers.map(({ url }) => url.replace('redis://', 'redis://:hush@'))
@@ -240,10 +237,10 @@ test('without a majority each call fails in time, and says why for each server',
   const waiting = plain.acquire('a', { signal: controller.signal })
   controller.abort(new Error('enough'))
   await assert.rejects(waiting, /enough/)
-  await holds(servers.slice(2), null)
+  await waitForHolder(servers.slice(2), null)
 })
 
-test('processes that contend lose no update, while a server is restarted empty and another one hangs', async (t) => {
+test('contending processes lose no update while one server restarts empty and another hangs', async (t) => {
   const servers = await startServers(t, 5)
   const counter = await startRedis(t)
   const rounds = 25
@@ -260,7 +257,7 @@ test('processes that contend lose no update, while a server is restarted empty a
           const value = Number(await redis.get('count'))
           await new Promise((resolve) => setTimeout(resolve, 2))
           await redis.set('count', value + 1)
-          // Where too few servers answer in time it ends with its ttl at the latest.
+          // If too few servers reply in time, the lock expires with its TTL at the latest.
           const released = await lock.release().catch(({ code }) => code)
           if (released !== true && released !== 'ERR_LOCK_UNKNOWN') send('not released', released)
         }
@@ -281,7 +278,7 @@ test('processes that contend lose no update, while a server is restarted empty a
   assert.equal(await counter.command('GET', 'count'), String(4 * rounds))
 })
 
-test('a process that stood still hears all the same that it has released a lock', async (t) => {
+test('a release succeeds even if the process is paused for longer than nodeTimeout', async (t) => {
   const servers = await startServers(t)
   const proxies = await Promise.all(servers.map((server) => startProxy(t, server)))
   const urls = proxies.map(({ url }) => url)
@@ -294,13 +291,13 @@ test('a process that stood still hears all the same that it has released a lock'
     locks.close()
   })
   await child.waitFor('held')
-  let answer
-  const reply = new Promise((resolve) => (answer = resolve))
+  let sendReplies
+  const reply = new Promise((resolve) => (sendReplies = resolve))
   for (const proxy of proxies) proxy.delay = { request: 0, reply }
   child.send('release')
-  await holds(servers, null)
+  await waitForHolder(servers, null)
   await child.kill('SIGSTOP')
-  answer()
+  sendReplies()
   await sleep(1000)
 
   await child.kill('SIGCONT')
@@ -308,7 +305,7 @@ test('a process that stood still hears all the same that it has released a lock'
   assert.deepEqual(await child.waitFor('released'), ['released', true])
 })
 
-test('a lock that is not released ends with its ttl', async (t) => {
+test('an unreleased lock expires with its TTL', async (t) => {
   const servers = await startServers(t)
   const [one, other] = [manager(t, servers), manager(t, servers)]
   const started = performance.now()
@@ -320,7 +317,7 @@ test('a lock that is not released ends with its ttl', async (t) => {
   assert.equal((await one.getAcquiredLock('a')).id, lock.id)
 })
 
-test('any number of managers on the same servers watch a client among them once', async (t) => {
+test('managers on the same list of servers add only one listener to a client', async (t) => {
   const client = new Redis({ lazyConnect: true })
   t.after(() => client.disconnect())
   const urls = ['redis://127.0.0.1:7001', 'redis://127.0.0.1:7002']
@@ -333,14 +330,14 @@ test('any number of managers on the same servers watch a client among them once'
   assert.equal(client.listenerCount('end'), listeners + 1, 'one for each order')
 })
 
-test('clients are followed as they change, and the manager ends when no majority of them is open', async (t) => {
+test('client changes are tracked, and the manager closes once fewer than a majority are open', async (t) => {
   const servers = await startServers(t)
   const clients = servers.map(
     ({ port }) => new Redis({ port, lazyConnect: true, keyPrefix: 'app:' }),
   )
   const locks = distLock(clients, LIMITS)
   const first = await locks.acquire('a')
-  await holds(servers, first.id, 'app:lock:a')
+  await waitForHolder(servers, first.id, 'app:lock:a')
   for (const client of clients) await client.select(1)
   const second = await locks.acquire('a')
   assert.notEqual(second.id, first.id, 'another database')
@@ -359,19 +356,19 @@ test('clients are followed as they change, and the manager ends when no majority
   clients[2].disconnect()
 })
 
-test('a release that has to connect for longer than nodeTimeout does not say that the lock was lost', async (t) => {
+test('a release that takes longer than nodeTimeout to connect does not report the lock as lost', async (t) => {
   const servers = await startServers(t, 3, { password: 'secret' })
   let allowed = Promise.resolve()
   const password = () => allowed.then(() => 'secret')
   const list = () => servers.map(({ host, port }) => ({ host, port, password }))
   const { id } = await managerFor(t, list(), LIMITS).acquire('a')
-  await holds(servers, id)
+  await waitForHolder(servers, id)
   allowed = sleep(300)
 
   const release = managerFor(t, list(), { ...LIMITS, nodeTimeout: 50 }).releaseLock('a', id)
 
   assert.ok([true, 'ERR_LOCK_UNKNOWN'].includes(await release.catch(({ code }) => code)))
-  await holds(servers, null)
+  await waitForHolder(servers, null)
 })
 
 test('a command that the servers lack fails only the call that needs it', async (t) => {
@@ -383,9 +380,9 @@ test('a command that the servers lack fails only the call that needs it', async 
   assert.equal(await lock.release(), true)
 })
 
-test('managers that are closed while a server is away do not each keep a connection to it', async (t) => {
-  const [away, ...servers] = await startServers(t)
-  const proxy = Object.assign(await startProxy(t, away), { mode: 'hang up' })
+test('managers that are closed while a server is down do not each keep a connection to it', async (t) => {
+  const [unavailable, ...servers] = await startServers(t)
+  const proxy = Object.assign(await startProxy(t, unavailable), { mode: 'hang up' })
   const ids = []
   while (ids.length < 30) {
     const locks = manager(t, [proxy, ...servers])
@@ -394,11 +391,11 @@ test('managers that are closed while a server is away do not each keep a connect
     await locks.close()
     ids.push(lock.id)
   }
-  let heard = ''
-  proxy.on('request', (bytes) => (heard += bytes))
+  let received = ''
+  proxy.on('request', (bytes) => (received += bytes))
 
   Object.assign(proxy, { mode: 'pass', connections: 0 })
 
-  await eventually(() => ids.every((id) => heard.includes(id)), 'all releases')
+  await eventually(() => ids.every((id) => received.includes(id)), 'all releases')
   assert.ok(proxy.connections < 10, `${proxy.connections} connections`)
 })

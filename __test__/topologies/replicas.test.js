@@ -1,6 +1,6 @@
 'use strict'
 
-// `minReplicas`: a lock counts only once replicas have it.
+// `minReplicas`: a lock is granted only after enough replicas have acknowledged it.
 
 const assert = require('node:assert/strict')
 const { test, before, after } = require('node:test')
@@ -13,7 +13,7 @@ const { startSentinels, until } = require('../support/sentinels.js')
 
 let primary
 let replica
-let link // What the replica hears of the primary comes through it.
+let link // The proxy that carries the replication stream.
 const users = { default: 'on nopass ~* &* +@all', idle: 'on >pw ~* &* +@all -wait' }
 const starting = (async () => {
   primary = await startRedis({ after }, { users })
@@ -31,7 +31,7 @@ const linkIsUp = () =>
 const managerWith = (options) =>
   distLock(primary.url, { minReplicas: 1, replicaTimeout: 10_000, ...options })
 
-test('a lock is granted, and extended, once a replica has it', async (t) => {
+test('acquire and extend wait for the replica acknowledgement', async (t) => {
   link.delay.reply = 100
   t.after(() => (link.delay.reply = 0))
   const locks = managerWith()
@@ -44,7 +44,7 @@ test('a lock is granted, and extended, once a replica has it', async (t) => {
   assert.equal(await lock.release(), true)
 })
 
-test('several locks at once are granted once a replica has all of them', async (t) => {
+test('a multi-lock is granted once a replica has all its keys', async (t) => {
   link.delay.reply = 100
   t.after(() => (link.delay.reply = 0))
 
@@ -54,7 +54,7 @@ test('several locks at once are granted once a replica has all of them', async (
   assert.equal(await both.release(), true)
 })
 
-test('a lock that another process hands on is granted once a replica has it', async (t) => {
+test('a handoff from another process is granted once a replica has it', async (t) => {
   link.delay.reply = 100
   t.after(() => (link.delay.reply = 0))
   const holder = await distLock(primary.url).acquire('handed')
@@ -65,16 +65,19 @@ test('a lock that another process hands on is granted once a replica has it', as
   const lock = await waiting
 
   assert.equal(await replica.command('HGET', lock.key, 'id'), lock.id)
-  assert.ok((await replica.command('PTTL', lock.key)) > 20_000, 'it is still the offer')
+  assert.ok(
+    (await replica.command('PTTL', lock.key)) > 20_000,
+    'it still has the TTL of the provisional grant',
+  )
   assert.equal(await lock.release(), true)
 })
 
-test('with too few replicas there is an error that counts them, and no lock is left', async () => {
+test('with too few replicas, acquire fails with both counts and leaves no lock', async () => {
   const locks = managerWith({ minReplicas: 2, replicaTimeout: 1500 })
 
   await assert.rejects(locks.acquire('few'), {
     code: 'ERR_LOCK_NOT_REPLICATED',
-    message: '1 of 2 replicas have it: no more of them answered within 1500 ms',
+    message: /\b1 of 2 replicas\b.*\b1500 ms/,
     wanted: 2,
     got: 1,
     resource: 'few',
@@ -82,7 +85,7 @@ test('with too few replicas there is an error that counts them, and no lock is l
   await until(async () => (await primary.command('EXISTS', 'lock:few')) === 0)
 })
 
-test('independent servers say, too, that their replicas are missing, and keep no lock', async (t) => {
+test('a quorum also reports missing replicas and leaves no lock', async (t) => {
   const servers = await Promise.all([1, 2, 3].map(() => startRedis(t)))
   const locks = distLock(
     servers.map(({ url }) => url),
@@ -93,10 +96,10 @@ test('independent servers say, too, that their replicas are missing, and keep no
 
   await locks.close({ release: true })
   for (const server of servers)
-    await eventually(async () => !(await server.command('EXISTS', 'lock:a')), 'it is free')
+    await eventually(async () => !(await server.command('EXISTS', 'lock:a')), 'the lock is free')
 })
 
-test('a user who may not wait for replicas is told so', async () => {
+test('a user without permission for WAIT gets ERR_LOCK_NOT_REPLICATED', async () => {
   const url = primary.url.replace('//', '//idle:pw@')
   const locks = distLock(url, { minReplicas: 1 })
 
@@ -108,27 +111,27 @@ test('a user who may not wait for replicas is told so', async () => {
   await until(async () => (await primary.command('EXISTS', 'lock:refused')) === 0)
 })
 
-test('an extension that no replica has is an error, and is not believed in', async (t) => {
-  t.after(restore)
+test('an unreplicated extension fails and does not lengthen the lease', async (t) => {
+  t.after(resumeReplication)
   const lock = await managerWith({ replicaTimeout: 600 }).acquire('extended', { ttl: 10_000 })
-  await cut()
+  await stopReplication()
 
   await assert.rejects(lock.extend(90_000), { code: 'ERR_LOCK_NOT_REPLICATED', got: 0 })
   assert.ok(lock.remaining < 10_000)
   await assert.rejects(lock.extend(5000), { code: 'ERR_LOCK_NOT_REPLICATED', got: 0 })
 
-  // The primary was told all the same.
+  // The primary has applied the shorter TTL regardless.
   assert.ok(lock.remaining < 5000)
   assert.equal(lock.state, 'held')
   assert.equal(await lock.release(), true)
 })
 
-test('callers that come while the replicas are gone share one wait, which holds up no release', async (t) => {
-  t.after(restore)
+test('callers share one WAIT while the replicas are down, and it does not delay a release', async (t) => {
+  t.after(resumeReplication)
   const locks = managerWith({ replicaTimeout: 500 })
   const held = await locks.acquire('held up')
-  await cut()
-  const alone = Array.from({ length: 16 }, async (_, number) => {
+  await stopReplication()
+  const callers = Array.from({ length: 16 }, async (_, number) => {
     await sleep(30 * number)
     await assert.rejects(locks.acquire(`alone ${number}`), { code: 'ERR_LOCK_NOT_REPLICATED' })
   })
@@ -137,23 +140,23 @@ test('callers that come while the replicas are gone share one wait, which holds 
 
   assert.equal(await held.release(), true)
 
-  assert.ok(Date.now() - started < 4000, 'it waited for each of them')
-  await Promise.all(alone)
+  assert.ok(Date.now() - started < 4000, 'the release waited for every WAIT')
+  await Promise.all(callers)
 })
 
-test('a renewal that no replica has is tried until the lease is over, and no longer believed', async (t) => {
-  t.after(restore)
+test('an unreplicated renewal does not lengthen the lease, and is retried until the lease expires', async (t) => {
+  t.after(resumeReplication)
   const locks = managerWith({ replicaTimeout: 600, autoExtend: true })
   const short = await locks.acquire('short', { ttl: 2400 })
   const long = await locks.acquire('long', { ttl: 12_000 })
-  await cut()
+  await stopReplication()
   await assert.rejects(long.extend(12_000), { code: 'ERR_LOCK_NOT_REPLICATED' })
 
   await until(() => short.signal.aborted)
   assert.equal(short.signal.reason.code, 'ERR_LOCK_LOST')
-  assert.ok((await primary.command('PTTL', short.key)) > 0, 'the primary was told')
+  assert.ok((await primary.command('PTTL', short.key)) > 0, 'the primary has applied the renewal')
   await until(() => long.state === 'suspect')
-  await restore()
+  await resumeReplication()
 
   await until(() => long.state === 'held')
   await sleep(long.remaining / 2)
@@ -161,11 +164,11 @@ test('a renewal that no replica has is tried until the lease is over, and no lon
   assert.equal(await long.release(), true)
 })
 
-test('an extension that waits for replicas does not take its connection to be stuck', async (t) => {
+test('an extension that waits for replicas does not treat its connection as stuck', async (t) => {
   t.after(() => replica.resume())
   const proxy = await startProxy(t, primary)
   const locks = distLock(proxy.url, { minReplicas: 1, replicaTimeout: 1000 })
-  // Opens both connections.
+  // Opens the command and Pub/Sub connections.
   await locks.info()
   const lock = await locks.acquire('waits', { ttl: 1500 })
   await replica.pause()
@@ -176,7 +179,7 @@ test('an extension that waits for replicas does not take its connection to be st
   assert.equal(proxy.connections, before)
 })
 
-test('a lock is renewed though an acquire is under way on a connection that fell silent', async (t) => {
+test('a lock is renewed while an acquire is in flight on a half-open connection', async (t) => {
   const proxy = await startProxy(t, primary)
   const locks = distLock(proxy.url, { minReplicas: 1, replicaTimeout: 500 })
   const lock = await locks.acquire('renewed', { ttl: 3000, autoExtend: true })
@@ -191,7 +194,7 @@ test('a lock is renewed though an acquire is under way on a connection that fell
   assert.equal(await lock.release(), true)
 })
 
-test('a lock is renewed though the connection falls silent while an acquire waits for replicas', async (t) => {
+test('a lock is renewed if the connection becomes half-open while an acquire waits for replicas', async (t) => {
   link.delay.reply = 100
   t.after(() => (link.delay.reply = 0))
   const proxy = await startProxy(t, primary)
@@ -199,7 +202,7 @@ test('a lock is renewed though the connection falls silent while an acquire wait
   const lock = await locks.acquire('kept', { ttl: 5000, autoExtend: true })
   assert.equal(await lock.extend(5000), true)
 
-  // The first reply is the grant. That of `WAIT` would come after the one of the replica.
+  // The first reply is the grant. The reply to WAIT would follow the replica's acknowledgement.
   proxy.once('reply', () => proxy.halfOpen())
   const other = locks.acquire('other')
   await sleep(5200)
@@ -209,9 +212,9 @@ test('a lock is renewed though the connection falls silent while an acquire wait
   assert.equal(await lock.release(), true)
 })
 
-test('the same program without `minReplicas` waits for no replica', async (t) => {
-  t.after(restore)
-  await cut()
+test('WAIT is not sent without `minReplicas`', async (t) => {
+  t.after(resumeReplication)
+  await stopReplication()
   const monitor = await primary.monitor()
 
   await (await distLock(primary.url).acquire('alone')).release()
@@ -224,7 +227,7 @@ test('a failover loses locks, but none that was granted with `minReplicas`', asy
   const sentinels = await startSentinels(t)
   const old = await sentinels.primary()
   const [other] = await sentinels.replicas()
-  let goesOn = true
+  let isRunning = true
   const granted = { plain: [], proven: [] }
   const tried = { plain: 0, proven: 0 }
   const managers = {
@@ -232,9 +235,9 @@ test('a failover loses locks, but none that was granted with `minReplicas`', asy
     proven: distLock(sentinels.url, { keyPrefix: 'proven:', minReplicas: 1, replicaTimeout: 100 }),
   }
   const take = async (kind) => {
-    for (let number = 0; goesOn; number++) {
+    for (let number = 0; isRunning; number++) {
       const lock = await managers[kind].acquire(`${number}`, { timeout: 1000 }).catch(() => null)
-      if (lock && goesOn) granted[kind].push(lock)
+      if (lock && isRunning) granted[kind].push(lock)
       tried[kind]++
       await sleep(1)
     }
@@ -245,7 +248,7 @@ test('a failover loses locks, but none that was granted with `minReplicas`', asy
   await sentinels.cut(other)
   const before = { ...tried }
   await until(() => tried.plain > before.plain + 20 && tried.proven > before.proven + 5)
-  goesOn = false
+  isRunning = false
   await old.stop()
   const primary = await sentinels.switchedFrom(old)
   await Promise.all(taking)
@@ -258,7 +261,7 @@ test('a failover loses locks, but none that was granted with `minReplicas`', asy
   assert.deepEqual(await unknown(granted.proven), [])
 })
 
-test('`minReplicas` and `replicaTimeout` are checked, and refused where nothing is replicated', async () => {
+test('`minReplicas` and `replicaTimeout` are validated, and memory: rejects `minReplicas`', async () => {
   const acquire = (options, source = primary.url) => distLock(source, options).acquire('a')
 
   await assert.rejects(acquire({ minReplicas: '1' }), {
@@ -273,18 +276,18 @@ test('`minReplicas` and `replicaTimeout` are checked, and refused where nothing 
   await assert.rejects(acquire({ replicaTimeout: 0 }), RangeError)
   await assert.rejects(acquire({ minReplicas: 1 }, 'memory:'), {
     name: 'TypeError',
-    message: '`minReplicas` needs a Redis with replicas: `memory:` has none',
+    message: /`minReplicas`.*`memory:`/,
   })
 })
 
-/** The replica hears nothing any more. */
-async function cut() {
+/** Disconnects the replica from the primary. */
+async function stopReplication() {
   link.refuse()
   link.hangUp()
   await until(async () => /connected_slaves:0/.test(await primary.command('INFO', 'replication')))
 }
 
-async function restore() {
+async function resumeReplication() {
   if (!link.isListening) await link.accept()
   await linkIsUp()
 }

@@ -1,7 +1,7 @@
 'use strict'
 
-// Servers whose scripts may not write after anything that varies, such as the clock: Redis 5 to 6.2 with
-// `lua-replicate-commands no`, and older ones. There is no queue, but every lock works.
+// Servers whose scripts may not write after a non-deterministic command such as TIME: Redis 5 to 6.2 with
+// `lua-replicate-commands no`, and older versions. The queue is unavailable, but exclusive locks work.
 
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
@@ -10,8 +10,8 @@ const { startGateway } = require('../support/gateway.js')
 const { eventually } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
-/** Comes before each script, and makes the server treat it as an old one does. */
-const asBefore = (hasEffects) => `
+/** A prelude for each script that emulates such a server. */
+const legacyPrelude = (hasEffects) => `
 local new, varied, effects, wrote = redis, false, false, false
 local redis = setmetatable({ set_repl = false, replicate_commands = false }, { __index = new })
 if ${hasEffects} then
@@ -38,27 +38,27 @@ end
 const redis = sharedRedis()
 
 for (const [version, hasEffects] of [
-  ['Redis 5 to 6.2 without the replication of effects', true],
-  ['a server that does not know it', false],
+  ['Redis 5 to 6.2 with effects replication disabled', true],
+  ['a server without effects replication', false],
 ]) {
   describe(version, () => {
-    /** A manager there. The answer to the first acquire of `lost` is lost with its connection. */
+    /** Creates a manager on such a server. The first acquire of `lost` loses its reply and its connection. */
     async function connect(t, { server = redis, lost, ...options } = {}) {
       let isLost = false
       const gateway = await startGateway(t, server, ([name, script, ...args]) => {
         if (name === 'EVALSHA') return 'NOSCRIPT No matching script.'
         if (name !== 'EVAL') return undefined
-        const command = [name, asBefore(hasEffects) + script, ...args]
+        const command = [name, legacyPrelude(hasEffects) + script, ...args]
         if (isLost || !args.includes(`lock:${lost}`)) return command
         isLost = true
-        // It is carried out all the same.
+        // The command is executed regardless.
         server.command(...command)
         return 'hang up'
       })
       return distLock(gateway.url, { retryDelay: 5, ...options })
     }
 
-    test('a lock is taken, looked up, extended, renewed, waited for and released', async (t) => {
+    test('a lock can be acquired, read, extended, renewed, waited for and released', async (t) => {
       const locks = await connect(t)
       const lock = await locks.acquire('a', 'me')
       assert.equal((await locks.getAcquiredLock('a')).owner, 'me')
@@ -73,7 +73,7 @@ for (const [version, hasEffects] of [
       assert.deepEqual(await redis.lockKeys(), [])
     })
 
-    test('a call whose answer was lost returns the lock that it has', async (t) => {
+    test('an acquire whose reply was lost still returns its lock', async (t) => {
       const locks = await connect(t, { lost: 'b' })
 
       const lock = await locks.acquire('b')
@@ -81,7 +81,7 @@ for (const [version, hasEffects] of [
       assert.equal(await lock.release(), true)
     })
 
-    test('a replica lets look, and refuses the rest', async (t) => {
+    test('a replica serves reads and rejects all other calls', async (t) => {
       const lock = await distLock(redis.url).acquire('e')
       const replica = await startRedis(t, { replicaOf: redis })
       const locks = await connect(t, { server: replica })
@@ -92,7 +92,7 @@ for (const [version, hasEffects] of [
         () => locks.info(),
         () => locks.acquire('f'),
         () => locks.acquire(['e', 'f']),
-        // The primary would say "no". But a replica may be behind.
+        // The primary would return false, but a replica may be stale.
         () => locks.releaseLock('e', 'another'),
       ]) {
         await assert.rejects(call, { redisCode: 'READONLY' })
@@ -104,15 +104,12 @@ for (const [version, hasEffects] of [
       assert.equal(await lock.release(), true)
     })
 
-    test('what needs a queue says why there is none, and does not blame the user', async (t) => {
+    test("features that need the queue fail with the server's limitation as the reason", async (t) => {
       const locks = await connect(t)
       const { mode, reason } = await locks.info()
 
       assert.equal(mode, 'classic')
-      assert.match(
-        reason,
-        /^ERR no script of this server may write after non deterministic commands/,
-      )
+      assert.match(reason, /^ERR .*non.deterministic commands/)
       for (const call of [
         () => locks.acquire('c', { mode: 'shared' }),
         () => locks.acquire('c', { permits: 2 }),

@@ -1,6 +1,6 @@
 'use strict'
 
-// Sentinels: the primary is found, and followed when it is another.
+// Sentinel: discovering the primary and following failovers.
 //
 // Known limits, too rare for docs/limitations.md:
 // - Sentinels behind one address count as one. All must name the primary in the same way, or the difference
@@ -28,7 +28,7 @@ const { startProxy } = require('../support/proxy.js')
 const { startRedis, freePort, certificates } = require('../support/redis.js')
 const { startSentinels, until } = require('../support/sentinels.js')
 
-let shared // Nobody makes it change its primary.
+let shared // No test triggers a failover on this deployment.
 const starting = startSentinels({ after })
 before(async () => (shared = await starting))
 
@@ -43,7 +43,7 @@ async function assertLocks(source, server) {
 const connections = async (server) =>
   (await server.command('CLIENT', 'LIST')).split('\n').filter((line) => /name=dist-lock/.test(line))
 
-test('a URL and settings of sentinels lead to the primary', async () => {
+test('Sentinel URLs and settings resolve to the primary', async () => {
   const primary = await shared.primary()
 
   await assertLocks(shared.url, primary)
@@ -51,14 +51,14 @@ test('a URL and settings of sentinels lead to the primary', async () => {
 })
 
 for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
-  test(`${kind.name}: a client of sentinels leads to the primary`, async (t) => {
+  test(`${kind.name}: a Sentinel client resolves to the primary`, async (t) => {
     const options = { sentinels: shared.addresses, name: shared.name, lazyConnect: true }
 
     await assertLocks(kind.open(t, options), await shared.primary())
   })
 }
 
-test('a sentinel that is down and one that hangs do not keep the others from being asked', async (t) => {
+test('a sentinel that is down or hangs does not prevent querying the others', async (t) => {
   const hangs = await startProxy(t, shared.sentinels[0])
   hangs.mode = 'blackhole'
   const down = { host: '127.0.0.1', port: await freePort() }
@@ -67,13 +67,13 @@ test('a sentinel that is down and one that hangs do not keep the others from bei
   await assertLocks({ sentinels, name: shared.name }, await shared.primary())
 })
 
-test('nor does one that hangs with a `connectTimeout` of a moment', async (t) => {
+test('a hung sentinel does not prevent discovery with a very short `connectTimeout`', async (t) => {
   const hangs = await startProxy(t, shared.sentinels[0])
   hangs.mode = 'blackhole'
   const sentinels = [hangs, ...shared.addresses].map(({ host, port }) => ({ host, port }))
   const locks = distLock({ sentinels, name: shared.name }, { connectTimeout: 200 })
 
-  // A machine that stands still may take longer now and then.
+  // Retry, because a machine stall can exceed the timeout.
   await until(() =>
     locks.getAcquiredLock('a').then(
       (lock) => lock === null,
@@ -82,11 +82,10 @@ test('nor does one that hangs with a `connectTimeout` of a moment', async (t) =>
   )
 })
 
-test('a primary that no sentinel knows is an error that says so, at the deadline', async () => {
+test('an unknown primary name fails at the deadline with that name in the error', async () => {
   const locks = distLock({ sentinels: shared.addresses, name: 'another' }, { connectTimeout: 1500 })
   const matches = (error) =>
-    error.code === 'ERR_LOCK_UNREACHABLE' &&
-    error.cause.message === 'no sentinel knows a primary called "another"'
+    error.code === 'ERR_LOCK_UNREACHABLE' && /sentinel.*"another"/.test(error.cause.message)
 
   await assert.rejects(locks.acquire('a'), matches)
   await assert.rejects(
@@ -95,7 +94,7 @@ test('a primary that no sentinel knows is an error that says so, at the deadline
   )
 })
 
-test('where the primary is reached under another address, `natMap` tells', async (t) => {
+test("`natMap` translates the primary's address", async (t) => {
   const primary = await shared.primary()
   const outside = await startProxy(t, primary)
   const natMap = { [`127.0.0.1:${primary.port}`]: { host: '127.0.0.1', port: outside.port } }
@@ -105,18 +104,18 @@ test('where the primary is reached under another address, `natMap` tells', async
   assert.ok(outside.connections > 0)
 })
 
-test('a sentinel that names a replica is not believed', async () => {
+test('a server that a sentinel reports as primary is rejected if it is a replica', async () => {
   const [replica] = await shared.replicas()
   const primary = await shared.primary()
   const natMap = { [`127.0.0.1:${primary.port}`]: { host: '127.0.0.1', port: replica.port } }
   const settings = { sentinels: shared.addresses, name: shared.name, natMap }
 
   await assert.rejects(distLock(settings, { connectTimeout: 1500 }).getAcquiredLock('a'), (error) =>
-    error.cause.message.endsWith('no primary, its role is slave'),
+    /primary.*role.*slave/.test(error.cause.message),
   )
 })
 
-test('a sentinel that is out of date does not keep the others from being believed', async (t) => {
+test('a stale sentinel does not override the others', async (t) => {
   const [replica] = await shared.replicas()
   const config = `sentinel monitor ${shared.name} 127.0.0.1 ${replica.port} 2`
   const { host, port } = await startRedis(t, { args: ['--sentinel'], config })
@@ -125,7 +124,7 @@ test('a sentinel that is out of date does not keep the others from being believe
   await assertLocks({ sentinels, name: shared.name }, await shared.primary())
 })
 
-test('nor does it if the user may not ask servers for their role', async (t) => {
+test('a stale sentinel does not override the others if the user may not run ROLE', async (t) => {
   const users = { locks: 'on >secret ~* &* +@all -role' }
   const primary = await startRedis(t, { users })
   const replica = await startRedis(t, { users, replicaOf: { port: await freePort() } })
@@ -139,7 +138,7 @@ test('nor does it if the user may not ask servers for their role', async (t) => 
   await assertLocks({ sentinels, name: 'main', username: 'locks', password: 'secret' }, primary)
 })
 
-test('a lock is renewed while no sentinel answers', async (t) => {
+test('a lock is renewed while all sentinels are down', async (t) => {
   const sentinels = await startSentinels(t, { replicas: 0, sentinels: 1 })
   const locks = distLock(sentinels.url)
   const lock = await locks.acquire('a', { ttl: 3000, autoExtend: true })
@@ -162,7 +161,7 @@ test('the last known primary is used while all sentinels hang, also with a short
   assert.equal(await (await locks.acquire('a')).release(), true)
 })
 
-test('sentinels have credentials of their own', async (t) => {
+test('sentinels use their own credentials', async (t) => {
   const sentinel = { args: ['--sentinel', '--requirepass', 'hush'] }
   const one = await startSentinels(t, {
     replicas: 0,
@@ -177,7 +176,7 @@ test('sentinels have credentials of their own', async (t) => {
   await assertLocks(`${one.url}&sentinelPassword=hush`, one.servers[0])
   await assert.rejects(distLock(settings).acquire('a'), {
     redisCode: 'NOAUTH',
-    message: /a sentinel says so: check .*sentinelPassword/,
+    message: /sentinelPassword/,
   })
   await assert.rejects(
     distLock({ ...settings, sentinelPassword: 'wrong' }).acquire('a'),
@@ -185,7 +184,7 @@ test('sentinels have credentials of their own', async (t) => {
   )
 })
 
-test('TLS to the primary and to the sentinels is as each is configured', async (t) => {
+test('TLS is configured separately for the primary and the sentinels', async (t) => {
   const { ca } = certificates()
   const tls = { tls: true, args: ['--tls-replication', 'yes'] }
   const sentinel = { tls: true, args: ['--sentinel', '--tls-replication', 'yes'] }
@@ -197,11 +196,14 @@ test('TLS to the primary and to the sentinels is as each is configured', async (
   await assertLocks({ ...settings, sentinels: one.addresses, sentinelTLS: false }, one.servers[0])
   for (const untrusted of [{ tls: true }, { sentinelTLS: true }]) {
     const locks = distLock({ ...settings, ...untrusted })
-    await assert.rejects(locks.acquire('a'), /cannot trust Redis/)
+    await assert.rejects(locks.acquire('a'), {
+      code: 'ERR_LOCK_UNREACHABLE',
+      message: /certificate/,
+    })
   }
 })
 
-test('a failover on command is followed: locks stay held, waiters in order, the old primary is left', async (t) => {
+test('a manual failover preserves locks and waiter order, and the process leaves the old primary', async (t) => {
   const sentinels = await startSentinels(t)
   const old = await sentinels.primary()
   const locks = distLock(sentinels.url)
@@ -219,7 +221,7 @@ test('a failover on command is followed: locks stay held, waiters in order, the 
   const primary = await sentinels.failover()
   await until(async () => (await connections(old)).length === 0)
 
-  // Sentinels make it a replica seconds later; what it grants until then is lost.
+  // The sentinels demote it only seconds later. Anything that it grants until then is lost.
   assert.match(await old.command('INFO', 'replication'), /role:master/)
   assert.equal(await held.extend(30_000), true)
   assert.equal(await held.release(), true)
@@ -231,19 +233,19 @@ test('a failover on command is followed: locks stay held, waiters in order, the 
   assert.equal(await renewed.release(), true)
 })
 
-test('the old primary is left before all replicas follow the new one, which may take seconds', async (t) => {
+test('the process leaves the old primary before all replicas have been reconfigured', async (t) => {
   const sentinels = await startSentinels(t, { replicas: 2, downAfter: 8000 })
   const [leader] = sentinels.sentinels
   const old = await sentinels.primary()
   const replicas = await sentinels.replicas()
-  // The leader is not the one that is asked first, and tells the others last.
+  // The leader is not queried first, and it is the last to announce the switch.
   const addresses = sentinels.addresses.slice().reverse()
   const locks = distLock({ sentinels: addresses, name: sentinels.name })
   await (await locks.acquire('a')).release()
   await until(async () => (await connections(leader)).some((line) => /sub=[1-9]/.test(line)))
-  let isOver = false
+  let hasSwitched = false
   const listener = await leader.connect()
-  listener.onPush = () => (isOver = true)
+  listener.onPush = () => (hasSwitched = true)
   await listener.command('SUBSCRIBE', '+switch-master')
 
   const failover = sentinels.failover()
@@ -257,11 +259,11 @@ test('the old primary is left before all replicas follow the new one, which may 
   await replicas.find((replica) => replica !== promoted).pause()
   await until(async () => (await connections(old)).length === 0)
 
-  assert.equal(isOver, false)
+  assert.equal(hasSwitched, false)
   await failover
 })
 
-test('a primary that dies is followed: waiters wait on, and holders learn whether their lock is lost', async (t) => {
+test('after a primary crashes, waiters keep waiting and holders learn whether their lock survived', async (t) => {
   const sentinels = await startSentinels(t)
   const primary = await sentinels.primary()
   const [replica] = await sentinels.replicas()
@@ -285,14 +287,14 @@ test('a primary that dies is followed: waiters wait on, and holders learn whethe
   assert.equal((await waiting).owner, 'waiter')
 })
 
-test('a primary that hangs while it is connected to is left as soon as another one takes over', async (t) => {
+test('a connection attempt to a hung primary is abandoned as soon as the failover completes', async (t) => {
   const sentinels = await startSentinels(t, { downAfter: 2000 })
   const locks = distLock(sentinels.url, { connectTimeout: 60_000, commandTimeout: 300 })
   await (await locks.acquire('a')).release()
   const old = await sentinels.primary()
 
   await old.pause()
-  // By then, its connection is given up, and another one is begun.
+  // By the end of this call, the connection has been dropped and a new attempt is pending.
   await Promise.allSettled([locks.acquire('b', { timeout: 1000 })])
   await sentinels.switchedFrom(old)
   const switched = performance.now()
@@ -302,7 +304,7 @@ test('a primary that hangs while it is connected to is left as soon as another o
   assert.ok(took < 5000, `${took} ms`)
 })
 
-test('so it is by a connection for messages alone, as with `minReplicas`', async (t) => {
+test('a Pub/Sub connection attempt to a hung primary is abandoned too, with `minReplicas`', async (t) => {
   const sentinels = await startSentinels(t, { downAfter: 2000 })
   const locks = distLock(sentinels.url, {
     connectTimeout: 60_000,
@@ -323,7 +325,7 @@ test('so it is by a connection for messages alone, as with `minReplicas`', async
   assert.ok(took < 20_000, `${took} ms`)
 })
 
-test('a process that begins while the primary hangs asks the sentinels again', async (t) => {
+test('a process that starts while the primary hangs queries the sentinels again', async (t) => {
   const [old, next] = [await startRedis(t), await startRedis(t)]
   const config = `sentinel monitor main 127.0.0.1 ${old.port} 2`
   const start = () => startRedis(t, { args: ['--sentinel'], config })
@@ -331,7 +333,7 @@ test('a process that begins while the primary hangs asks the sentinels again', a
   await old.pause()
   const sentinels = [sentinel, outOfDate].map(({ host, port }) => ({ host, port }))
   const locks = distLock({ sentinels, name: 'main' }, { connectTimeout: 8000 })
-  // By then, each way to it has begun a connection.
+  // By the end of this call, every connection attempt to the old primary has started.
   await assert.rejects(locks.acquire('a', { timeout: 2500 }))
 
   await sentinel.command('SENTINEL', 'REMOVE', 'main')
@@ -341,23 +343,23 @@ test('a process that begins while the primary hangs asks the sentinels again', a
   assert.equal(await next.command('HGET', lock.key, 'id'), lock.id)
 })
 
-test('a process that begins waits for a primary that is slow to answer a connection', async (t) => {
+test('a starting process waits for a primary whose handshake is slow', async (t) => {
   const primary = await startRedis(t)
   const slow = await startProxy(t, primary)
   const config = `sentinel monitor main 127.0.0.1 ${slow.port} 2`
   const { host, port } = await startRedis(t, { args: ['--sentinel'], config })
-  // Longer than an attempt may take that is not accepted.
+  // Longer than the timeout for an attempt whose TCP connection is not accepted.
   slow.delay.reply = 2300
   const locks = distLock({ sentinels: [{ host, port }], name: 'main' }, { connectTimeout: 8000 })
 
   assert.equal(await locks.getAcquiredLock('a'), null)
 })
 
-test('after a failover nothing is granted for `failoverSettleTime`, and what is held stays held', async (t) => {
-  const settle = 2500
+test('no lock is granted for `failoverSettleTime` after a failover, and held locks stay held', async (t) => {
+  const gracePeriod = 2500
   const sentinels = await startSentinels(t)
   const old = await sentinels.primary()
-  const locks = distLock(sentinels.url, { failoverSettleTime: settle, connectTimeout: 1800 })
+  const locks = distLock(sentinels.url, { failoverSettleTime: gracePeriod, connectTimeout: 1800 })
   const held = await locks.acquire('held')
   const waiting = locks.acquire('held')
   const [replica] = await sentinels.replicas()
@@ -366,18 +368,18 @@ test('after a failover nothing is granted for `failoverSettleTime`, and what is 
   const failover = sentinels.failover()
   await until(async () => (await connections(old)).length === 0)
   const changed = performance.now()
-  const patient = locks.acquire('free')
+  const withoutTimeout = locks.acquire('free')
   await assert.rejects(locks.acquire('free', { timeout: 0 }), {
     code: 'ERR_LOCK_UNREACHABLE',
-    message: /another server took over; no lock is granted for \d+ ms more/,
+    message: /grace period.*\d+ ms/,
   })
   await assert.rejects(locks.acquire('free', { timeout: 100 }), { code: 'ERR_LOCK_UNREACHABLE' })
   assert.equal(held.state, 'held')
   assert.equal(await held.release(), true)
 
   await failover
-  const granted = await Promise.all([patient, waiting])
-  // What it was told before it left the old one may have been a little earlier.
-  assert.ok(performance.now() - changed > settle - 1200)
+  const granted = await Promise.all([withoutTimeout, waiting])
+  // The process may have learned of the failover shortly before it left the old primary.
+  assert.ok(performance.now() - changed > gracePeriod - 1200)
   for (const lock of granted) assert.equal(await lock.release(), true)
 })

@@ -1,4 +1,4 @@
-// What must compile.
+// Code that must compile.
 
 import distLock, { LockError, LockLostError } from 'dist-lock'
 import type {
@@ -107,7 +107,7 @@ expectType<Info>()(await locks.info(), true)
 expectType<void>()(await locks.close(), true)
 expectType<void>()(await locks.close({ release: true } satisfies CloseOptions), true)
 
-// Callbacks: the error tells whether there is a value.
+// Callbacks: checking the error narrows the value.
 expectType<void>()(
   locks.acquire('a', (error, lock) => {
     if (error) {
@@ -138,7 +138,7 @@ locks.getAcquiredLock('a', (error, details) => {
 })
 locks.getAcquiredLock('a', () => {})
 
-// Whoever needs only the error need not take a value.
+// A callback that needs only the error may omit the value.
 declare function done(error?: any): void
 locks.acquire('a', (_, lock) => {
   if (!lock) return
@@ -184,7 +184,7 @@ if (lock) {
 const details = await locks.getAcquiredLock('a')
 if (details) expectType<string | null>()(details.owner, true)
 
-// To the end of a block
+// Explicit resource management
 async function block() {
   await using locks = distLock('memory:')
   await using lock = await locks.acquire('a', { timeout: 1000 }).then((lock) => lock || null)
@@ -212,7 +212,7 @@ if (lock && lock.signal.reason instanceof LockLostError) {
 }
 expectType<typeof LockLostError>()(distLock.LockLostError, true)
 
-// Names for what programs write themselves
+// Exported type names
 const options: AcquireOptions = { timeout: 1000 }
 const wrapped = (ownerOrOptions?: string | AcquireOptions) => locks.acquire('a', ownerOrOptions)
 expectType<Promise<Lock | false>>()(wrapped(), true)
@@ -226,7 +226,8 @@ export { options, sources, callback, open, block }
 // Web locks
 expectType<number>()(await locks.request('a', { permits: 2 }, ({ mode }) => mode.length), true)
 
-// An option may be `undefined`, too: programs pass on what they were given, or not. But one that is there has a value.
+// Options may be `undefined`, because programs forward optional values. `Required<…>` still removes
+// `undefined`.
 declare function absent<T>(): { [K in keyof T]: undefined }
 distLock('memory:', absent<Options>())
 await locks.acquire('a', absent<AcquireOptions>())

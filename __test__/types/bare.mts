@@ -1,4 +1,4 @@
-// Where neither the types of Node nor those of the browser are there.
+// Compiles without Node or DOM types.
 
 import distLock from 'dist-lock'
 

@@ -1,4 +1,4 @@
-// Clients by their own declarations.
+// Clients with their own type declarations.
 
 import distLock from 'dist-lock'
 import { Cluster as Cluster5, Redis as IORedis5 } from 'ioredis-5'

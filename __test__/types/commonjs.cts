@@ -1,4 +1,4 @@
-// The ways of CommonJS.
+// CommonJS imports.
 
 import distLock = require('dist-lock')
 

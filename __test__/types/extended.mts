@@ -1,4 +1,4 @@
-// A program may add to the interfaces of the package, as to those of any other.
+// A program can augment the package's interfaces.
 
 import distLock from 'dist-lock'
 

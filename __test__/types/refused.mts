@@ -1,30 +1,30 @@
-// What must not compile.
+// Code that must not compile.
 
 import distLock from 'dist-lock'
 
 // @ts-expect-error a source is needed
 distLock()
-// @ts-expect-error a number is no source
+// @ts-expect-error a number is not a source
 distLock(7)
-// @ts-expect-error null is no source
+// @ts-expect-error null is not a source
 distLock(null)
-// @ts-expect-error an object that says no host and no path is no source
+// @ts-expect-error settings need a host or a path
 distLock({})
-// @ts-expect-error a list of servers has no lists in it
+// @ts-expect-error lists of servers cannot be nested
 distLock([['redis://a', 'redis://b'], 'redis://c'])
-// @ts-expect-error the time for one server is a number
+// @ts-expect-error nodeTimeout is a number
 distLock(['redis://a', 'redis://b', 'redis://c'], { nodeTimeout: '1s' })
 // @ts-expect-error a port is a number
 distLock({ host: 'localhost', port: '6379' })
-// @ts-expect-error TLS is no text
+// @ts-expect-error tls is not a string
 distLock({ host: 'localhost', tls: 'yes' })
 // @ts-expect-error it is either a host or a socket
 distLock({ host: 'localhost', path: '/run/redis.sock' })
 // @ts-expect-error a socket has no TLS
 distLock({ path: '/run/redis.sock', tls: true })
-// @ts-expect-error sentinels are asked for a primary by its name
+// @ts-expect-error sentinels need the primary's name
 distLock({ sentinels: [{ host: 'a' }] })
-// @ts-expect-error sentinels say where the server is
+// @ts-expect-error sentinels and host are mutually exclusive
 distLock({ sentinels: [{ host: 'a' }], name: 'mymaster', host: 'b' })
 // @ts-expect-error it is either a host or a Cluster
 distLock({ host: 'localhost', cluster: ['a'] })
@@ -37,14 +37,14 @@ distLock({ host: 'localhost', pasword: 'secret' })
 distLock('memory:', { ttl: '30s' })
 // @ts-expect-error a misspelt option
 distLock('memory:', { maxRetrys: 3 })
-// @ts-expect-error a limit of one acquire is none of the manager
+// @ts-expect-error timeout is an option of acquire, not of the manager
 distLock('memory:', { timeout: 1000 })
 
-// @ts-expect-error replicas are counted
+// @ts-expect-error minReplicas is a number
 distLock('memory:', { minReplicas: true })
-// @ts-expect-error whether it is renewed is true or false
+// @ts-expect-error autoExtend is a boolean
 distLock('memory:', { autoExtend: 1000 })
-// @ts-expect-error a longest hold is a number
+// @ts-expect-error maxHold is a number
 distLock('memory:', { maxHold: '1m' })
 
 const locks = distLock('memory:')
@@ -55,9 +55,9 @@ void locks.acquire()
 void locks.acquire(42)
 // @ts-expect-error an owner is a string
 void locks.acquire('a', 42)
-// @ts-expect-error a signal is no boolean
+// @ts-expect-error a signal is not a boolean
 void locks.acquire('a', { signal: true })
-// @ts-expect-error the key's prefix is the manager's
+// @ts-expect-error keyPrefix is an option of the manager
 void locks.acquire('a', { keyPrefix: 'x:' })
 // @ts-expect-error a callback is a function
 void locks.acquire('a', 'owner', 'callback')
@@ -65,21 +65,21 @@ void locks.acquire('a', 'owner', 'callback')
 void locks.releaseLock('a')
 // @ts-expect-error milliseconds are needed
 void locks.extendLock('a', 'id')
-// @ts-expect-error whether to release is true or false
+// @ts-expect-error release is a boolean
 void locks.close({ release: 'all' })
 
 const lock = await locks.acquire('a')
-// @ts-expect-error nobody says that it was acquired
+// @ts-expect-error the result may be false
 void lock.release()
 
 const details = await locks.getAcquiredLock('a')
-// @ts-expect-error nobody says that it is held
+// @ts-expect-error the result may be null
 void details.release()
-// @ts-expect-error how it was acquired is not in Redis
+// @ts-expect-error acquireDelay is not stored in Redis
 void details?.acquireDelay
-// @ts-expect-error what a process believes of its own lock is none of what is in Redis
+// @ts-expect-error state is known only to the holder
 void details?.state
-// @ts-expect-error a token is given, not taken
+// @ts-expect-error fencingToken is read-only
 if (lock) lock.fencingToken = 5
 
 locks.acquire('a', (error, lock) => {
@@ -90,5 +90,5 @@ locks.acquire('a', (error, lock) => {
 // @ts-expect-error the error comes first
 locks.releaseLock('a', 'id', (released: boolean) => released)
 
-// @ts-expect-error a code there is not
+// @ts-expect-error an unknown error code
 new distLock.LockError('text', { code: 'ERR_LOCK_NO_SUCH' })
