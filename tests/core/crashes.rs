@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::process::{BEAT, Process, TTL, id_of, milliseconds, processes, wait_of};
-use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
+use crate::support::lock_modes::{EXCLUSIVE, SHARED, permits};
 use dist_lock::backend::PROVISIONAL_TTL;
 use dist_lock::lease::table::State;
 use dist_lock::{Cause, Error};

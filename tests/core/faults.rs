@@ -7,7 +7,7 @@ use crate::support::flaky::Fate;
 use crate::support::process::{
     BEAT, KEY, PATIENCE, Process, TTL, id_of, milliseconds, processes, wait_of, wait_of_all,
 };
-use crate::support::sharing::{EXCLUSIVE, SHARED};
+use crate::support::lock_modes::{EXCLUSIVE, SHARED};
 use crate::support::takes;
 use dist_lock::backend::Waiter;
 use dist_lock::{Backend, Error};

@@ -7,14 +7,14 @@ use std::time::Duration;
 use crate::support::flaky::{Fate, Flaky};
 use crate::support::holder::seconds;
 use crate::support::process::{BEAT, DELAY, KEY, PATIENCE, TTL, id_of, processes, request};
-use crate::support::several::*;
+use crate::support::multi_lock::*;
 use crate::support::{takes, waiter};
 use dist_lock::backend::{LockMode, Memory, SharedStr, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Cause, Error, Lock, Locker, Result};
 use tokio::time::{Instant, advance, sleep, timeout};
 
-mod trying_once;
+mod try_once;
 
 async fn all(
     locker: &Locker<Flaky>,

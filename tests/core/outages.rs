@@ -7,14 +7,14 @@ use crate::support::process::{
     BEAT, DELAY, PATIENCE, Process, TTL, id_of, milliseconds, processes, request, wait_of,
     wait_of_all,
 };
-use crate::support::sharing::SHARED;
+use crate::support::lock_modes::SHARED;
 use crate::support::{survey, takes};
 use dist_lock::lease::table::State;
 use dist_lock::{Acquire, Cause, Error};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
-mod trying_once;
+mod try_once;
 
 /// Makes a call that gets the lock and never hears of it, and aborts it. The steps that undo it meet these fates.
 async fn aborts(process: &Process, undoing: &'static str, fates: &[Fate]) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::flaky::{Fate, Flaky};
 use crate::support::process::{KEY, Process, TTL, left_in, milliseconds, processes, request};
-use crate::support::sharing::{EXCLUSIVE, SHARED};
+use crate::support::lock_modes::{EXCLUSIVE, SHARED};
 use dist_lock::Error;
 use dist_lock::backend::LockMode;
 use tokio::task::JoinSet;

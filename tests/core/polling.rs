@@ -10,7 +10,7 @@ use dist_lock::{Acquire, Backend, Lock, Locker, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, advance, sleep, timeout};
 
-mod undoing;
+mod rollback;
 
 const TTL: Duration = Duration::from_secs(30);
 const DELAY: Duration = Duration::from_millis(50);

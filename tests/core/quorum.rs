@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::flaky::Fate;
-use crate::support::stores::*;
+use crate::support::quorum::*;
 use crate::support::survey;
 use dist_lock::backend::Mode;
 use dist_lock::lease::table::{Renewal, State};
@@ -12,7 +12,7 @@ use dist_lock::{Acquire, Error, Lock, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-mod extending;
+mod extend;
 
 fn start(process: &Process, request: Acquire) -> JoinHandle<Result<Option<Lock>>> {
     let process = process.clone();

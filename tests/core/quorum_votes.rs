@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::flaky::Fate;
 use crate::support::network::{Network, Unaudited, Weather};
-use crate::support::stores::*;
+use crate::support::quorum::*;
 use crate::support::takes;
 use dist_lock::backend::{Quorum, SharedStr, Ttl};
 use dist_lock::lease::table::State;

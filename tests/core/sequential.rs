@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::support::flaky::{Fate, Flaky};
 use crate::support::holder::seconds;
 use crate::support::process::TTL;
-use crate::support::several::*;
+use crate::support::multi_lock::*;
 use crate::support::{takes, waiter};
 use dist_lock::backend::{Memory, SharedStr};
 use dist_lock::lease::table::Renewal;

@@ -7,7 +7,7 @@ use crate::support::flaky::Fate;
 use crate::support::process::{
     BEAT, DELAY, KEY, Process, TTL, id_of, milliseconds, processes, wait_of, wait_of_all,
 };
-use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
+use crate::support::lock_modes::{EXCLUSIVE, SHARED, permits};
 use dist_lock::lease::table::{Renewal, State};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Error};

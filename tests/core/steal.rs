@@ -6,7 +6,7 @@ use crate::support::flaky::Fate;
 use crate::support::process::{
     BEAT, KEY, Process, TTL, Waiting, id_of, milliseconds, processes, request, wait_of, wait_of_all,
 };
-use crate::support::sharing::{EXCLUSIVE, SHARED, permits};
+use crate::support::lock_modes::{EXCLUSIVE, SHARED, permits};
 use dist_lock::backend::{LockMode, SharedStr};
 use dist_lock::lease::table::{End, State};
 use dist_lock::{Acquire, Cause, Error};

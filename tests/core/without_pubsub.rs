@@ -7,15 +7,15 @@ use crate::support::flaky::Fate;
 use crate::support::process::{
     BEAT, DELAY, Process, TTL, id_of, milliseconds, processes, request, wait_of,
 };
-use crate::support::sharing::{EXCLUSIVE, SHARED};
+use crate::support::lock_modes::{EXCLUSIVE, SHARED};
 use crate::support::survey;
 use dist_lock::backend::Mode;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Cause, Error};
 use tokio::time::{sleep, timeout};
 
-mod subscribing;
-mod turns;
+mod resubscribe;
+mod fairness;
 
 impl Process {
     /// How many of all processes stand in the queue.

@@ -7,16 +7,16 @@
 
 mod caller;
 mod plan;
-mod witness;
+mod injected_bugs;
 
 use std::num::NonZeroU32;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::network::{Network, Process, Thread, Weather};
-use crate::support::witness::{Report, Witness};
+use crate::support::checker::{Report, Witness};
 use dist_lock::Locker;
 use dist_lock::backend::{LockMode, SharedStr};
 use tokio::task::JoinSet;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::network::{Network, Process, Unaudited, Weather};
 use dist_lock::backend::memory::Memory;
 use dist_lock::backend::{Quorum, SharedStr};

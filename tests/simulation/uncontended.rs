@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::contended::seeds;
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::network::{Audit, Fact, Network, Operation, TICK, Thread, Weather};
 
 const TTL: Duration = Duration::from_secs(5);

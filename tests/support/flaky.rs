@@ -1,6 +1,6 @@
 //! The memory store behind a network that loses things.
 
-mod mail;
+mod pubsub;
 
 use std::collections::{HashMap, VecDeque};
 use std::future::pending;
@@ -18,7 +18,7 @@ use dist_lock::{Backend, Cause, Error, Holder, Result};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use mail::Mail;
+use pubsub::Mail;
 
 /// What happens to one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! What the tests share: a private Redis, a store whose answers go astray, processes that use it, and a network.
 #![allow(dead_code, unused_imports, reason = "each test file uses its part")]
 
-pub mod chance;
+pub mod rng;
 pub mod explore;
 pub mod flaky;
 pub mod holder;
@@ -9,10 +9,10 @@ pub mod known;
 pub mod network;
 pub mod process;
 pub mod server;
-pub mod several;
-pub mod sharing;
-pub mod stores;
-pub mod witness;
+pub mod multi_lock;
+pub mod lock_modes;
+pub mod quorum;
+pub mod checker;
 pub mod world;
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! One memory store and the network between it and several processes, which loses, delays and
 //! repeats what it carries. Everything the store does goes past an [`Audit`].
 
-mod acts;
+mod operations;
 mod audit;
 mod backend;
 mod commands;
@@ -9,7 +9,7 @@ mod connection;
 mod process;
 mod replies;
 mod thread;
-mod weather;
+mod conditions;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -20,12 +20,12 @@ use dist_lock::backend::{Handoff, Message};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use super::chance::Chance;
+use super::rng::Chance;
 pub use audit::{Audit, Fact, Operation, Unaudited};
 use commands::Scripts;
 pub use process::Process;
 pub use thread::Thread;
-pub use weather::{Lie, Weather};
+pub use conditions::{Lie, Weather};
 
 /// The paused clock jumps to the next timer when something arrives over a socket, so there has to be one soon.
 pub const TICK: Duration = Duration::from_millis(1);

@@ -1,10 +1,10 @@
 //! The same processes on the memory store and on Redis, and what each said and was told.
 
 mod data;
-mod hand;
-mod said;
-mod stage;
-mod step;
+mod control;
+mod reply;
+mod comparison;
+mod operation;
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use dist_lock::error::{Error, Result};
 use futures_util::future::join;
 
 pub use data::Twins;
-pub use hand::{Hand, InMemory, InRedis};
-use said::{Said, Tokens};
-pub use stage::{Outcome, Stage};
-pub use step::{Operation, any_step};
+pub use control::{Hand, InMemory, InRedis};
+use reply::{Said, Tokens};
+pub use comparison::{Outcome, Stage};
+pub use operation::{Operation, any_step};
 
 /// Long enough that no lock ends by itself while a sequence runs; ends are made by its steps.
 pub const TTL: Duration = Duration::from_secs(600);

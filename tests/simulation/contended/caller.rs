@@ -12,7 +12,7 @@ use dist_lock::{Acquire, Error, Lock};
 use tokio::time::{Instant, sleep};
 
 use super::{KEYS, LONGEST_TTL, Run, SHARING, TTLS};
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::network::Thread;
 
 impl Run {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::network::{Lie, Weather};
 
 /// What may happen in a run.

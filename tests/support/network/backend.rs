@@ -10,7 +10,7 @@ use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Holder, Result};
 use tokio::time::{Instant, sleep};
 
-use super::acts::{self, now};
+use super::operations::{self, now};
 use super::{Fact, Lie, Operation, Process};
 
 /// A process that was refused a subscription has one by then, if it can: it tries again within a second.
@@ -40,7 +40,7 @@ impl Backend for Process {
         let holds = self.lies(Lie::EverybodyHolds);
         let still = self.lies(Lie::TokensStandStill);
         self.ask("acquire", key, Some((&waiter.id, &waiter.owner)), polls, move |client, _| {
-            let (mut answer, mut fact) = acts::acquire(client, &k, &w, wait);
+            let (mut answer, mut fact) = operations::acquire(client, &k, &w, wait);
             let is_lie = match &mut answer {
                 Ok(Acquired::Held(Some(token))) if still => std::mem::replace(token, 1) != 1,
                 Ok(other @ (Acquired::Busy | Acquired::Waiting(..))) if holds => {
@@ -56,7 +56,7 @@ impl Backend for Process {
                 };
             }
             if is_lie || !has_queue {
-                fact = acts::of_acquired(&answer, &w.id, wait);
+                fact = operations::of_acquired(&answer, &w.id, wait);
             }
             (answer, fact)
         })
@@ -71,7 +71,7 @@ impl Backend for Process {
             if anybody && let Ok(Some(holder)) = now(client.read(&k)) {
                 i = holder.id.into();
             }
-            acts::release(client, &k, &i)
+            operations::release(client, &k, &i)
         })
         .await
     }
@@ -82,7 +82,7 @@ impl Backend for Process {
         let nothing = self.lies(Lie::ExtendsDoNothing);
         self.ask("extend", key, Some((id, &"".into())), false, move |client, _| match nothing {
             true => (Ok(Released::Yes), Fact { done: true, ..Fact::default() }),
-            false => acts::extend(client, &k, &i, lasts),
+            false => operations::extend(client, &k, &i, lasts),
         })
         .await
     }
@@ -94,7 +94,7 @@ impl Backend for Process {
         let of = Some((&waiter.id, &waiter.owner));
         self.ask("abandon", key, of, false, move |client, _| match nothing {
             true => (Ok(Released::No), Fact::default()),
-            false => acts::abandon(client, &k, &w),
+            false => operations::abandon(client, &k, &w),
         })
         .await
     }
@@ -115,7 +115,7 @@ impl Backend for Process {
             if loses {
                 let _ = now(client.cancel(&k, &w));
             }
-            acts::beat(client, &k, &w, delay)
+            operations::beat(client, &k, &w, delay)
         })
         .await
     }
@@ -130,7 +130,7 @@ impl Backend for Process {
     async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
         or_over_a_connection!(self.steal(key, waiter));
         let (k, w) = (key.clone(), waiter.clone());
-        let steal = move |client: &_, _: &_| acts::steal(client, &k, &w);
+        let steal = move |client: &_, _: &_| operations::steal(client, &k, &w);
         self.ask("steal", key, Some((&waiter.id, &waiter.owner)), false, steal).await
     }
 
@@ -142,14 +142,14 @@ impl Backend for Process {
         };
         let audit = self.network.audit.clone();
         let all =
-            move |client: &_, step: &Operation| acts::acquire_all(client, &wanted, step, &audit);
+            move |client: &_, step: &Operation| operations::acquire_all(client, &wanted, step, &audit);
         self.ask("all", &key, Some((&waiter.id, &waiter.owner)), false, all).await
     }
 
     async fn force_release(&self, key: &SharedStr) -> Result<Released> {
         or_over_a_connection!(self.force_release(key));
         let k = key.clone();
-        self.ask("force", key, None, false, move |client, _| acts::force(client, &k)).await
+        self.ask("force", key, None, false, move |client, _| operations::force(client, &k)).await
     }
 
     async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {

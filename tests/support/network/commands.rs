@@ -8,7 +8,7 @@ use std::time::Duration;
 use dist_lock::Backend;
 use dist_lock::backend::{LockMode, SharedStr, Ttl, Wait, Waiter};
 
-use super::acts::{self, now};
+use super::operations::{self, now};
 use super::audit::Operation;
 use super::{Process, lock, replies};
 
@@ -141,7 +141,7 @@ impl Batch<'_> {
                 ..self.step("acquire", key, &waiter.id, &waiter.owner)
             };
             let answer =
-                process.carry_out(&step, |store, _| acts::acquire(store, key, waiter, wait));
+                process.carry_out(&step, |store, _| operations::acquire(store, key, waiter, wait));
             return replies::answer(answer, replies::acquired);
         }
         let id = &if matches!(name, "list" | "read") { "".into() } else { self.text() };
@@ -149,7 +149,7 @@ impl Batch<'_> {
         match name {
             "release" => {
                 let step = step("release", &"".into());
-                let answer = process.carry_out(&step, |store, _| acts::release(store, key, id));
+                let answer = process.carry_out(&step, |store, _| operations::release(store, key, id));
                 replies::answer(answer, replies::released)
             }
             "extend" | "renew" => {
@@ -159,7 +159,7 @@ impl Batch<'_> {
                     "renew" => Ttl::AtLeast(Duration::from_millis(milliseconds as u64)),
                     _ => Ttl::Exactly(milliseconds),
                 };
-                let answer = process.carry_out(&step, |store, _| acts::extend(store, key, id, to));
+                let answer = process.carry_out(&step, |store, _| operations::extend(store, key, id, to));
                 replies::answer(answer, replies::released)
             }
             "list" => {
@@ -180,20 +180,20 @@ impl Batch<'_> {
         match name {
             "abandon" => {
                 let step = step("abandon");
-                let answer = process.carry_out(&step, |store, _| acts::abandon(store, key, waiter));
+                let answer = process.carry_out(&step, |store, _| operations::abandon(store, key, waiter));
                 replies::answer(answer, replies::released)
             }
             "beat" => {
                 let (step, delay) = (step("beat"), Duration::from_millis(self.number()));
-                let beat = |store: &_, _: &_| acts::beat(store, key, waiter, delay);
+                let beat = |store: &_, _: &_| operations::beat(store, key, waiter, delay);
                 replies::answer(process.carry_out(&step, beat), replies::beaten)
             }
             "steal" if id.is_empty() => {
-                let answer = process.carry_out(&step("force"), |store, _| acts::force(store, key));
+                let answer = process.carry_out(&step("force"), |store, _| operations::force(store, key));
                 replies::answer(answer, replies::released)
             }
             "steal" => {
-                let steal = |store: &_, _: &_| acts::steal(store, key, waiter);
+                let steal = |store: &_, _: &_| operations::steal(store, key, waiter);
                 replies::answer(process.carry_out(&step("steal"), steal), replies::acquired)
             }
             name => unreachable!("{name} is no step"),
@@ -208,7 +208,7 @@ impl Batch<'_> {
             keys.into_iter().map(|key| (key, waiter(self.text()))).collect();
         let step = self.step("all", &wanted[0].0, &wanted[0].1.id, &owner);
         let audit = &process.network.audit;
-        let all = |store: &_, step: &_| acts::acquire_all(store, &wanted, step, audit);
+        let all = |store: &_, step: &_| operations::acquire_all(store, &wanted, step, audit);
         replies::answer(process.carry_out(&step, all), replies::acquired_all)
     }
 

@@ -13,7 +13,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::select;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::acts::now;
+use super::operations::now;
 use super::backend::UNTIL_NEXT_TRY;
 use super::process::COMMAND_TIMEOUT;
 use super::{Process, commands, no_earlier, replies};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::support::process::KEY;
-use crate::support::several::process_on;
+use crate::support::multi_lock::process_on;
 use crate::support::{takes, waiter};
 use dist_lock::Backend;
 use dist_lock::backend::Wait;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::plan::Plan;
 use super::simulate;
-use crate::support::chance::Chance;
+use crate::support::rng::Chance;
 use crate::support::network::{Lie, Weather};
 
 /// Some run in which the store tells this lie breaks one of these promises.

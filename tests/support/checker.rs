@@ -1,8 +1,8 @@
 //! Sees what the store does and what each process believes, and checks the promises of the design
 //! against it.
 
-mod looks;
-mod notes;
+mod invariants;
+mod history;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
