@@ -1,5 +1,5 @@
-//! The tests of the core that need no server, on a clock that is paused or none, in one program: it is linked once, and
-//! long tests run beside short ones.
+//! The core tests that need no server and no real time. They form one binary, so that they are
+//! linked once and long tests run in parallel with short ones.
 
 mod core;
 mod model;

@@ -1,7 +1,7 @@
-//! What a caller takes of memory, so that a hundred thousand of them are nothing to worry about.
-// The binding brings an allocator of its own.
+//! Memory usage per waiter and per held lock, which must allow for 100,000 of them.
+// The binding has its own global allocator.
 #![cfg(not(feature = "node"))]
-// The futures of all kinds of stores are in one another.
+// The futures of all backend types are nested in one another.
 #![recursion_limit = "256"]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -14,7 +14,7 @@ use dist_lock::{Acquire, Backend, Locker, Settings};
 use futures_util::FutureExt;
 use tokio::task::unconstrained;
 
-/// Counts what is taken and not given back.
+/// An allocator that counts the live bytes.
 struct Counting;
 
 static TAKEN: AtomicUsize = AtomicUsize::new(0);
@@ -38,7 +38,7 @@ static ALLOCATOR: Counting = Counting;
 const WAITERS: usize = 10_000;
 const PER_KEY: usize = 10;
 
-/// What `src/node/calls.rs` keeps for each call besides.
+/// The additional bytes that `src/node/calls.rs` keeps for each call.
 const BINDING: usize = 72;
 
 fn request(number: usize, timeout: Option<Duration>) -> Acquire {
@@ -47,20 +47,20 @@ fn request(number: usize, timeout: Option<Duration>) -> Acquire {
     Acquire::new(key.into(), "".into(), Duration::from_secs(60), schedule)
 }
 
-/// A locker that messages reach, and in which all keys are held.
+/// Returns a subscribed locker that holds all keys.
 async fn taken(name: &str) -> Locker<AnyBackend> {
     let store = AnyBackend::open("p".into(), &Settings::Memory(name.into())).unwrap();
     let locker = Locker::new(store, Duration::ZERO);
     for number in 0..WAITERS / PER_KEY {
         assert!(locker.acquire(request(number, None)).await.unwrap().is_some());
     }
-    // Messages reach us from the first wait on.
+    // The first wait opens the subscription.
     let one = Some(Duration::from_millis(10));
     assert_eq!(locker.acquire(request(0, one)).await, Ok(None));
     locker
 }
 
-/// The bytes that the store in this process keeps for each of many waiters, as Redis would.
+/// Measures the bytes per waiter in the memory backend, which would otherwise be in Redis.
 async fn measure_store() -> usize {
     let locker = taken("store").await;
     let waiter =
@@ -76,8 +76,8 @@ async fn measure_store() -> usize {
     (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
 }
 
-/// The bytes for each of many waiters, with those in the store. They are polled twice, as by a task that is woken for
-/// something else.
+/// Measures the bytes per waiter, including the backend's. Each is polled twice, as after a
+/// spurious wake-up.
 async fn measure(timeout: Option<Duration>) -> usize {
     let locker = taken(&format!("waiters {timeout:?}")).await;
     let mut waiters = Vec::with_capacity(WAITERS);
@@ -90,7 +90,7 @@ async fn measure(timeout: Option<Duration>) -> usize {
     (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
 }
 
-/// The bytes for each of many locks that are held.
+/// Measures the bytes per held lock.
 async fn measure_held() -> usize {
     let store = AnyBackend::open("p".into(), &Settings::Memory("held".into())).unwrap();
     let locker = Locker::new(store, Duration::ZERO);
@@ -106,17 +106,17 @@ async fn measure_held() -> usize {
     taken / WAITERS
 }
 
-// One test, because what is counted is that of the process.
+// This is a single test, because the allocator counts for the whole process.
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_waits_and_a_lock_that_is_held_take_little() {
-    // With what the store in this process keeps of them.
+async fn waiters_and_held_locks_stay_within_their_memory_budgets() {
+    // This includes the memory backend's own data.
     let held = measure_held().await;
-    assert!(held < 1200, "{held} bytes for one that is held");
+    assert!(held < 1200, "{held} bytes per held lock");
 
     let in_store = measure_store().await;
     let for_ever = measure(None).await - in_store;
     let bounded = measure(Some(Duration::from_secs(30))).await - in_store;
     println!("{for_ever} bytes for a waiter, {bounded} with a deadline");
-    assert!(for_ever + BINDING <= 400, "{for_ever} bytes for one without a deadline");
-    assert!(bounded + BINDING <= 520, "{bounded} bytes for one with a deadline");
+    assert!(for_ever + BINDING <= 400, "{for_ever} bytes per waiter without a deadline");
+    assert!(bounded + BINDING <= 520, "{bounded} bytes per waiter with a deadline");
 }

@@ -1,4 +1,4 @@
-//! Extensions that are under way beside another, beside a renewal, or while the lock ends; on a clock that is paused.
+//! Extensions that run concurrently with another extension, a renewal, or the end of the lock.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use dist_lock::lease::table::State;
 use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_was_overtaken_does_not_count() {
+async fn reply_to_a_superseded_extension_is_ignored() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::Late(milliseconds(20)), Fate::Answered]);
@@ -22,11 +22,11 @@ async fn an_answer_that_was_overtaken_does_not_count() {
     let (first, second) = tokio::join!(first, second);
 
     assert_eq!((first, second), (Ok(true), Ok(true)));
-    assert!(process.remaining(&id) <= seconds(2), "the store has it for two seconds");
+    assert!(process.remaining(&id) <= seconds(2), "the key expires in two seconds");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_was_never_sent_brings_no_belief_back() {
+async fn unsent_extension_does_not_revive_an_expired_lease() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::NotSent, Fate::Answered]);
@@ -45,9 +45,9 @@ async fn an_extension_that_was_never_sent_brings_no_belief_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_confirmation_under_way_does_not_undo_the_caller_s_extension() {
+async fn grant_confirmation_in_flight_does_not_undo_an_extension() {
     let (_first, second, id) = handed_on().await;
-    // Longer than the pause before the confirmation.
+    // Longer than the delay before the confirmation.
     second.store.set_for("extend", [Fate::Late(milliseconds(50))]);
 
     assert_eq!(second.extend(&id, seconds(300)).await, Ok(true));
@@ -58,7 +58,7 @@ async fn a_confirmation_under_way_does_not_undo_the_caller_s_extension() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_extension_is_not_believed_while_a_short_one_is_under_way() {
+async fn long_extension_does_not_count_while_a_shorter_one_is_in_flight() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::Late(milliseconds(5)), Fate::LostLate(seconds(5))]);
@@ -77,7 +77,7 @@ async fn a_long_extension_is_not_believed_while_a_short_one_is_under_way() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_fails_does_not_take_back_the_success_of_another() {
+async fn failed_extension_does_not_undo_a_concurrent_successful_one() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     sleep(seconds(29)).await;
@@ -95,7 +95,7 @@ async fn an_extension_that_fails_does_not_take_back_the_success_of_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_several_extend_all_the_time_is_held_and_costs_few_steps_besides() {
+async fn constant_concurrent_extensions_keep_the_lock_with_few_extra_requests() {
     for renews in [true, false] {
         let process = Arc::new(Process::new());
         let renewal = process.renewal(None).filter(|_| renews);
@@ -112,12 +112,12 @@ async fn a_lock_that_several_extend_all_the_time_is_held_and_costs_few_steps_bes
 
         assert_eq!(process.state(&id), State::Held);
         let besides = process.store.count("extend") - 5 * 500;
-        assert!(besides < 1500, "{besides} steps");
+        assert!(besides < 1500, "{besides} extra requests");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn extensions_that_overlap_and_fail_do_not_put_off_the_next_renewal() {
+async fn overlapping_failed_extensions_do_not_delay_the_next_renewal() {
     let hour = seconds(3600);
     for fate in [Fate::Refused, Fate::LostUnsent] {
         let process = Process::new();
@@ -137,7 +137,7 @@ async fn extensions_that_overlap_and_fail_do_not_put_off_the_next_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_was_overtaken_does_not_end_renewal() {
+async fn reply_to_a_superseded_extension_does_not_stop_renewal() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     process.store.set([Fate::Late(milliseconds(20)), Fate::Answered]);
@@ -154,7 +154,7 @@ async fn an_answer_that_was_overtaken_does_not_end_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_renewed_while_an_extension_is_tried_again() {
+async fn renewal_continues_while_an_extension_is_retried() {
     for _ in 0..20 {
         let process = Process::new();
         let id = process.take(seconds(2), process.renewal(None)).await;
@@ -173,7 +173,7 @@ async fn a_lock_is_renewed_while_an_extension_is_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_renewed_and_held_however_long_an_extension_takes() {
+async fn renewal_keeps_the_lock_during_a_slow_extension() {
     let process = Process::new();
     let id = process.take(seconds(3), process.renewal(None)).await;
     process.store.set_for("extend", [Fate::Late(seconds(9))]);
@@ -185,11 +185,11 @@ async fn a_lock_is_renewed_and_held_however_long_an_extension_takes() {
     let (extended, seen) = tokio::join!(process.extend(&id, seconds(3)), look);
 
     assert_eq!((extended, seen), (Ok(true), (true, true)));
-    assert!(process.believes(&id), "the late answer changes nothing");
+    assert!(process.believes(&id), "the delayed reply changes nothing");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_renewed_in_time_for_a_shorter_extension_that_has_no_answer() {
+async fn renewal_is_brought_forward_while_a_shorter_extension_awaits_its_reply() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     process.store.set_for("extend", [Fate::Late(seconds(9))]);

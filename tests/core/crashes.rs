@@ -1,4 +1,4 @@
-//! Processes that die while they hold a lock or wait for one, on a clock that is paused.
+//! Processes that crash while they hold a lock or wait for one.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use dist_lock::lease::table::State;
 use dist_lock::{Cause, Error};
 use tokio::time::{Instant, sleep};
 
-/// A process is taken to be alive for this long after its last beat.
+/// A process counts as alive for this long after its last heartbeat.
 const ALIVE: Duration = Duration::from_secs(3);
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_died_is_noticed_when_its_lock_expires() {
+async fn waiter_gets_the_lock_of_a_crashed_holder_when_it_expires() {
     let [first, second] = processes();
     let taken = Instant::now();
     first.holds(milliseconds(7300)).await;
@@ -28,7 +28,7 @@ async fn a_holder_that_died_is_noticed_when_its_lock_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_waiter_that_died_unnoticed_costs_at_most_one_offer() {
+async fn each_crashed_waiter_delays_the_queue_by_at_most_one_provisional_grant() {
     let [first, second, third, last] = processes();
     let holder = first.holds(TTL).await;
     let _dead = [second.queues().await, third.queues().await];
@@ -43,7 +43,7 @@ async fn each_waiter_that_died_unnoticed_costs_at_most_one_offer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_died_long_ago_cost_nothing() {
+async fn waiter_that_crashed_long_ago_causes_no_delay() {
     let [first, second, last] = processes();
     let holder = first.holds(TTL).await;
     let _dead = second.queues().await;
@@ -57,7 +57,7 @@ async fn waiters_that_died_long_ago_cost_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_of_a_holder_that_died_goes_to_the_first_who_waits_at_its_end() {
+async fn permit_of_a_crashed_holder_goes_to_the_first_waiter_when_it_expires() {
     let [dying, living, waiting] = processes();
     dying.holds_as(permits(2)).await;
     sleep(5 * BEAT).await;
@@ -70,12 +70,12 @@ async fn a_share_of_a_holder_that_died_goes_to_the_first_who_waits_at_its_end() 
 
     assert!(waited <= TTL - 5 * BEAT + milliseconds(5), "{waited:?}");
     assert_eq!(living.state(&other), State::Held);
-    assert!(!second.is_finished(), "the other share has not ended");
+    assert!(!second.is_finished(), "the other permit has not expired");
     assert!(wait_of(second).await <= 5 * BEAT);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_has_the_lock_when_the_last_reader_that_died_is_over() {
+async fn writer_gets_the_lock_when_the_last_crashed_reader_expires() {
     let [dying, waiting] = processes();
     for ttl in [3, 9, 5] {
         id_of(dying.asks_as(SHARED, ttl * BEAT, None)).await;
@@ -89,7 +89,7 @@ async fn a_writer_has_the_lock_when_the_last_reader_that_died_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shares_that_end_one_after_the_other_hold_nobody_up_for_long() {
+async fn many_read_locks_that_expire_in_succession_barely_delay_a_writer() {
     let [dying, living, waiting] = processes();
     let share = living.holds_as(SHARED).await;
     for number in 0..1000 {
@@ -106,7 +106,7 @@ async fn shares_that_end_one_after_the_other_hold_nobody_up_for_long() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_that_died_in_the_queue_holds_readers_up_no_longer_than_it_is_taken_to_be_alive() {
+async fn crashed_queued_writer_blocks_readers_only_until_its_liveness_timeout() {
     let [first, dying, third] = processes();
     let _reader = first.holds_as(SHARED).await;
     let _writer = dying.queues_as(EXCLUSIVE).await;
@@ -120,7 +120,7 @@ async fn a_writer_that_died_in_the_queue_holds_readers_up_no_longer_than_it_is_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_wait_gets_a_share_though_the_dead_stand_before_it() {
+async fn try_once_reader_skips_crashed_writers_after_their_liveness_timeout() {
     let [first, dying, third] = processes();
     let _reader = first.holds_as(SHARED).await;
     for _ in 0..3 {
@@ -128,7 +128,7 @@ async fn who_does_not_wait_gets_a_share_though_the_dead_stand_before_it() {
     }
     dying.store.die();
 
-    assert!(!third.gets_as(SHARED).await, "nobody knows yet");
+    assert!(!third.gets_as(SHARED).await, "the crash has not been detected yet");
     sleep(ALIVE).await;
 
     assert!(third.gets_as(SHARED).await);
@@ -136,7 +136,7 @@ async fn who_does_not_wait_gets_a_share_though_the_dead_stand_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hundreds_who_died_in_the_queue_cost_the_others_no_beat_each() {
+async fn hundreds_of_crashed_waiters_do_not_cost_a_heartbeat_each() {
     let [first, dying, third] = processes();
     let _reader = first.holds_as(SHARED).await;
     for _ in 0..500 {
@@ -152,8 +152,8 @@ async fn hundreds_who_died_in_the_queue_cost_the_others_no_beat_each() {
     assert!(waited <= ALIVE + BEAT + milliseconds(50), "{waited:?}");
 }
 
-/// How long a waiter waits after a release, if hundreds stand before it whose process has died so long `ago`. `dies`: what
-/// else happens to that process.
+/// Measures the wait after a release behind hundreds of waiters whose process crashed `ago`. `dies`
+/// injects further faults into that process.
 async fn wait_behind_hundreds(ago: Duration, dies: impl FnOnce(&Process)) -> Duration {
     let [first, dying, last] = processes();
     let holder = first.holds(TTL).await;
@@ -173,12 +173,12 @@ async fn wait_behind_hundreds(ago: Duration, dies: impl FnOnce(&Process)) -> Dur
 }
 
 #[tokio::test(start_paused = true)]
-async fn hundreds_who_died_long_ago_cost_nothing() {
+async fn hundreds_of_waiters_that_crashed_long_ago_cause_no_delay() {
     assert_eq!(wait_behind_hundreds(ALIVE + BEAT / 2, |_| {}).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn hundreds_who_wait_in_a_process_that_has_just_died_cost_nothing() {
+async fn hundreds_of_waiters_in_a_just_crashed_process_cause_no_delay() {
     let gone = Error::Unreachable(Cause::new("it is gone"));
 
     let waited =
@@ -188,7 +188,7 @@ async fn hundreds_who_wait_in_a_process_that_has_just_died_cost_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_that_nobody_takes_goes_to_the_next_after_two_seconds() {
+async fn unconfirmed_provisional_grant_goes_to_the_next_waiter_after_two_seconds() {
     let [first, dying, third] = processes();
     let holder = first.holds_as(permits(1)).await;
     let _dead = dying.queues_as(permits(1)).await;

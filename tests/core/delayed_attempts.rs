@@ -1,5 +1,4 @@
-//! Attempts that have no answer, and are carried out when nobody counts with them any more; on a clock
-//! that is paused.
+//! Requests that get no reply and are executed after the caller has stopped expecting them.
 
 use std::time::Duration;
 
@@ -17,10 +16,10 @@ const LATE: Duration = Duration::from_millis(200);
 impl Process {
     async fn takes(&self, steal: bool) -> SharedStr {
         let request = Acquire { steal, ..request(TTL, None) };
-        self.locker.acquire(request).await.unwrap().expect("it waits for ever").id
+        self.locker.acquire(request).await.unwrap().expect("an acquire without a timeout returns a lock").id
     }
 
-    /// How often the lock is taken that is free now.
+    /// Counts how often the lock, which is free now, becomes held.
     async fn times_taken(&self) -> usize {
         let (mut times, mut was_free) = (0, true);
         for _ in 0..400 {
@@ -46,7 +45,7 @@ enum End {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_is_carried_out_after_the_lock_has_ended_keeps_nobody_out() {
+async fn attempt_executed_after_the_lock_has_ended_is_rolled_back() {
     for (step, steal) in [("acquire", false), ("steal", true)] {
         for end in [End::Released, End::Extended, End::GivenBack] {
             let process = Process::new();
@@ -62,26 +61,26 @@ async fn an_attempt_that_is_carried_out_after_the_lock_has_ended_keeps_nobody_ou
             yield_now().await;
             assert!(process.is_free().await);
 
-            assert_eq!(process.times_taken().await, 1, "it was not carried out late");
+            assert_eq!(process.times_taken().await, 1, "the attempt was not executed late");
             assert!(process.is_free().await, "a late {step} holds the lock that was {end:?}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_attempts_that_are_carried_out_after_their_call_was_aborted_neither_keeps_anybody_out()
+async fn two_attempts_executed_after_their_call_was_aborted_are_both_rolled_back()
  {
     let process = Process::new();
     let fates = [Fate::CarriedOutLate(LATE), Fate::CarriedOutLate(3 * LATE), Fate::NeverSent];
     process.store.set_for("acquire", fates);
     assert!(timeout(LATE / 2, process.takes(false)).await.is_err());
 
-    assert_eq!(process.times_taken().await, 2, "they were not carried out late");
+    assert_eq!(process.times_taken().await, 2, "the attempts were not executed late");
     assert!(process.is_free().await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_calls_that_were_all_answered_nothing_is_looked_for() {
+async fn no_cleanup_is_sent_when_every_request_got_a_reply() {
     let process = Process::new();
     let id = process.takes(false).await;
     assert!(process.release(&id).await);
@@ -92,7 +91,7 @@ async fn after_calls_that_were_all_answered_nothing_is_looked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_released_before_its_caller_hears_of_it_is_not_held() {
+async fn lock_released_before_its_grant_arrives_is_not_held() {
     let process = Process::new();
     process.store.set_for("acquire", [Fate::Late(seconds(2))]);
     process.store.set_for("release", [Fate::Late(seconds(2))]);
@@ -108,7 +107,7 @@ async fn a_lock_that_is_released_before_its_caller_hears_of_it_is_not_held() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_another_process_has_extended_outlasts_the_lease_of_the_one_that_acquired_it() {
+async fn lock_extended_by_another_process_outlives_the_original_lease() {
     for fate in [Fate::Answered, Fate::ReplyLost] {
         let [first, second] = processes();
         first.store.set_for("acquire", [fate]);
@@ -125,7 +124,7 @@ async fn a_lock_that_another_process_has_extended_outlasts_the_lease_of_the_one_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_comes_too_late_for_its_holder_takes_nothing_from_another_process() {
+async fn extension_that_replies_too_late_does_not_undo_that_of_another_process() {
     let [first, second] = processes();
     let id = first.take(TTL, None).await;
     sleep(TTL - milliseconds(100)).await;
@@ -143,7 +142,7 @@ async fn an_extension_that_comes_too_late_for_its_holder_takes_nothing_from_anot
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_id_nobody_has_is_given_back_if_its_extension_comes_too_late() {
+async fn scoped_lock_is_released_if_its_extension_replies_too_late() {
     let process = Process::new();
     let renewal = process.renewal(Some(TTL)).map(|renewal| Renewal { is_scoped: true, ..renewal });
     let id = process.take(TTL, renewal).await;
@@ -158,7 +157,7 @@ async fn a_lock_whose_id_nobody_has_is_given_back_if_its_extension_comes_too_lat
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_is_tried_again_after_the_lease_takes_nothing_from_another_process() {
+async fn extension_retried_after_the_lease_does_not_undo_that_of_another_process() {
     let [first, second] = processes();
     let id = first.take(seconds(1), None).await;
     assert_eq!(second.extend(&id, TTL).await, Ok(true));
@@ -172,30 +171,30 @@ async fn an_extension_that_is_tried_again_after_the_lease_takes_nothing_from_ano
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_whose_question_was_lost_is_looked_for_no_longer_than_its_ttl() {
+async fn cleanup_of_a_lost_acquire_request_stops_after_its_ttl() {
     let process = Process::new();
     process.listens().await;
     process.store.set_for("acquire", [Fate::LostUnsent, Fate::NeverSent]);
     assert!(process.asks(seconds(1), Some(LATE)).await.unwrap().is_err());
     sleep(seconds(3)).await;
-    let looks = process.store.count("abandon");
+    let looks = process.store.count("cancel");
 
     sleep(TTL).await;
 
-    assert!(looks > 1, "it was not looked for again");
-    assert_eq!(process.store.count("abandon"), looks);
+    assert!(looks > 1, "the cleanup was not repeated");
+    assert_eq!(process.store.count("cancel"), looks);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_refuses_to_undo_is_asked_less_and_less_however_short_the_ttl() {
+async fn refused_rollback_backs_off_even_with_a_short_ttl() {
     let process = Process::new();
     process.listens().await;
     process.store.set_for("acquire", [Fate::LostUnsent, Fate::NeverSent]);
-    process.store.set_for("abandon", [Fate::Refused; 1000]);
+    process.store.set_for("cancel", [Fate::Refused; 1000]);
     assert!(process.asks(milliseconds(100), Some(LATE)).await.unwrap().is_err());
 
     sleep(seconds(120)).await;
 
-    let asked = process.store.count("abandon");
-    assert!((2..12).contains(&asked), "asked {asked} times");
+    let asked = process.store.count("cancel");
+    assert!((2..12).contains(&asked), "{asked} requests");
 }

@@ -1,4 +1,4 @@
-//! What a holder may believe while it extends its lock, alone and together with renewal.
+//! The validity of a lease during an extension, with and without renewal.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use dist_lock::lease::validity;
 use tokio::time::{sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_sets_the_lease_anew_from_when_it_was_sent() {
+async fn extension_restarts_the_lease_from_when_it_was_sent() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     sleep(seconds(20)).await;
@@ -23,7 +23,7 @@ async fn an_extension_sets_the_lease_anew_from_when_it_was_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_of_another_s_lock_is_refused_and_ends_what_was_believed() {
+async fn extension_of_a_lock_that_is_no_longer_held_fails_and_marks_it_lost() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     assert!(process.store.memory().release_as_version_2(&KEY.into(), &id));
@@ -34,7 +34,7 @@ async fn an_extension_of_another_s_lock_is_refused_and_ends_what_was_believed() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shortened_lock_is_not_believed_in_for_its_old_time_while_the_answer_is_late() {
+async fn shortened_lease_applies_while_the_reply_is_delayed() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::Late(seconds(5))]);
@@ -50,7 +50,7 @@ async fn a_shortened_lock_is_not_believed_in_for_its_old_time_while_the_answer_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shortened_lock_is_not_believed_in_for_its_old_time_when_the_answer_was_lost() {
+async fn shortened_lease_applies_when_the_reply_is_lost() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::ReplyLost]);
@@ -62,7 +62,7 @@ async fn a_shortened_lock_is_not_believed_in_for_its_old_time_when_the_answer_wa
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_to_nothing_that_failed_is_done_in_the_background_when_the_store_is_back() {
+async fn failed_extension_to_zero_completes_in_the_background_after_an_outage() {
     let process = Process::new();
     let id = process.take(seconds(120), None).await;
     process.store.set_always(Fate::NotSent);
@@ -75,13 +75,13 @@ async fn an_extension_to_nothing_that_failed_is_done_in_the_background_when_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_was_said_to_be_lost() {
+async fn result_of_a_late_extension_matches_the_reported_loss() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     let told = process.watch(&id);
     sleep(validity(TTL) + milliseconds(5)).await;
     assert_eq!(told.lock().unwrap().len(), 1);
-    assert!(process.has(&id).await, "the store counts a little longer");
+    assert!(process.has(&id).await, "the key outlives the lease");
 
     let extended = process.extend(&id, TTL).await.unwrap();
 
@@ -91,7 +91,7 @@ async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_was_said_to_be_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_was_never_sent_costs_no_time_while_it_is_tried_again() {
+async fn unsent_extension_does_not_shorten_the_lease_while_it_is_retried() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set_always(Fate::NotSent);
@@ -102,7 +102,7 @@ async fn an_extension_that_was_never_sent_costs_no_time_while_it_is_tried_again(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_being_given_back_cannot_be_extended() {
+async fn lock_that_is_being_released_cannot_be_extended() {
     let process = Process::new();
     let id = process.take(seconds(120), None).await;
     process.store.set_always(Fate::NotSent);
@@ -117,7 +117,7 @@ async fn a_lock_that_is_being_given_back_cannot_be_extended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_ended_long_ago() {
+async fn delayed_extension_returns_false_for_a_lock_whose_record_was_evicted() {
     let process = Process::new();
     let id = process.take(seconds(9), None).await;
     process.watch(&id);
@@ -134,7 +134,7 @@ async fn a_late_extension_is_not_said_to_be_done_for_a_lock_that_ended_long_ago(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_its_holder_extends_is_not_suspect_any_more() {
+async fn successful_extension_clears_the_suspect_state() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     process.store.set_always(Fate::NotSent);
@@ -148,7 +148,7 @@ async fn a_lock_that_its_holder_extends_is_not_suspect_any_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_fails_does_not_put_off_the_next_renewal() {
+async fn failed_extension_does_not_delay_the_next_renewal() {
     for fates in [vec![Fate::Refused], vec![Fate::ReplyLost, Fate::Refused, Fate::Refused]] {
         let process = Process::new();
         let id = process.take(TTL, process.renewal(None)).await;
@@ -165,7 +165,7 @@ async fn an_extension_that_fails_does_not_put_off_the_next_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewal_goes_on_with_the_ttl_of_an_extension() {
+async fn renewal_continues_with_the_ttl_of_an_extension() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
@@ -178,7 +178,7 @@ async fn renewal_goes_on_with_the_ttl_of_an_extension() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_to_nothing_ends_the_lock() {
+async fn extension_to_zero_ends_the_lock() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     let told = process.watch(&id);
@@ -191,7 +191,7 @@ async fn an_extension_to_nothing_ends_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extended_lock_that_was_released_is_said_to_be_until_its_last_ttl_is_over() {
+async fn extended_lock_is_remembered_as_released_until_its_last_ttl_expires() {
     let process = Process::new();
     let id = process.take(seconds(1), None).await;
     assert_eq!(process.extend(&id, TTL).await, Ok(true));
@@ -206,7 +206,7 @@ async fn an_extended_lock_that_was_released_is_said_to_be_until_its_last_ttl_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extended_lock_that_was_released_before_its_first_ttl_is_over_takes_no_memory() {
+async fn extended_lock_released_within_its_first_ttl_leaves_no_record() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     assert_eq!(process.extend(&id, 2 * TTL).await, Ok(true));
@@ -217,7 +217,7 @@ async fn an_extended_lock_that_was_released_before_its_first_ttl_is_over_takes_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_shortened_and_lost_is_said_to_be_until_its_longest_ttl_is_over() {
+async fn shortened_lock_is_remembered_as_lost_until_its_longest_ttl_expires() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     assert_eq!(process.extend(&id, seconds(1)).await, Ok(true));
@@ -229,7 +229,7 @@ async fn a_lock_that_was_shortened_and_lost_is_said_to_be_until_its_longest_ttl_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_past_the_longest_hold_is_kept_and_ends_renewal() {
+async fn extension_beyond_max_hold_takes_effect_and_stops_renewal() {
     let process = Process::new();
     let id = process.take(seconds(9), process.renewal(Some(seconds(11)))).await;
     process.extend(&id, TTL).await.unwrap();
@@ -243,7 +243,7 @@ async fn an_extension_past_the_longest_hold_is_kept_and_ends_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_release_goes_on_in_the_background_is_not_extended() {
+async fn extension_sends_no_request_while_a_release_is_retried_in_the_background() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set_always(Fate::NotSent);
@@ -255,7 +255,7 @@ async fn a_lock_whose_release_goes_on_in_the_background_is_not_extended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_is_given_up_does_not_shorten_the_lock_for_ever() {
+async fn aborted_extension_does_not_shorten_the_lease_permanently() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set_for("extend", [Fate::NeverSent]);
@@ -267,7 +267,7 @@ async fn an_extension_that_is_given_up_does_not_shorten_the_lock_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shorter_extension_that_is_carried_out_late_does_not_end_a_lock_that_is_believed_in() {
+async fn shorter_extension_executed_late_does_not_end_a_valid_lease() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set_for("extend", [Fate::CarriedOutLate(milliseconds(500))]);
@@ -280,7 +280,7 @@ async fn a_shorter_extension_that_is_carried_out_late_does_not_end_a_lock_that_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_has_its_new_ttl_though_its_connection_was_opened_again_and_an_answer_was_lost() {
+async fn extension_takes_effect_after_a_reconnect_and_a_lost_reply() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     let process = process.reopened();
@@ -294,15 +294,15 @@ async fn a_lock_has_its_new_ttl_though_its_connection_was_opened_again_and_an_an
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_goes_on_after_its_connection_was_opened_again_leaves_a_caller_its_lock() {
+async fn release_retried_after_a_reconnect_does_not_free_the_next_holders_lock() {
     let memory = Arc::default();
     let (one, other) = (Process::on(&memory), Process::on(&memory));
     let id = one.holds(TTL).await;
     one.store.set_for("release", [Fate::NotSent; 1000]);
-    one.store.set_for("abandon", [Fate::NotSent; 3]);
+    one.store.set_for("cancel", [Fate::NotSent; 3]);
     one.try_release(&id).await.unwrap_err();
 
-    one.store.set_for("abandon", [Fate::Slow(milliseconds(300)), Fate::ReplyLost]);
+    one.store.set_for("cancel", [Fate::Slow(milliseconds(300)), Fate::ReplyLost]);
     let one = one.reopened();
     let mine = id_of(one.queues().await).await;
     let waiting = other.queues().await;
@@ -312,7 +312,7 @@ async fn a_release_that_goes_on_after_its_connection_was_opened_again_leaves_a_c
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_of_a_lock_that_is_gone_says_so_though_its_release_is_under_way() {
+async fn extension_of_a_lost_lock_returns_false_while_its_release_is_in_flight() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     assert!(process.store.memory().release_as_version_2(&KEY.into(), &id));

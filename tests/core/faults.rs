@@ -1,5 +1,5 @@
-//! What faults cost those who wait: lost messages and answers, lost subscriptions, silent servers and
-//! servers that forget; on a clock that is paused.
+//! How faults affect waiters: lost messages, replies and subscriptions, unresponsive servers, and
+//! data loss.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use dist_lock::{Backend, Error};
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_message_costs_at_most_one_beat() {
+async fn lost_message_delays_a_waiter_by_at_most_one_heartbeat() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -28,7 +28,7 @@ async fn a_lost_message_costs_at_most_one_beat() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_message_costs_a_waiter_with_a_short_ttl_at_most_half_of_it() {
+async fn lost_message_delays_a_waiter_by_at_most_half_of_a_short_ttl() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.asks(milliseconds(400), None);
@@ -42,7 +42,7 @@ async fn a_lost_message_costs_a_waiter_with_a_short_ttl_at_most_half_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_the_store_forgets_everything_the_waiters_of_a_process_queue_again_in_order() {
+async fn waiters_of_a_process_rejoin_the_queue_in_order_after_data_loss() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let mut waiters = Vec::new();
@@ -62,7 +62,7 @@ async fn when_the_store_forgets_everything_the_waiters_of_a_process_queue_again_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_the_store_forgot_asks_again_though_one_before_it_is_heard_of_meanwhile() {
+async fn dropped_waiter_rejoins_even_if_an_earlier_waiter_is_confirmed_meanwhile() {
     let [first, second] = processes();
     first.holds(TTL).await;
     second.queues().await.abort();
@@ -72,7 +72,7 @@ async fn a_waiter_that_the_store_forgot_asks_again_though_one_before_it_is_heard
     let asked = second.store.steps().pop().unwrap();
     let id = asked.split_once(' ').unwrap().1.into();
     second.store.cancel(&KEY.into(), &Waiter::with_id(id, TTL)).await.unwrap();
-    second.store.set_for("beat", [Fate::Late(BEAT)]);
+    second.store.set_for("heartbeat", [Fate::Late(BEAT)]);
 
     sleep(3 * BEAT).await;
 
@@ -80,7 +80,7 @@ async fn a_waiter_that_the_store_forgot_asks_again_though_one_before_it_is_heard
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_the_store_forgets_everything_a_waiter_has_the_lock_within_a_beat() {
+async fn waiter_gets_the_lock_within_one_heartbeat_after_data_loss() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -92,7 +92,7 @@ async fn when_the_store_forgets_everything_a_waiter_has_the_lock_within_a_beat()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_may_have_been_given_the_lock_at_its_deadline_is_not_told_that_it_is_taken() {
+async fn waiter_with_an_unknown_outcome_at_its_deadline_gets_an_error() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let waiter = second.asks(TTL, Some(BEAT + BEAT / 2));
@@ -106,7 +106,7 @@ async fn a_waiter_that_may_have_been_given_the_lock_at_its_deadline_is_not_told_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_subscription_is_renewed_and_the_first_beat_finds_what_was_missed() {
+async fn lost_subscription_is_restored_and_a_heartbeat_finds_the_missed_grant() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -121,7 +121,7 @@ async fn a_lost_subscription_is_renewed_and_the_first_beat_finds_what_was_missed
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_whose_subscription_was_lost_keeps_its_place() {
+async fn waiter_keeps_its_position_when_the_subscription_is_lost() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let before = second.queues().await;
@@ -138,7 +138,7 @@ async fn a_waiter_whose_subscription_was_lost_keeps_its_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_bears_an_outage_that_is_shorter_than_its_patience() {
+async fn waiter_survives_an_outage_shorter_than_the_retry_budget() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -154,7 +154,7 @@ async fn a_waiter_bears_an_outage_that_is_shorter_than_its_patience() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_fails_when_the_store_is_out_of_reach_for_longer_than_its_patience() {
+async fn waiter_fails_in_an_outage_longer_than_the_retry_budget() {
     let [first, second] = processes();
     first.holds(2 * TTL).await;
     let waiter = second.queues().await;
@@ -168,7 +168,7 @@ async fn a_waiter_fails_when_the_store_is_out_of_reach_for_longer_than_its_patie
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_that_is_over_makes_no_wait_that_ends_without_the_lock_an_error() {
+async fn past_outage_does_not_turn_a_later_timeout_into_an_error() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let leaves = second.queues().await;
@@ -183,7 +183,7 @@ async fn an_outage_that_is_over_makes_no_wait_that_ends_without_the_lock_an_erro
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_ends_at_its_time_and_with_an_error_though_the_store_says_nothing() {
+async fn wait_fails_at_its_deadline_when_the_backend_is_unresponsive() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let began = Instant::now();
@@ -199,7 +199,7 @@ async fn a_wait_ends_at_its_time_and_with_an_error_though_the_store_says_nothing
 }
 
 #[tokio::test(start_paused = true)]
-async fn shares_that_were_granted_by_lost_messages_are_all_known_within_a_beat() {
+async fn readers_learn_of_grants_within_one_heartbeat_when_messages_are_lost() {
     let [first, second] = processes();
     second.listens().await;
     let writer = first.holds_as(EXCLUSIVE).await;
@@ -211,11 +211,11 @@ async fn shares_that_were_granted_by_lost_messages_are_all_known_within_a_beat()
     let waited = wait_of_all(readers).await;
 
     assert!(waited <= BEAT + milliseconds(100), "{waited:?}");
-    assert_eq!(second.store.count("acquire"), 80, "each asks once more");
+    assert_eq!(second.store.count("acquire"), 80, "each reader sends one more acquire");
 }
 
 #[tokio::test(start_paused = true)]
-async fn shares_that_were_granted_by_a_release_without_an_answer_are_all_known_within_a_beat() {
+async fn readers_learn_of_grants_within_one_heartbeat_when_the_release_gets_no_reply() {
     let [process] = processes();
     let writer = process.holds_as(EXCLUSIVE).await;
     let readers: Vec<_> = (0..40).map(|_| process.asks_as(SHARED, TTL, None)).collect();
@@ -230,7 +230,7 @@ async fn shares_that_were_granted_by_a_release_without_an_answer_are_all_known_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_granted_by_a_lost_message_is_known_within_a_beat_also_to_who_heard_late_that_it_waits()
+async fn reader_with_a_delayed_enqueue_reply_learns_of_a_missed_grant_within_one_heartbeat()
  {
     let [first, second, third] = processes();
     second.listens().await;
@@ -247,10 +247,10 @@ async fn a_share_granted_by_a_lost_message_is_known_within_a_beat_also_to_who_he
     let waited = wait_of(reader).await;
 
     assert!(waited <= BEAT + milliseconds(5), "{waited:?}");
-    assert!(!next.is_finished(), "others read");
+    assert!(!next.is_finished(), "the readers still hold the lock");
 }
 
-/// All ways in which up to two tries may fail.
+/// All sequences of up to two failed attempts.
 fn troubles() -> Vec<Vec<Fate>> {
     let one = [Fate::NotSent, Fate::LostUnsent, Fate::ReplyLost];
     let two = one.iter().flat_map(|first| one.map(|second| vec![*first, second]));
@@ -258,7 +258,7 @@ fn troubles() -> Vec<Vec<Fate>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_after_a_release_is_not_told_that_the_lock_is_taken_however_many_tries_fail() {
+async fn acquire_after_a_release_is_never_busy_however_many_attempts_fail() {
     for (release, acquire) in
         troubles().iter().flat_map(|one| troubles().into_iter().map(move |other| (one, other)))
     {

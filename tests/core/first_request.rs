@@ -1,4 +1,4 @@
-//! Those who ask for nothing before messages reach their process, on a clock that is paused.
+//! Acquires that wait for the Pub/Sub subscription before they send their first request.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use dist_lock::{Acquire, Cause, Error};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long it takes until messages reach a process.
+/// How long subscribing takes.
 const OPENING: Duration = Duration::from_millis(300);
 
 impl Process {
-    /// Asks, for nothing before messages reach the process.
+    /// Starts an acquire that waits for the subscription first.
     fn lines_up(&self, limit: Option<Duration>) -> Waiting {
         self.asks_for(Acquire { waits_for_subscription: true, ..request(TTL, limit) })
     }
 
-    /// For how long one who lines up waits for the lock, which is free.
+    /// Measures how long such a subscription-first acquire waits for the lock, which is free.
     async fn waits_in_line(&self) -> Duration {
         let lock = self.lines_up(None).await.unwrap().unwrap().unwrap();
         self.release(&lock.id).await;
         lock.waited
     }
 
-    /// How many hold the lock, and how many stand in its queue.
+    /// Returns the numbers of holders and of queued waiters.
     async fn counts(&self) -> (usize, usize) {
         let listings = survey(&self.locker, "").await;
         listings.iter().fold((0, 0), |(held, waiting), listing| {
@@ -37,7 +37,7 @@ impl Process {
     }
 }
 
-/// A process that messages do not reach so soon.
+/// A process that is slow to subscribe.
 fn process() -> Process {
     let [process] = processes();
     process.store.delay_subscription(OPENING);
@@ -45,7 +45,7 @@ fn process() -> Process {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_who_line_up_hand_the_lock_on_to_one_another() {
+async fn acquires_that_waited_for_the_subscription_hand_off_in_order() {
     let process = process();
     let [first, second, third] = [(); 3].map(|()| process.lines_up(None));
 
@@ -60,7 +60,7 @@ async fn the_first_who_line_up_hand_the_lock_on_to_one_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_of_the_process_passes_those_who_line_up() {
+async fn later_calls_do_not_overtake_an_acquire_that_waits_for_the_subscription() {
     let process = process();
     let first = process.lines_up(None);
     yield_now().await;
@@ -79,7 +79,7 @@ async fn nobody_of_the_process_passes_those_who_line_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_asked_for_in_the_same_moment_is_granted_first_and_then_robbed() {
+async fn acquire_started_just_before_a_steal_is_granted_and_then_revoked() {
     let process = process();
     let first = process.lines_up(None);
     let thief = process.asks_for(Acquire {
@@ -96,7 +96,7 @@ async fn who_is_asked_for_in_the_same_moment_is_granted_first_and_then_robbed() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn once_messages_reach_the_process_nobody_waits_for_them() {
+async fn acquire_does_not_wait_once_the_process_is_subscribed() {
     let process = process();
     id_of(process.lines_up(None)).await;
 
@@ -109,7 +109,7 @@ async fn once_messages_reach_the_process_nobody_waits_for_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_messages_are_refused_nobody_waits_for_them() {
+async fn acquire_falls_back_to_polling_when_pubsub_is_refused() {
     let process = process();
     process.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
 
@@ -123,7 +123,7 @@ async fn where_messages_are_refused_nobody_waits_for_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nor_does_anybody_wait_when_they_are_asked_for_again() {
+async fn acquire_does_not_wait_while_a_refused_subscription_is_retried() {
     let process = process();
     process.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     process.release(&id_of(process.lines_up(None)).await).await;
@@ -137,7 +137,7 @@ async fn nor_does_anybody_wait_when_they_are_asked_for_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_for_messages_where_each_subscription_ends_at_once() {
+async fn acquire_does_not_wait_when_every_subscription_closes_at_once() {
     let [process] = processes();
     process.listens().await;
 
@@ -153,7 +153,7 @@ async fn nobody_waits_for_messages_where_each_subscription_ends_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_that_never_come_are_waited_for_once_and_not_for_long() {
+async fn hanging_subscription_is_awaited_only_once_and_briefly() {
     let process = process();
     process.store.delay_subscription(Duration::MAX);
     let asked = Instant::now();
@@ -172,7 +172,7 @@ async fn messages_that_never_come_are_waited_for_once_and_not_for_long() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_lined_up_hears_at_once_of_its_turn_though_messages_stop() {
+async fn waiter_gets_a_local_handoff_after_the_subscription_is_lost() {
     let [process] = processes();
     let first = id_of(process.lines_up(None)).await;
     let second = process.lines_up(None);
@@ -187,7 +187,7 @@ async fn who_lined_up_hears_at_once_of_its_turn_though_messages_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_passes_who_lines_up_to_ask_once() {
+async fn try_once_acquire_that_waits_for_the_subscription_is_not_overtaken() {
     let process = process();
     let once = process.lines_up(Some(Duration::ZERO));
     yield_now().await;

@@ -1,5 +1,4 @@
-//! Grants of a queue: from when they count, and what becomes of those that nobody waits for any more; on a
-//! clock that is paused.
+//! Grants from the queue: when they count, and what happens if their waiter has left.
 
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use dist_lock::{Acquire, Backend, Error, id};
 use tokio::time::{Instant, sleep};
 
 impl Process {
-    /// Leaves a waiter in the queue that is none, as in a store which has forgotten that it left.
+    /// Adds a stale waiter to the queue, as if the backend had lost its cancellation.
     async fn haunts(&self) {
         let id = id::unique(self.store.process(), 0);
         self.store.acquire(&KEY.into(), &Waiter::with_id(id, TTL), Wait::JoinQueue).await.unwrap();
@@ -23,7 +22,7 @@ impl Process {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_crosses_the_waiter_s_end_goes_to_the_next() {
+async fn grant_that_races_with_an_abort_goes_to_the_next_waiter() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let leaving = second.queues().await;
@@ -40,7 +39,7 @@ async fn a_grant_that_crosses_the_waiter_s_end_goes_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_in_the_same_process_that_crosses_the_waiter_s_end_goes_to_the_next() {
+async fn local_grant_that_races_with_an_abort_goes_to_the_next_waiter() {
     let [process] = processes();
     let holder = process.holds(TTL).await;
     let leaving = process.queues().await;
@@ -59,7 +58,7 @@ async fn a_grant_in_the_same_process_that_crosses_the_waiter_s_end_goes_to_the_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_to_one_who_waits_no_more_is_given_back_at_once() {
+async fn grant_to_a_stale_waiter_is_released_at_once() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let before = [first.queues().await, second.queues().await];
@@ -81,10 +80,10 @@ async fn a_grant_to_one_who_waits_no_more_is_given_back_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_queues_after_a_release_without_an_answer_is_granted_nothing() {
+async fn attempt_that_joins_the_queue_after_an_unconfirmed_release_blocks_nobody() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
-    // Messages reach it from now on.
+    // This opens the subscription.
     first.queues().await.abort();
     first.release(&holder).await;
     first.store.set_for("acquire", [Fate::CarriedOutLate(milliseconds(300))]);
@@ -95,7 +94,7 @@ async fn an_attempt_that_queues_after_a_release_without_an_answer_is_granted_not
     assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
     let holder = second.holds(TTL).await;
     sleep(milliseconds(300)).await;
-    assert!(left_in(first.store.memory()).await.contains(&*late), "it was not carried out late");
+    assert!(left_in(first.store.memory()).await.contains(&*late), "the attempt was not executed late");
     let waiter = third.queues().await;
     sleep(BEAT).await;
 
@@ -105,7 +104,7 @@ async fn an_attempt_that_queues_after_a_release_without_an_answer_is_granted_not
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_to_one_whose_lock_was_lost_is_given_back_at_once() {
+async fn grant_to_the_id_of_a_lost_lock_is_released_at_once() {
     let [first, thief, last] = processes();
     let lost = first.holds(TTL).await;
     first.queues().await.abort();
@@ -122,11 +121,11 @@ async fn a_grant_to_one_whose_lock_was_lost_is_given_back_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn past_those_who_wait_no_more_a_lock_that_expires_goes_on_to_who_does() {
+async fn expired_lock_skips_stale_waiters_and_reaches_a_live_one() {
     let [first, second] = processes();
     let dead = first.store.memory().clone().client();
     assert!(takes(&dead, KEY, "dead", 2 * BEAT).await);
-    // Both are heard.
+    // Both processes subscribe.
     let before = [first.queues().await, second.queues().await];
     for process in [&first, &second, &first] {
         process.haunts().await;
@@ -139,14 +138,14 @@ async fn past_those_who_wait_no_more_a_lock_that_expires_goes_on_to_who_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_is_heard_of_late_leaves_the_lock_to_whom_it_was_granted() {
+async fn delayed_grant_message_does_not_release_the_lock_of_its_holder() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
     second.store.delay_messages(PROVISIONAL_TTL);
 
     first.release(&holder).await;
-    // A beat is earlier.
+    // A heartbeat finds the grant before the message arrives.
     let id = id_of(waiter).await;
     sleep(2 * PROVISIONAL_TTL).await;
 
@@ -154,7 +153,7 @@ async fn a_grant_that_is_heard_of_late_leaves_the_lock_to_whom_it_was_granted() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_is_heard_of_after_its_lease_leaves_the_lock_to_who_has_extended_it() {
+async fn grant_message_after_the_lease_does_not_release_a_lock_extended_elsewhere() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.asks(3 * BEAT, None);
@@ -172,7 +171,7 @@ async fn a_grant_that_is_heard_of_after_its_lease_leaves_the_lock_to_who_has_ext
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_gives_up_its_question_takes_no_lock_that_it_was_handed_meanwhile() {
+async fn waiter_that_times_out_with_a_request_in_flight_does_not_keep_a_handoff() {
     let process = Process::new();
     let holder = process.holds(TTL).await;
     let waiter = process.asks(TTL, Some(BEAT / 2));
@@ -189,7 +188,7 @@ async fn who_gives_up_its_question_takes_no_lock_that_it_was_handed_meanwhile() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_is_heard_of_before_the_place_in_the_queue_counts() {
+async fn grant_that_arrives_before_the_enqueue_reply_counts() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     second.queues().await.abort();
@@ -201,34 +200,34 @@ async fn a_grant_that_is_heard_of_before_the_place_in_the_queue_counts() {
     let id = id_of(waiter).await;
 
     let asked = format!("acquire {id}");
-    assert_eq!(second.store.steps()[steps..], [asked], "nothing else was asked or given back");
+    assert_eq!(second.store.steps()[steps..], [asked], "no other request or rollback was sent");
     assert!(second.release(&id).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_comes_after_the_offer_gives_no_lock() {
+async fn message_that_arrives_after_the_provisional_grant_expired_is_ignored() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let late = second.queues().await;
     let next = third.queues().await;
     second.store.delay_messages(2 * PROVISIONAL_TTL);
-    second.store.set_for("beat", [Fate::NotSent; 1000]);
+    second.store.set_for("heartbeat", [Fate::NotSent; 1000]);
 
     first.release(&holder).await;
     id_of(next).await;
     sleep(2 * PROVISIONAL_TTL).await;
 
-    assert!(!late.is_finished(), "another has it");
+    assert!(!late.is_finished(), "another caller holds the lock");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_handed_on_has_its_whole_ttl_when_its_caller_gets_it() {
+async fn handed_off_lock_has_its_full_ttl_when_the_caller_gets_it() {
     for delay in [0, 700, 1900].map(milliseconds) {
         let [first, second] = processes();
         let holder = first.holds(TTL).await;
         let waiter = second.queues().await;
         second.store.delay_messages(delay);
-        second.store.set_for("beat", [Fate::NeverSent; 10]);
+        second.store.set_for("heartbeat", [Fate::NeverSent; 10]);
 
         first.release(&holder).await;
         let id = id_of(waiter).await;
@@ -238,7 +237,7 @@ async fn a_lock_that_was_handed_on_has_its_whole_ttl_when_its_caller_gets_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_handed_the_lock_in_the_last_moment_is_told_that_it_was_taken() {
+async fn handoff_just_before_the_deadline_reports_busy_and_goes_to_the_next_waiter() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.asks(TTL, Some(milliseconds(1000)));
@@ -254,7 +253,7 @@ async fn who_is_handed_the_lock_in_the_last_moment_is_told_that_it_was_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_was_taken_away_before_the_waiter_heard_that_it_waits_is_none() {
+async fn grant_revoked_before_the_enqueue_reply_is_ignored() {
     let late = milliseconds(100);
     for next in [late + late / 2, 4 * late] {
         let [first, second] = processes();
@@ -278,7 +277,7 @@ async fn a_grant_that_was_taken_away_before_the_waiter_heard_that_it_waits_is_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_is_heard_of_after_the_waiter_had_to_queue_again_is_none() {
+async fn grant_that_arrives_after_the_waiter_rejoined_the_queue_is_ignored() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -289,11 +288,11 @@ async fn a_grant_that_is_heard_of_after_the_waiter_had_to_queue_again_is_none() 
     first.holds(TTL).await;
     sleep(2 * BEAT).await;
 
-    assert!(!waiter.is_finished(), "another has it");
+    assert!(!waiter.is_finished(), "another caller holds the lock");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_handed_on_bears_a_server_that_is_busy_soon_after() {
+async fn handed_off_lock_survives_an_unresponsive_server_right_afterwards() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let (waiter, next) = (second.queues().await, third.queues().await);
@@ -308,7 +307,7 @@ async fn a_lock_that_was_handed_on_bears_a_server_that_is_busy_soon_after() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_while_another_server_takes_over_counts_only_once_that_has_settled() {
+async fn grant_during_the_failover_grace_period_counts_only_after_it() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -320,7 +319,7 @@ async fn a_grant_while_another_server_takes_over_counts_only_once_that_has_settl
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_to_an_attempt_that_joined_the_queue_too_late_goes_to_the_next_at_once() {
+async fn grant_to_an_attempt_that_joined_the_queue_late_goes_to_the_next_waiter_at_once() {
     let [first, second, third] = processes();
     second.listens().await;
     let holder = first.holds(TTL).await;

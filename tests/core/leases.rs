@@ -1,4 +1,4 @@
-//! How long a holder may believe in its lock: validity, extensions, loss; on a clock that is paused.
+//! The validity of a lease: its start, its expiry, release and loss.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use dist_lock::{Acquire, Backend, Error};
 use tokio::time::{Instant, sleep};
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_counts_from_before_the_question_was_sent() {
+async fn lease_starts_when_the_request_is_sent() {
     let process = Process::new();
     process.store.set([Fate::Late(seconds(4))]);
 
@@ -26,7 +26,7 @@ async fn a_lease_counts_from_before_the_question_was_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_hears_of_its_lock_after_the_lease_asks_for_it_once_more() {
+async fn acquire_is_retried_when_the_grant_has_expired_on_arrival() {
     let process = Process::new();
     process.store.set([Fate::Late(seconds(3)), Fate::Answered]);
 
@@ -35,11 +35,11 @@ async fn who_hears_of_its_lock_after_the_lease_asks_for_it_once_more() {
 
     assert!(process.has(&id).await);
     assert!(started.elapsed() >= seconds(3));
-    assert!(process.remaining(&id) > seconds(1), "the second answer is the one it got");
+    assert!(process.remaining(&id) > seconds(1), "the lease comes from the second reply");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_steals_a_lock_or_wants_several_asks_once_more_too_however_long_the_answer_took() {
+async fn steal_and_multi_lock_retry_an_expired_grant_even_beyond_the_retry_budget() {
     let process = Process::new();
     let late = PATIENCE + seconds(1);
     process.store.set_for("steal", [Fate::Late(late)]);
@@ -54,7 +54,7 @@ async fn who_steals_a_lock_or_wants_several_asks_once_more_too_however_long_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_not_said_to_be_taken_because_all_answers_come_after_the_lease() {
+async fn acquire_fails_instead_of_reporting_busy_when_every_grant_has_expired_on_arrival() {
     let process = Process::new();
     process.store.set_for("acquire", [Fate::Late(milliseconds(1999)); 6]);
     let schedule = Schedule::new(milliseconds(50), Some(0), None);
@@ -65,12 +65,12 @@ async fn a_lock_is_not_said_to_be_taken_because_all_answers_come_after_the_lease
     sleep(milliseconds(1)).await;
 
     assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
-    assert_eq!(process.store.count("abandon"), 1);
+    assert_eq!(process.store.count("cancel"), 1);
     assert!(takes(&process.store, KEY, "other", TTL).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_told_in_time_that_the_lock_is_taken_asks_once_more_after_another_late_answer() {
+async fn busy_reply_in_time_allows_another_retry_of_an_expired_grant() {
     let process = Process::with(Flaky::classic());
     let other = process.store.memory().clone().client();
     process.store.set_for("acquire", [Fate::Late(seconds(3))]);
@@ -86,7 +86,7 @@ async fn who_was_told_in_time_that_the_lock_is_taken_asks_once_more_after_anothe
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handle_says_held_only_until_the_lease_is_over_and_that_is_before_the_store_says_so() {
+async fn lease_expires_before_the_key_does() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
 
@@ -100,7 +100,7 @@ async fn a_handle_says_held_only_until_the_lease_is_over_and_that_is_before_the_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_not_renewed_costs_only_the_check_after_subscribing() {
+async fn lock_without_renewal_costs_only_the_check_after_subscribing() {
     let process = Process::new();
     process.take(TTL, None).await;
 
@@ -110,7 +110,7 @@ async fn a_lock_that_is_not_renewed_costs_only_the_check_after_subscribing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_had_no_answer_leaves_no_belief_in_the_lock() {
+async fn release_without_a_reply_invalidates_the_lease() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::ReplyLost]);
@@ -122,7 +122,7 @@ async fn a_release_that_had_no_answer_leaves_no_belief_in_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_failed_is_done_in_the_background_when_the_store_is_back() {
+async fn failed_release_completes_in_the_background_after_an_outage() {
     let process = Process::new();
     let id = process.take(seconds(120), None).await;
     process.store.set_always(Fate::NotSent);
@@ -135,7 +135,7 @@ async fn a_release_that_failed_is_done_in_the_background_when_the_store_is_back(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_may_have_been_carried_out_is_not_taken_back_by_a_refusal() {
+async fn release_with_an_unknown_outcome_stays_unknown_when_its_retry_is_refused() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set([Fate::ReplyLost, Fate::Refused]);
@@ -147,7 +147,7 @@ async fn a_release_that_may_have_been_carried_out_is_not_taken_back_by_a_refusal
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_goes_on_for_as_long_as_the_lock_may_live_after_a_shortening_that_failed() {
+async fn release_is_retried_for_the_original_ttl_after_a_failed_shortening() {
     let process = Process::new();
     let id = process.take(seconds(120), None).await;
     process.store.set_for("extend", [Fate::LostUnsent]);
@@ -163,7 +163,7 @@ async fn a_release_goes_on_for_as_long_as_the_lock_may_live_after_a_shortening_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_of_a_lock_that_another_process_acquired_goes_on_after_an_outage() {
+async fn release_of_a_lock_from_another_process_is_retried_after_an_outage() {
     let memory = Arc::default();
     let (first, second) = (Process::on(&memory), Process::on(&memory));
     let id = first.take(TTL, None).await;
@@ -178,7 +178,7 @@ async fn a_release_of_a_lock_that_another_process_acquired_goes_on_after_an_outa
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_granted_by_a_message_lives_for_its_ttl_though_its_handle_is_gone() {
+async fn lock_granted_by_a_message_lasts_its_ttl_after_its_handle_is_dropped() {
     let (_first, second, id) = handed_on().await;
 
     second.locker.leases().forget(&id);
@@ -188,7 +188,7 @@ async fn a_lock_granted_by_a_message_lives_for_its_ttl_though_its_handle_is_gone
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_granted_by_a_message_lives_for_its_ttl_though_its_locker_is_gone() {
+async fn lock_granted_by_a_message_lasts_its_ttl_after_its_locker_is_dropped() {
     let (first, second, id) = handed_on().await;
 
     drop(second);
@@ -198,7 +198,7 @@ async fn a_lock_granted_by_a_message_lives_for_its_ttl_though_its_locker_is_gone
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_release_brings_back_no_belief_while_an_earlier_one_goes_on() {
+async fn refused_release_does_not_restore_the_lease_while_an_earlier_one_is_retried() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set_always(Fate::NotSent);
@@ -211,7 +211,7 @@ async fn a_refused_release_brings_back_no_belief_while_an_earlier_one_goes_on() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_releases_a_refused_one_brings_back_no_belief_while_the_other_is_under_way() {
+async fn refused_release_does_not_restore_the_lease_while_another_is_in_flight() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.store.set_for("release", [Fate::Late(seconds(1)), Fate::Refused]);
@@ -227,7 +227,7 @@ async fn of_two_releases_a_refused_one_brings_back_no_belief_while_the_other_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_in_the_last_moment_is_believed_though_the_lease_was_over() {
+async fn extension_just_after_the_lease_expired_succeeds_if_no_loss_was_reported() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     sleep(validity(TTL) + milliseconds(5)).await;
@@ -239,7 +239,7 @@ async fn an_extension_in_the_last_moment_is_believed_though_the_lease_was_over()
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_frees_a_lock_by_force_believes_in_its_own_no_more() {
+async fn force_release_marks_the_callers_own_lock_as_lost() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
 
@@ -249,7 +249,7 @@ async fn whoever_frees_a_lock_by_force_believes_in_its_own_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_nobody_waits_for_any_more_goes_on_in_the_background() {
+async fn aborted_release_continues_in_the_background() {
     let process = Process::new();
     let id = process.take(seconds(120), None).await;
     process.store.set_always(Fate::NotSent);
@@ -262,7 +262,7 @@ async fn a_release_that_nobody_waits_for_any_more_goes_on_in_the_background() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_nobody_got_is_not_remembered() {
+async fn rolled_back_lock_leaves_no_record() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
@@ -272,7 +272,7 @@ async fn a_lock_that_nobody_got_is_not_remembered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_has_expired_was_not_taken_away_whoever_finds_out_first() {
+async fn expired_lock_is_reported_as_expired_rather_than_revoked() {
     let process = Process::new();
     for extends in [true, false] {
         let id = process.take(TTL, None).await;
@@ -286,11 +286,11 @@ async fn a_lock_that_has_expired_was_not_taken_away_whoever_finds_out_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_lease_was_over_before_its_release_counts_as_lost_whatever_comes_of_that() {
+async fn lease_that_expired_before_its_release_counts_as_lost_whatever_the_outcome() {
     for fate in [Fate::Answered, Fate::NotSent] {
         let process = Process::new();
         let id = process.take(TTL, None).await;
-        // The store still has it.
+        // The key has not expired yet.
         sleep(validity(TTL)).await;
         process.store.set_always(fate);
 
@@ -302,9 +302,9 @@ async fn a_lock_whose_lease_was_over_before_its_release_counts_as_lost_whatever_
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_renewal_after_which_the_lease_ends_before_the_next_is_the_last() {
+async fn renewal_is_the_last_one_if_max_hold_ends_before_the_next_is_due() {
     let grant = Grant { token: None, since: BootInstant::now(), ttl: TTL };
-    // Its longest hold counts from when its caller got it.
+    // `max_hold` counts from when the caller got the lock.
     let mut hold = Lease::new(&grant, Some(grant.since + TTL + milliseconds(10)));
 
     let renewals = [1, 2].map(|third| hold.renewing(grant.since + TTL / 3 * third).unwrap());

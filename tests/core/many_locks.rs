@@ -1,5 +1,5 @@
-//! Many locks in one process: all of them are kept, other callers hardly notice, and where that cannot
-//! be, their holders are told in time. On a clock that is paused.
+//! Many locks in one process: all are renewed without delaying other callers much, and otherwise
+//! their holders are notified in time.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Crowd {
             renewal,
             ..Acquire::new(format!("k{number}").into(), "".into(), TTL, schedule)
         };
-        self.locker.acquire(request).await.unwrap().expect("nobody else wants it").id
+        self.locker.acquire(request).await.unwrap().expect("the lock is uncontended").id
     }
 
     fn count(&self, state: State) -> usize {
@@ -61,9 +61,9 @@ impl Crowd {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_locks_that_were_granted_together_are_kept_and_nobody_waits_long_for_that() {
+async fn many_locks_granted_together_are_renewed_without_delaying_other_requests() {
     let crowd = Crowd::new().await;
-    // Three times as fast as it must be.
+    // The server is three times as fast as the renewals require.
     let each = TTL / 3 / MANY as u32 / 3;
     crowd.store.take_time(each);
 
@@ -73,22 +73,22 @@ async fn many_locks_that_were_granted_together_are_kept_and_nobody_waits_long_fo
     let least = crowd.ids.iter().map(|id| crowd.locker.leases().remaining(id)).min();
     assert!(least > Some(TTL / 2), "only {least:?} was left");
     let waited = crowd.store.longest_wait();
-    assert!(waited < 300 * each, "a step waited for {} others", waited.div_duration_f64(each));
+    assert!(waited < 300 * each, "a request waited behind {} others", waited.div_duration_f64(each));
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_locks_take_no_more_renewals_than_a_third_of_their_ttl_asks_for() {
+async fn many_locks_are_each_renewed_about_once_per_third_of_their_ttl() {
     let crowd = Crowd::new().await;
 
     sleep(4 * TTL).await;
 
-    // The first renewal of each comes up to half of a third early.
+    // The first renewal of each lock comes up to half an interval early.
     let renewals = crowd.store.count("extend") as f64 / MANY as f64;
     assert!((11.0..=12.6).contains(&renewals), "{renewals} for each");
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_many_renewals_have_no_answer_all_holders_are_told_as_their_leases_end() {
+async fn all_holders_are_notified_at_lease_expiry_when_renewals_get_no_reply() {
     let crowd = Crowd::new().await;
     let told = Arc::<Mutex<Vec<_>>>::default();
     for id in &crowd.ids {
@@ -111,7 +111,7 @@ async fn when_many_renewals_have_no_answer_all_holders_are_told_as_their_leases_
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_many_locks_that_are_due_those_whose_leases_end_first_come_first() {
+async fn due_renewals_are_ordered_by_lease_expiry() {
     let holds = Leases::default();
     let holder = Arc::new(());
     let add = |name: String, seconds| {
@@ -125,7 +125,7 @@ async fn of_many_locks_that_are_due_those_whose_leases_end_first_come_first() {
     (0..90).for_each(|number| add(format!("long {number}"), 60));
     advance(Duration::from_secs(17)).await;
     (0..5).for_each(|number| add(format!("short {number}"), 12));
-    // The long ones are due since the 20th second, the short ones since the 21st.
+    // The long leases are due since second 20, and the short ones since second 21.
     advance(Duration::from_secs(5)).await;
 
     let due = holds.take_due(10);
@@ -137,23 +137,23 @@ async fn of_many_locks_that_are_due_those_whose_leases_end_first_come_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn thousands_of_locks_that_a_lost_answer_may_have_granted_are_given_back_in_no_time() {
+async fn rolling_back_thousands_of_possibly_granted_locks_is_fast() {
     let [other, process] = processes();
     let keys: Vec<SharedStr> = (0..MANY).map(|number| format!("k{number}").into()).collect();
     let last = Acquire { key: keys[MANY - 1].clone(), ..request(TTL, None) };
-    other.asks_for(last).await.unwrap().unwrap().expect("nobody else wants it");
+    other.asks_for(last).await.unwrap().unwrap().expect("the lock is uncontended");
     process.store.set_for("all", [Fate::LostUnsent]);
     let began = std::time::Instant::now();
 
     let all = process.locker.acquire_all(keys, request(TTL, Some(TTL / 2))).await;
 
     assert_eq!(all, Ok(None));
-    // To look at all of them for each would take half a minute, in which the process does nothing else.
+    // A quadratic scan would block the process for half a minute.
     assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
 }
 
 #[test]
-fn a_line_of_thousands_takes_no_time() {
+fn local_queue_with_thousands_of_callers_is_fast() {
     const CALLERS: Sequence = 20_000;
     let began = std::time::Instant::now();
     let now = Instant::now();
@@ -176,6 +176,6 @@ fn a_line_of_thousands_takes_no_time() {
     }
 
     assert!(line.is_empty());
-    // A look at each of the others would take minutes.
+    // A quadratic scan would take minutes.
     assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
 }

@@ -1,5 +1,5 @@
-//! How long the memory store gives processes, offers and windows, on a clock that is paused. `tests/redis/conformance.rs` compares
-//! it with Redis.
+//! The memory backend's timeouts for process liveness, provisional grants and barge windows.
+//! `tests/redis/conformance.rs` compares this backend with Redis.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use dist_lock::backend::{
 };
 use tokio::time::advance;
 
-/// Three processes on the specification, subscribed, the first of which holds the lock.
+/// Three subscribed processes on the memory backend. The first one holds the lock.
 async fn specification() -> (Vec<Client>, Vec<Messages>) {
     let clients = InMemory::new().processes();
     let mut messages = Vec::new();
@@ -46,7 +46,7 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_is_taken_to_be_alive_for_three_seconds_after_its_last_beat() {
+async fn process_counts_as_alive_for_three_seconds_after_its_last_heartbeat() {
     for (silent, expected) in [(2_999, Some("a".to_owned())), (3_000, Some("b".to_owned()))] {
         let (clients, _messages) = specification().await;
         join(&clients[1], "a").await;
@@ -60,7 +60,7 @@ async fn a_process_is_taken_to_be_alive_for_three_seconds_after_its_last_beat() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_has_not_beaten_for_three_seconds_is_not_said_to_wait() {
+async fn waiter_without_a_heartbeat_for_three_seconds_is_not_listed() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     advance(seconds(2)).await;
@@ -78,7 +78,7 @@ async fn a_process_that_has_not_beaten_for_three_seconds_is_not_said_to_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_writer_keeps_no_reader_out_for_more_than_three_seconds() {
+async fn crashed_writer_blocks_readers_for_at_most_three_seconds() {
     let (clients, mut messages) = specification().await;
     join(&clients[1], "writer").await;
     drop(messages.remove(1));
@@ -97,7 +97,7 @@ async fn a_dead_writer_keeps_no_reader_out_for_more_than_three_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_granted_by_a_message_ends_after_the_offer_and_one_that_was_asked_for_does_not() {
+async fn grant_by_message_is_provisional_and_grant_by_heartbeat_is_not() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     join(&clients[0], "b").await;
@@ -110,11 +110,11 @@ async fn a_lock_granted_by_a_message_ends_after_the_offer_and_one_that_was_asked
     assert!(matches!(beat(&clients[0], "b").await, Heartbeat::Known(_)));
     advance(2 * PROVISIONAL_TTL).await;
 
-    assert_eq!(holder(&clients[0]).await, Some("b".into()), "its process beat, so it knows");
+    assert_eq!(holder(&clients[0]).await, Some("b".into()), "a grant by heartbeat has the full TTL");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_is_confirmed_by_asking_again() {
+async fn repeated_acquire_confirms_a_provisional_grant() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     release(&clients[0], "holder").await;
@@ -127,7 +127,7 @@ async fn an_offer_is_confirmed_by_asking_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_a_last_time_has_what_is_free_before_those_who_came_later() {
+async fn final_attempt_gets_free_capacity_before_later_waiters() {
     for sharing in [LockMode::Exclusive, LockMode::from_capacity(2)] {
         let clients = InMemory::new().processes();
         let _messages = clients[1].subscribe().await.unwrap();
@@ -149,7 +149,7 @@ async fn who_asks_a_last_time_has_what_is_free_before_those_who_came_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_queue_goes_ten_seconds_after_the_last_beat_of_anybody() {
+async fn queue_expires_ten_seconds_after_the_last_heartbeat() {
     let (clients, _messages) = specification().await;
     join(&clients[1], "a").await;
     advance(seconds(9)).await;
@@ -163,7 +163,7 @@ async fn a_queue_goes_ten_seconds_after_the_last_beat_of_anybody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_barge_window_is_a_quarter_longer_than_the_delay_and_nobody_in_the_queue_has_it() {
+async fn barge_window_lasts_a_quarter_longer_than_the_delay_and_excludes_queued_waiters() {
     let memory = InMemory::new();
     let clients = memory.processes();
     let key = SharedStr::from("k");
@@ -183,9 +183,9 @@ async fn a_barge_window_is_a_quarter_longer_than_the_delay_and_nobody_in_the_que
     }
     assert_eq!(release(&clients[0], "d").await, Released::Yes);
     advance(Duration::from_millis(99)).await;
-    let Heartbeat::Known(during) = beat(&clients[0], "e").await else { panic!("it waits") };
+    let Heartbeat::Known(during) = beat(&clients[0], "e").await else { panic!("the waiter is not queued") };
     advance(Duration::from_millis(1)).await;
-    let Heartbeat::Known(after) = beat(&clients[0], "e").await else { panic!("it waits") };
+    let Heartbeat::Known(after) = beat(&clients[0], "e").await else { panic!("the waiter is not queued") };
 
     assert_eq!(during.held, Held::Window);
     assert!(matches!(after.held, Held::Ours(Handoff { id, .. }) if *id == *"e"));

@@ -1,4 +1,4 @@
-//! Tests of the core by example, on a paused clock and a backend that injects faults.
+//! Example-based tests of the core, on a paused clock and a backend that injects faults.
 
 mod concurrent_extend;
 mod crashes;

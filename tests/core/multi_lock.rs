@@ -1,5 +1,4 @@
-//! Several locks at once, or none of them: what is held, and what is left, when things go wrong; on a clock
-//! that is paused.
+//! Atomic multi-locks (all or none): what is held and what is left behind under faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +27,7 @@ async fn all(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_is_kept_when_the_store_is_silent_and_nothing_is_left() {
+async fn unresponsive_backend_fails_the_call_at_its_deadline_and_leaves_no_lock() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("all", [Fate::Silence]);
@@ -40,7 +39,7 @@ async fn a_deadline_is_kept_when_the_store_is_silent_and_nothing_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_the_deadline_taken_is_told_only_if_the_store_said_so() {
+async fn deadline_reports_busy_only_if_the_backend_replied_busy() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
@@ -53,7 +52,7 @@ async fn at_the_deadline_taken_is_told_only_if_the_store_said_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_one_holds_none_of_those_that_a_lost_reply_may_have_granted() {
+async fn waiting_caller_rolls_back_locks_that_a_lost_reply_may_have_granted() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("all", [Fate::ReplyLost]);
@@ -72,7 +71,7 @@ async fn who_waits_for_one_holds_none_of_those_that_a_lost_reply_may_have_grante
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_who_have_one_of_two_locks_each_do_not_exchange_them_for_ever() {
+async fn callers_that_each_get_one_of_two_locks_do_not_livelock() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_always(Fate::Late(Duration::from_millis(1)));
@@ -101,7 +100,7 @@ async fn callers_who_have_one_of_two_locks_each_do_not_exchange_them_for_ever() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waited_for_one_that_others_had_is_told_so_whenever_its_time_is_over() {
+async fn caller_that_waited_for_a_busy_lock_reports_busy_at_any_deadline() {
     for limit in (30..160).map(Duration::from_millis) {
         let memory = Arc::<Memory>::default();
         let (store, locker) = process_on(&memory);
@@ -128,7 +127,7 @@ async fn who_waited_for_one_that_others_had_is_told_so_whenever_its_time_is_over
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waited_for_one_and_stands_behind_others_for_the_next_is_told_that_it_is_taken() {
+async fn caller_behind_local_waiters_for_its_next_lock_reports_busy_at_any_deadline() {
     for limit in (30..160).map(Duration::from_millis) {
         let memory = Arc::<Memory>::default();
         let (store, locker) = process_on(&memory);
@@ -152,7 +151,7 @@ async fn who_waited_for_one_and_stands_behind_others_for_the_next_is_told_that_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_many_who_want_the_same_locks_each_gets_them_in_a_few_steps() {
+async fn many_callers_for_the_same_locks_need_few_requests_each() {
     const CALLERS: usize = 40;
     let memory = Arc::<Memory>::default();
     let processes = [(); 4].map(|()| process_on(&memory));
@@ -173,16 +172,16 @@ async fn of_many_who_want_the_same_locks_each_gets_them_in_a_few_steps() {
     }
 
     let steps: usize = processes.iter().map(|(store, _)| store.steps().len()).sum();
-    assert!(steps < 10 * CALLERS, "{steps} steps for {CALLERS} callers");
+    assert!(steps < 10 * CALLERS, "{steps} requests for {CALLERS} callers");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_failed_is_not_told_taken_before_an_earlier_release_is_tried_again() {
+async fn failed_attempt_does_not_report_busy_before_an_earlier_release_is_retried() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     let held = all(&locker, &["a", "b"], None, None).await.unwrap().unwrap();
     assert_eq!(locker.release(&"a".into(), &held[0].id).await, Ok(true));
-    // Both are under way when the connection breaks.
+    // Both requests are in flight when the connection breaks.
     let lost = Fate::LostUnsentLate(MOMENT);
     store.set_for("release", [lost, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
     store.set_for("all", [lost]);
@@ -197,7 +196,7 @@ async fn who_has_failed_is_not_told_taken_before_an_earlier_release_is_tried_aga
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_granted_while_the_store_settles_is_not_told() {
+async fn grant_during_the_grace_period_is_not_returned_before_it_ends() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("all", [Fate::Late(MOMENT)]);
@@ -214,7 +213,7 @@ async fn what_was_granted_while_the_store_settles_is_not_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_the_store_settles_nobody_is_told_that_a_lock_is_taken() {
+async fn busy_is_never_reported_during_the_grace_period() {
     for has_queue in [true, false] {
         let store = if has_queue { Flaky::default() } else { Flaky::classic() };
         let locker = Arc::new(Locker::new(store.clone(), PATIENCE));
@@ -224,7 +223,7 @@ async fn while_the_store_settles_nobody_is_told_that_a_lock_is_taken() {
             let request = Acquire::new("a".into(), "".into(), TTL, schedule);
             tokio::spawn(async move { locker.acquire(request).await })
         };
-        // It takes the lock in the store, and is not told.
+        // The first caller acquires the key, but its grant is withheld.
         store.set_for("acquire", [Fate::Late(MOMENT), Fate::Late(MOMENT)]);
         let patient = ask(None);
         let hasty = ask(Some(Duration::ZERO));
@@ -234,7 +233,7 @@ async fn while_the_store_settles_nobody_is_told_that_a_lock_is_taken() {
             async move { all(&locker, &["a", "b"], Some(0), None).await }
         });
         sleep(MOMENT / 2).await;
-        // Longer than they bear it.
+        // Longer than the retry budget.
         store.settle(2 * PATIENCE);
 
         for refused in [hasty.await.unwrap().map(drop), several.await.unwrap().map(drop)] {
@@ -246,7 +245,7 @@ async fn while_the_store_settles_nobody_is_told_that_a_lock_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_stolen_while_the_store_settles_is_not_told_either() {
+async fn steal_during_the_grace_period_is_not_returned_before_it_ends() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("steal", [Fate::Late(MOMENT)]);
@@ -265,7 +264,7 @@ async fn a_lock_that_is_stolen_while_the_store_settles_is_not_told_either() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_of_one_who_steals_is_kept() {
+async fn steal_fails_at_its_deadline_and_leaves_no_lock() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("steal", [Fate::Silence]);
@@ -280,7 +279,7 @@ async fn a_deadline_of_one_who_steals_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_queue_in_which_nobody_lives_keeps_nobody_out() {
+async fn queue_of_crashed_waiters_does_not_block_a_multi_lock() {
     let memory = Arc::<Memory>::default();
     let gone = memory.clone().client();
     let _messages = gone.subscribe().await.unwrap();
@@ -293,7 +292,7 @@ async fn a_queue_in_which_nobody_lives_keeps_nobody_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_live_waiter_before_a_free_lock_is_given_it() {
+async fn free_lock_goes_to_a_live_waiter_instead_of_a_multi_lock() {
     let memory = Arc::<Memory>::default();
     let first = memory.clone().client();
     let _messages = first.subscribe().await.unwrap();
@@ -309,7 +308,7 @@ async fn a_live_waiter_before_a_free_lock_is_given_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shares_that_are_over_keep_nobody_out() {
+async fn expired_shared_locks_do_not_block_a_multi_lock() {
     let memory = Arc::<Memory>::default();
     let others = memory.clone().client();
     let share = |id: &str, ttl| Waiter { mode: LockMode::Shared, ..waiter(id, ttl) };
@@ -323,12 +322,12 @@ async fn shares_that_are_over_keep_nobody_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_who_is_handed_the_first_and_waits_for_the_next_holds_up_nobody_of_its_process() {
+async fn multi_lock_waiting_for_its_second_key_does_not_block_other_local_callers() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     let others = memory.clone().client();
     assert!(takes(&others, "a", "x", TTL).await && takes(&others, "b", "x", TTL).await);
-    // "a" is free just when it is asked for alone, which is before messages reach the process.
+    // "a" becomes free just before it is requested alone, while the process is not yet subscribed.
     store.set_for("all", [Fate::Late(MOMENT)]);
     let several = locker.clone();
     let several = tokio::spawn(async move { all(&several, &["a", "b"], None, None).await });
@@ -344,14 +343,14 @@ async fn one_who_is_handed_the_first_and_waits_for_the_next_holds_up_nobody_of_i
     sleep(seconds(1)).await;
     others.release(&"c".into(), &"x".into()).await.unwrap();
 
-    let lone = timeout(seconds(5), lone).await.expect("it is held up");
+    let lone = timeout(seconds(5), lone).await.expect("the single acquire is not blocked");
     assert!(lone.unwrap().unwrap().is_some() && !several.is_finished());
     others.release(&"b".into(), &"x".into()).await.unwrap();
     assert!(several.await.unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_wants_several_locks_does_not_pass_an_earlier_caller_that_polls_for_one() {
+async fn multi_lock_does_not_overtake_an_earlier_polling_caller() {
     let [others, ours] = processes();
     ours.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     let holder = others.holds(TTL).await;
@@ -368,7 +367,7 @@ async fn who_wants_several_locks_does_not_pass_an_earlier_caller_that_polls_for_
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_several_locks_ends_on_time_though_one_of_them_was_free_meanwhile() {
+async fn multi_lock_ends_on_time_even_if_one_key_became_free_meanwhile() {
     let [first, second] = processes();
     second.listens().await;
     let one = first.holds(TTL).await;

@@ -1,4 +1,4 @@
-//! Those who ask while a store fails or says nothing, and those who ask after them; on a clock that is paused.
+//! Acquires during and after outages, timeouts and failovers.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 mod try_once;
 
-/// Makes a call that gets the lock and never hears of it, and aborts it. The steps that undo it meet these fates.
+/// Starts an acquire that is granted without a reply, and aborts it. `faults` apply to its rollback
+/// requests.
 async fn aborts(process: &Process, undoing: &'static str, fates: &[Fate]) {
     process.store.set_for("acquire", [Fate::Silence]);
     let aborted = process.queues().await;
@@ -26,7 +27,7 @@ async fn aborts(process: &Process, undoing: &'static str, fates: &[Fate]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_failure_all_ask_as_soon_as_one_is_answered() {
+async fn all_callers_retry_as_soon_as_one_gets_a_reply_after_a_failure() {
     let [first, second] = processes();
     second.listens().await;
     first.holds(TTL).await;
@@ -36,12 +37,12 @@ async fn after_a_failure_all_ask_as_soon_as_one_is_answered() {
     let waiters: Vec<_> = (0..1000).map(|_| second.asks(TTL, Some(2 * DELAY))).collect();
 
     for waiter in waiters {
-        assert_eq!(waiter.await.unwrap(), Ok(None), "the store has been well for long");
+        assert_eq!(waiter.await.unwrap(), Ok(None), "the backend recovered long ago");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_failure_all_who_share_a_lock_ask_as_soon_as_one_has_it() {
+async fn all_readers_retry_as_soon_as_one_is_granted_after_a_failure() {
     let process = Process::new();
     process.listens().await;
     process.store.set_for("acquire", [Fate::NotSent]);
@@ -53,7 +54,7 @@ async fn after_a_failure_all_who_share_a_lock_ask_as_soon_as_one_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_that_ended_with_the_last_try_of_one_fails_nobody_behind_it() {
+async fn outage_that_ends_at_the_last_retry_of_one_caller_fails_no_later_caller() {
     let process = Process::new();
     process.listens().await;
     process.store.set_always(Fate::NotSent);
@@ -69,11 +70,11 @@ async fn an_outage_that_ended_with_the_last_try_of_one_fails_nobody_behind_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_after_an_aborted_call_finds_its_lock_free_however_long_undoing_it_fails() {
+async fn acquire_after_an_abort_succeeds_however_often_the_rollback_failed() {
     let cut = Fate::LostUnsentLate(milliseconds(1));
     let troubles: [&[Fate]; 4] = [&[], &[Fate::NotSent; 2], &[cut; 9], &[Fate::Loading; 9]];
     for trouble in troubles {
-        for (has_queue, undoing) in [(true, "abandon"), (false, "release")] {
+        for (has_queue, undoing) in [(true, "cancel"), (false, "release")] {
             for limit in [Duration::ZERO, milliseconds(300)] {
                 let process = Process::new();
                 process.store.have_queue(has_queue);
@@ -84,7 +85,7 @@ async fn who_asks_after_an_aborted_call_finds_its_lock_free_however_long_undoing
                     sleep(milliseconds(1)).await;
                 }
 
-                // The store answers again, which nobody knows yet.
+                // The backend has recovered, but the process does not know that yet.
                 let next = process.asks(TTL, Some(limit)).await.unwrap();
 
                 let what = format!("{trouble:?}, limit: {limit:?}, queue: {has_queue}");
@@ -95,11 +96,11 @@ async fn who_asks_after_an_aborted_call_finds_its_lock_free_however_long_undoing
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_told_taken_while_the_undoing_of_an_aborted_call_has_no_answer() {
+async fn busy_is_not_reported_while_the_rollback_of_an_abort_awaits_its_reply() {
     for limit in [Duration::ZERO, milliseconds(300)] {
         let process = Process::new();
         process.listens().await;
-        aborts(&process, "abandon", &[Fate::LostUnsentLate(3 * BEAT)]).await;
+        aborts(&process, "cancel", &[Fate::LostUnsentLate(3 * BEAT)]).await;
         sleep(2 * BEAT).await;
 
         let next = process.asks(TTL, Some(limit)).await.unwrap();
@@ -112,7 +113,7 @@ async fn nobody_is_told_taken_while_the_undoing_of_an_aborted_call_has_no_answer
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_called_before_an_earlier_call_failed_waits_until_that_one_is_undone() {
+async fn pending_acquire_waits_for_the_rollback_of_an_earlier_call_that_fails() {
     for limit in [Duration::ZERO, 2 * BEAT] {
         let process = Process::new();
         process.listens().await;
@@ -120,7 +121,7 @@ async fn who_called_before_an_earlier_call_failed_waits_until_that_one_is_undone
         let first = process.asks(TTL, Some(milliseconds(300)));
         sleep(milliseconds(1)).await;
         process.store.set_for("acquire", [Fate::NotSent; 5]);
-        process.store.set_for("abandon", [Fate::NotSent; 4]);
+        process.store.set_for("cancel", [Fate::NotSent; 4]);
 
         let second = process.asks(TTL, Some(limit)).await.unwrap();
 
@@ -130,13 +131,13 @@ async fn who_called_before_an_earlier_call_failed_waits_until_that_one_is_undone
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_one_aborted_call_is_undone_says_nothing_of_an_earlier_one() {
+async fn finished_rollback_of_one_abort_does_not_count_for_an_earlier_one() {
     let process = Process::new();
     process.listens().await;
     process.store.set_for("acquire", [Fate::Silence]);
     let aborted = [process.queues().await, process.queues().await];
     let (cut, late) = (Fate::LostUnsentLate(milliseconds(1)), Fate::Late(milliseconds(2)));
-    process.store.set_for("abandon", [cut, late]);
+    process.store.set_for("cancel", [cut, late]);
     aborted.iter().for_each(JoinHandle::abort);
     sleep(milliseconds(3)).await;
 
@@ -146,7 +147,7 @@ async fn that_one_aborted_call_is_undone_says_nothing_of_an_earlier_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_gone_is_told_of_on_time_though_what_others_had_cannot_be_given_back() {
+async fn unreachable_backend_is_reported_on_time_despite_pending_rollbacks() {
     for is_released in [true, false] {
         let process = Process::new();
         if is_released {
@@ -172,7 +173,7 @@ async fn a_store_that_is_gone_is_told_of_on_time_though_what_others_had_cannot_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_was_sent_after_others_were_not_may_have_been_carried_out() {
+async fn attempt_sent_after_an_unsent_one_has_an_unknown_outcome() {
     let process = Process::new();
     process.store.set_for("acquire", [Fate::NotSent, Fate::Silence]);
 
@@ -182,11 +183,11 @@ async fn an_attempt_that_was_sent_after_others_were_not_may_have_been_carried_ou
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_told_of_a_silence_from_before_the_call() {
+async fn timeout_error_excludes_time_from_before_the_call() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let _waits = second.queues().await;
-    // Now its callers have to poll.
+    // From here on, the callers of `second` poll.
     second.store.have_queue(false);
     assert_eq!(second.asks(TTL, Some(Duration::ZERO)).await.unwrap(), Ok(None));
 
@@ -199,7 +200,7 @@ async fn nobody_is_told_of_a_silence_from_before_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_of_which_the_process_hears_after_another_server_took_over_is_looked_up_there() {
+async fn grant_that_arrives_after_a_failover_is_verified_on_the_new_primary() {
     let process = Process::new();
     let held = process.holds(TTL).await;
     process.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
@@ -216,14 +217,14 @@ async fn a_lock_of_which_the_process_hears_after_another_server_took_over_is_loo
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_released_before_another_server_took_over_is_released_there_once_its_next_holder_knows()
+async fn release_lost_in_a_failover_is_repeated_once_the_next_holder_has_noticed()
  {
     let [first, second, third] = processes();
     let released = first.holds(TTL).await;
     assert!(first.release(&released).await);
     let next = second.holds(TTL).await;
 
-    // The new server has heard of neither.
+    // The new primary has missed both the release and the next acquire.
     let memory = first.store.memory();
     memory.clear();
     assert!(takes(&memory.clone().client(), "k", &released, TTL).await);
@@ -237,13 +238,13 @@ async fn what_was_released_before_another_server_took_over_is_released_there_onc
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_took_is_released_by_a_server_that_takes_over_too() {
+async fn rollback_lost_in_a_failover_is_repeated() {
     let process = Process::new();
     let id = process.holds(TTL).await;
     process.locker.roll_back("k".into(), id.clone(), TTL);
     sleep(milliseconds(1)).await;
 
-    // The new server has not heard of that.
+    // The new primary has missed the rollback.
     assert!(takes(&process.store.memory().clone().client(), "k", &id, TTL).await);
     process.store.moves();
 
@@ -251,12 +252,12 @@ async fn what_nobody_took_is_released_by_a_server_that_takes_over_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_only_releases_has_a_server_that_takes_over_release_it_too() {
+async fn process_that_only_released_repeats_the_release_after_a_failover() {
     let [holder, other] = processes();
     let id = holder.holds(TTL).await;
     assert!(other.release(&id).await);
 
-    // The new server has not heard of that.
+    // The new primary has missed the release.
     assert!(takes(&other.store.memory().clone().client(), "k", &id, TTL).await);
     other.store.moves();
 
@@ -264,14 +265,14 @@ async fn a_process_that_only_releases_has_a_server_that_takes_over_release_it_to
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_takes_over_soon_after_another_releases_what_was_released_before_both() {
+async fn release_is_repeated_after_two_failovers_in_quick_succession() {
     let process = Process::new();
     let id = process.holds(TTL).await;
     assert!(process.release(&id).await);
     process.store.moves();
     sleep(milliseconds(3000)).await;
 
-    // The second one has not heard of the release, either.
+    // The second new primary has missed the release too.
     assert!(takes(&process.store.memory().clone().client(), "k", &id, TTL).await);
     process.store.moves();
 
@@ -279,7 +280,7 @@ async fn a_server_that_takes_over_soon_after_another_releases_what_was_released_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_takes_over_is_not_asked_to_release_what_was_released_long_before() {
+async fn old_releases_are_not_repeated_after_a_failover() {
     let process = Process::new();
     for _ in 0..2 {
         sleep(TTL).await;
@@ -290,16 +291,16 @@ async fn a_server_that_takes_over_is_not_asked_to_release_what_was_released_long
     process.store.moves();
     sleep(TTL).await;
 
-    assert_eq!(process.store.count("abandon"), 1);
+    assert_eq!(process.store.count("cancel"), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_behind_a_release_that_fails_is_not_told_taken_before_it_is_made_up_for() {
+async fn acquire_behind_a_failed_release_does_not_report_busy_before_the_cleanup() {
     let process = Process::new();
     process.listens().await;
     let id = process.holds(TTL).await;
     let cut = Fate::LostUnsentLate(milliseconds(1));
-    process.store.set_for("abandon", [cut; 3]);
+    process.store.set_for("cancel", [cut; 3]);
     process.store.set_always(cut);
     let releases = process.clone();
     let released = tokio::spawn(async move { releases.try_release(&id).await });
@@ -314,7 +315,7 @@ async fn who_asks_behind_a_release_that_fails_is_not_told_taken_before_it_is_mad
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_could_not_subscribe_to_a_busy_server_queues_as_soon_as_it_has_time() {
+async fn waiter_joins_the_queue_once_a_busy_server_accepts_the_subscription() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let waiting = async || survey(&first.locker, "").await[0].waiters.len();
@@ -331,7 +332,7 @@ async fn who_could_not_subscribe_to_a_busy_server_queues_as_soon_as_it_has_time(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_in_trouble_is_asked_by_one_caller_for_all() {
+async fn one_caller_probes_a_failing_backend_for_all_callers() {
     let process = Process::new();
     process.store.set_always(Fate::NotSent);
 
@@ -343,7 +344,7 @@ async fn a_store_in_trouble_is_asked_by_one_caller_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_release_was_refused_is_held_as_before() {
+async fn lock_stays_held_when_its_release_is_refused() {
     let process = Process::new();
     let id = process.holds(TTL).await;
     process.store.set_for("release", [Fate::Refused]);
@@ -352,23 +353,23 @@ async fn a_lock_whose_release_was_refused_is_held_as_before() {
     sleep(BEAT).await;
 
     assert_eq!(process.state(&id), State::Held);
-    assert_eq!(process.store.count("abandon"), 0);
+    assert_eq!(process.store.count("cancel"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_after_an_aborted_call_that_cannot_be_undone_is_told_why_at_once() {
+async fn acquire_after_a_refused_rollback_gets_the_redis_error_at_once() {
     let process = Process::new();
     process.listens().await;
-    aborts(&process, "abandon", &[Fate::Refused; 9]).await;
+    aborts(&process, "cancel", &[Fate::Refused; 9]).await;
     process.store.set_for("acquire", [Fate::Refused]);
 
-    let told = timeout(DELAY, process.waits()).await.expect("the store refuses that, too");
+    let told = timeout(DELAY, process.waits()).await.expect("the acquire is refused too");
 
     assert!(matches!(told.unwrap(), Err(Error::Redis { .. })));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_survey_does_not_wait_for_attempts_that_may_be_carried_out_late() {
+async fn query_does_not_wait_for_attempts_that_may_be_executed_late() {
     let process = Process::new();
     process.store.set_for("acquire", [Fate::CarriedOutLate(BEAT)]);
     let aborted = process.queues().await;

@@ -1,4 +1,4 @@
-//! More callers than a lock can serve, all of which wait for a limited time; on a clock that is paused.
+//! Overload: more callers than a lock can serve, each with a timeout.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use dist_lock::backend::LockMode;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// From a question to its answer.
+/// The time from a request to its reply.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 const WORK: Duration = Duration::from_millis(50);
 const LASTS: Duration = Duration::from_secs(5);
 
-/// Waits for the lock for half a second, and works under it.
+/// Waits up to half a second for the lock and works under it. Returns 1 if it was served.
 async fn works(process: Process) -> usize {
     let granted = process.locker.acquire(request(milliseconds(10_000), Some(milliseconds(500))));
     let Ok(Some(lock)) = granted.await else { return 0 };
@@ -24,7 +24,7 @@ async fn works(process: Process) -> usize {
     1
 }
 
-/// How many get the lock of nine times as many as can have it, and how many can.
+/// Offers nine times the lock's capacity. Returns the number of callers served, and the capacity.
 async fn served(processes: &[Process]) -> (usize, usize) {
     for Process { store, .. } in processes {
         store.set_always(Fate::Slow(ROUND_TRIP));
@@ -37,32 +37,32 @@ async fn served(processes: &[Process]) -> (usize, usize) {
         }
         sleep(WORK * processes.len() as u32 / 9).await;
     }
-    // A turn takes the work, a release, a message and a question.
+    // One turn takes the work, a release, a message and a request.
     let most = LASTS.div_duration_f64(WORK + 3 * ROUND_TRIP) as usize;
     (callers.join_all().await.into_iter().sum(), most)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_for_which_too_many_wait_goes_to_those_who_still_do() {
+async fn overloaded_queue_keeps_serving_callers_that_still_wait() {
     let (served, most) = served(&processes::<3>()).await;
 
     assert!(served > most * 3 / 4, "{served} of {most}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_for_which_too_many_poll_goes_to_those_who_still_do() {
+async fn overloaded_polling_keeps_serving_callers_that_still_wait() {
     let (served, most) = served(&[Process::with(Flaky::classic())]).await;
 
     assert!(served > most * 3 / 4, "{served} of {most}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_for_which_too_many_poll_does_not_stand_still_after_a_pause_of_the_store() {
+async fn overloaded_polling_recovers_after_a_backend_pause() {
     let process = Process::with(Flaky::classic());
     let store = process.store.clone();
     tokio::spawn(async move {
         sleep(LASTS / 5).await;
-        // Longer than anybody waits.
+        // Longer than any caller's timeout.
         store.set_always(Fate::Slow(milliseconds(600)));
         sleep(milliseconds(600)).await;
         store.set_always(Fate::Slow(ROUND_TRIP));
@@ -74,7 +74,7 @@ async fn a_lock_for_which_too_many_poll_does_not_stand_still_after_a_pause_of_th
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_with_a_limit_while_the_store_is_silent_is_not_told_that_the_lock_is_taken() {
+async fn timeout_on_an_unresponsive_backend_is_an_error_rather_than_busy() {
     let [one, other] = processes();
     one.holds(20 * TTL).await;
     other.store.set_for("acquire", [Fate::Answered, Fate::Slow(milliseconds(5))]);
@@ -87,7 +87,7 @@ async fn who_waits_with_a_limit_while_the_store_is_silent_is_not_told_that_the_l
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_with_a_limit_stays_until_shortly_before_it_though_an_answer_took_long() {
+async fn waiter_stays_queued_until_near_its_deadline_despite_one_slow_reply() {
     let [one, other] = processes();
     let held = one.holds(20 * TTL).await;
     other.store.set_for("acquire", [Fate::Answered, Fate::Slow(milliseconds(900))]);
@@ -100,7 +100,7 @@ async fn who_waits_with_a_limit_stays_until_shortly_before_it_though_an_answer_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_leaves_the_queue_in_vain_is_taken_out_of_it() {
+async fn waiter_is_removed_from_the_queue_even_if_its_final_attempt_fails() {
     for fate in [Fate::NotSent, Fate::LostUnsent, Fate::Loading, Fate::Refused] {
         let [one, other] = processes();
         one.holds(20 * TTL).await;
@@ -117,7 +117,7 @@ async fn who_leaves_the_queue_in_vain_is_taken_out_of_it() {
     }
 }
 
-/// The lock is held, and for four seconds, one of those who wait for it gives up every millisecond.
+/// Holds the lock while one waiter aborts every millisecond for four seconds.
 async fn with_waiters_that_give_up(sharing: LockMode) -> Process {
     let [one, other] = processes();
     one.holds(20 * TTL).await;
@@ -135,7 +135,7 @@ async fn with_waiters_that_give_up(sharing: LockMode) -> Process {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_for_those_who_leave_the_queue_after_its_call() {
+async fn acquire_does_not_wait_for_cancellations_that_start_after_it() {
     for (sharing, limit) in [(EXCLUSIVE, 0), (SHARED, 500)] {
         let process = with_waiters_that_give_up(sharing).await;
         sleep(2 * ROUND_TRIP).await;
@@ -149,9 +149,9 @@ async fn nobody_waits_for_those_who_leave_the_queue_after_its_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trouble_of_one_who_has_left_is_over_though_others_keep_leaving() {
+async fn failed_cancellation_is_forgotten_while_other_waiters_keep_leaving() {
     let process = with_waiters_that_give_up(EXCLUSIVE).await;
-    process.store.set_for("abandon", [Fate::LostLate(2 * ROUND_TRIP)]);
+    process.store.set_for("cancel", [Fate::LostLate(2 * ROUND_TRIP)]);
     sleep(milliseconds(500)).await;
 
     let told = process.asks(TTL, Some(milliseconds(500))).await.unwrap();

@@ -1,4 +1,4 @@
-//! Calls that wait in the queue are rows, which share what they can: each is still the call that it was.
+//! Parked waiters share their common request data, but each keeps its own parameters.
 
 use dist_lock::backend::LockMode;
 use dist_lock::{Acquire, Backend};
@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::process::{BEAT, KEY, TTL, id_of, milliseconds, processes, request};
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_differ_in_one_thing_each_get_what_they_asked_for() {
+async fn parked_waiters_keep_their_own_owner_ttl_and_mode() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     second.listens().await;
@@ -22,7 +22,7 @@ async fn waiters_that_differ_in_one_thing_each_get_what_they_asked_for() {
         waiters.push((request, second.asks_for(request.clone())));
         sleep(milliseconds(1)).await;
     }
-    // They ask again, with what their rows say.
+    // Data loss makes the waiters retry with their parked parameters.
     second.store.memory().clear();
     first.release(&holder).await;
 
@@ -36,7 +36,7 @@ async fn waiters_that_differ_in_one_thing_each_get_what_they_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_are_alike_each_count_their_time_from_their_own_call() {
+async fn identical_waiters_each_keep_their_own_deadline() {
     let [first, second] = processes();
     first.holds(TTL).await;
     second.listens().await;
@@ -53,7 +53,7 @@ async fn waiters_that_are_alike_each_count_their_time_from_their_own_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_is_told_all_its_attempts_and_all_its_time() {
+async fn parked_waiter_reports_all_attempts_and_its_total_wait_time() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     second.listens().await;

@@ -1,5 +1,4 @@
-//! The rules of one call where there is no queue, over a store whose answers go astray, on a clock
-//! that is paused.
+//! Polling mode: acquires on a backend that has no queue and loses replies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,11 +32,11 @@ fn start(locker: &Arc<Locker<Flaky>>, request: Acquire) -> JoinHandle<Result<Opt
 }
 
 async fn hold(locker: &Locker<Flaky>) -> Arc<str> {
-    locker.acquire(request(None, None)).await.unwrap().expect("it is free").id
+    locker.acquire(request(None, None)).await.unwrap().expect("the lock is free").id
 }
 
 #[tokio::test(start_paused = true)]
-async fn n_retries_make_n_plus_one_tries_and_end_on_time() {
+async fn n_retries_make_n_plus_one_attempts_and_end_on_time() {
     let (store, locker) = locker();
     hold(&locker).await;
     let started = Instant::now();
@@ -49,7 +48,7 @@ async fn n_retries_make_n_plus_one_tries_and_end_on_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_starts_late_makes_all_its_tries_nevertheless() {
+async fn caller_that_starts_late_still_makes_all_its_attempts() {
     let (store, locker) = locker();
     hold(&locker).await;
     let request = request(Some(3), None);
@@ -61,7 +60,7 @@ async fn a_caller_that_starts_late_makes_all_its_tries_nevertheless() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_gets_the_lock_when_it_expires() {
+async fn waiter_gets_the_lock_when_it_expires() {
     let (_, locker) = locker();
     hold(&locker).await;
     let started = Instant::now();
@@ -73,8 +72,8 @@ async fn a_waiter_gets_the_lock_when_it_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_in_the_same_process_is_not_waited_for_until_the_next_try() {
-    for way in ["released", "given back", "forced"] {
+async fn local_release_wakes_a_waiter_before_its_next_poll() {
+    for way in ["released", "rolled back", "forced"] {
         let (_, locker) = locker();
         let (key, id) = ("k".into(), hold(&locker).await);
         let waiter = start(&locker, request(None, None));
@@ -83,7 +82,7 @@ async fn a_release_in_the_same_process_is_not_waited_for_until_the_next_try() {
 
         match way {
             "released" => assert_eq!(locker.release(&key, &id).await, Ok(true)),
-            "given back" => locker.roll_back(key, id, TTL),
+            "rolled back" => locker.roll_back(key, id, TTL),
             _ => assert_eq!(locker.force_release(&key).await, Ok(true)),
         }
 
@@ -93,7 +92,7 @@ async fn a_release_in_the_same_process_is_not_waited_for_until_the_next_try() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tries_that_a_caller_makes_for_others_do_not_count_as_its_own() {
+async fn attempts_made_for_other_callers_do_not_use_up_retries() {
     let (_, locker) = locker();
     let id = hold(&locker).await;
     let waiter = start(&locker, request(Some(3), None));
@@ -108,7 +107,7 @@ async fn tries_that_a_caller_makes_for_others_do_not_count_as_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn those_who_ask_once_do_not_wait_for_each_other() {
+async fn try_once_callers_do_not_wait_for_each_other() {
     let (store, locker) = locker();
     hold(&locker).await;
     store.set([Fate::Late(DELAY); 10]);
@@ -123,19 +122,19 @@ async fn those_who_ask_once_do_not_wait_for_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_question_that_is_open_when_the_time_is_over_is_no_silence() {
+async fn request_in_flight_at_the_deadline_is_not_a_timeout_error() {
     let (store, locker) = locker();
     hold(&locker).await;
     store.set_for("acquire", [Fate::Late(DELAY / 50), Fate::Late(DELAY)]);
 
-    // Its second question is on its way then.
+    // The second request is in flight at the deadline.
     let told = locker.acquire(request(None, Some(DELAY * 7 / 4))).await;
 
     assert_eq!((told, store.count("acquire")), (Ok(None), 1 + 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_behind_others_hears_soon_that_another_server_takes_over() {
+async fn try_once_behind_other_callers_notices_a_failover_promptly() {
     let (store, locker) = locker();
     hold(&locker).await;
     let waiter = start(&locker, request(None, None));
@@ -146,13 +145,13 @@ async fn who_asks_once_behind_others_hears_soon_that_another_server_takes_over()
 
     store.settle(PATIENCE);
 
-    let told = timeout(DELAY * 4, once).await.expect("it looks now and then").unwrap();
+    let told = timeout(DELAY * 4, once).await.expect("it checks periodically").unwrap();
     assert!(told.is_err(), "{told:?}");
     waiter.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_server_that_settles_is_told_that_and_not_what_went_wrong_before() {
+async fn grace_period_error_replaces_an_earlier_connection_error() {
     let (store, locker) = locker();
     store.set([Fate::NotSent]);
     let waiter = start(&locker, request(None, Some(PATIENCE / 2)));
@@ -165,7 +164,7 @@ async fn who_waits_for_a_server_that_settles_is_told_that_and_not_what_went_wron
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_are_served_in_order_of_arrival_and_only_the_first_asks() {
+async fn waiters_are_served_in_fifo_order_and_only_the_first_polls() {
     let (store, locker) = locker();
     let mut holder = hold(&locker).await;
     let mut waiters = Vec::new();
@@ -174,7 +173,7 @@ async fn waiters_are_served_in_order_of_arrival_and_only_the_first_asks() {
         sleep(DELAY / 10).await;
     }
     let polls = store.steps().len();
-    assert!(polls <= 12, "{polls} steps for 100 waiters over ten delays");
+    assert!(polls <= 12, "{polls} requests for 100 waiters over ten delays");
 
     for waiter in waiters {
         locker.release(&"k".into(), &holder).await.unwrap();
@@ -183,7 +182,7 @@ async fn waiters_are_served_in_order_of_arrival_and_only_the_first_asks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_leaves_hands_its_place_to_the_next() {
+async fn next_waiter_takes_over_when_the_first_leaves() {
     let (_, locker) = locker();
     let id = hold(&locker).await;
     let first = start(&locker, request(None, None));
@@ -197,7 +196,7 @@ async fn a_waiter_that_leaves_hands_its_place_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_behind_others_is_told_what_the_first_is_told() {
+async fn try_once_behind_other_callers_shares_the_result_of_the_first() {
     let (store, locker) = locker();
     hold(&locker).await;
     let waiter = start(&locker, request(None, None));
@@ -209,17 +208,17 @@ async fn who_asks_once_behind_others_is_told_what_the_first_is_told() {
     store.set([Fate::Refused; 2]);
     let error = locker.acquire(request(Some(0), None)).await.unwrap_err();
 
-    assert_eq!(error.code(), "ERR_LOCK_REDIS", "a refusal is not passed off as taken");
+    assert_eq!(error.code(), "ERR_LOCK_REDIS", "a Redis error is not reported as busy");
     waiter.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_little_time_behind_others_is_told_that_it_is_taken() {
+async fn short_timeout_behind_other_callers_reports_busy() {
     let (store, locker) = locker();
     hold(&locker).await;
     let waiter = start(&locker, request(None, None));
     sleep(DELAY / 2).await;
-    // Once its time is over, it cannot look any more.
+    // The caller has no time for a read once its deadline has passed.
     store.set_for("read", [Fate::Late(DELAY)]);
 
     assert_eq!(locker.acquire(request(None, Some(DELAY / 10))).await, Ok(None));
@@ -228,7 +227,7 @@ async fn who_has_little_time_behind_others_is_told_that_it_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_does_not_take_an_answer_from_before_it_asked() {
+async fn try_once_ignores_replies_to_requests_sent_before_the_call() {
     let (store, locker) = locker();
     let id = hold(&locker).await;
     store.set([Fate::Late(DELAY)]);
@@ -239,24 +238,24 @@ async fn who_asks_once_does_not_take_an_answer_from_before_it_asked() {
     let second = start(&locker, request(Some(0), None));
 
     assert_eq!(first.await.unwrap(), Ok(None));
-    assert!(second.await.unwrap().unwrap().is_some(), "it asked after the release");
+    assert!(second.await.unwrap().unwrap().is_some(), "the call started after the release");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_hears_of_its_lock_when_it_is_over_asks_once_more() {
+async fn try_once_is_retried_when_the_grant_has_expired_on_arrival() {
     let (store, locker) = locker();
     let ttl = Duration::from_secs(1);
     store.set([Fate::Late(ttl)]);
 
     let request = Acquire { ttl, ..request(Some(0), None) };
-    let lock = locker.acquire(request).await.unwrap().expect("the second answer");
+    let lock = locker.acquire(request).await.unwrap().expect("the second attempt succeeds");
 
     let holder = store.read(&"k".into()).await.unwrap();
     assert_eq!(holder.map(|holder| holder.id), Some(lock.id.to_string()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_is_kept_whatever_the_server_does() {
+async fn deadline_is_kept_under_every_fault() {
     for fate in [Fate::Silence, Fate::NotSent, Fate::ReplyLost, Fate::Late(TTL)] {
         let (store, locker) = locker();
         store.set([fate; 1000]);
@@ -264,13 +263,13 @@ async fn a_deadline_is_kept_whatever_the_server_does() {
 
         let outcome = locker.acquire(request(None, Some(DELAY * 4))).await;
 
-        assert!(outcome.is_err(), "{fate:?} was answered with {outcome:?}");
+        assert!(outcome.is_err(), "{fate:?} resulted in {outcome:?}");
         assert_eq!(started.elapsed(), DELAY * 4, "{fate:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bounded_number_of_tries_bounds_the_wait_for_a_silent_server() {
+async fn retry_limit_bounds_the_wait_for_an_unresponsive_server() {
     let (store, locker) = locker();
     store.set([Fate::Silence]);
     let started = Instant::now();
@@ -281,7 +280,7 @@ async fn a_bounded_number_of_tries_bounds_the_wait_for_a_silent_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_shorter_than_the_patience_is_not_noticed() {
+async fn acquire_survives_an_outage_shorter_than_the_retry_budget() {
     let (store, locker) = locker();
     store.set([Fate::NotSent; 8]);
 
@@ -289,7 +288,7 @@ async fn an_outage_shorter_than_the_patience_is_not_noticed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_longer_than_the_patience_is_an_error_and_not_a_taken_lock() {
+async fn outage_longer_than_the_retry_budget_is_an_error_rather_than_busy() {
     let (store, locker) = locker();
     store.set([Fate::NotSent; 1000]);
     let started = Instant::now();
@@ -301,7 +300,7 @@ async fn an_outage_longer_than_the_patience_is_an_error_and_not_a_taken_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_ends_all_callers_of_a_line_at_the_same_time() {
+async fn outage_fails_all_callers_in_a_local_queue_at_the_same_time() {
     let (store, locker) = locker();
     store.set([Fate::NotSent; 10_000]);
     let started = Instant::now();
@@ -315,7 +314,7 @@ async fn an_outage_ends_all_callers_of_a_line_at_the_same_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_behind_a_caller_in_trouble_is_not_told_that_it_is_taken() {
+async fn callers_behind_a_failing_caller_get_its_error_rather_than_busy() {
     let (store, locker) = locker();
     hold(&locker).await;
     let first = start(&locker, request(None, None));
@@ -332,7 +331,7 @@ async fn who_waits_behind_a_caller_in_trouble_is_not_told_that_it_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_the_server_says_nothing_nobody_is_told_that_it_is_taken() {
+async fn busy_is_not_reported_while_the_server_is_unresponsive() {
     let (store, locker) = locker();
     hold(&locker).await;
     let limit = DELAY * 60;
@@ -349,7 +348,7 @@ async fn while_the_server_says_nothing_nobody_is_told_that_it_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_ends_every_call_at_once() {
+async fn redis_error_fails_every_operation_at_once() {
     let (store, locker) = locker();
     let key = "k".into();
 
@@ -367,7 +366,7 @@ async fn a_refusal_ends_every_call_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_whose_reply_was_lost_does_not_claim_that_the_lock_was_not_ours() {
+async fn release_with_a_lost_reply_reports_an_unknown_outcome() {
     let (store, locker) = locker();
     let id = hold(&locker).await;
     store.set([Fate::ReplyLost]);
@@ -379,7 +378,7 @@ async fn a_release_whose_reply_was_lost_does_not_claim_that_the_lock_was_not_our
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_and_extend_act_on_their_own_id_only() {
+async fn release_and_extend_affect_only_their_own_id() {
     let (store, locker) = locker();
     let id = hold(&locker).await;
 

@@ -1,4 +1,4 @@
-//! Waiting in the queue of a store, by one process and by several, on a clock that is paused.
+//! Waiting in the backend's queue, from one process and from several.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use dist_lock::{Acquire, Error};
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn waiters_of_one_process_are_served_in_order_of_arrival() {
+async fn waiters_of_one_process_are_served_in_fifo_order() {
     let [process] = processes();
     let mut holder = process.holds(TTL).await;
     let waiters: Vec<Waiting> = (0..50).map(|_| process.waits()).collect();
@@ -27,7 +27,7 @@ async fn waiters_of_one_process_are_served_in_order_of_arrival() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_of_several_processes_are_served_in_order_of_arrival_and_without_a_gap() {
+async fn waiters_of_several_processes_are_served_in_fifo_order_without_a_gap() {
     let processes: [Process; 4] = processes();
     let mut holder = (0, processes[0].holds(TTL).await);
     let mut waiters = Vec::new();
@@ -45,7 +45,7 @@ async fn waiters_of_several_processes_are_served_in_order_of_arrival_and_without
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_comer_does_not_pass_those_who_wait() {
+async fn new_caller_does_not_overtake_waiters() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -57,7 +57,7 @@ async fn a_late_comer_does_not_pass_those_who_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_beats_once_per_key_however_many_wait() {
+async fn process_sends_one_heartbeat_per_key_however_many_callers_wait() {
     let [holder, waiting] = processes();
     holder.holds(TTL).await;
     let _waiters: Vec<Waiting> = (0..100).map(|_| waiting.waits()).collect();
@@ -66,28 +66,28 @@ async fn a_process_beats_once_per_key_however_many_wait() {
 
     sleep(10 * BEAT).await;
 
-    let beats = waiting.store.count("beat");
-    assert!((9..=11).contains(&beats), "{beats} beats in ten seconds");
+    let beats = waiting.store.count("heartbeat");
+    assert!((9..=11).contains(&beats), "{beats} heartbeats in ten seconds");
     assert_eq!(waiting.store.count("acquire"), acquires);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_beats_no_more_often_than_those_ask_for_who_still_wait() {
+async fn heartbeat_slows_down_when_the_waiter_with_a_short_ttl_leaves() {
     let [holder, waiting] = processes();
     holder.holds(TTL).await;
     let _waiter = waiting.queues().await;
     let hasty = waiting.asks(milliseconds(20), Some(BEAT));
     assert_eq!(hasty.await.unwrap(), Ok(None));
-    let before = waiting.store.count("beat");
-    assert!(before > 50, "{before} beats for a lock of 20 ms");
+    let before = waiting.store.count("heartbeat");
+    assert!(before > 50, "{before} heartbeats for a TTL of 20 ms");
 
     let beats = beats_in(&waiting, 10 * BEAT).await;
 
-    assert!((9..=12).contains(&beats), "{beats} beats in ten seconds");
+    assert!((9..=12).contains(&beats), "{beats} heartbeats in ten seconds");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_cannot_be_reached_fails_its_own_waiters_and_costs_the_others_nothing() {
+async fn unreachable_key_fails_only_its_own_waiters() {
     let [holder, waiting] = processes();
     let mut waiters = Vec::new();
     for name in ["cut off", "a", "b", "c", "d", "e"] {
@@ -101,16 +101,16 @@ async fn a_key_that_cannot_be_reached_fails_its_own_waiters_and_costs_the_others
 
     let beats = beats_in(&waiting, 20 * BEAT).await;
 
-    assert!(beats < 150, "{beats} beats for six keys in twenty seconds");
+    assert!(beats < 150, "{beats} heartbeats for six keys in twenty seconds");
     let mut waiters = waiters.into_iter();
     let cut_off = waiters.next().unwrap();
-    assert!(cut_off.is_finished(), "it has borne more than its patience");
+    assert!(cut_off.is_finished(), "the retry budget is exhausted");
     assert!(matches!(cut_off.await.unwrap(), Err(Error::Unknown(_))));
     assert!(waiters.all(|waiter| !waiter.is_finished()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_off_between_processes_costs_a_release_and_a_confirmation() {
+async fn handoff_between_processes_costs_one_release_and_one_confirmation() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -121,11 +121,11 @@ async fn a_hand_off_between_processes_costs_a_release_and_a_confirmation() {
     sleep(BEAT / 2).await;
 
     let steps = (first.store.steps().len() - before.0, second.store.steps().len() - before.1);
-    assert_eq!(steps, (1, 1), "the release was the other's grant");
+    assert_eq!(steps, (1, 1), "the release also grants the lock");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_runs_out_of_time_leaves_the_queue() {
+async fn waiter_that_times_out_leaves_the_queue() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let impatient = second.asks(TTL, Some(BEAT));
@@ -142,7 +142,7 @@ async fn a_waiter_that_runs_out_of_time_leaves_the_queue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_is_aborted_leaves_nothing_behind() {
+async fn aborted_waiter_leaves_nothing_behind() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -156,7 +156,7 @@ async fn a_waiter_that_is_aborted_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_shortens_its_lock_wakes_the_first_waiter() {
+async fn shortening_a_lock_wakes_the_first_waiter() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -169,7 +169,7 @@ async fn a_holder_that_shortens_its_lock_wakes_the_first_waiter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_ends_with_its_last_try() {
+async fn wait_ends_with_its_last_retry() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let began = Instant::now();
@@ -184,7 +184,7 @@ async fn a_wait_ends_with_its_last_try() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_without_a_queue_is_asked_again_and_again() {
+async fn server_without_a_queue_is_polled() {
     let store = Flaky::classic();
     let process = Process::with(store);
     let holder = process.holds(TTL).await;
@@ -193,21 +193,21 @@ async fn a_server_without_a_queue_is_asked_again_and_again() {
     sleep(10 * DELAY).await;
     let tries = process.store.count("acquire");
     assert!((10..=13).contains(&tries), "{tries} tries");
-    assert_eq!(process.store.count("beat"), 0);
+    assert_eq!(process.store.count("heartbeat"), 0);
     process.release(&holder).await;
 
     assert!(wait_of(waiter).await <= DELAY);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_mode_of_a_store_with_a_queue_is_queue() {
+async fn backend_with_a_queue_reports_queue_mode() {
     let [process] = processes();
 
     assert_eq!(process.locker.mode().await, Ok(Mode::Queue));
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_messages_are_refused_waiting_is_polling_and_mode_says_why() {
+async fn refused_pubsub_falls_back_to_polling_and_mode_gives_the_reason() {
     let [first, second] = processes();
     let refusal = Error::Redis { code: "NOPERM".into(), message: "no channels".into() };
     second.store.refuse_messages(refusal);
@@ -217,13 +217,13 @@ async fn where_messages_are_refused_waiting_is_polling_and_mode_says_why() {
     first.release(&holder).await;
 
     assert!(wait_of(waiter).await <= DELAY);
-    assert_eq!(second.store.count("beat"), 0);
-    let Ok(Mode::Classic(reason)) = second.locker.mode().await else { panic!("it queues") };
+    assert_eq!(second.store.count("heartbeat"), 0);
+    let Ok(Mode::Classic(reason)) = second.locker.mode().await else { panic!("expected polling mode") };
     assert!(reason.contains("NOPERM no channels"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_that_refuses_messages_while_it_is_full_is_said_to_have_a_queue() {
+async fn server_that_refuses_pubsub_with_oom_still_reports_queue_mode() {
     let [process] = processes();
     process.store.refuse_messages(Error::Redis { code: "OOM".into(), message: "full".into() });
 
@@ -231,7 +231,7 @@ async fn a_server_that_refuses_messages_while_it_is_full_is_said_to_have_a_queue
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_that_is_closed_again_and_again_is_renewed_about_once_a_second() {
+async fn flapping_subscription_is_restored_about_once_a_second() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let _waiter = second.queues().await;
@@ -246,7 +246,7 @@ async fn a_subscription_that_is_closed_again_and_again_is_renewed_about_once_a_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn tokens_grow_from_hold_to_hold_also_past_a_store_that_forgot_everything() {
+async fn tokens_increase_with_every_grant_even_after_data_loss() {
     let [first, second] = processes();
     let mut last = None;
     for round in 0..10 {
@@ -263,7 +263,7 @@ async fn tokens_grow_from_hold_to_hold_also_past_a_store_that_forgot_everything(
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_an_answer_holds_up_nobody_who_wants_another_lock() {
+async fn slow_reply_does_not_delay_an_acquire_of_another_lock() {
     let [process] = processes();
     process.store.set_for("acquire", [Fate::Late(milliseconds(6000))]);
     let first = process.queues().await;
@@ -276,7 +276,7 @@ async fn who_waits_for_an_answer_holds_up_nobody_who_wants_another_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_wait_in_a_queue_asks_for_no_messages() {
+async fn callers_that_never_queue_open_no_subscription() {
     let [holder, process] = processes();
     holder.holds(TTL).await;
     assert_eq!(process.asks(TTL, Some(Duration::ZERO)).await.unwrap(), Ok(None));
@@ -288,14 +288,14 @@ async fn who_does_not_wait_in_a_queue_asks_for_no_messages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_leaves_while_the_store_is_told_of_it_makes_no_other_ask_again() {
+async fn waiter_that_leaves_during_a_heartbeat_makes_no_other_waiter_retry() {
     let [holder, waiting] = processes();
     holder.holds(TTL).await;
     let leaves = waiting.queues().await;
     let _stay = [waiting.queues().await, waiting.queues().await];
     let asked = waiting.store.count("acquire");
-    waiting.store.set_for("beat", [Fate::Slow(DELAY)]);
-    while waiting.store.count("beat") == 0 {
+    waiting.store.set_for("heartbeat", [Fate::Slow(DELAY)]);
+    while waiting.store.count("heartbeat") == 0 {
         sleep(milliseconds(1)).await;
     }
 
@@ -306,13 +306,13 @@ async fn a_waiter_that_leaves_while_the_store_is_told_of_it_makes_no_other_ask_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_ends_the_wait_in_a_queue_at_once() {
+async fn redis_error_ends_a_queued_wait_at_once() {
     let [holder, waiting] = processes();
     holder.holds(TTL).await;
     let waiter = waiting.queues().await;
-    waiting.store.set_for("beat", [Fate::Refused]);
+    waiting.store.set_for("heartbeat", [Fate::Refused]);
 
-    let told = timeout(2 * BEAT, waiter).await.expect("it is told").unwrap();
+    let told = timeout(2 * BEAT, waiter).await.expect("the wait ends").unwrap();
 
     assert!(matches!(told, Err(Error::Redis { .. })), "{told:?}");
 }

@@ -1,4 +1,4 @@
-//! The rules of a lock that is held with a majority of independent stores, on a clock that is paused.
+//! Quorum (Redlock) locks, which are held on a majority of independent nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn start(process: &Process, request: Acquire) -> JoinHandle<Result<Option<Lock>>
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_holder_at_a_time_and_no_token() {
+async fn quorum_lock_is_exclusive_and_has_no_token() {
     let stores = Stores::new(3);
     let ((_, one), (_, other)) = (stores.process(), stores.process());
 
@@ -37,7 +37,7 @@ async fn one_holder_at_a_time_and_no_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_hangs_or_is_away_costs_no_time() {
+async fn one_hung_or_unreachable_node_causes_no_delay() {
     for fate in [Fate::Silence, Fate::NeverSent, Fate::NotSent] {
         let stores = Stores::new(3);
         let ((ways, one), (others, other)) = (stores.process(), stores.process());
@@ -57,7 +57,7 @@ async fn a_store_that_hangs_or_is_away_costs_no_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_does_not_answer_is_left_alone_and_found_again() {
+async fn failing_node_is_skipped_until_it_recovers() {
     for fate in [Fate::NotSent, Fate::Loading] {
         let stores = Stores::new(3);
         let (ways, process) = stores.process();
@@ -68,7 +68,7 @@ async fn a_store_that_does_not_answer_is_left_alone_and_found_again() {
             sleep(Duration::from_millis(10)).await;
         }
         let asked = ways[0].steps().len();
-        assert!(asked < 30, "{fate:?}: asked {asked} times in 10 seconds");
+        assert!(asked < 30, "{fate:?}: {asked} requests in 10 seconds");
 
         ways[0].set_always(Fate::Answered);
         sleep(Duration::from_secs(1)).await;
@@ -79,7 +79,7 @@ async fn a_store_that_does_not_answer_is_left_alone_and_found_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_goes_on_refusing_a_release_is_asked_every_two_seconds() {
+async fn release_on_a_read_only_node_is_retried_every_two_seconds() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -89,11 +89,11 @@ async fn a_store_that_goes_on_refusing_a_release_is_asked_every_two_seconds() {
     sleep(Duration::from_secs(60)).await;
 
     let asked = ways[0].count("release");
-    assert!((30..40).contains(&asked), "asked {asked} times");
+    assert!((30..40).contains(&asked), "{asked} requests");
 }
 
 #[tokio::test(start_paused = true)]
-async fn stores_that_go_through_many_keys_are_waited_for_and_not_taken_for_dead() {
+async fn slow_key_scan_is_not_treated_as_a_node_failure() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -106,7 +106,7 @@ async fn stores_that_go_through_many_keys_are_waited_for_and_not_taken_for_dead(
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_majority_of_answers_a_call_is_an_error_and_never_a_taken_lock() {
+async fn missing_quorum_is_an_error_rather_than_busy() {
     for fate in [Fate::NotSent, Fate::Silence, Fate::ReplyLost, Fate::NeverSent] {
         let stores = Stores::new(3);
         let (ways, process) = stores.process();
@@ -127,12 +127,12 @@ async fn without_a_majority_of_answers_a_call_is_an_error_and_never_a_taken_lock
         let took = started.elapsed();
         assert!((PATIENCE * 4..PATIENCE * 6).contains(&took), "{fate:?}: {took:?}");
         let steps = ways[0].steps().len();
-        assert!(steps < 200, "{fate:?}: {steps} steps in {took:?}");
+        assert!(steps < 200, "{fate:?}: {steps} requests in {took:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn stores_that_settle_do_not_say_that_a_lock_is_taken() {
+async fn nodes_in_their_grace_period_do_not_report_busy() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     hold(&stores.process().1).await;
@@ -141,7 +141,7 @@ async fn stores_that_settle_do_not_say_that_a_lock_is_taken() {
     }
     let asked = start(&process, once());
     sleep(DELAY / 2).await;
-    // Longer than it bears them.
+    // Longer than the retry budget.
     ways[..2].iter().for_each(|way| way.settle(2 * PATIENCE));
 
     let refused = asked.await.unwrap();
@@ -150,7 +150,7 @@ async fn stores_that_settle_do_not_say_that_a_lock_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn votes_that_do_not_count_because_stores_settle_are_given_back() {
+async fn votes_discarded_in_a_grace_period_are_rolled_back() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways.iter().for_each(|way| way.set_for("acquire", [Fate::Late(DELAY)]));
@@ -165,7 +165,7 @@ async fn votes_that_do_not_count_because_stores_settle_are_given_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_lock_waits_until_a_majority_of_the_stores_has_settled() {
+async fn waiter_gets_the_lock_once_a_majority_is_past_its_grace_period() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let settles = [2 * PATIENCE, 3 * PATIENCE, Duration::ZERO];
@@ -180,7 +180,7 @@ async fn who_waits_for_a_lock_waits_until_a_majority_of_the_stores_has_settled()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_is_kept_while_nothing_answers() {
+async fn deadline_is_kept_when_no_node_replies() {
     for fate in [Fate::NotSent, Fate::Silence, Fate::ReplyLost] {
         let stores = Stores::new(3);
         let (ways, process) = stores.process();
@@ -195,7 +195,7 @@ async fn a_deadline_is_kept_while_nothing_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_says_what_happened_at_each_store() {
+async fn error_names_each_failed_node_and_its_cause() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[0].set_always(Fate::NotSent);
@@ -209,7 +209,7 @@ async fn an_error_says_what_happened_at_each_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_no_store_is_reached_nothing_was_done_and_the_error_names_all() {
+async fn error_is_unreachable_and_counts_all_nodes_when_none_is_reached() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -226,7 +226,7 @@ async fn where_no_store_is_reached_nothing_was_done_and_the_error_names_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_by_so_many_that_no_majority_is_left_is_final() {
+async fn redis_errors_that_rule_out_a_quorum_are_not_retried() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[0].set_always(Fate::Refused);
@@ -248,11 +248,12 @@ async fn a_refusal_by_so_many_that_no_majority_is_left_is_final() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_is_not_told_that_its_own_attempt_has_taken_the_lock() {
+async fn acquire_is_not_blocked_by_its_own_earlier_attempt() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let ttl = Duration::from_secs(1);
-    // The first attempt is given up after a fifth of the ttl, and answered before the second.
+    // The first attempt times out after a fifth of the TTL, and its replies arrive before the
+    // second's.
     for way in &ways {
         way.set_for("acquire", [Fate::Late(ttl / 4), Fate::Late(DELAY)]);
     }
@@ -263,7 +264,7 @@ async fn a_call_is_not_told_that_its_own_attempt_has_taken_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_is_not_told_that_one_which_failed_before_it_has_taken_the_lock() {
+async fn acquire_is_not_blocked_by_an_earlier_failed_call() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let ttl = Duration::from_secs(1);
@@ -277,7 +278,7 @@ async fn a_call_is_not_told_that_one_which_failed_before_it_has_taken_the_lock()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_goes_away_leaves_nothing_behind() {
+async fn aborted_caller_leaves_nothing_behind() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways.iter().for_each(|way| way.set([Fate::Late(DELAY)]));
@@ -292,7 +293,7 @@ async fn a_caller_that_goes_away_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_reaches_a_store_that_comes_back_before_the_lock_ends_there() {
+async fn release_reaches_a_node_that_recovers_before_the_key_expires() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = process.acquire(Acquire { ttl: 20 * TTL, ..once() }).await.unwrap().unwrap().id;
@@ -309,7 +310,7 @@ async fn a_release_reaches_a_store_that_comes_back_before_the_lock_ends_there() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_released_where_it_was_not_refused_is_not_believed_in() {
+async fn partly_refused_release_invalidates_the_lease() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[2].set_for("acquire", [Fate::NotSent]);
@@ -324,7 +325,7 @@ async fn a_lock_that_was_released_where_it_was_not_refused_is_not_believed_in() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_renewed_while_a_majority_answers_and_its_end_is_told_in_time() {
+async fn lock_is_renewed_while_a_majority_replies_and_is_lost_in_time_otherwise() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let holder = Arc::new(());
@@ -335,18 +336,18 @@ async fn a_lock_is_renewed_while_a_majority_answers_and_its_end_is_told_in_time(
     sleep(TTL * 10).await;
     assert_eq!(process.leases().state(&lock.id), State::Held);
 
-    // Now they get nothing any more: what they carry out lives on.
+    // Drop the requests as well, because executed renewals would keep the key alive.
     ways[1..].iter().for_each(|way| way.set_always(Fate::NeverSent));
     sleep(TTL / 3 + Duration::from_secs(2)).await;
     assert_eq!(process.leases().state(&lock.id), State::Suspect);
     sleep(TTL).await;
 
     assert_eq!(process.leases().state(&lock.id), State::Lost);
-    assert_eq!(stores.process().1.read(&key()).await, Ok(None), "and not before");
+    assert_eq!(stores.process().1.read(&key()).await, Ok(None), "the lock has expired on a majority");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_gets_the_lock_when_its_holder_is_gone() {
+async fn waiter_gets_the_lock_when_it_expires() {
     let stores = Stores::new(3);
     let ((_, one), (_, other)) = (stores.process(), stores.process());
     hold(&one).await;
@@ -358,7 +359,7 @@ async fn a_waiter_gets_the_lock_when_its_holder_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_asks_again_only_for_the_names_that_were_undecided() {
+async fn query_retries_only_the_undecided_names() {
     let stores = Stores::new(1);
     let (ways, process) = stores.process();
     for name in ["a", "b", "c"] {

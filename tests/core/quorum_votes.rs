@@ -1,5 +1,4 @@
-//! What the votes of independent stores come to: who has the lock, who does not, and what is left of a vote for nobody; on a
-//! clock that is paused.
+//! Quorum voting: who wins, split votes, and the rollback of losing votes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn one_slow_vote_that_decides_is_waited_for_until_the_node_timeout_and_not_longer() {
+async fn deciding_vote_is_awaited_only_until_the_node_timeout() {
     let stores = Stores::new(3);
     assert!(takes(&stores.0[0].clone().client(), "k", "another", TTL).await);
     let (ways, process) = stores.process();
@@ -29,7 +28,8 @@ async fn one_slow_vote_that_decides_is_waited_for_until_the_node_timeout_and_not
 
     ways[1].set_always(Fate::Silence);
     let started = Instant::now();
-    // Of three votes one is for it, one against it, and nobody has a majority: it is tried a few times.
+    // With one vote for and one against, nobody has a majority, so the acquire is retried a few
+    // times.
     assert_eq!(process.acquire(once()).await, Ok(None));
     let took = started.elapsed();
     assert!((NODE_TIMEOUT..NODE_TIMEOUT * 4).contains(&took), "{took:?}");
@@ -39,7 +39,7 @@ async fn one_slow_vote_that_decides_is_waited_for_until_the_node_timeout_and_not
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_gets_no_majority_leaves_nothing_behind_even_where_it_is_granted_late() {
+async fn attempt_without_a_majority_rolls_back_delayed_grants_too() {
     let stores = Stores::new(5);
     let (ways, process) = stores.process();
     for store in &stores.0[..3] {
@@ -49,14 +49,14 @@ async fn an_attempt_that_gets_no_majority_leaves_nothing_behind_even_where_it_is
     ways[4].set([Fate::LostLate(NODE_TIMEOUT * 3)]);
 
     assert_eq!(process.acquire(once()).await, Ok(None));
-    assert_eq!(stores.held().await, 5, "two have granted it and not said so yet");
+    assert_eq!(stores.held().await, 5, "two nodes have granted it but not replied yet");
     some_time().await;
 
     assert_eq!(stores.holders().await[3..], [None, None]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vote_of_which_nobody_knows_is_undone_also_when_it_is_cast_late() {
+async fn vote_with_an_unknown_outcome_is_rolled_back_even_if_cast_late() {
     for (fate, cast_after) in
         [(Fate::ReplyLost, Duration::ZERO), (Fate::CarriedOutLate(NODE_TIMEOUT), NODE_TIMEOUT)]
     {
@@ -77,10 +77,10 @@ async fn a_vote_of_which_nobody_knows_is_undone_also_when_it_is_cast_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn undoing_an_attempt_never_frees_what_a_later_one_got() {
+async fn rollback_never_frees_the_lock_of_a_later_attempt() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
-    // All grant it, and no answer comes; so it is undone while the call goes on trying.
+    // All nodes grant the lock but lose the reply, so the rollback runs while the call retries.
     ways.iter().for_each(|way| way.set_for("acquire", [Fate::ReplyLost]));
 
     let lock = process.acquire(request(None, None)).await.unwrap().expect("a later attempt");
@@ -93,7 +93,7 @@ async fn undoing_an_attempt_never_frees_what_a_later_one_got() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_that_comes_after_the_majority_belongs_to_the_lock_and_is_released_with_it() {
+async fn grant_that_arrives_after_the_quorum_is_kept_and_released_with_the_lock() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[2].set([Fate::Late(NODE_TIMEOUT / 2)]);
@@ -109,7 +109,7 @@ async fn a_grant_that_comes_after_the_majority_belongs_to_the_lock_and_is_releas
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_says_yes_or_no_only_if_a_majority_does() {
+async fn release_returns_a_result_only_if_a_majority_agrees() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -125,14 +125,14 @@ async fn a_release_says_yes_or_no_only_if_a_majority_does() {
     stores.0[0].clear();
     ways[2].set_always(Fate::NotSent);
     let error = process.release(&key(), &id).await.unwrap_err();
-    assert_eq!(error.code(), "ERR_LOCK_UNKNOWN", "one has freed it, one had not got it");
+    assert_eq!(error.code(), "ERR_LOCK_UNKNOWN", "one node released it, and one did not have it");
     ways[2].set_always(Fate::Answered);
     some_time().await;
     assert_eq!(stores.held().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_that_one_store_carried_out_while_others_were_loading_is_not_denied() {
+async fn release_executed_on_one_node_while_others_load_has_an_unknown_outcome() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[2].set_for("acquire", [Fate::NotSent]);
@@ -147,7 +147,7 @@ async fn a_release_that_one_store_carried_out_while_others_were_loading_is_not_d
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_is_refused_only_if_a_majority_does_not_have_the_lock() {
+async fn extension_returns_false_only_if_a_majority_lacks_the_lock() {
     let stores = Stores::new(3);
     let (_, process) = stores.process();
     let id = hold(&process).await;
@@ -161,13 +161,13 @@ async fn an_extension_is_refused_only_if_a_majority_does_not_have_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_named_as_the_holder_without_a_majority() {
+async fn read_reports_no_holder_without_a_majority() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     assert!(takes(&stores.0[0].clone().client(), "k", "another", TTL).await);
     assert_eq!(process.read(&key()).await, Ok(None));
 
-    // Now it depends on one that cannot be asked.
+    // Now the result depends on an unreachable node.
     ways[2].set_always(Fate::NotSent);
     assert_eq!(process.read(&key()).await.unwrap_err().code(), "ERR_LOCK_UNREACHABLE");
 
@@ -176,7 +176,7 @@ async fn nobody_is_named_as_the_holder_without_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_has_the_time_that_a_majority_gives_it() {
+async fn read_reports_the_ttl_that_a_majority_has() {
     let stores = Stores::new(3);
     let (_, process) = stores.process();
     let id = hold(&process).await;
@@ -190,7 +190,7 @@ async fn a_holder_has_the_time_that_a_majority_gives_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_after_a_call_that_was_aborted_finds_the_lock_free() {
+async fn acquire_after_an_abort_finds_the_lock_free() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     for way in &ways {
@@ -203,7 +203,7 @@ async fn who_asks_after_a_call_that_was_aborted_finds_the_lock_free() {
     assert!(process.acquire(once()).await.unwrap().is_some());
 }
 
-/// Processes whose questions are on their way for a while, each for its own.
+/// Creates nodes and processes with a random latency for each request.
 fn far_away(stores: usize, processes: usize, seed: u64) -> (Vec<Arc<Network>>, Vec<FarAway>) {
     let mut chance = Chance::new(seed);
     let mut network =
@@ -220,7 +220,7 @@ fn far_away(stores: usize, processes: usize, seed: u64) -> (Vec<Arc<Network>>, V
 type FarAway = Arc<Locker<Quorum<crate::support::network::Process>>>;
 
 #[tokio::test(start_paused = true)]
-async fn of_those_who_ask_at_the_same_moment_one_gets_the_lock() {
+async fn one_of_several_simultaneous_callers_gets_the_lock() {
     for contenders in [2, 3, 5, 9] {
         for is_one_away in [false, true] {
             let mut nobody = 0;
@@ -250,7 +250,7 @@ async fn of_those_who_ask_at_the_same_moment_one_gets_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn five_processes_that_contend_are_all_served() {
+async fn five_contending_processes_are_all_served() {
     let (networks, processes) = far_away(5, 5, 1);
     let started = Instant::now();
     let inside = Arc::new(tokio::sync::Mutex::new(0));
@@ -283,7 +283,7 @@ async fn five_processes_that_contend_are_all_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
+async fn votes_of_thousands_of_timed_out_attempts_are_all_rolled_back() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let keys: Vec<SharedStr> = (0..4200).map(|number| number.to_string().into()).collect();
@@ -299,7 +299,7 @@ async fn the_votes_of_thousands_of_attempts_that_were_given_up_are_all_freed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_failed_for_lack_of_a_majority_soon_leaves_the_other_stores_alone() {
+async fn call_that_failed_without_a_quorum_soon_stops_sending_requests() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[1..].iter().for_each(|way| way.set_always(Fate::NotSent));
@@ -313,7 +313,7 @@ async fn a_call_that_failed_for_lack_of_a_majority_soon_leaves_the_other_stores_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_shortened_right_after_it_was_extended_ends_on_time() {
+async fn lock_shortened_right_after_an_extension_expires_on_time() {
     let stores = Stores::new(3);
     let (_, process) = stores.process();
     let id = hold(&process).await;
@@ -326,7 +326,7 @@ async fn a_lock_that_is_shortened_right_after_it_was_extended_ends_on_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_refuses_a_release_is_asked_ever_more_seldom() {
+async fn refused_release_is_retried_with_backoff() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[0].set_always(Fate::Refused);
@@ -339,7 +339,7 @@ async fn a_store_that_refuses_a_release_is_asked_ever_more_seldom() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_refuses_a_release_for_a_moment_carries_it_out_afterwards() {
+async fn briefly_refused_release_succeeds_on_a_retry() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;

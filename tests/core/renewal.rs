@@ -1,4 +1,4 @@
-//! How locks are kept alive, and when that ends; on a clock that is paused.
+//! Automatic renewal of leases, and when it stops.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use dist_lock::lease::validity;
 use tokio::time::{Instant, sleep};
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_renewed_at_each_third_of_its_ttl_and_no_more_often() {
+async fn lock_is_renewed_once_per_third_of_its_ttl() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
@@ -22,7 +22,7 @@ async fn a_lock_is_renewed_at_each_third_of_its_ttl_and_no_more_often() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_suspect_in_time_while_its_renewal_has_no_answer() {
+async fn lock_becomes_suspect_when_a_renewal_gets_no_reply() {
     let process = Process::new();
     let id = process.take(seconds(3), process.renewal(None)).await;
     process.store.set_always(Fate::Silence);
@@ -35,7 +35,7 @@ async fn a_lock_is_suspect_in_time_while_its_renewal_has_no_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_renewals_fail_a_lock_is_suspect_and_it_is_held_again_when_one_succeeds() {
+async fn lock_is_suspect_while_renewals_fail_and_held_again_after_a_success() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     process.store.set_always(Fate::NotSent);
@@ -50,7 +50,7 @@ async fn while_renewals_fail_a_lock_is_suspect_and_it_is_held_again_when_one_suc
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_fails_is_tried_again_less_and_less_often() {
+async fn failed_renewal_is_retried_with_backoff() {
     let process = Process::new();
     process.take(TTL, process.renewal(None)).await;
     process.store.set_always(Fate::NotSent);
@@ -62,7 +62,7 @@ async fn a_renewal_that_fails_is_tried_again_less_and_less_often() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_survives_an_outage_that_ends_just_before_its_lease() {
+async fn lock_survives_an_outage_that_ends_just_before_its_lease() {
     for ttl in (2..=30).map(seconds) {
         let process = Process::new();
         let id = process.take(ttl, process.renewal(None)).await;
@@ -77,7 +77,7 @@ async fn a_lock_survives_an_outage_that_ends_just_before_its_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewals_that_fail_until_the_lease_is_over_end_it_then_and_not_later() {
+async fn lock_is_lost_exactly_at_lease_expiry_when_renewals_keep_failing() {
     let process = Process::new();
     let taken = Instant::now();
     let id = process.take(TTL, process.renewal(None)).await;
@@ -93,7 +93,7 @@ async fn renewals_that_fail_until_the_lease_is_over_end_it_then_and_not_later() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_whose_answer_is_lost_counts_for_nothing_until_the_next_is_answered() {
+async fn renewal_with_a_lost_reply_does_not_extend_the_lease() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     process.store.set_for("extend", [Fate::ReplyLost]);
@@ -107,7 +107,7 @@ async fn a_renewal_whose_answer_is_lost_counts_for_nothing_until_the_next_is_ans
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_renewal_is_trouble_and_not_the_end() {
+async fn refused_renewal_makes_the_lock_suspect_rather_than_lost() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     process.store.set_for("extend", [Fate::Refused]);
@@ -120,7 +120,7 @@ async fn a_refused_renewal_is_trouble_and_not_the_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_hears_not_ours_ends_the_lock_at_once() {
+async fn renewal_that_finds_the_lock_gone_reports_a_revocation_at_once() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     let told = process.watch(&id);
@@ -136,10 +136,10 @@ async fn a_renewal_that_hears_not_ours_ends_the_lock_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewal_never_takes_a_lost_lock_again() {
+async fn renewal_never_reacquires_a_lost_lock() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
-    // After the check that follows the subscription.
+    // Wait for the check that follows the subscription.
     sleep(seconds(1)).await;
     process.store.memory().clear();
 
@@ -150,7 +150,7 @@ async fn renewal_never_takes_a_lost_lock_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_longest_hold_ends_renewal_and_with_it_the_lock() {
+async fn max_hold_stops_renewal_and_the_lock_expires() {
     let process = Process::new();
     let taken = Instant::now();
     let id = process.take(seconds(9), process.renewal(Some(seconds(20)))).await;
@@ -166,7 +166,7 @@ async fn the_longest_hold_ends_renewal_and_with_it_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn renewal_goes_on_once_an_extension_beyond_the_longest_hold_is_taken_back() {
+async fn renewal_resumes_when_an_extension_beyond_max_hold_is_shortened_again() {
     let process = Process::new();
     let id = process.take(seconds(3), process.renewal(Some(seconds(20)))).await;
     for milliseconds in [60_000.0, 3000.0] {
@@ -180,7 +180,7 @@ async fn renewal_goes_on_once_an_extension_beyond_the_longest_hold_is_taken_back
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_handle_is_gone_is_renewed_no_more() {
+async fn renewal_stops_when_the_handle_is_dropped() {
     let mut process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     sleep(seconds(25)).await;
@@ -194,7 +194,7 @@ async fn a_lock_whose_handle_is_gone_is_renewed_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_ends_releases_only_what_nobody_else_could() {
+async fn exiting_holder_releases_only_its_own_scoped_locks() {
     let memory = Arc::default();
     for (is_scoped, is_its, stays) in
         [(true, true, false), (false, true, true), (true, false, true)]
@@ -212,7 +212,7 @@ async fn a_holder_that_ends_releases_only_what_nobody_else_could() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_forgotten_is_renewed_no_more() {
+async fn renewal_stops_when_the_lock_is_forgotten() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
@@ -224,7 +224,7 @@ async fn a_lock_that_was_forgotten_is_renewed_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_under_way_that_fails_is_not_tried_again_for_a_forgotten_lock() {
+async fn failed_renewal_is_not_retried_for_a_forgotten_lock() {
     let process = Process::new();
     let id = process.take(seconds(9), process.renewal(None)).await;
     process.store.set_for("extend", [Fate::LostLate(seconds(1))]);
@@ -237,7 +237,7 @@ async fn a_renewal_under_way_that_fails_is_not_tried_again_for_a_forgotten_lock(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_under_way_that_fails_is_not_tried_again_while_the_lock_is_released() {
+async fn failed_renewal_is_not_retried_during_a_release() {
     let process = Process::new();
     let id = process.take(seconds(9), process.renewal(None)).await;
     process.store.set_for("extend", [Fate::LostLate(seconds(1))]);
@@ -250,7 +250,7 @@ async fn a_renewal_under_way_that_fails_is_not_tried_again_while_the_lock_is_rel
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_released_lock_is_renewed_no_more() {
+async fn renewal_stops_after_a_release() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
 
@@ -262,7 +262,7 @@ async fn a_released_lock_is_renewed_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_locker_that_is_dropped_renews_no_more() {
+async fn renewal_stops_when_the_locker_is_dropped() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     sleep(seconds(15)).await;
@@ -276,7 +276,7 @@ async fn a_locker_that_is_dropped_renews_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_is_told_of_a_release_once_and_of_nothing_after() {
+async fn watcher_is_notified_of_a_release_exactly_once() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     let (told, told_too) = (process.watch(&id), process.watch(&id));
@@ -292,13 +292,13 @@ async fn a_watch_is_told_of_a_release_once_and_of_nothing_after() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_that_was_told_is_not_taken_back_by_a_late_renewal() {
+async fn delayed_renewal_does_not_undo_a_reported_loss() {
     let process = Process::new();
     let id = process.take(seconds(9), process.renewal(None)).await;
     let told = process.watch(&id);
     process.store.set_for("extend", [Fate::Late(seconds(6))]);
 
-    // Sent at 3 s, answered at 9 s, when the lease of 9 s is over.
+    // The renewal is sent at 3 s. Its reply arrives at 9 s, after the lease has expired.
     sleep(seconds(9) + milliseconds(10)).await;
 
     assert_eq!(told.lock().unwrap().len(), 1);
@@ -306,7 +306,7 @@ async fn a_loss_that_was_told_is_not_taken_back_by_a_late_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_lock_that_a_late_renewal_kept_is_given_back_unless_its_id_was_given_out() {
+async fn lost_lock_kept_by_a_delayed_renewal_is_released_only_if_scoped() {
     for is_scoped in [true, false] {
         let process = Process::new();
         let renewal = process.renewal(None).map(|renewal| Renewal { is_scoped, ..renewal });
@@ -318,13 +318,13 @@ async fn a_lost_lock_that_a_late_renewal_kept_is_given_back_unless_its_id_was_gi
 
         sleep(milliseconds(100)).await;
 
-        // It was set to 9 s at the third second.
+        // The renewal at 3 s has set the TTL to 9 s.
         assert_eq!(process.has(&id).await, !is_scoped);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_comes_after_the_release_tells_of_no_loss() {
+async fn renewal_executed_after_the_release_reports_no_loss() {
     let process = Process::new();
     let id = process.take(TTL, process.renewal(None)).await;
     let told = process.watch(&id);
@@ -339,7 +339,7 @@ async fn a_renewal_that_comes_after_the_release_tells_of_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_lock_is_remembered_for_as_long_as_somebody_has_its_handle() {
+async fn lost_lock_is_remembered_while_its_handle_exists() {
     let process = Process::new();
     let id = process.take(seconds(9), process.renewal(None)).await;
     process.store.memory().clear();
@@ -354,7 +354,7 @@ async fn a_lost_lock_is_remembered_for_as_long_as_somebody_has_its_handle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_longest_hold_below_the_ttl_ends_the_lock_in_time() {
+async fn max_hold_below_the_ttl_ends_the_lock_on_time() {
     for most in [11, 9] {
         let process = Process::new();
         let id = process.take(TTL, process.renewal(Some(seconds(most)))).await;
@@ -366,7 +366,7 @@ async fn a_longest_hold_below_the_ttl_ends_the_lock_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_attempt_for_a_lock_that_was_lost_is_undone() {
+async fn late_attempt_for_a_lost_lock_is_rolled_back() {
     let process = Process::new();
     process.store.set_for("acquire", [Fate::CarriedOutLate(seconds(5))]);
     let id = process.take(seconds(9), process.renewal(None)).await;

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use crate::support::process::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_revocation_is_noticed_within_a_second_whenever_it_happens() {
+async fn revocation_is_noticed_within_a_second_whenever_it_happens() {
     for held_for in [0, 50, 150, 5000] {
         let [holder, operator] = processes();
         let id = holder.holds(TTL).await;

@@ -1,5 +1,5 @@
-//! Several locks one after the other, in the order of their names: what is held, and what is left, when things go wrong; on
-//! a clock that is paused.
+//! Sequential multi-locks, which are acquired in key order: what is held and what is left behind
+//! under faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ async fn in_turn(
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_silence_of_the_store_is_a_failure_though_the_first_was_granted() {
+async fn unresponsive_backend_is_an_error_even_after_the_first_grant() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("acquire", [Fate::Answered, Fate::Silence]);
@@ -40,7 +40,7 @@ async fn one_after_the_other_silence_of_the_store_is_a_failure_though_the_first_
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_a_short_silence_is_no_failure_only_if_others_had_one_of_them() {
+async fn brief_lack_of_a_reply_reports_busy_only_if_a_lock_was_contended() {
     for is_free in [true, false] {
         let memory = Arc::<Memory>::default();
         let (store, locker) = process_on(&memory);
@@ -57,14 +57,14 @@ async fn one_after_the_other_a_short_silence_is_no_failure_only_if_others_had_on
         let outcome = several.await.unwrap();
 
         let is_told = if is_free { outcome.is_err() } else { outcome == Ok(None) };
-        assert!(is_told, "{outcome:?}, though a was free: {is_free}");
+        assert!(is_told, "{outcome:?} (a was free: {is_free})");
         sleep(MOMENT).await;
         assert_eq!((holder(&memory, "a").await, holder(&memory, "b").await), (None, None));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_it_counts_that_others_had_one_though_an_earlier_caller_asked_for_it() {
+async fn contention_seen_by_an_earlier_local_caller_counts_as_busy() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.have_queue(false);
@@ -87,7 +87,7 @@ async fn one_after_the_other_it_counts_that_others_had_one_though_an_earlier_cal
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_a_long_silence_is_a_failure_though_others_had_one_of_them() {
+async fn long_lack_of_a_reply_is_an_error_even_if_a_lock_was_contended() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     let others = memory.clone().client();
@@ -106,7 +106,7 @@ async fn one_after_the_other_a_long_silence_is_a_failure_though_others_had_one_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_time_that_an_outage_took_was_not_taken_by_others() {
+async fn time_lost_to_an_outage_does_not_count_as_contention() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("acquire", [Fate::NotSent, Fate::NotSent, Fate::Answered, Fate::Silence]);
@@ -117,7 +117,7 @@ async fn one_after_the_other_time_that_an_outage_took_was_not_taken_by_others() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_locks_that_last_no_longer_than_an_answer_takes_are_given_up() {
+async fn call_fails_if_the_locks_expire_within_one_round_trip() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_always(Fate::Late(MOMENT));
@@ -134,7 +134,7 @@ async fn one_after_the_other_locks_that_last_no_longer_than_an_answer_takes_are_
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_no_connection_is_a_failure_however_little_time_is_left() {
+async fn unreachable_backend_is_an_error_however_little_time_is_left() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("acquire", [Fate::Answered]);
@@ -146,7 +146,7 @@ async fn one_after_the_other_no_connection_is_a_failure_however_little_time_is_l
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_they_are_held_though_the_store_falls_silent_after_the_last_grant() {
+async fn locks_are_returned_if_the_backend_hangs_after_the_last_grant() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     store.set_for("extend", [Fate::NeverSent, Fate::NeverSent]);
@@ -161,7 +161,7 @@ async fn one_after_the_other_they_are_held_though_the_store_falls_silent_after_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_those_it_has_are_renewed_until_all_are_there() {
+async fn acquired_locks_are_renewed_while_waiting_for_the_rest() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);
     let others = memory.clone().client();
@@ -183,7 +183,7 @@ async fn one_after_the_other_those_it_has_are_renewed_until_all_are_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_the_longest_hold_counts_from_when_all_are_there() {
+async fn max_hold_starts_when_all_locks_are_acquired() {
     for longest in [TTL / 3, 2 * TTL] {
         let memory = Arc::<Memory>::default();
         let (_, locker) = process_on(&memory);
@@ -217,7 +217,7 @@ async fn one_after_the_other_the_longest_hold_counts_from_when_all_are_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_it_starts_over_if_one_was_lost_meanwhile() {
+async fn call_starts_over_if_an_acquired_lock_is_lost_meanwhile() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);
     let others = memory.clone().client();
@@ -237,7 +237,7 @@ async fn one_after_the_other_it_starts_over_if_one_was_lost_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_after_the_other_a_caller_that_is_gone_leaves_none_behind() {
+async fn aborted_caller_leaves_no_lock_behind() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);
     assert!(takes(&memory.clone().client(), "b", "x", TTL).await);

@@ -1,4 +1,4 @@
-//! Locks that several hold at once, on a clock that is paused.
+//! Read-write locks and semaphores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn many_read_at_once_and_nobody_else_does_anything_meanwhile() {
+async fn readers_share_the_lock_and_exclude_writers() {
     let [first, second] = processes();
     let mut readers = Vec::new();
     for process in [&first, &second, &first, &second] {
@@ -33,7 +33,7 @@ async fn many_read_at_once_and_nobody_else_does_anything_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_does_not_pass_a_writer_who_waits() {
+async fn reader_does_not_overtake_a_waiting_writer() {
     let [first, second, third] = processes();
     let reader = first.holds_as(SHARED).await;
     let writer = second.queues_as(EXCLUSIVE).await;
@@ -51,20 +51,20 @@ async fn a_reader_does_not_pass_a_writer_who_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_number_of_permits_than_that_of_a_call_which_was_aborted_is_none_too_many() {
+async fn permit_count_of_an_aborted_call_causes_no_mismatch() {
     let [process] = processes();
     process.listens().await;
     process.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
     let aborted = process.asks_as(permits(2), TTL, None);
     yield_now().await;
     aborted.abort();
-    process.store.set_for("abandon", [Fate::Slow(milliseconds(100))]);
+    process.store.set_for("cancel", [Fate::Slow(milliseconds(100))]);
 
     assert!(wait_of(process.asks_as(permits(3), TTL, None)).await <= milliseconds(100));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_that_does_not_wait_passes_nobody_who_asked_before_messages_reached_the_process() {
+async fn try_once_reader_does_not_overtake_a_writer_that_is_not_yet_queued() {
     let [first, second] = processes();
     let reader = first.holds_as(SHARED).await;
     second.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
@@ -82,7 +82,7 @@ async fn a_share_that_does_not_wait_passes_nobody_who_asked_before_messages_reac
 }
 
 #[tokio::test(start_paused = true)]
-async fn there_are_never_more_permits_than_so_many_and_each_is_handed_on() {
+async fn semaphore_never_exceeds_its_permits_and_hands_each_one_off() {
     let [first, second] = processes();
     let mut holders = Vec::new();
     for _ in 0..3 {
@@ -103,7 +103,7 @@ async fn there_are_never_more_permits_than_so_many_and_each_is_handed_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_disagrees_about_the_permits_is_told_so_while_the_lock_is_held_and_while_one_waits() {
+async fn permit_count_must_match_both_holders_and_waiters() {
     let [first, second] = processes();
     let holder = first.holds_as(permits(3)).await;
     for other in [permits(2), SHARED] {
@@ -121,7 +121,7 @@ async fn who_disagrees_about_the_permits_is_told_so_while_the_lock_is_held_and_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_has_to_agree_about_the_permits_with_those_who_died() {
+async fn permit_count_need_not_match_crashed_processes() {
     let [dying, living] = processes();
     living.listens().await;
     dying.asks_as(permits(1), 2 * BEAT, None).await.unwrap().unwrap();
@@ -134,7 +134,7 @@ async fn nobody_has_to_agree_about_the_permits_with_those_who_died() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_who_gives_up_holds_readers_up_no_longer() {
+async fn writer_that_times_out_unblocks_readers_at_once() {
     let [first, second, third] = processes();
     let _reader = first.holds_as(SHARED).await;
     let writer = second.asks_as(EXCLUSIVE, TTL, Some(milliseconds(300)));
@@ -147,7 +147,7 @@ async fn a_writer_who_gives_up_holds_readers_up_no_longer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_thousand_readers_behind_a_writer_read_as_soon_as_it_is_done() {
+async fn thousand_readers_are_granted_as_soon_as_the_writer_releases() {
     let processes: [Process; 4] = processes();
     let writer = processes[0].holds_as(EXCLUSIVE).await;
     let readers: Vec<_> =
@@ -157,12 +157,12 @@ async fn a_thousand_readers_behind_a_writer_read_as_soon_as_it_is_done() {
 
     let waited = wait_of_all(readers).await;
 
-    // Each process beats in steps of a millisecond, the clock's smallest.
+    // Each further heartbeat of a process takes one millisecond, the timer resolution.
     assert!(waited <= milliseconds(50), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_shares_a_lock_does_not_wait_for_the_answers_to_others_who_do() {
+async fn shared_acquires_do_not_wait_for_each_others_replies() {
     let process = Process::new();
     process.store.set_always(Fate::Late(milliseconds(1)));
 
@@ -172,14 +172,14 @@ async fn who_shares_a_lock_does_not_wait_for_the_answers_to_others_who_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_changes_while_a_beat_is_under_way_is_looked_at_once_it_is_over() {
+async fn change_during_a_heartbeat_is_checked_right_after_it() {
     let [first, second, third] = processes();
     let reader = first.holds_as(SHARED).await;
     let writer = second.asks_as(EXCLUSIVE, TTL, Some(BEAT + milliseconds(20)));
     sleep(milliseconds(10)).await;
-    third.store.set_for("beat", [Fate::Late(milliseconds(100))]);
+    third.store.set_for("heartbeat", [Fate::Late(milliseconds(100))]);
     let late = third.asks_as(SHARED, TTL, None);
-    assert_eq!(writer.await.unwrap(), Ok(None), "while the answer to a beat is under way");
+    assert_eq!(writer.await.unwrap(), Ok(None), "the writer leaves while a heartbeat is in flight");
 
     let waited = wait_of(late).await;
 
@@ -188,7 +188,7 @@ async fn what_changes_while_a_beat_is_under_way_is_looked_at_once_it_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_is_renewed_like_a_lock_and_ends_alone() {
+async fn shared_lock_is_renewed_and_expires_independently_of_the_others() {
     let [first, second] = processes();
     let holder = Arc::new(());
     let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
@@ -209,7 +209,7 @@ async fn a_share_is_renewed_like_a_lock_and_ends_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_that_is_made_shorter_is_free_for_others_at_its_new_end() {
+async fn shortened_permit_is_handed_off_at_its_new_expiry() {
     let [first, second] = processes();
     let holder = first.holds_as(permits(1)).await;
     let waiter = second.queues_as(permits(1)).await;
@@ -222,7 +222,7 @@ async fn a_share_that_is_made_shorter_is_free_for_others_at_its_new_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_another_server_took_over_every_share_it_knows_is_still_held() {
+async fn shared_locks_known_to_the_new_primary_survive_a_failover() {
     let [first, second] = processes();
     let (one, other) = (first.holds_as(SHARED).await, first.holds_as(SHARED).await);
     let third = second.holds_as(SHARED).await;
@@ -237,13 +237,13 @@ async fn after_another_server_took_over_every_share_it_knows_is_still_held() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_share_that_was_paused_past_its_end_is_lost_and_another_has_it() {
+async fn permit_of_a_paused_holder_is_lost_and_goes_to_the_next_waiter() {
     let [paused, second] = processes();
     let share = paused.holds_as(permits(1)).await;
     let waiter = second.queues_as(permits(1)).await;
     paused.store.set_always(Fate::NeverSent);
     sleep(TTL - milliseconds(10)).await;
-    // Its lease ends before the share does.
+    // The lease expires before the permit does.
     assert_eq!(paused.state(&share), State::Lost);
     assert!(!waiter.is_finished());
 
@@ -251,7 +251,7 @@ async fn a_share_that_was_paused_past_its_end_is_lost_and_another_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_who_gives_up_in_an_outage_longer_than_its_ttl_keeps_no_reader_waiting() {
+async fn writer_that_times_out_in_a_long_outage_does_not_block_a_queued_reader() {
     let [first, second] = processes();
     first.holds_as(SHARED).await;
     second.listens().await;
@@ -268,7 +268,7 @@ async fn a_writer_who_gives_up_in_an_outage_longer_than_its_ttl_keeps_no_reader_
 }
 
 #[tokio::test(start_paused = true)]
-async fn such_a_writer_keeps_no_reader_waiting_who_comes_after_the_outage() {
+async fn writer_aborted_in_a_long_outage_does_not_block_a_later_reader() {
     let [first, second] = processes();
     first.holds_as(SHARED).await;
     second.listens().await;
@@ -285,7 +285,7 @@ async fn such_a_writer_keeps_no_reader_waiting_who_comes_after_the_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_tries_once_is_not_refused_because_a_writer_was_whose_answer_was_lost() {
+async fn try_once_reader_does_not_inherit_the_busy_result_of_a_retried_writer() {
     let [first, second] = processes();
     second.listens().await;
     first.holds_as(SHARED).await;
@@ -299,7 +299,7 @@ async fn a_reader_that_tries_once_is_not_refused_because_a_writer_was_whose_answ
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_does_not_know_of_its_place_yet_gets_the_lock_when_the_writer_before_it_leaves()
+async fn reader_awaiting_its_enqueue_reply_is_granted_when_the_writer_ahead_leaves()
  {
     let [first, second, third] = processes();
     first.holds_as(SHARED).await;

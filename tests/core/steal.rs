@@ -1,4 +1,4 @@
-//! Locks that are taken away from whoever holds them, on a clock that is paused.
+//! Revocation of a lock by a steal, a forced release, or a release from another process.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl Process {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_stolen_is_lost_to_all_who_shared_it_at_once() {
+async fn steal_revokes_all_readers_at_once() {
     let [first, second, thief] = processes();
     let readers = [first.holds_as(SHARED).await, second.holds_as(SHARED).await];
     second.locker.watch(&readers[1], Box::new(|_| {}));
@@ -36,13 +36,13 @@ async fn a_lock_that_is_stolen_is_lost_to_all_who_shared_it_at_once() {
 
     assert_eq!(first.state(&readers[0]), State::Lost);
     assert_eq!(second.state(&readers[1]), State::Lost);
-    assert!(!waiter.is_finished(), "it keeps its place");
+    assert!(!waiter.is_finished(), "the waiter stays queued");
     thief.release(&stolen).await;
     assert_eq!(wait_of(waiter).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_another_process_releases_is_lost_at_once() {
+async fn release_by_another_process_marks_the_lock_lost_at_once() {
     for sharing in [EXCLUSIVE, SHARED] {
         for is_waited_for in [false, true] {
             let [first, other] = processes();
@@ -60,7 +60,7 @@ async fn a_lock_that_another_process_releases_is_lost_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_watches_a_lock_hears_that_it_was_stolen_before_messages_reached_it() {
+async fn watcher_learns_of_a_steal_from_before_the_subscription() {
     for (sharing, hears_before) in [(SHARED, false), (SHARED, true), (EXCLUSIVE, true)] {
         let [first, thief] = processes();
         let (stolen, other) = (first.holds_as(sharing).await, first.holds_another(sharing).await);
@@ -68,7 +68,7 @@ async fn whoever_watches_a_lock_hears_that_it_was_stolen_before_messages_reached
         sleep(milliseconds(1)).await;
         id_of(thief.steals()).await;
         if hears_before {
-            // Of another lock; nobody watches this one yet.
+            // The process subscribes for another lock, before anybody watches this one.
             first.listens().await;
         }
         first.locker.watch(&stolen, Box::new(|end| tell.send(end).unwrap()));
@@ -82,7 +82,7 @@ async fn whoever_watches_a_lock_hears_that_it_was_stolen_before_messages_reached
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_hears_that_its_lock_was_stolen_before_it_hears_that_it_had_it_does_not_believe_it() {
+async fn revocation_that_arrives_before_the_grant_marks_the_lock_lost() {
     let [first, thief] = processes();
     first.listens().await;
     first.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
@@ -97,7 +97,7 @@ async fn who_hears_that_its_lock_was_stolen_before_it_hears_that_it_had_it_does_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_theft_is_found_whose_message_was_missed_while_the_grant_was_on_its_way() {
+async fn revocation_missed_while_the_grant_was_in_flight_is_detected() {
     let [first, thief] = processes();
     first.take_others(1).await;
     first.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
@@ -113,7 +113,7 @@ async fn a_theft_is_found_whose_message_was_missed_while_the_grant_was_on_its_wa
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forced_release_whose_outcome_is_unknown_is_not_made_twice() {
+async fn force_release_with_an_unknown_outcome_is_not_retried() {
     let [first, second, third] = processes();
     let holder = first.holds_as(EXCLUSIVE).await;
     first.locker.watch(&holder, Box::new(|_| {}));
@@ -126,11 +126,11 @@ async fn a_forced_release_whose_outcome_is_unknown_is_not_made_twice() {
     let next = id_of(next).await;
     sleep(BEAT).await;
     assert_eq!(first.state(&holder), State::Lost);
-    assert_eq!(second.state(&next), State::Held, "it has done nothing wrong");
+    assert_eq!(second.state(&next), State::Held, "the next holder is not revoked");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_forced_release_hands_the_lock_on() {
+async fn force_release_hands_the_lock_off() {
     let [first, second, third] = processes();
     for _ in 0..3 {
         first.holds_as(permits(3)).await;
@@ -144,7 +144,7 @@ async fn a_forced_release_hands_the_lock_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_theft_that_cannot_succeed_in_its_ttl_leaves_the_thread_to_others() {
+async fn steal_with_an_impossibly_short_ttl_fails_without_blocking_the_thread() {
     let [thief] = processes();
     let ttl = milliseconds(2);
     let stealing = Acquire { steal: true, ..request(ttl, Some(milliseconds(300))) };
@@ -155,7 +155,7 @@ async fn a_theft_that_cannot_succeed_in_its_ttl_leaves_the_thread_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_thief_robs_its_own_process_though_messages_do_not_get_through() {
+async fn steal_revokes_a_local_holder_without_pubsub() {
     let [process] = processes();
     process.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     let robbed = process.holds(TTL).await;
@@ -167,7 +167,7 @@ async fn a_thief_robs_its_own_process_though_messages_do_not_get_through() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_thief_whose_answer_is_late_takes_nothing_from_a_later_one() {
+async fn steal_with_a_delayed_reply_does_not_revoke_a_later_steal() {
     let [process] = processes();
     process.store.set_for("steal", [Fate::Late(milliseconds(100))]);
     let first = process.steals();

@@ -1,4 +1,4 @@
-//! Processes of version 2, which poll, beside those that queue; on a clock that is paused.
+//! Interoperation of polling version 2 processes with queued waiters.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use dist_lock::locker::acquire::schedule::Schedule;
 use tokio::time::{Instant, sleep};
 
 #[tokio::test(start_paused = true)]
-async fn while_a_version_2_process_holds_the_lock_one_waiter_per_process_looks_each_delay() {
+async fn one_waiter_per_process_polls_while_version_2_holds_the_lock() {
     let [process] = processes();
     let memory = process.store.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
     let first = process.queues().await;
     let _second = process.queues().await;
     let beats = beats_in(&process, 10 * DELAY).await;
-    assert!((10..=20).contains(&beats), "{beats} beats");
+    assert!((10..=20).contains(&beats), "{beats} heartbeats");
 
     memory.release_as_version_2(&KEY.into(), &"old".into());
 
@@ -27,7 +27,7 @@ async fn while_a_version_2_process_holds_the_lock_one_waiter_per_process_looks_e
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_2_process_is_looked_at_no_more_often_than_those_ask_for_who_still_wait() {
+async fn polling_of_a_version_2_holder_slows_down_when_the_fastest_waiter_leaves() {
     let [process] = processes();
     let memory = process.store.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
@@ -35,16 +35,16 @@ async fn a_version_2_process_is_looked_at_no_more_often_than_those_ask_for_who_s
     let schedule = Schedule::new(milliseconds(5), None, Some(10 * DELAY));
     let hasty = process.asks_for(Acquire { schedule, ..request(TTL, None) });
     assert_eq!(hasty.await.unwrap(), Ok(None));
-    let before = process.store.count("beat");
-    assert!(before > 50, "{before} beats for a delay of 5 ms");
+    let before = process.store.count("heartbeat");
+    assert!(before > 50, "{before} heartbeats for a delay of 5 ms");
 
     let beats = beats_in(&process, 10 * DELAY).await;
 
-    assert!((10..=21).contains(&beats), "{beats} beats");
+    assert!((10..=21).contains(&beats), "{beats} heartbeats");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lock_is_left_to_version_2_for_little_more_than_a_second_however_seldom_others_try() {
+async fn barge_window_is_capped_at_about_a_second_however_long_the_retry_delay() {
     let [process] = processes();
     let memory = process.store.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
@@ -67,21 +67,21 @@ async fn the_lock_is_left_to_version_2_for_little_more_than_a_second_however_sel
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_2_process_that_polls_is_not_starved_by_those_who_queue() {
+async fn version_2_is_not_starved_by_queued_waiters() {
     assert_is_not_starved_by_waiters_with(DELAY, DELAY).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_job_of_one_version_2_process_shuts_no_other_out_for_as_long() {
+async fn long_version_2_job_does_not_lock_out_other_version_2_processes_as_long() {
     assert_is_not_starved_by_waiters_with(DELAY, 60 * BEAT).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_2_process_that_polls_is_not_starved_by_those_who_would_poll_faster() {
+async fn version_2_is_not_starved_by_waiters_with_a_shorter_retry_delay() {
     assert_is_not_starved_by_waiters_with(milliseconds(5), DELAY).await;
 }
 
-/// Wants the lock all the time, would poll every `delay`, and works for so long under it.
+/// Acquires the lock in a loop with this retry `delay`, and holds it for `work` each time.
 async fn takes_turns(process: Process, delay: Duration, work: Duration) {
     loop {
         let schedule = Schedule::new(delay, None, None);
@@ -91,7 +91,8 @@ async fn takes_turns(process: Process, delay: Duration, work: Duration) {
     }
 }
 
-/// Another process of version 2 held the lock for so long.
+/// Asserts that version 2 gets the lock soon, after another version 2 process has had it for
+/// `held`.
 async fn assert_is_not_starved_by_waiters_with(delay: Duration, held: Duration) {
     let processes: [Process; 3] = processes();
     let memory = processes[0].store.memory().clone();
@@ -115,7 +116,7 @@ async fn assert_is_not_starved_by_waiters_with(delay: Duration, held: Duration) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_lock_is_left_to_version_2_for_as_long_as_those_who_queue_would_take_to_try_again() {
+async fn barge_window_lasts_at_least_the_retry_delay_of_the_queued_waiters() {
     let delay = 10 * DELAY;
     let processes: [Process; 2] = processes();
     let looks = processes[0].clone();

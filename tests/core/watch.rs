@@ -1,4 +1,4 @@
-//! What whoever watches a lock is told of its end, and when; on a clock that is paused.
+//! End-of-lease notifications: what a watcher receives, and when.
 
 use crate::support::flaky::Fate;
 use crate::support::holder::*;
@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_is_told_at_the_end_of_the_lease_without_any_network() {
+async fn watcher_is_notified_at_lease_expiry_without_any_network() {
     let process = Process::new();
     let taken = Instant::now();
     let id = process.take(TTL, None).await;
@@ -25,7 +25,7 @@ async fn a_watch_is_told_at_the_end_of_the_lease_without_any_network() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_is_told_at_the_end_of_the_lease_though_a_release_has_no_answer() {
+async fn watcher_is_notified_at_lease_expiry_while_a_release_awaits_its_reply() {
     let process = Process::new();
     let taken = Instant::now();
     let id = process.take(seconds(3), None).await;
@@ -40,7 +40,7 @@ async fn a_watch_is_told_at_the_end_of_the_lease_though_a_release_has_no_answer(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_on_a_lock_that_is_over_is_told_at_once() {
+async fn watcher_of_an_expired_lock_is_notified_at_once() {
     let process = Process::new();
     let id = process.take(seconds(1), None).await;
     sleep(seconds(1)).await;
@@ -51,7 +51,7 @@ async fn a_watch_on_a_lock_that_is_over_is_told_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_released_in_the_background_is_released_and_not_lost() {
+async fn background_release_is_reported_as_released_rather_than_lost() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     let told = process.watch(&id);
@@ -70,7 +70,7 @@ async fn a_lock_that_is_released_in_the_background_is_released_and_not_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_told_to_be_lost_stays_so_when_an_extension_came_too_late() {
+async fn lock_reported_as_lost_stays_lost_after_a_late_extension() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     process.watch(&id);
@@ -82,7 +82,7 @@ async fn a_lock_that_was_told_to_be_lost_stays_so_when_an_extension_came_too_lat
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_that_somebody_was_told_of_is_final() {
+async fn loss_is_final_once_any_accessor_has_reported_it() {
     let questions: [fn(&Leases, &SharedStr) -> bool; 4] = [
         |holds, id| holds.loss(id) == End::Expired,
         |holds, id| holds.state(id) == State::Lost,
@@ -102,7 +102,7 @@ async fn a_loss_that_somebody_was_told_of_is_final() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_releases_the_one_that_finds_nothing_tells_of_no_loss() {
+async fn second_release_that_finds_no_lock_reports_no_loss() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     let told = process.watch(&id);
@@ -121,7 +121,7 @@ async fn of_two_releases_the_one_that_finds_nothing_tells_of_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_is_told_of_the_end_though_the_locker_is_gone() {
+async fn watcher_is_notified_after_the_locker_is_dropped() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     let told = process.watch(&id);
@@ -133,7 +133,7 @@ async fn a_watch_is_told_of_the_end_though_the_locker_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_handed_over_lives_for_its_ttl_though_its_locker_is_gone() {
+async fn handed_off_lock_lasts_its_ttl_after_its_locker_is_dropped() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let releases = async {
@@ -150,7 +150,7 @@ async fn a_lock_that_was_handed_over_lives_for_its_ttl_though_its_locker_is_gone
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_is_watched_costs_no_more_each_time_its_connection_is_opened_again() {
+async fn reconnecting_does_not_leak_tasks_for_a_watched_lock() {
     let mut process = Process::new();
     let id = process.take(TTL, None).await;
     let told = process.watch(&id);
@@ -171,7 +171,7 @@ async fn a_lock_that_is_watched_costs_no_more_each_time_its_connection_is_opened
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_ends_in_time_if_the_server_that_takes_over_has_missed_its_extension() {
+async fn lease_is_shortened_if_the_new_primary_missed_an_extension() {
     let process = Process::new();
     let id = process.take(TTL, None).await;
     assert_eq!(process.locker.extend(&KEY.into(), &id, 600_000.0).await, Ok(true));
@@ -188,7 +188,7 @@ async fn a_lock_ends_in_time_if_the_server_that_takes_over_has_missed_its_extens
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_crosses_an_extension() {
+async fn slow_check_or_one_that_races_with_an_extension_does_not_shorten_the_lease() {
     for (fate, extends) in [(Fate::Slow(seconds(3)), false), (Fate::Late(seconds(3)), true)] {
         let process = Process::new();
         process.listens().await;
@@ -210,7 +210,7 @@ async fn a_look_at_a_lock_takes_nothing_from_its_lease_though_it_is_slow_or_cros
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_extension_beyond_the_longest_hold_was_missed_is_renewed_unless_that_shortens_it()
+async fn missed_extension_beyond_max_hold_resumes_renewal_without_shortening_the_lock()
  {
     for (left, lasts) in [(5000.0, 90), (300_000.0, 290)] {
         let process = Process::new();
@@ -227,7 +227,7 @@ async fn a_lock_whose_extension_beyond_the_longest_hold_was_missed_is_renewed_un
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_is_found_though_thousands_of_other_locks_cannot_be_looked_up() {
+async fn loss_is_detected_while_thousands_of_other_locks_are_unreachable() {
     let process = Process::new();
     process.take_others(3000).await;
     let id = process.take(TTL, None).await;

@@ -1,5 +1,4 @@
-//! Processes that messages do not reach for a while, so that their callers have to poll beside the
-//! queue; on a clock that is paused.
+//! Processes without a working Pub/Sub subscription, whose callers poll alongside the queue.
 
 use std::time::Duration;
 
@@ -18,13 +17,13 @@ mod resubscribe;
 mod fairness;
 
 impl Process {
-    /// How many of all processes stand in the queue.
+    /// Counts the queued waiters of all processes.
     async fn count_waiters(&self) -> usize {
         let listings = survey(&self.locker, "").await;
         listings.iter().map(|listing| listing.waiters.len()).sum()
     }
 
-    /// Somebody asks for another lock all the time, and has no answer yet.
+    /// Starts an acquire of another lock that never gets a reply.
     async fn is_busy(&self) {
         self.store.set_for("acquire", [Fate::Silence]);
         self.asks_for(Acquire { key: "another".into(), ..request(TTL, None) });
@@ -32,7 +31,7 @@ impl Process {
     }
 }
 
-/// Six callers of these processes want the lock all the time.
+/// Starts six callers on these processes that acquire the lock in a loop.
 fn keep_busy(processes: &[Process]) {
     for number in 0..6 {
         let process = processes[number % processes.len()].clone();
@@ -51,7 +50,7 @@ fn no_connection() -> Error {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_polled_because_there_was_no_queue_is_in_it_once_there_is_one() {
+async fn new_callers_queue_once_the_queue_is_available_again() {
     let [first, second] = processes();
     second.store.have_queue(false);
     let holder = first.holds(TTL).await;
@@ -67,13 +66,13 @@ async fn who_polled_because_there_was_no_queue_is_in_it_once_there_is_one() {
     assert_eq!(first.count_waiters().await, 2);
     first.release(&holder).await;
     for waiter in waiters {
-        let id = timeout(milliseconds(1), id_of(waiter)).await.expect("it is handed the lock");
+        let id = timeout(milliseconds(1), id_of(waiter)).await.expect("the lock is handed off");
         second.release(&id).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_polls_while_there_is_no_queue_is_in_it_once_there_is_one() {
+async fn polling_callers_join_the_queue_once_it_is_available() {
     let [first, second] = processes();
     second.store.have_queue(false);
     first.holds(TTL).await;
@@ -87,28 +86,28 @@ async fn who_polls_while_there_is_no_queue_is_in_it_once_there_is_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_free_lock_is_had_at_once_however_busy_a_process_is_that_messages_do_not_reach() {
+async fn free_lock_is_acquired_at_once_by_a_busy_process_without_pubsub() {
     for error in [no_connection(), Error::Unsupported(Cause::new("no messages"))] {
         let [first, second] = processes();
         second.store.refuse_messages(error);
         second.is_busy().await;
 
         let share = timeout(milliseconds(1), id_of(second.asks_as(SHARED, TTL, None))).await;
-        second.release(&share.expect("it is free")).await;
+        second.release(&share.expect("the lock is free")).await;
 
         let holder = first.holds(TTL).await;
         let waiters = [EXCLUSIVE, SHARED, EXCLUSIVE].map(|it| second.asks_as(it, TTL, None));
         sleep(DELAY / 2).await;
         first.release(&holder).await;
         for waiter in waiters {
-            let id = timeout(DELAY, id_of(waiter)).await.expect("it is free");
+            let id = timeout(DELAY, id_of(waiter)).await.expect("the lock is free");
             second.release(&id).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_becomes_free_is_had_though_subscribing_takes_for_ever() {
+async fn released_lock_is_acquired_while_subscribing_hangs() {
     let [first, second] = processes();
     second.store.delay_subscription(Duration::MAX);
     let holder = first.holds(TTL).await;
@@ -121,7 +120,7 @@ async fn a_lock_that_becomes_free_is_had_though_subscribing_takes_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_stays_taken_is_no_error_though_messages_do_not_get_through() {
+async fn busy_lock_is_not_an_error_when_pubsub_fails() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let queues = second.asks(TTL, Some(5 * BEAT));
@@ -138,7 +137,7 @@ async fn a_lock_that_stays_taken_is_no_error_though_messages_do_not_get_through(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_while_they_ask_for_their_places_in_the_queue_tells_nobody_that_it_is_taken() {
+async fn outage_while_joining_the_queue_is_an_error_for_every_waiter() {
     let [first, second] = processes();
     first.holds(TTL).await;
     second.store.delay_subscription(DELAY / 2);
@@ -156,7 +155,7 @@ async fn an_outage_while_they_ask_for_their_places_in_the_queue_tells_nobody_tha
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_for_its_place_in_the_queue_in_vain_is_not_told_that_it_is_taken() {
+async fn enqueue_without_a_reply_is_an_error_rather_than_busy() {
     let [first, second] = processes();
     first.holds(TTL).await;
     second.store.delay_subscription(DELAY / 2);
@@ -170,7 +169,7 @@ async fn who_asks_for_its_place_in_the_queue_in_vain_is_not_told_that_it_is_take
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_that_have_failed_and_callers_that_have_polled_do_not_wait_for_each_other() {
+async fn failed_callers_and_polling_callers_do_not_deadlock() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     second.store.delay_subscription(DELAY / 2);
@@ -184,13 +183,13 @@ async fn callers_that_have_failed_and_callers_that_have_polled_do_not_wait_for_e
     first.release(&holder).await;
 
     for waiter in waiters {
-        let id = timeout(BEAT, id_of(waiter)).await.expect("it is free");
+        let id = timeout(BEAT, id_of(waiter)).await.expect("the lock is free");
         second.release(&id).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_a_place_in_the_queue_is_not_passed_by_a_later_caller_once_messages_stop() {
+async fn queued_waiter_is_not_overtaken_after_pubsub_fails() {
     for error in [no_connection(), Error::Unsupported(Cause::new("no messages"))] {
         let [first, second] = processes();
         second.listens().await;
@@ -206,12 +205,12 @@ async fn who_has_a_place_in_the_queue_is_not_passed_by_a_later_caller_once_messa
         let id = timeout(DELAY, id_of(earlier)).await.expect("it came first");
         assert!(!later.is_finished());
         second.release(&id).await;
-        timeout(DELAY, id_of(later)).await.expect("it is free again");
+        timeout(DELAY, id_of(later)).await.expect("the lock is free again");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_a_place_in_the_queue_is_not_starved_by_others_once_messages_stop() {
+async fn queued_waiter_is_not_starved_after_pubsub_fails() {
     let [first, second, third] = processes();
     let holder = first.holds(TTL).await;
     let waits = third.queues().await;
@@ -222,11 +221,11 @@ async fn who_has_a_place_in_the_queue_is_not_starved_by_others_once_messages_sto
 
     first.release(&holder).await;
 
-    timeout(2 * BEAT, id_of(waits)).await.expect("it has its turns");
+    timeout(2 * BEAT, id_of(waits)).await.expect("the caller is not starved");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_handed_the_lock_between_two_tries_asks_for_it_at_once() {
+async fn waiter_claims_a_handoff_between_two_polls_at_once() {
     let [first, second] = processes();
     second.listens().await;
     let holder = first.holds(TTL).await;
@@ -239,11 +238,11 @@ async fn who_is_handed_the_lock_between_two_tries_asks_for_it_at_once() {
 
     first.release(&holder).await;
 
-    timeout(2 * BEAT, id_of(waits)).await.expect("a beat has handed it the lock");
+    timeout(2 * BEAT, id_of(waits)).await.expect("a heartbeat hands the lock off");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_counts_that_comes_while_its_waiter_asks_for_the_place_it_has() {
+async fn grant_counts_while_its_waiter_is_rejoining_the_queue() {
     let [first, second] = processes();
     let holder = first.holds(TTL).await;
     let waiter = second.queues().await;
@@ -263,7 +262,7 @@ async fn a_grant_counts_that_comes_while_its_waiter_asks_for_the_place_it_has() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn those_who_polled_are_all_in_the_queue_as_soon_as_messages_get_through() {
+async fn polling_callers_all_join_the_queue_as_soon_as_pubsub_works() {
     let [first, second] = processes();
     first.holds(TTL).await;
     second.store.refuse_messages(no_connection());
@@ -281,7 +280,7 @@ async fn those_who_polled_are_all_in_the_queue_as_soon_as_messages_get_through()
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_is_not_told_what_was_so_before_or_that_others_share_the_lock() {
+async fn try_once_reader_ignores_stale_busy_replies_of_other_readers() {
     let [first, second] = processes();
     second.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     let holder = first.holds(TTL).await;
@@ -296,7 +295,7 @@ async fn who_asks_once_is_not_told_what_was_so_before_or_that_others_share_the_l
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_is_answered_at_once_though_the_one_who_asked_for_it_leaves() {
+async fn try_once_gets_a_prompt_result_when_the_caller_polling_for_it_leaves() {
     let [first, second] = processes();
     second.store.have_queue(false);
     second.store.set_for("acquire", [Fate::Late(milliseconds(1)); 2]);
@@ -312,12 +311,12 @@ async fn who_asks_once_is_answered_at_once_though_the_one_who_asked_for_it_leave
 
     readers[0].abort();
 
-    let answered = timeout(DELAY, asks_once).await.expect("another asks for it");
+    let answered = timeout(DELAY, asks_once).await.expect("the next caller polls for it");
     assert_eq!(answered.unwrap(), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_is_not_forgotten_with_the_caller_that_leaves_as_it_hears_of_it() {
+async fn release_wakes_the_next_caller_if_the_first_leaves_at_the_same_time() {
     let [process] = processes();
     process.store.have_queue(false);
     let holder = process.holds(TTL).await;
@@ -331,11 +330,11 @@ async fn a_release_is_not_forgotten_with_the_caller_that_leaves_as_it_hears_of_i
     first.abort();
     process.release(&holder).await;
 
-    timeout(DELAY, id_of(second)).await.expect("it is free");
+    timeout(DELAY, id_of(second)).await.expect("the lock is free");
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_from_a_store_without_a_queue_make_nobody_ask_more_often() {
+async fn subscription_to_a_backend_without_a_queue_does_not_increase_polling() {
     let [first, second] = processes();
     second.listens().await;
     second.store.have_queue(false);
@@ -349,7 +348,7 @@ async fn messages_from_a_store_without_a_queue_make_nobody_ask_more_often() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_failed_while_messages_did_not_come_is_told_the_truth_once_they_do() {
+async fn waiter_reports_busy_once_pubsub_and_its_failed_requests_recover() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let waiter = second.asks(TTL, Some(5 * BEAT));
@@ -365,7 +364,7 @@ async fn who_has_failed_while_messages_did_not_come_is_told_the_truth_once_they_
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_given_up_its_place_in_the_queue_holds_up_nobody_once_messages_stop() {
+async fn aborted_waiter_blocks_nobody_after_pubsub_fails() {
     let [first, second] = processes();
     second.listens().await;
     let holder = first.holds(TTL).await;
@@ -378,11 +377,11 @@ async fn who_has_given_up_its_place_in_the_queue_holds_up_nobody_once_messages_s
     leaves.abort();
     first.release(&holder).await;
 
-    timeout(2 * DELAY, id_of(later)).await.expect("nobody comes before it");
+    timeout(2 * DELAY, id_of(later)).await.expect("no waiter is ahead of it");
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_that_were_refused_are_not_asked_for_again_while_nobody_needs_them() {
+async fn refused_subscription_is_not_retried_while_nobody_needs_it() {
     let [process] = processes();
     process.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     assert!(matches!(process.locker.mode().await, Ok(Mode::Classic(_))));

@@ -1,5 +1,5 @@
-//! Goes through every order of events in small worlds, with the rules of `src/lease/state.rs` and without
-//! each of them.
+//! Model check of `src/lease/state.rs`: explores every interleaving in small models, with all rules
+//! and with each rule disabled.
 
 use std::env;
 use std::time::Duration;
@@ -80,7 +80,7 @@ const WORLDS: [Scope; 9] = [
     STOLEN,
 ];
 
-/// Some minutes' work: `LONG=1 cargo test --release hold::in_every_order -- --include-ignored`.
+/// These take minutes: `LONG=1 cargo test --release model::lease -- --include-ignored`.
 const LARGE_WORLDS: [Scope; 4] = [
     Scope { faults: 1, ..STOLEN },
     Scope { faults: 1, ..RENEWED },
@@ -90,7 +90,7 @@ const LARGE_WORLDS: [Scope; 4] = [
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn in_every_order_of_events_who_believes_in_a_lock_has_it() {
+fn valid_lease_implies_holding_the_lock_in_every_interleaving() {
     let mut states = 0;
     let large = LARGE_WORLDS.iter().filter(|_| env::var_os("LONG").is_some());
     for scope in WORLDS.iter().chain(large) {
@@ -100,24 +100,24 @@ fn in_every_order_of_events_who_believes_in_a_lock_has_it() {
         states += found;
     }
     println!("{states} states in all");
-    assert!(states > 10_000, "{states} states are no test");
+    assert!(states > 10_000, "only {states} states were explored");
 }
 
 #[test]
-fn without_any_of_the_rules_somebody_believes_or_is_told_what_is_not_so() {
+fn disabling_any_rule_violates_an_invariant() {
     for (without, scope, says) in [
-        (Without::EarliestEnd, EXTENDED, "believes in a lock that it does not have"),
-        (Without::Finality, EXTENDED_IN_TROUBLE, "has a lock back that was said to be lost"),
-        (Without::GivingBack, RENEWED_IN_TROUBLE, "leaves a lock in which it does not believe"),
-        (Without::OnceMore, EXTENDED, "loses a lock though it was answered in time"),
-        (Without::LettingGo, RELEASED_TWICE, "believes in a lock that it does not have"),
-        (Without::NotOurs, RELEASED_TWICE, "is told that it lost the lock that it released"),
-        (Without::Thefts, STOLEN, "believes in a lock that it does not have"),
-        (Without::Late, RELEASED_TWICE, "leaves a lock in which it does not believe"),
-        (Without::NeverShorter, RENEWED_LATE, "believes in a lock that it does not have"),
+        (Without::EarliestEnd, EXTENDED, "has a valid lease without the lock"),
+        (Without::Finality, EXTENDED_IN_TROUBLE, "regains a lock that was reported as lost"),
+        (Without::GivingBack, RENEWED_IN_TROUBLE, "leaves a lock behind after its lease ended"),
+        (Without::OnceMore, EXTENDED, "loses a lock although every reply came in time"),
+        (Without::LettingGo, RELEASED_TWICE, "has a valid lease without the lock"),
+        (Without::NotOurs, RELEASED_TWICE, "sees a released lock reported as revoked"),
+        (Without::Thefts, STOLEN, "has a valid lease without the lock"),
+        (Without::Late, RELEASED_TWICE, "leaves a lock behind after its lease ended"),
+        (Without::NeverShorter, RENEWED_LATE, "has a valid lease without the lock"),
     ] {
         let fault = explore::explore::<World>(&Scope { without, ..scope }).err();
         let is_found = fault.is_some_and(|fault| fault.contains(says));
-        assert!(is_found, "nobody notices that {without:?} is missing");
+        assert!(is_found, "disabling {without:?} violates no invariant");
     }
 }

@@ -1,4 +1,4 @@
-//! Model checks: every interleaving of events in small worlds, with and without each rule.
+//! Model checks: every interleaving of events in small models, with and without each rule.
 
 mod acquire;
 mod delivery;

@@ -1,9 +1,10 @@
-//! Several processes, callers and faults at random, on a clock that is paused: what the design
-//! promises is checked at every step the store carries out.
+//! A random simulation of processes, callers and faults on a paused clock. The guarantees are
+//! checked after every operation of the backend.
 //!
-//! `SEED=7 cargo test simulation -- --include-ignored` runs one seed again; `SEEDS=1000` runs so many new ones, and
-//! with `TRACE=1 … -- --nocapture` it prints every step. What the product draws itself (its ids, the
-//! jitter of its pauses) is not repeated, so a rare failure may take a few runs.
+//! `SEED=7 cargo test simulation -- --include-ignored` repeats one seed. `SEEDS=1000` runs that
+//! many new seeds, and `TRACE=1` with `--nocapture` prints every operation. The seed does not cover
+//! the product's own randomness (ids and backoff jitter), so a rare failure may take a few runs to
+//! reproduce.
 
 mod caller;
 mod plan;
@@ -29,15 +30,16 @@ const TTLS: [u64; 5] = [300, 1000, 3000, 5000, 10_000];
 const LONGEST_TTL: Duration = Duration::from_secs(10);
 const KEYS: [&str; 3] = ["lock:a", "lock:b", "lock:c"];
 
-/// How each key is shared, if it is.
+/// The lock mode of each key, when it is not acquired exclusively.
 const SHARING: [LockMode; 3] =
     [LockMode::Shared, LockMode::Permits(NonZeroU32::new(2).unwrap()), LockMode::Exclusive];
 
-/// What `npm run test:checker` tries, and what that must come to at the least.
+/// The number of seeds in `npm run test:checker`, and the minimum number of operations they must
+/// produce.
 const FIXED_SEEDS: u64 = 24;
 const FEWEST_STEPS: usize = 35_000;
 
-/// One run: processes that come and go.
+/// One run of the simulation.
 struct Run {
     plan: Plan,
     network: Arc<Network>,
@@ -99,7 +101,7 @@ impl Run {
         }
         self.trouble(&mut chance).await;
 
-        // From now on the weather is fair, nobody begins anything, and all comes to an end.
+        // Wind down: the network is reliable from here on, and no new calls start.
         self.network.set_weather(Weather::FAIR);
         let living = std::mem::take(&mut *self.living.lock().unwrap());
         let end = Duration::from_secs(300);
@@ -117,7 +119,7 @@ impl Run {
         self.witness.check_nothing_is_left();
     }
 
-    /// A process with its callers.
+    /// Starts a process and its callers.
     fn begin(self: &Arc<Self>, chance: &mut Chance) {
         let process = self.network.process();
         let locker = Arc::new(Locker::new(process.clone(), PATIENCE));
@@ -141,7 +143,7 @@ impl Run {
         self.living.lock().unwrap().push(Living { process, locker, threads, callers });
     }
 
-    /// Checks what becomes wrong with time alone.
+    /// Periodically checks the invariants that the passage of time alone can violate.
     async fn watch(&self) {
         for count in 0u64.. {
             self.witness.look(count % 4 == 0);
@@ -149,7 +151,7 @@ impl Run {
         }
     }
 
-    /// Things go wrong until the run is over.
+    /// Injects faults until the run ends.
     async fn trouble(self: &Arc<Self>, chance: &mut Chance) {
         while Instant::now() < self.until && !self.witness.has_failed() {
             sleep(chance.up_to(Duration::from_secs(3))).await;
@@ -170,7 +172,8 @@ impl Run {
                 3..6 => process.stall(chance.up_to(Duration::from_secs(5))),
                 6 => self.network.outage(chance.up_to(Duration::from_secs(5))),
                 7 => {
-                    // It polls, and the lock is left free for it now and then.
+                    // The process falls back to polling, which opens barge windows as version 2
+                    // does.
                     KEYS.iter().for_each(|key| self.witness.meets_version_2(&(*key).into()));
                     process.deafen(chance.up_to(Duration::from_secs(10)));
                 }
@@ -185,7 +188,7 @@ impl Run {
         }
     }
 
-    /// A process dies as if it had been killed: what it asked for may still be carried out.
+    /// Kills a random process. Its requests in flight may still be executed.
     fn crash(&self, chance: &mut Chance) {
         let mut living = self.living.lock().unwrap();
         let number = chance.below(living.len() as u64) as usize;
@@ -195,7 +198,7 @@ impl Run {
         dead.callers.abort_all();
     }
 
-    /// An older process: it polls, and its locks tell nobody anything.
+    /// Runs a version 2 process, which polls and publishes no messages.
     async fn version_2(&self, number: usize, mut chance: Chance) {
         let memory = &self.network.memory;
         for round in 0u64.. {
@@ -221,10 +224,10 @@ impl Run {
     }
 }
 
-/// The seeds to run: `SEED`, or as many as `SEEDS` says that nobody has run before, or so many fixed ones and
-/// a new one.
+/// The seeds to run: `SEED` if set, else `SEEDS` new seeds, else `fixed` fixed seeds and one new
+/// seed.
 pub fn seeds(fixed: u64) -> Vec<u64> {
-    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("it is a number"));
+    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
     let new = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     match (number("SEED"), number("SEEDS")) {
         (Some(seed), _) => vec![seed],
@@ -233,7 +236,7 @@ pub fn seeds(fixed: u64) -> Vec<u64> {
     }
 }
 
-/// How many steps these runs take. Each must keep all promises.
+/// Runs these seeds, asserts that no guarantee is violated, and returns the number of operations.
 fn steps_of(seeds: &[u64]) -> usize {
     let one = |seed: &u64| {
         let report = simulate(*seed, Plan::of);
@@ -246,7 +249,7 @@ fn steps_of(seeds: &[u64]) -> usize {
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn the_promises_are_kept_over_connections_that_break() {
+fn guarantees_hold_over_real_connections_that_break() {
     let one = |seed: &u64| {
         let report = simulate(*seed, Plan::over_connections);
         assert!(report.broken.is_empty(), "SEED={seed}\n{}", report.broken.join("\n"));
@@ -256,19 +259,19 @@ fn the_promises_are_kept_over_connections_that_break() {
 }
 
 #[test]
-fn the_promises_are_kept_whatever_happens_to_processes_and_network() {
+fn guarantees_hold_under_process_and_network_faults() {
     assert!(steps_of(&seeds(FIXED_SEEDS / 8)) > 0);
 }
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn so_they_are_in_many_more_runs() {
+fn guarantees_hold_for_many_more_seeds() {
     let seeds = seeds(FIXED_SEEDS);
-    // On two cores at once.
+    // Use two cores.
     let (some, others) = seeds.split_at(seeds.len() / 2);
     let steps = std::thread::scope(|threads| {
         let others = threads.spawn(|| steps_of(others));
-        steps_of(some) + others.join().expect("the promises are kept")
+        steps_of(some) + others.join().expect("the guarantees hold")
     });
     println!("{steps} steps");
     assert!(steps >= FEWEST_STEPS || seeds.len() < FIXED_SEEDS as usize, "{steps} steps");

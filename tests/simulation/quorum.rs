@@ -1,8 +1,11 @@
-//! Several processes that lock with a majority of stores, over networks that lose, delay and carry out
-//! late, and stores that are started again without their data, on a clock that is paused: no two believe at
-//! the same time that they hold the lock, every call ends in time, and in the end nothing is left.
+//! A random simulation of quorum locks on a paused clock. The networks drop, delay and reorder
+//! requests, and nodes restart without their data.
 //!
-//! `SEED=7 cargo test quorum_simulation -- --include-ignored` runs one seed again, `SEEDS=1000` so many of them.
+//! Invariants: no two processes have a valid lease at the same time, every call ends on time, and
+//! nothing is left at the end.
+//!
+//! `SEED=7 cargo test simulation::quorum -- --include-ignored` repeats one seed, and `SEEDS=1000`
+//! runs that many.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -26,7 +29,7 @@ const LONGEST_TTL: Duration = Duration::from_secs(3);
 
 type Locks = Arc<Locker<Quorum<Process>>>;
 
-/// What each process believes to hold.
+/// The leases of all processes.
 #[derive(Default)]
 struct Beliefs {
     held: Mutex<Vec<(Locks, SharedStr)>>,
@@ -35,7 +38,7 @@ struct Beliefs {
 }
 
 impl Beliefs {
-    /// How many believe that they hold the lock now.
+    /// The number of leases that are valid now.
     fn count(&self) -> usize {
         let held = self.held.lock().unwrap();
         held.iter().filter(|(locks, id)| !locks.leases().remaining(id).is_zero()).count()
@@ -43,7 +46,7 @@ impl Beliefs {
 
     fn check(&self, when: &str) {
         let count = self.count();
-        assert!(count <= 1, "{count} processes believe that they hold the lock, {when}");
+        assert!(count <= 1, "{count} processes have a valid lease {when}");
     }
 
     fn begin(&self, locks: &Locks, id: &SharedStr) {
@@ -66,7 +69,7 @@ fn foul(chance: &mut Chance) -> Weather {
     }
 }
 
-/// Acquires, holds, extends and releases, over and over.
+/// Acquires, holds, extends and releases in a loop.
 async fn work(locks: Locks, beliefs: Arc<Beliefs>, mut chance: Chance, until: Instant) {
     while Instant::now() < until {
         let ttl = Duration::from_millis(chance.one_of(&[300, 1000, 3000]));
@@ -78,7 +81,7 @@ async fn work(locks: Locks, beliefs: Arc<Beliefs>, mut chance: Chance, until: In
         let (key, owner): (SharedStr, SharedStr) = ("k".into(), "".into());
         let request = Acquire { renewal, ..Acquire::new(key.clone(), owner, ttl, schedule) };
 
-        // One that asks once is bounded by patience.
+        // A single attempt is bounded by the retry budget.
         let most = if limit.is_zero() { PATIENCE * 2 } else { limit };
         let started = Instant::now();
         let acquired = if chance.per_mille(50) {
@@ -160,7 +163,7 @@ async fn run(seed: u64) -> (usize, usize) {
         async move {
             while Instant::now() < until {
                 sleep(Duration::from_millis(7)).await;
-                beliefs.check("at some moment");
+                beliefs.check("at a periodic check");
             }
         }
     });
@@ -169,7 +172,7 @@ async fn run(seed: u64) -> (usize, usize) {
     }
 
     networks.iter().for_each(|network| network.set_weather(Weather::FAIR));
-    // What was under way on a connection that hangs, then the ttl, and what is still undone meanwhile.
+    // Wait for requests on hung connections, then for the TTL and for pending rollbacks.
     sleep(LONGEST_TTL * 2 + Duration::from_secs(4)).await;
     for network in &networks {
         let memory: Arc<Memory> = network.memory.clone();
@@ -182,7 +185,7 @@ async fn run(seed: u64) -> (usize, usize) {
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn no_two_processes_believe_at_once_whatever_the_networks_do() {
+fn no_two_processes_have_a_valid_lease_under_any_network_faults() {
     let of = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds = match of("SEED") {
         Some(seed) => seed..seed + 1,
@@ -194,7 +197,7 @@ fn no_two_processes_believe_at_once_whatever_the_networks_do() {
         runtime.unwrap().block_on(run(seed))
     };
     let (mut grants, mut failures) = (0, 0);
-    // On all cores. When one panics, the name of its thread is in the message.
+    // Use all cores. Each thread is named after its seed, so that a panic shows the seed.
     std::thread::scope(|threads| {
         let start = |seed| {
             let thread = std::thread::Builder::new().name(format!("SEED={seed}"));

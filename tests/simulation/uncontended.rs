@@ -1,8 +1,10 @@
-//! Programs that nobody disputes a lock with always get it, whatever they have given up, released or aborted before, and
-//! over whichever connection: their calls go over real sockets, on a clock that is paused. Other programs of the same
-//! threads contend for another lock meanwhile.
+//! A random simulation of uncontended locks, over real sockets and on a paused clock.
 //!
-//! `SEED` and `SEEDS` are as in `simulation.rs`.
+//! A program always gets a lock that nobody else wants, whatever it has timed out on, released or
+//! aborted before, and on whichever connection. Meanwhile, other programs on the same threads
+//! contend for another lock.
+//!
+//! `SEED` and `SEEDS` work as in `contended.rs`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,14 +21,14 @@ use crate::support::rng::Chance;
 use crate::support::network::{Audit, Fact, Network, Operation, TICK, Thread, Weather};
 
 const TTL: Duration = Duration::from_secs(5);
-/// It may be too short for an answer.
+/// A timeout that may be too short for a reply.
 const SHORT: Duration = Duration::from_millis(200);
 const LASTS: Duration = Duration::from_secs(4);
 const THREADS: usize = 2;
 const PROGRAMS: usize = 3;
 const FIXED_SEEDS: u64 = 3;
 
-/// What the store has done, for whoever looks for a fault.
+/// A log of the backend's operations, for failure messages.
 #[derive(Default)]
 struct Log(Mutex<Vec<(SharedStr, String)>>);
 
@@ -47,7 +49,7 @@ impl Audit for Log {
 }
 
 impl Log {
-    /// The last that was done to these locks.
+    /// Formats the last operations on these keys.
     fn last(&self, keys: &[SharedStr]) -> String {
         let log = self.0.lock().unwrap();
         let about = |(key, _): &&(SharedStr, String)| key.is_empty() || keys.contains(key);
@@ -57,13 +59,13 @@ impl Log {
     }
 }
 
-/// What one program does with its locks, which nobody else wants.
+/// A program that uses locks which nobody else wants.
 struct Program {
     thread: Arc<Thread>,
     keys: [SharedStr; 2],
     chance: Chance,
     is_fair: bool,
-    /// Nothing of it is under way.
+    /// The program has no request in flight.
     is_clear: bool,
     did: Vec<String>,
     log: Arc<Log>,
@@ -90,7 +92,7 @@ impl Program {
         self.did.push(format!("[{:?}] {what:?}", Instant::now()));
     }
 
-    /// Asks for its locks. `None`: an error, or it has given up.
+    /// Acquires the program's locks. Returns `None` after an acceptable error, timeout or abort.
     async fn acquires(&mut self) -> Result<Option<Vec<Lock>>, String> {
         let [one, other] = self.keys.clone();
         self.thread.clone().has_time().await;
@@ -114,15 +116,15 @@ impl Program {
         let was_clear = std::mem::take(&mut self.is_clear);
         let late = deadline.zip(ended).map_or(Duration::ZERO, |(deadline, ended)| ended - deadline);
         if late > 2 * TICK {
-            return Err(format!("it had its answer {late:?} too late"));
+            return Err(format!("the call returned {late:?} after its deadline"));
         }
         let has_time = deadline.is_none_or(|deadline| deadline > Instant::now() + TTL);
         match answer {
             None => Ok(None),
             Some(Ok(Some(locks))) => Ok(Some(locks)),
-            // There was no time to hear that an earlier call of its own has left.
+            // The timeout was too short to wait for the cleanup of the program's previous call.
             Some(Ok(None)) if !has_time && !was_clear => Ok(None),
-            Some(Ok(None)) => Err("it was told that its own lock is taken".into()),
+            Some(Ok(None)) => Err("an uncontended lock was reported as busy".into()),
             Some(Err(error)) if self.is_fair && has_time => Err(format!("{error:?}")),
             Some(Err(_)) => Ok(None),
         }
@@ -133,7 +135,7 @@ impl Program {
             if let Err(lie) = self.step().await {
                 let last = self.did.len().saturating_sub(12);
                 let did = self.did[last..].join("\n");
-                return Err(format!("{lie}\n{did}\nThe store:\n{}", self.log.last(&self.keys)));
+                return Err(format!("{lie}\n{did}\nBackend log:\n{}", self.log.last(&self.keys)));
             }
         }
         Ok(())
@@ -159,11 +161,11 @@ impl Program {
                 self.notes(&released);
                 self.is_clear &= released == Ok(true);
                 if self.is_fair && released != Ok(true) {
-                    return Err(format!("its release came to {released:?}"));
+                    return Err(format!("the release returned {released:?}"));
                 }
             } else {
                 self.is_clear = false;
-                // Its next call is made once that has begun.
+                // Start the release before the next call.
                 self.thread.has_time().await;
                 let mut release = Box::pin(release);
                 if (&mut release).now_or_never().is_none() {
@@ -175,7 +177,7 @@ impl Program {
     }
 }
 
-/// Contends with others for a lock, so that there are messages, a queue, and a second connection.
+/// Contends for a shared key, so that there are messages, a queue and a second connection.
 async fn contends(thread: Arc<Thread>, mut chance: Chance, until: Instant) {
     thread.has_time().await;
     while Instant::now() < until {
@@ -191,7 +193,7 @@ async fn contends(thread: Arc<Thread>, mut chance: Chance, until: Instant) {
     }
 }
 
-/// What goes on besides, as long as this is polled. Only an outage is a fault.
+/// Causes background disturbances until it is dropped. Of these, only an outage counts as a fault.
 async fn trouble(
     network: Arc<Network>,
     threads: Vec<Arc<Thread>>,
@@ -258,7 +260,7 @@ async fn simulate(mut chance: Chance) -> Result<usize, String> {
     while others.join_next().await.is_some() {}
     trouble.abort();
     network.set_weather(fair);
-    // What was given up is given back at once, unless its answers were lost.
+    // Abandoned locks are rolled back at once, unless their replies were lost.
     sleep(Duration::from_secs(1)).await;
     if !is_fair {
         sleep(2 * TTL).await;
@@ -267,7 +269,7 @@ async fn simulate(mut chance: Chance) -> Result<usize, String> {
     for key in all {
         if let Some(holder) = store.read(&key).await.unwrap() {
             return Err(format!(
-                "{key} is held by nobody: {holder:?}\n{}",
+                "{key} was left behind: {holder:?}\n{}",
                 log.last(std::slice::from_ref(&key))
             ));
         }
@@ -278,7 +280,7 @@ async fn simulate(mut chance: Chance) -> Result<usize, String> {
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn who_is_alone_with_its_lock_always_gets_it() {
+fn uncontended_lock_is_always_acquired() {
     for seed in seeds(FIXED_SEEDS) {
         let mut clock = tokio::runtime::Builder::new_current_thread();
         let runtime = clock.enable_all().start_paused(true).build().unwrap();

@@ -1,5 +1,7 @@
-//! Sees what the store does and what each process believes, and checks the promises of the design
-//! against it.
+//! The invariant checker of the simulation.
+//!
+//! It observes the backend's operations and each process's leases, and checks them against the
+//! numbered guarantees in `docs/guarantees.md`.
 
 mod invariants;
 mod history;
@@ -17,38 +19,38 @@ use tokio::time::Instant;
 
 use super::network::{Audit, Fact, Operation, Process, Weather};
 
-/// The longest time between two beats.
+/// The maximum interval between two heartbeats.
 const BEAT: Duration = Duration::from_secs(1);
 /// The granularity of timers.
 const TICK: Duration = Duration::from_millis(5);
 
-/// Who died is in nobody's way after this: for as long it is taken to be alive, and a last step of it may
-/// be on the way.
+/// A crashed process blocks nobody after this time. It covers the liveness timeout and a last
+/// request in flight.
 const FORGOTTEN: Duration = Duration::from_secs(4);
 
-/// The longest ttl whose offer is shorter than the others'.
+/// The longest TTL for which the provisional grant is shorter than usual.
 const SHORT: Duration = Duration::from_secs(2);
 
-/// What was promised and not kept, and how much was seen.
+/// The violated guarantees, and statistics of the run.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Report {
     pub broken: Vec<String>,
     pub steps: usize,
     pub grants: usize,
     pub hand_offs: usize,
-    /// Hand-offs of a share.
+    /// Handoffs of a shared lock or a permit.
     pub shares: usize,
     pub losses: usize,
     pub calls: usize,
 }
 
-/// Checks the promises while things happen.
+/// Checks the guarantees while the simulation runs.
 pub struct Witness {
     memory: Mutex<Option<(Arc<Memory>, Client)>>,
     seen: Mutex<Seen>,
-    /// A beat, and the time the network takes to bring it there and its answer back.
+    /// The heartbeat interval plus the network's round-trip time.
     beat: Duration,
-    /// Whether messages come, and in time.
+    /// Whether messages are neither lost nor delayed.
     hears: bool,
 }
 
@@ -56,35 +58,35 @@ pub struct Witness {
 struct Seen {
     report: Report,
     beat: Duration,
-    /// When processes died.
+    /// When each crashed process died.
     dead: HashMap<usize, Instant>,
     began: Option<Instant>,
     traces: bool,
     lockers: HashMap<usize, Arc<Locker<Process>>>,
-    /// Until when each process was disturbed last.
+    /// When the last fault that affected each process ended.
     disturbed: HashMap<usize, Instant>,
     calls: Vec<Call>,
     by_owner: HashMap<SharedStr, usize>,
     handles: HashMap<SharedStr, Handle>,
     keys: HashMap<SharedStr, Key>,
-    /// Tokens by id, in each of which a lock was granted once.
+    /// The fencing token of each lock id that was ever granted.
     tokens: HashMap<SharedStr, Token>,
-    /// When locks were taken away from their holders.
+    /// When each revoked lock was revoked.
     stolen: HashMap<SharedStr, Instant>,
-    /// The calls of those that waited for their lock.
+    /// The call behind each lock that was granted from the queue.
     granted: HashMap<SharedStr, usize>,
 }
 
-/// What is known of one key.
+/// The observed state of one key.
 #[derive(Default)]
 struct Key {
     holders: Vec<SharedStr>,
     last_token: Token,
-    /// Who is in the queue, in order, with the call it belongs to.
+    /// The waiters in queue order, each with its call and the time when it joined.
     queue: Vec<(SharedStr, usize, Instant)>,
-    /// Since when nobody holds it though somebody waits, or not as many as could.
+    /// Since when the lock has been free, or had spare capacity, although there is a waiter.
     idle: Option<Instant>,
-    /// Version-2 processes were here.
+    /// Whether version 2 processes have used this key.
     met_version_2: bool,
 }
 
@@ -98,30 +100,30 @@ struct Call {
     began: Instant,
     ended: Option<Instant>,
     got: bool,
-    /// When the store granted it.
+    /// When the backend granted the lock.
     granted: Option<Instant>,
     checked: bool,
 }
 
-/// A lock somebody was given.
+/// A lock that was returned to a caller.
 struct Handle {
     process: usize,
     key: SharedStr,
-    /// It may be gone at the store, and whoever made it so knows.
+    /// The holder has given the lock up, so it may be gone from the backend.
     let_go: bool,
-    /// Its holder extended it, which may bring it back.
+    /// The holder has extended the lock, which can revive an expired lease.
     extended: bool,
-    /// Nobody renews it since then.
+    /// When the handle was dropped, which stops renewal.
     dropped: Option<Instant>,
     lost_since: Option<Instant>,
     told: Option<End>,
     got: Instant,
-    /// Since when somebody else has taken it away.
+    /// When the lock was revoked.
     stolen: Option<Instant>,
 }
 
 impl Witness {
-    /// What the network is like at its worst.
+    /// Creates a checker whose time bounds allow for these worst-case conditions.
     pub fn new(weather: Weather) -> Arc<Self> {
         let beat = BEAT + 4 * weather.delay + 2 * TICK;
         let hears = weather.lost_messages == 0 && weather.late_messages == 0;
@@ -134,14 +136,14 @@ impl Witness {
         *lock(&self.memory) = Some((memory.clone(), memory.clone().client()));
     }
 
-    /// A process began.
+    /// Records that a process has started.
     pub fn begins(&self, process: usize, locker: Arc<Locker<Process>>) {
         let mut seen = lock(&self.seen);
         seen.lockers.insert(process, locker);
         seen.disturbed.insert(process, Instant::now());
     }
 
-    /// A process died; what it believed does not count any more.
+    /// Records that a process has crashed. Its leases are no longer checked.
     pub fn dies(&self, process: usize) {
         let mut seen = lock(&self.seen);
         seen.lockers.remove(&process);
@@ -149,7 +151,7 @@ impl Witness {
         seen.handles.retain(|_, handle| handle.process != process);
     }
 
-    /// A call began. Its number.
+    /// Records the start of a call, and returns the call's number.
     pub fn calls(
         &self,
         process: usize,
@@ -176,7 +178,7 @@ impl Witness {
         number
     }
 
-    /// A call came back with a lock.
+    /// Records that a call has returned a lock.
     pub fn got(self: &Arc<Self>, call: usize, key: &SharedStr, locked: &Lock) {
         let mut seen = lock(&self.seen);
         let now = Instant::now();
@@ -186,8 +188,8 @@ impl Witness {
         if let (Some(token), Some(known)) = (locked.token, seen.tokens.get(&locked.id))
             && token != *known
         {
-            let words = format!("{} got token {token} and holds {known}", locked.id);
-            seen.breaks("4: one hold, one token", words);
+            let words = format!("{} was returned token {token} but has {known} in the backend", locked.id);
+            seen.breaks("4: a grant has one token", words);
         }
         let handle = Handle {
             process,
@@ -200,7 +202,7 @@ impl Witness {
             got: now,
             stolen: None,
         };
-        // It may have been stolen before its holder heard that it had it.
+        // The lock may have been revoked before the grant reached its holder.
         let is_held = seen.keys.get(key).is_some_and(|key| key.holders.contains(&locked.id));
         let stolen = seen.stolen.get(&locked.id).copied();
         let handle = Handle { stolen: stolen.filter(|_| !is_held), ..handle };
@@ -211,26 +213,26 @@ impl Witness {
         locker.watch(&locked.id, Box::new(move |end| witness.told(&id, end)));
     }
 
-    /// A call ended without a lock.
+    /// Records that a call has ended without a lock.
     pub fn ended(&self, call: usize) {
         lock(&self.seen).calls[call].ended = Some(Instant::now());
     }
 
-    /// From now on a lock may be gone and its holder knows.
+    /// Records that the holder is giving the lock up, so it may be gone from now on.
     pub fn lets_go(&self, id: &SharedStr) {
         if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
             handle.let_go = true;
         }
     }
 
-    /// The holder of a lock extends it.
+    /// Records that the holder is extending the lock.
     pub fn extends(&self, id: &SharedStr) {
         if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
             handle.extended = true;
         }
     }
 
-    /// Nobody is left who could release a lock.
+    /// Records that the last handle of the lock was dropped.
     pub fn drops(&self, id: &SharedStr) {
         if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
             handle.dropped = Some(Instant::now());
@@ -242,13 +244,13 @@ impl Witness {
         let Some(handle) = seen.handles.get_mut(id) else { return };
         let before = handle.told.replace(end);
         if before.is_some() {
-            seen.breaks("6: loss is told once", format!("{id}: {before:?}, then {end:?}"));
+            seen.breaks("6: a loss is reported once", format!("{id}: {before:?}, then {end:?}"));
         } else if end != End::Released {
             seen.report.losses += 1;
         }
     }
 
-    /// Something a test found itself.
+    /// Records a violation that the test has detected itself.
     pub fn breaks(&self, promise: &str, words: String) {
         lock(&self.seen).breaks(promise, words);
     }
@@ -265,13 +267,13 @@ impl Witness {
         !lock(&self.seen).report.broken.is_empty()
     }
 
-    /// Forgets the lockers, which would keep the network alive.
+    /// Drops the lockers, whose references would keep the network alive.
     pub fn end(&self) {
         lock(&self.seen).lockers.clear();
         *lock(&self.memory) = None;
     }
 
-    /// Who holds the key, in the order of their tokens, each with its owner.
+    /// Returns the id and owner of each holder of the key, in token order.
     fn holders(&self, key: &SharedStr) -> Vec<(SharedStr, SharedStr)> {
         owners(&self.listed(key))
     }
@@ -280,12 +282,12 @@ impl Witness {
         let memory = lock(&self.memory);
         let Some((_, observer)) = memory.as_ref() else { return Vec::new() };
         let keys = std::slice::from_ref(key);
-        let listed = observer.list(keys).now_or_never().expect("memory answers at once");
+        let listed = observer.list(keys).now_or_never().expect("the memory backend is always ready");
         listed.expect("memory does not fail").swap_remove(0).holders
     }
 }
 
-/// Who holds a lock, and with which owner's text.
+/// Returns the id and owner of each holder.
 fn owners(listed: &[Holder]) -> Vec<(SharedStr, SharedStr)> {
     let owner = |one: &Holder| one.owner.as_deref().unwrap_or_default().into();
     listed.iter().map(|one| (one.id.as_str().into(), owner(one))).collect()
@@ -293,7 +295,7 @@ fn owners(listed: &[Holder]) -> Vec<(SharedStr, SharedStr)> {
 
 impl Audit for Witness {
     fn before(&self, key: &SharedStr) {
-        // Its lock may just have ended.
+        // The lock may have expired since the last operation.
         let holders = self.holders(key);
         lock(&self.seen).note_holders(key, holders, false);
     }
@@ -301,7 +303,7 @@ impl Audit for Witness {
     fn step(&self, step: &Operation, fact: &Fact) {
         let listed = self.listed(&step.key);
         let holders = owners(&listed);
-        // Whom nobody tells of its token has one, too.
+        // Include holders whose token was in no reply or message.
         let of_holder = |one: &Holder| Some((SharedStr::from(one.id.as_str()), one.token?));
         let mut tokens = fact.tokens.clone();
         tokens.extend(listed.iter().filter_map(of_holder));
@@ -311,7 +313,7 @@ impl Audit for Witness {
         let last = seen.tokens.get(&step.id).copied();
         let is_newer = |(id, token): &(SharedStr, Token)| *id == step.id && Some(*token) > last;
         if step.name == "all" && tokens.iter().any(is_newer) {
-            // Several locks have one token, also the one that the queue gave before.
+            // A multi-lock has one token, which replaces a token that the queue granted earlier.
             seen.tokens.remove(&step.id);
         }
         seen.note_tokens(&step.key, tokens);

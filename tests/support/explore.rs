@@ -1,4 +1,4 @@
-//! Goes through every order of events in a small world.
+//! An explicit-state model checker: explores every interleaving of events in a small model.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -6,29 +6,29 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::rc::Rc;
 
-/// A world in which one event happens after the other.
+/// A state of a model in which events happen one at a time.
 pub trait World: Clone + Debug + Eq + Hash {
-    /// What it begins with, and how much may go wrong.
+    /// The initial configuration and the fault budget.
     type Scope;
     /// One event.
     type Move: Copy + Debug;
 
     fn begin(scope: &Self::Scope) -> Self;
 
-    /// All that can happen next.
+    /// Returns the events that are enabled in this state.
     fn moves(&self, scope: &Self::Scope) -> Vec<Self::Move>;
 
-    /// Lets something happen. An error says what must not be.
+    /// Applies an event. An error describes the invariant that was violated.
     fn go(&mut self, scope: &Self::Scope, next: Self::Move) -> Result<(), String>;
 
-    /// Whether everybody has ended, and nothing is left.
+    /// Whether every process has finished and nothing is left behind.
     fn is_over(&self) -> bool;
 
-    /// Whether this is a fault, without which everybody must be able to end.
+    /// Whether the event is a fault. Every process must be able to finish without further faults.
     fn is_fault(next: Self::Move) -> bool;
 }
 
-/// How many states can be reached, or what is wrong in one, if anything is.
+/// Returns the number of reachable states, or the first violation with the trace that leads to it.
 pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
     let mut known = HashMap::new();
     let mut worlds = vec![Rc::new(W::begin(scope))];
@@ -65,7 +65,7 @@ pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
         }
         at += 1;
     }
-    // From every state, there must be an end without another fault.
+    // Liveness: a final state must be reachable from every state without another fault.
     let mut ends = vec![false; worlds.len()];
     let mut todo: Vec<usize> = (0..worlds.len()).filter(|at| worlds[*at].is_over()).collect();
     todo.iter().for_each(|at| ends[*at] = true);

@@ -1,4 +1,4 @@
-//! The memory store behind a network that loses things.
+//! The memory backend with scripted fault injection.
 
 mod pubsub;
 
@@ -20,42 +20,42 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use pubsub::Mail;
 
-/// What happens to one step.
+/// The fault to inject into one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It is carried out and answered.
+    /// The request is executed and its reply arrives.
     Answered,
-    /// It never leaves.
+    /// The request fails without being sent.
     NotSent,
-    /// The same, and nobody ever hears of it.
+    /// The request is never sent, and the caller waits forever.
     NeverSent,
-    /// It is carried out, and the answer is lost with the connection.
+    /// The request is executed, but the connection breaks before the reply arrives.
     ReplyLost,
-    /// It is carried out, and the answer never comes.
+    /// The request is executed, and the caller waits forever for the reply.
     Silence,
-    /// It is carried out, and the answer takes this long.
+    /// The request is executed at once, and the reply takes this long.
     Late(Duration),
-    /// It takes this long until it is carried out and answered.
+    /// The request is executed and replied to after this delay.
     Slow(Duration),
-    /// The connection is lost before it is carried out, but nobody can know that.
+    /// The connection breaks before the request is executed. The caller sees an unknown outcome.
     LostUnsent,
-    /// The same, and that takes this long.
+    /// Like `ResetBeforeExecution`, but the connection breaks after this delay.
     LostUnsentLate(Duration),
-    /// It is carried out, and the answer is lost with the connection, which takes this long.
+    /// Like `ReplyLost`, but the connection breaks after this delay.
     LostLate(Duration),
-    /// The connection is lost, and it is carried out this much later all the same.
+    /// The connection breaks, and the request is still executed after this delay.
     CarriedOutLate(Duration),
-    /// The server refuses it.
+    /// The server rejects the request with `NOPERM`.
     Refused,
     /// The server's certificate is not trusted.
     Untrusted,
-    /// The server is starting.
+    /// The server is still loading its data.
     Loading,
     /// The server has become a replica.
     ReadOnly,
 }
 
-/// A store whose next steps meet the fates that were set. Cloning is shallow.
+/// A backend that injects the configured faults into its next requests. Clones share their state.
 #[derive(Debug, Clone)]
 pub struct Flaky {
     client: Arc<Client>,
@@ -72,12 +72,12 @@ pub struct Flaky {
     cut_off: Arc<Mutex<Option<SharedStr>>>,
 }
 
-/// How busy the server is.
+/// The simulated load of the server.
 #[derive(Debug)]
 struct Work {
-    /// How long it takes for a step.
+    /// The service time of one request.
     each: Duration,
-    /// When it is done with what there is.
+    /// When the server will have finished its backlog.
     done: Instant,
     longest: Duration,
 }
@@ -89,7 +89,7 @@ impl Default for Flaky {
 }
 
 impl Flaky {
-    /// One process's way to a store.
+    /// Creates one process's connection to `memory`.
     pub fn on(memory: &Arc<Memory>) -> Self {
         Flaky {
             client: Arc::new(memory.clone().client()),
@@ -111,22 +111,22 @@ impl Flaky {
         }
     }
 
-    /// The store itself.
+    /// The underlying memory backend, which has no faults.
     pub fn memory(&self) -> &Arc<Memory> {
         &self.memory
     }
 
-    /// The fates of the steps of this name to come.
+    /// Sets the faults for the next requests with this operation name.
     pub fn set_for(&self, name: &'static str, fates: impl IntoIterator<Item = Fate>) {
         self.by_name.lock().unwrap().insert(name, fates.into_iter().collect());
     }
 
-    /// The fate of all steps that no other was set for.
+    /// Sets the fault for every request that has no other fault configured.
     pub fn set_always(&self, fate: Fate) {
         *self.always.lock().unwrap() = Some(fate);
     }
 
-    /// No beat or read gets through any more for keys that end like this, as in a Cluster in which their node is down.
+    /// Fails heartbeats and reads for keys with this suffix, as if their Cluster node were down.
     pub fn cut_off(&self, key: SharedStr) {
         *self.cut_off.lock().unwrap() = Some(key);
     }
@@ -139,33 +139,33 @@ impl Flaky {
         Ok(())
     }
 
-    /// Another server has taken over, and settles for so long.
+    /// Starts a failover grace period of this length.
     pub fn settle(&self, time: Duration) {
         *self.settles_until.lock().unwrap() = Some(BootInstant::now() + time);
     }
 
-    /// Nothing comes or goes any more, as if the process or its machine were gone.
+    /// Drops all further requests and messages, as if the process or its machine had crashed.
     pub fn die(&self) {
         self.set_always(Fate::NeverSent);
         self.messages.lock().unwrap().is_lost = true;
     }
 
-    /// Another server has taken over, which knows the same.
+    /// Signals a failover to a server that has the same data.
     pub fn moves(&self) {
         self.moved.notify_one();
     }
 
-    /// From now on the server goes through its steps one by one, and takes so long for each.
+    /// Makes the server execute requests one at a time, with this service time for each.
     pub fn take_time(&self, each: Duration) {
         self.work.lock().unwrap().each = each;
     }
 
-    /// The longest that a step had to wait for others.
+    /// The longest time that a request has waited behind others.
     pub fn longest_wait(&self) -> Duration {
         self.work.lock().unwrap().longest
     }
 
-    /// The step's turn in the server, if it takes time.
+    /// Waits until the server has executed this request, if a service time is set.
     async fn turn(&self) {
         let done = {
             let mut work = self.work.lock().unwrap();
@@ -180,19 +180,19 @@ impl Flaky {
         sleep_until(done).await;
     }
 
-    /// How many steps of this name there were.
+    /// The number of requests so far that start with `name`.
     pub fn count(&self, name: &str) -> usize {
         self.steps().iter().filter(|step| step.starts_with(name)).count()
     }
 
-    /// A store that has no queue.
+    /// A backend without a wait queue, which forces polling mode.
     pub fn classic() -> Self {
         let store = Flaky::default();
         store.have_queue(false);
         store
     }
 
-    /// Whether the store has a queue for this process from now on.
+    /// Sets whether the backend offers this process a wait queue.
     pub fn have_queue(&self, has_queue: bool) {
         self.has_queue.store(has_queue, Ordering::Relaxed);
     }
@@ -201,12 +201,12 @@ impl Flaky {
         self.has_queue.load(Ordering::Relaxed)
     }
 
-    /// The fates of the steps to come; after them all are answered.
+    /// Sets the faults for the next requests, whatever their operation.
     pub fn set(&self, fates: impl IntoIterator<Item = Fate>) {
         *self.fates.lock().unwrap() = fates.into_iter().collect();
     }
 
-    /// The steps so far: their names with the ids they were for.
+    /// The requests so far, each as its operation name and lock id.
     pub fn steps(&self) -> Vec<String> {
         self.steps.lock().unwrap().clone()
     }
@@ -255,7 +255,7 @@ impl Flaky {
 }
 
 impl Flaky {
-    /// Whether the next step of this name is carried out late, and when.
+    /// Returns the delay if the next request with this name is to be executed late.
     fn is_late(&self, name: &str) -> Option<Duration> {
         let mut by_name = self.by_name.lock().unwrap();
         let fates = by_name.get_mut(name)?;
@@ -306,7 +306,7 @@ impl Backend for Flaky {
     }
 
     async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
-        let name = if self.has_queue() { "abandon" } else { "release" };
+        let name = if self.has_queue() { "cancel" } else { "release" };
         self.meet(name, &waiter.id, self.client.cancel(key, waiter)).await
     }
 
@@ -316,8 +316,8 @@ impl Backend for Flaky {
         first: &Waiter,
         delay: Duration,
     ) -> Result<Heartbeat> {
-        self.reaches(key, "beat", &first.id)?;
-        self.meet("beat", &first.id, self.client.heartbeat(key, first, delay)).await
+        self.reaches(key, "heartbeat", &first.id)?;
+        self.meet("heartbeat", &first.id, self.client.heartbeat(key, first, delay)).await
     }
 
     async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {

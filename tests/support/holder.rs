@@ -1,4 +1,4 @@
-//! What the holder of a lock asks of its process, and is told.
+//! Helpers for tests of a lock holder: renewal, extension and end-of-lease notifications.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,10 +21,10 @@ impl Process {
 
     pub async fn take(&self, ttl: Duration, renewal: Option<Renewal>) -> SharedStr {
         let request = Acquire { renewal, ..request(ttl, None) };
-        self.locker.acquire(request).await.unwrap().expect("it waits for ever").id
+        self.locker.acquire(request).await.unwrap().expect("an acquire without a timeout returns a lock").id
     }
 
-    /// Takes locks with other keys, which makes the process forget old ones.
+    /// Acquires locks on other keys, which makes the process evict old lease records.
     pub async fn take_others(&self, count: usize) {
         for number in 0..count {
             let key = format!("{number} of {count}").into();
@@ -44,7 +44,7 @@ impl Process {
         self.locker.leases().remaining(id)
     }
 
-    /// What is told of the end of a lock, and when.
+    /// Records each end-of-lease notification for this lock, with its time.
     pub fn watch(&self, id: &SharedStr) -> Arc<Mutex<Vec<(End, Instant)>>> {
         let told = Arc::<Mutex<Vec<_>>>::default();
         let tell = told.clone();
@@ -53,7 +53,7 @@ impl Process {
         told
     }
 
-    /// Whether the store says that it holds the lock.
+    /// Whether the backend has `id` as the holder of the lock.
     pub async fn has(&self, id: &SharedStr) -> bool {
         let observer = self.store.memory().clone().client();
         let holder = observer.read(&KEY.into()).await.unwrap();
@@ -61,7 +61,7 @@ impl Process {
     }
 }
 
-/// Two processes, the first of which has handed its lock on to the second: a message told that one so.
+/// Returns two processes and a lock that the first has handed off to the second by Pub/Sub.
 pub async fn handed_on() -> (Process, Process, SharedStr) {
     let [first, second] = processes();
     let held = first.take(TTL, None).await;
@@ -72,7 +72,7 @@ pub async fn handed_on() -> (Process, Process, SharedStr) {
     (first, second, id)
 }
 
-/// The clock reads the time the machine slept, which is never exact.
+/// Compares with a tolerance, because the clock includes the suspend time, which is never exact.
 pub fn about(left: Duration, right: Duration) -> bool {
     left.abs_diff(right) <= milliseconds(3)
 }

@@ -1,15 +1,15 @@
-//! What callers know in the small worlds, where the store never fails for long.
+//! A caller's view of the backend in the model checks, where failures never last long.
 
 use dist_lock::Error;
 use dist_lock::locker::acquire::sight::Sight;
 
-/// What a caller knows of the store.
+/// What a caller knows about the backend.
 pub struct Known {
-    /// Messages reach its process, which has a queue then.
+    /// The caller's process is subscribed, so it can use the wait queue.
     pub hears: bool,
-    /// They may in a moment.
+    /// The subscription is being established.
     pub will_hear: bool,
-    /// The store said last that others have the lock.
+    /// The backend last replied that the lock is busy.
     pub is_taken: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What processes ask for that share a lock.
+//! Helpers for tests of read-write locks and semaphores.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ impl Process {
         self.asks_for(Acquire { mode: sharing, ..request(ttl, limit) })
     }
 
-    /// Asks, and returns when whoever asked is in the queue.
+    /// Starts an acquire in this mode, and returns once the waiter is in the queue.
     pub async fn queues_as(&self, sharing: LockMode) -> Waiting {
         let waiting = self.asks_as(sharing, TTL, None);
         sleep(milliseconds(1)).await;
@@ -31,7 +31,7 @@ impl Process {
         id_of(self.asks_as(sharing, TTL, None)).await
     }
 
-    /// Whether it gets a lock without waiting.
+    /// Tries to acquire the lock in this mode without waiting. Returns whether it was granted.
     pub async fn gets_as(&self, sharing: LockMode) -> bool {
         self.asks_as(sharing, TTL, Some(Duration::ZERO)).await.unwrap().unwrap().is_some()
     }

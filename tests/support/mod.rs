@@ -1,4 +1,5 @@
-//! What the tests share: a private Redis, a store whose answers go astray, processes that use it, and a network.
+//! Shared test support: a private Redis, a fault-injecting backend, simulated processes and a
+//! simulated network.
 #![allow(dead_code, unused_imports, reason = "each test file uses its part")]
 
 pub mod rng;
@@ -20,18 +21,18 @@ use std::time::Duration;
 use dist_lock::backend::{Acquired, Listing, Wait, Waiter};
 use dist_lock::{Backend, Locker};
 
-/// Somebody who asks for a lock.
+/// Creates a waiter with this id and TTL.
 pub fn waiter(id: &str, ttl: Duration) -> Waiter {
     Waiter::with_id(id.into(), ttl)
 }
 
-/// Asks for a lock without waiting. Says whether it was granted.
+/// Tries to acquire a lock without waiting. Returns whether it was granted.
 pub async fn takes(store: &impl Backend, key: &str, id: &str, ttl: Duration) -> bool {
     let acquired = store.acquire(&key.into(), &waiter(id, ttl), Wait::No).await.unwrap();
     matches!(acquired, Acquired::Held(_))
 }
 
-/// Who holds and who waits for all keys that begin with `prefix`.
+/// Lists the holders and waiters of all keys that start with `prefix`.
 pub async fn survey<B: Backend>(locker: &Locker<B>, prefix: &str) -> Vec<Listing> {
     let mut all = Vec::new();
     locker.query(prefix, |some| all.extend(some)).await.unwrap();

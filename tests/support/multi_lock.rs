@@ -1,4 +1,4 @@
-//! What those who want several locks of one store at once, or in turn, have and leave; on a clock that is paused.
+//! Helpers for multi-lock tests, atomic or sequential, on a paused clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::flaky::Flaky;
 use super::process::PATIENCE;
 
-/// Longer than a step and its answer take.
+/// Longer than a round trip.
 pub const MOMENT: Duration = Duration::from_millis(100);
 
 pub fn process_on(memory: &Arc<Memory>) -> (Flaky, Arc<Locker<Flaky>>) {
@@ -18,13 +18,13 @@ pub fn process_on(memory: &Arc<Memory>) -> (Flaky, Arc<Locker<Flaky>>) {
     (store.clone(), Arc::new(Locker::new(store, PATIENCE)))
 }
 
-/// Who holds `key`, by its id.
+/// Returns the id of the holder of `key`.
 pub async fn holder(memory: &Arc<Memory>, key: &str) -> Option<String> {
     let holder = memory.clone().client().read(&key.into()).await.unwrap();
     holder.map(|holder| holder.id)
 }
 
-/// A call ended after `limit`, with an error, and leaves no lock behind.
+/// Asserts that a call failed after exactly `limit` and left no lock behind.
 pub async fn failed_at_its_deadline(
     outcome: Result<Option<Vec<Lock>>>,
     started: Instant,

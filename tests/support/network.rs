@@ -1,5 +1,7 @@
-//! One memory store and the network between it and several processes, which loses, delays and
-//! repeats what it carries. Everything the store does goes past an [`Audit`].
+//! A simulated network between several processes and one memory backend.
+//!
+//! The network drops, delays and duplicates traffic. Every operation that the backend executes is
+//! reported to an [`Audit`].
 
 mod operations;
 mod audit;
@@ -27,26 +29,27 @@ pub use process::Process;
 pub use thread::Thread;
 pub use conditions::{Lie, Weather};
 
-/// The paused clock jumps to the next timer when something arrives over a socket, so there has to be one soon.
+/// The paused clock jumps to the next timer while data crosses a socket, so a timer must always be
+/// due soon.
 pub const TICK: Duration = Duration::from_millis(1);
 
-/// The network and the store behind it.
+/// The network and the backend behind it.
 pub struct Network {
     pub memory: Arc<Memory>,
     audit: Arc<dyn Audit>,
     chance: Mutex<Chance>,
     weather: Mutex<Weather>,
     lie: Option<Lie>,
-    /// Whether the store can keep a queue.
+    /// Whether the backend supports a wait queue.
     has_queue: bool,
     processes: Mutex<Vec<Process>>,
-    /// Whether an extension, too, may be carried out after what was sent later.
+    /// Whether extensions can also be reordered behind later requests.
     delays_extensions: AtomicBool,
-    /// Until then nobody reaches the store.
+    /// The end of the current outage.
     out_until: Mutex<Option<Instant>>,
-    /// How often it was started again without its data.
+    /// The number of restarts with data loss.
     restarts: AtomicU64,
-    /// Where processes connect to it, if they speak to it as to a Redis.
+    /// The directory of the Unix sockets, if processes connect over the Redis protocol.
     sockets: OnceLock<TempDir>,
     scripts: Mutex<Scripts>,
     began: Instant,
@@ -77,9 +80,9 @@ impl Network {
         })
     }
 
-    /// From now on, new processes speak to the store as to a Redis, over connections.
+    /// Makes new processes connect over real sockets with the Redis protocol.
     pub fn speak(&self) {
-        self.sockets.get_or_init(|| tempfile::tempdir().expect("there is room"));
+        self.sockets.get_or_init(|| tempfile::tempdir().expect("a temporary directory"));
         tokio::spawn(async {
             loop {
                 sleep(TICK).await;
@@ -87,12 +90,12 @@ impl Network {
         });
     }
 
-    /// The store forgets the scripts that it was told.
+    /// Empties the backend's script cache.
     pub fn flush_scripts(&self) {
         lock(&self.scripts).flush();
     }
 
-    /// A new process.
+    /// Starts a new process.
     pub fn process(self: &Arc<Self>) -> Process {
         let mut processes = lock(&self.processes);
         let process = Process::new(self, processes.len());
@@ -104,12 +107,12 @@ impl Network {
         *lock(&self.weather) = weather;
     }
 
-    /// From now on an extension, too, may be carried out after what was sent later.
+    /// Allows extensions to be reordered behind later requests too.
     pub fn delay_extensions(&self) {
         self.delays_extensions.store(true, Ordering::Relaxed);
     }
 
-    /// Nobody reaches the store for a while; all connections break.
+    /// Breaks all connections and makes the backend unreachable for a while.
     pub fn outage(&self, lasts: Duration) {
         let until = Instant::now() + lasts;
         *lock(&self.out_until) = Some(until);
@@ -120,14 +123,14 @@ impl Network {
         }
     }
 
-    /// The store is started again, without its data.
+    /// Restarts the backend without its data.
     pub fn restart(&self, takes: Duration) {
         self.outage(takes);
         self.memory.clear();
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Forgets the processes, which would keep the network alive.
+    /// Drops the processes, whose references would keep the network alive.
     pub fn end(&self) {
         lock(&self.processes).clear();
     }
@@ -144,7 +147,7 @@ impl Network {
         lock(&self.out_until).is_some_and(|until| Instant::now() < until)
     }
 
-    /// Takes the messages the store has just told to where they are going.
+    /// Routes the messages that the backend has just published to their subscribers.
     fn deliver(&self, fact: &mut Fact) {
         let processes = lock(&self.processes).clone();
         for process in processes {

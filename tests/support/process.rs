@@ -1,4 +1,4 @@
-//! Processes that ask for one lock of one store in the background, on a clock that is paused.
+//! Simulated processes that acquire one lock on one backend in background tasks, on a paused clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,20 +22,20 @@ pub fn milliseconds(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// One process.
+/// A simulated process.
 #[derive(Clone)]
 pub struct Process {
     pub store: Flaky,
     pub locker: Arc<Locker<Flaky>>,
-    /// Whoever has the handles of its locks.
+    /// Stands for the owner of the lock handles. Renewal stops when it is dropped.
     pub holder: Arc<()>,
 }
 
-/// A call that was made in the background.
+/// An acquire that runs in a background task.
 pub type Waiting = JoinHandle<Result<Option<Lock>>>;
 
 impl Process {
-    /// One that has a store for itself.
+    /// Creates a process with a backend of its own.
     pub fn new() -> Self {
         Process::with(Flaky::default())
     }
@@ -49,7 +49,7 @@ impl Process {
         Process { store, locker, holder: Arc::default() }
     }
 
-    /// Closes its connection, and opens it again.
+    /// Closes the connection and opens it again, keeping the leases.
     pub fn reopened(self) -> Self {
         let Process { store, locker, holder } = self;
         let holds = locker.leases().clone();
@@ -59,7 +59,7 @@ impl Process {
         Process { store, locker, holder }
     }
 
-    /// Asks in the background.
+    /// Starts an acquire in the background.
     pub fn asks_for(&self, request: Acquire) -> Waiting {
         let locker = self.locker.clone();
         tokio::spawn(async move { locker.acquire(request).await })
@@ -73,7 +73,7 @@ impl Process {
         self.asks(TTL, None)
     }
 
-    /// Returns when the waiter is in the queue.
+    /// Starts an acquire, and returns once the waiter is in the queue.
     pub async fn queues(&self) -> Waiting {
         let waiting = self.waits();
         sleep(milliseconds(1)).await;
@@ -92,7 +92,7 @@ impl Process {
         self.locker.release(&KEY.into(), id).await
     }
 
-    /// Waits until messages reach it.
+    /// Waits until the process is subscribed.
     pub async fn listens(&self) {
         assert!(matches!(self.locker.mode().await, Ok(Mode::Queue)));
     }
@@ -102,12 +102,12 @@ impl Process {
     }
 }
 
-/// What asks for the lock alone, for `limit` at the most.
+/// A request for the exclusive lock that waits for at most `limit`.
 pub fn request(ttl: Duration, limit: Option<Duration>) -> Acquire {
     Acquire::new(KEY.into(), "".into(), ttl, Schedule::new(DELAY, None, limit))
 }
 
-/// Processes that use one store.
+/// Creates processes that share one backend.
 pub fn processes<const COUNT: usize>() -> [Process; COUNT] {
     let memory = Arc::<Memory>::default();
     std::array::from_fn(|_| Process::on(&memory))
@@ -117,12 +117,12 @@ pub async fn id_of(waiting: Waiting) -> SharedStr {
     waiting.await.unwrap().unwrap().expect("the lock").id
 }
 
-/// How long it takes until the waiter has the lock.
+/// Measures how long the waiter takes to get the lock.
 pub async fn wait_of(waiting: Waiting) -> Duration {
     wait_of_all([waiting]).await
 }
 
-/// How long it takes until all of them have their lock.
+/// Measures how long all the waiters take to get their locks.
 pub async fn wait_of_all(waiting: impl IntoIterator<Item = Waiting>) -> Duration {
     let began = Instant::now();
     for waiting in waiting {
@@ -131,14 +131,14 @@ pub async fn wait_of_all(waiting: impl IntoIterator<Item = Waiting>) -> Duration
     began.elapsed()
 }
 
-/// How often the process says that it still waits, in this time.
+/// Counts the heartbeats that the process sends during `time`.
 pub async fn beats_in(process: &Process, time: Duration) -> usize {
-    let before = process.store.count("beat");
+    let before = process.store.count("heartbeat");
     sleep(time).await;
-    process.store.count("beat") - before
+    process.store.count("heartbeat") - before
 }
 
-/// What lies in the store, without what ended.
+/// Dumps the backend's contents, without expired entries.
 pub async fn left_in(memory: &Arc<Memory>) -> String {
     let observer = memory.clone().client();
     observer.release(&KEY.into(), &"nobody".into()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Independent stores, and processes that lock with a majority of them, on a clock that is paused.
+//! Helpers for quorum (Redlock) tests: independent nodes and their clients, on a paused clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub type Process = Arc<Locker<Quorum<Flaky>>>;
 
-/// Stores that know nothing of each other.
+/// Independent backends.
 pub struct Stores(pub Vec<Arc<Memory>>);
 
 impl Stores {
@@ -26,7 +26,7 @@ impl Stores {
         Stores((0..count).map(|_| Arc::default()).collect())
     }
 
-    /// One process, and its way to each store.
+    /// Creates a process, and returns it with its link to each node.
     pub fn process(&self) -> (Vec<Flaky>, Process) {
         let ways: Vec<_> = self.0.iter().map(Flaky::on).collect();
         let name = |number: usize| format!("store {number}").into();
@@ -35,7 +35,7 @@ impl Stores {
         (ways, Arc::new(Locker::new(quorum, PATIENCE)))
     }
 
-    /// Who holds the key in each store.
+    /// Returns the holder of the key on each node.
     pub async fn holders(&self) -> Vec<Option<String>> {
         let mut holders = Vec::new();
         for store in &self.0 {
@@ -45,7 +45,7 @@ impl Stores {
         holders
     }
 
-    /// How many stores say that somebody holds it.
+    /// Counts the nodes on which the key is held.
     pub async fn held(&self) -> usize {
         self.holders().await.into_iter().flatten().count()
     }
@@ -65,10 +65,10 @@ pub fn once() -> Acquire {
 }
 
 pub async fn hold(process: &Process) -> SharedStr {
-    process.acquire(once()).await.unwrap().expect("it is free").id
+    process.acquire(once()).await.unwrap().expect("the lock is free").id
 }
 
-/// Time for what goes on in the background.
+/// Gives background tasks time to finish.
 pub async fn some_time() {
     sleep(Duration::from_secs(5)).await;
 }

@@ -1,4 +1,4 @@
-//! Random choices that a seed repeats.
+//! A seeded random number generator, so that a run can be repeated.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ impl Chance {
         Chance(seed)
     }
 
-    /// A stream of its own.
+    /// Returns an independent generator, seeded from this one.
     pub fn fork(&mut self) -> Self {
         Chance(self.next())
     }
@@ -24,17 +24,17 @@ impl Chance {
         mixed ^ (mixed >> 31)
     }
 
-    /// Less than `end`.
+    /// Returns a number below `end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end.max(1)
     }
 
-    /// True in so many of a thousand cases.
+    /// Returns `true` with a probability of `share` / 1000.
     pub fn per_mille(&mut self, share: u64) -> bool {
         self.below(1000) < share
     }
 
-    /// At most `longest`, in whole microseconds.
+    /// Returns a duration of at most `longest`, in whole microseconds.
     pub fn up_to(&mut self, longest: Duration) -> Duration {
         Duration::from_micros(self.below(longest.as_micros() as u64 + 1))
     }

@@ -1,4 +1,4 @@
-//! A private Redis on a free port, which ends with the test.
+//! A private Redis server on a free port, which is stopped when the test ends.
 
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
@@ -18,9 +18,10 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server and returns when it answers.
+    /// Starts a server, and returns once it replies to `PING`.
     pub fn start() -> Self {
-        // Another process may take the port between the look and the start; then try the next.
+        // Another process may take the free port before the server binds it, so retry with a new
+        // one.
         (0..5).find_map(|_| Self::try_start()).expect("no redis-server or valkey-server started")
     }
 
@@ -54,12 +55,12 @@ impl Server {
         None
     }
 
-    /// Its port at 127.0.0.1.
+    /// The server's port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Settings that lead to this server.
+    /// The settings for connecting to this server.
     pub fn settings(&self) -> Settings {
         Settings {
             target: Target::Server(Endpoint::Tcp {
@@ -77,20 +78,20 @@ impl Server {
         }
     }
 
-    /// Runs a command over a connection of the test's own.
+    /// Runs a command on a separate connection.
     pub fn ask<T: FromRedisValue>(&self, words: &[&str]) -> T {
         let mut connection = self.connection();
         let mut command = redis::cmd(words[0]);
-        command.arg(&words[1..]).query(&mut connection).expect("the server refused")
+        command.arg(&words[1..]).query(&mut connection).expect("the command failed")
     }
 
-    /// A connection of the test's own, for many commands.
+    /// Opens a separate connection, for tests that run many commands.
     pub fn connection(&self) -> redis::Connection {
-        self.client().get_connection().expect("the server is gone")
+        self.client().get_connection().expect("cannot connect to the server")
     }
 
     fn client(&self) -> redis::Client {
-        redis::Client::open(("127.0.0.1", self.port)).expect("it is an address")
+        redis::Client::open(("127.0.0.1", self.port)).expect("a valid address")
     }
 }
 

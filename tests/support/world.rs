@@ -1,4 +1,5 @@
-//! The same processes on the memory store and on Redis, and what each said and was told.
+//! Differential testing: runs the same operations on the memory backend and on Redis, and records
+//! the replies and messages.
 
 mod data;
 mod control;
@@ -22,16 +23,16 @@ use reply::{Said, Tokens};
 pub use comparison::{Outcome, Stage};
 pub use operation::{Operation, any_step};
 
-/// Long enough that no lock ends by itself while a sequence runs; ends are made by its steps.
+/// Long enough that no lock expires during a sequence. Expiry is an explicit operation.
 pub const TTL: Duration = Duration::from_secs(600);
 pub const PROCESSES: usize = 3;
 /// How many ids each process has.
 pub const IDS: usize = 6;
-/// Names that could be taken apart in the wrong place, or end up in another slot.
+/// Keys that could be split at the wrong character, or be hashed to another slot.
 const KEYS: [&str; 2] = ["lock:a", "lock:{b} c%d"];
 const OWNERS: [&str; 4] = ["ann", "", "two words ", "line\nünd %s {x}"];
 
-/// Three processes that use one store, and what they were told.
+/// Three processes on one backend, with their subscriptions.
 struct World<'a, B, H> {
     hand: &'a H,
     processes: &'a [B],
@@ -46,11 +47,11 @@ fn id(number: usize) -> SharedStr {
 }
 
 fn caller(number: usize) -> Waiter {
-    // One is shorter than the offer, and one is even and long.
+    // One TTL is shorter than the provisional grant, and the others are long and round.
     let ttl = if number % IDS == 1 { PROVISIONAL_TTL - Duration::from_millis(500) } else { TTL };
     let sharing = match number % IDS {
         4 => LockMode::Shared,
-        // They do not all agree.
+        // The processes deliberately disagree about the number of permits.
         5 => LockMode::from_capacity(if number < 2 * IDS { 2 } else { 3 }),
         _ => LockMode::Exclusive,
     };
@@ -63,7 +64,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
         let listening = processes.iter().map(|_| None).collect();
         let (tokens, last) = Default::default();
         let mut world = World { hand, processes, listening, tokens, last, travels_together: false };
-        // The last process is not subscribed, until it is.
+        // The last process stays unsubscribed until an operation subscribes it.
         for process in 0..PROCESSES - 1 {
             world.subscribe(process).await;
         }
@@ -114,7 +115,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                 let (holder, wait) =
                     (self.holder(process, &key).await, self.wait(process, Wait::JoinQueue));
                 let store = &self.processes[process];
-                // What is asked for at once leaves together, and in this order.
+                // Concurrent requests are sent in one batch, in this order.
                 let steps = join(store.release(&key, &holder), store.acquire(&key, &asked, wait));
                 let (released, acquired) = self.ask(process, steps).await;
                 let released = self.say(released, Self::released).words;
@@ -212,7 +213,8 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
             }
             Operation::Flush => {
                 self.hand.flush();
-                // Those before it are larger than the time where the clock only moves between steps.
+                // Tokens restart from the clock. Earlier tokens can be ahead of it, because the
+                // paused clock only moves between operations.
                 self.tokens = Tokens::default();
                 Said::default()
             }
@@ -232,11 +234,11 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                 self.travels_together = together;
                 Said::default()
             }
-            Operation::Again => unreachable!("it stands for the step before"),
+            Operation::Again => unreachable!("`take` replaces it with the previous operation"),
         }
     }
 
-    /// Only a process that hears messages can be in a queue.
+    /// Only a subscribed process can join a queue. Other processes poll.
     fn wait(&self, process: usize, wait: Wait) -> Wait {
         match wait {
             Wait::JoinQueue if self.listening[process].is_none() => {
@@ -270,7 +272,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
         holder.map_or_else(|| "nobody".into(), |holder| holder.id.into())
     }
 
-    /// A refusal is told by its code: the scripts' errors carry the server's wording.
+    /// Redis errors are compared by code, because script errors contain the server's own wording.
     fn say<T>(&mut self, answer: Result<T>, say: impl FnOnce(&mut Self, T) -> Said) -> Said {
         match answer {
             Ok(answer) => say(self, answer),
@@ -283,7 +285,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
     fn released(&mut self, released: Released) -> Said {
         let words = match released {
             Released::HandedOff(handed) => {
-                let mut words = String::from("handed on");
+                let mut words = String::from("handed off");
                 for Handoff { id, token } in handed {
                     words = format!("{words} {}", self.tokens.name(&id, token));
                 }
@@ -328,7 +330,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
         Said { words: format!("{place}: {held}"), left, told: Vec::new() }
     }
 
-    /// What each process was told since it was asked last.
+    /// Returns the messages that each process has received since the last call.
     async fn told(&mut self) -> Vec<Vec<String>> {
         let told = self.hand.told(&mut self.listening).await;
         let mut words = |message| match message {
@@ -336,7 +338,7 @@ impl<'a, B: Backend, H: Hand> World<'a, B, H> {
                 format!("granted {key} {}", self.tokens.name(&id, token))
             }
             Message::Check(key) => format!("look {key}"),
-            Message::Missed => "something only a Cluster tells".into(),
+            Message::Missed => "missed (Cluster only)".into(),
             Message::Revoked(Handoff { id, token }) => {
                 format!("lost {}", self.tokens.name(&id, token))
             }

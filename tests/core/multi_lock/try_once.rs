@@ -1,9 +1,9 @@
-//! Those who try once for several locks.
+//! Multi-locks without retries.
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn tries_that_follow_an_abort_do_not_go_on_taking_one_lock_alone() {
+async fn attempts_after_an_abort_do_not_keep_acquiring_a_single_key() {
     let memory = Arc::<Memory>::default();
     let (store, locker) = process_on(&memory);
     assert!(takes(&memory.clone().client(), "b", "x", TTL).await);

@@ -1,9 +1,9 @@
-//! Those who ask once, and have no answer at first.
+//! Acquires without retries whose first request gets no reply.
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn who_tries_once_is_answered_though_its_question_was_lost_with_those_of_others() {
+async fn try_once_gets_a_result_when_its_request_is_lost_together_with_others() {
     let [first, second] = processes();
     second.listens().await;
     first.holds(TTL).await;
@@ -18,7 +18,7 @@ async fn who_tries_once_is_answered_though_its_question_was_lost_with_those_of_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_tries_once_bears_an_outage_though_others_wait_already() {
+async fn try_once_survives_an_outage_while_others_are_waiting() {
     let [first, second] = processes();
     first.holds(TTL).await;
     let _waits = second.queues().await;
@@ -34,7 +34,7 @@ async fn who_tries_once_bears_an_outage_though_others_wait_already() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_tries_once_and_loses_the_answer_does_not_wait_for_those_who_poll() {
+async fn try_once_with_a_lost_reply_does_not_wait_for_polling_callers() {
     let [first, second] = processes();
     second.listens().await;
     second.store.have_queue(false);
@@ -44,12 +44,12 @@ async fn who_tries_once_and_loses_the_answer_does_not_wait_for_those_who_poll() 
     let _polls = second.waits();
     let once = second.asks(TTL, Some(Duration::ZERO));
 
-    let told = timeout(BEAT, once).await.expect("the other one goes on");
+    let told = timeout(BEAT, once).await.expect("it does not wait for the polling caller");
     assert!(matches!(told.unwrap(), Err(Error::Unknown(_))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_tries_once_and_loses_the_answer_does_not_wait_for_messages_that_stay_away() {
+async fn try_once_with_a_lost_reply_does_not_wait_for_a_hanging_subscription() {
     let [first, second] = processes();
     second.store.delay_subscription(Duration::MAX);
     first.holds(TTL).await;
@@ -58,5 +58,5 @@ async fn who_tries_once_and_loses_the_answer_does_not_wait_for_messages_that_sta
     let _polls = second.waits();
     let once = second.asks(TTL, Some(Duration::ZERO));
 
-    assert!(timeout(2 * BEAT, once).await.is_ok(), "it waits for those who poll");
+    assert!(timeout(2 * BEAT, once).await.is_ok(), "it waited for the polling caller");
 }

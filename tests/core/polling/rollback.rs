@@ -1,9 +1,9 @@
-//! What becomes of a lock whose caller has failed or gone away.
+//! Rollback of a lock whose caller has failed or was aborted.
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn an_acquire_whose_reply_was_lost_finds_its_own_lock() {
+async fn acquire_retried_after_a_lost_reply_finds_its_own_lock() {
     let (store, locker) = locker();
     store.set([Fate::ReplyLost]);
 
@@ -14,7 +14,7 @@ async fn an_acquire_whose_reply_was_lost_finds_its_own_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_acquire_that_failed_leaves_no_lock_behind() {
+async fn failed_acquire_leaves_no_lock_behind() {
     let (store, locker) = locker();
     store.set([Fate::Silence]);
 
@@ -26,7 +26,7 @@ async fn an_acquire_that_failed_leaves_no_lock_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_goes_away_while_it_is_granted_leaves_no_lock_behind() {
+async fn caller_aborted_during_its_grant_leaves_no_lock_behind() {
     let (store, locker) = locker();
     store.set([Fate::Late(DELAY)]);
     let caller = start(&locker, request(None, None));
@@ -40,7 +40,7 @@ async fn a_caller_that_goes_away_while_it_is_granted_leaves_no_lock_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_granted_to_a_caller_that_went_away_is_had_by_the_next_at_once() {
+async fn lock_granted_to_an_aborted_caller_goes_to_the_next_at_once() {
     let (store, locker) = locker();
     store.set([Fate::Late(DELAY)]);
     let rarely = Schedule::new(DELAY * 100, None, None);
@@ -57,7 +57,7 @@ async fn a_lock_that_was_granted_to_a_caller_that_went_away_is_had_by_the_next_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn undoing_goes_on_until_the_release_is_confirmed() {
+async fn rollback_is_retried_until_the_release_is_confirmed() {
     let (store, locker) = locker();
     store.set([Fate::Silence, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
     locker.acquire(request(None, Some(DELAY))).await.unwrap_err();
@@ -68,7 +68,7 @@ async fn undoing_goes_on_until_the_release_is_confirmed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn undoing_does_not_take_longer_for_a_long_outage() {
+async fn rollback_completes_promptly_after_a_long_outage() {
     let (store, locker) = locker();
     store.set([Fate::Silence, Fate::NotSent, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
     locker.acquire(request(None, Some(DELAY))).await.unwrap_err();

@@ -1,9 +1,9 @@
-//! A lock on several stores gets another time to live.
+//! Extending a quorum lock.
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_fails_releases_nothing_and_lengthens_no_belief() {
+async fn failed_extension_neither_releases_the_lock_nor_lengthens_the_lease() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -22,7 +22,7 @@ async fn an_extension_that_fails_releases_nothing_and_lengthens_no_belief() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_was_shortened_where_it_was_not_refused_is_not_believed_in_for_its_old_time() {
+async fn partly_refused_shortening_does_not_keep_the_old_lease() {
     for refusal in [Fate::Refused, Fate::Untrusted] {
         let stores = Stores::new(3);
         let (ways, process) = stores.process();
@@ -39,7 +39,7 @@ async fn a_lock_that_was_shortened_where_it_was_not_refused_is_not_believed_in_f
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_that_only_a_minority_has_carried_out_leaves_nothing_there() {
+async fn extension_on_only_a_minority_is_rolled_back() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -52,11 +52,11 @@ async fn an_extension_that_only_a_minority_has_carried_out_leaves_nothing_there(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_extended_where_nothing_else_has_had_an_answer() {
+async fn extension_is_sent_even_to_nodes_that_timed_out_before() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
-    // The question of a caller, and then the check whether the store is back.
+    // This drops the caller's read, and then the health check.
     ways.iter().for_each(|way| way.set_for("read", [Fate::NeverSent; 2]));
     process.read(&key()).await.unwrap_err();
 
@@ -64,7 +64,7 @@ async fn a_lock_is_extended_where_nothing_else_has_had_an_answer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_whose_answer_was_lost_casts_doubt_on_a_longer_one_only_for_a_moment() {
+async fn lost_reply_to_a_short_extension_caps_a_longer_one_only_briefly() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -79,7 +79,7 @@ async fn an_extension_whose_answer_was_lost_casts_doubt_on_a_longer_one_only_for
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_extension_counts_only_once_no_shorter_one_can_be_carried_out_after_it() {
+async fn extension_counts_only_once_no_shorter_one_can_be_executed_after_it() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     let id = hold(&process).await;
@@ -96,7 +96,7 @@ async fn an_extension_counts_only_once_no_shorter_one_can_be_carried_out_after_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_kept_where_one_store_is_told_a_shorter_time_late_and_another_misses_the_longer()
+async fn lock_survives_a_late_short_extension_on_one_node_and_a_missed_long_one_on_another()
 {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
@@ -113,7 +113,7 @@ async fn a_lock_is_kept_where_one_store_is_told_a_shorter_time_late_and_another_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_whose_renewal_is_stopped_does_not_outlast_its_longest_hold() {
+async fn lock_with_stopped_renewal_does_not_outlast_max_hold() {
     let stores = Stores::new(3);
     let (_, process) = stores.process();
     let (ttl, max_hold, holder) =
@@ -130,7 +130,7 @@ async fn a_lock_whose_renewal_is_stopped_does_not_outlast_its_longest_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_lock_is_kept_whenever_it_is_extended_between_its_renewals() {
+async fn short_lock_can_be_extended_at_any_time_between_renewals() {
     for after in (0..500).step_by(10).map(Duration::from_millis) {
         let stores = Stores::new(3);
         let (ways, process) = stores.process();
@@ -149,7 +149,7 @@ async fn a_short_lock_is_kept_whenever_it_is_extended_between_its_renewals() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vote_that_an_extension_has_counted_stays_though_its_store_turns_out_to_settle() {
+async fn vote_counted_by_an_extension_is_kept_when_its_node_enters_a_grace_period() {
     let stores = Stores::new(3);
     let (ways, process) = stores.process();
     ways[2].set_for("acquire", [Fate::Late(DELAY)]);

@@ -1,4 +1,4 @@
-//! How those who poll and those who queue take turns.
+//! Fairness between polling callers and queued waiters.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use dist_lock::Backend;
 use dist_lock::backend::Wait;
 
 #[tokio::test(start_paused = true)]
-async fn who_polls_is_not_starved_by_those_who_queue() {
+async fn polling_caller_is_not_starved_by_queued_waiters() {
     let [first, second, polls] = processes();
     keep_busy(&[first, second]);
     polls.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
     sleep(BEAT).await;
 
     for _ in 0..10 {
-        let id = timeout(BEAT, polls.holds(TTL)).await.expect("it has its turns");
+        let id = timeout(BEAT, polls.holds(TTL)).await.expect("the caller is not starved");
         polls.release(&id).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_polls_rarely_is_not_starved_by_those_who_queue() {
+async fn slowly_polling_caller_is_not_starved_by_queued_waiters() {
     let [first, second, polls] = processes();
     keep_busy(&[first, second]);
     polls.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
@@ -32,13 +32,13 @@ async fn who_polls_rarely_is_not_starved_by_those_who_queue() {
     for _ in 0..5 {
         let schedule = Schedule::new(BEAT, None, None);
         let waits = polls.asks_for(Acquire { schedule, ..request(TTL, None) });
-        let id = timeout(5 * BEAT, id_of(waits)).await.expect("it has its turns");
+        let id = timeout(5 * BEAT, id_of(waits)).await.expect("the caller is not starved");
         polls.release(&id).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_time_between_tries_counts_behind_a_caller_with_a_long_one() {
+async fn short_retry_delay_applies_behind_a_caller_with_a_long_one() {
     for hoped_for_a_queue in [false, true] {
         let [first, second] = processes();
         if hoped_for_a_queue {
@@ -61,7 +61,7 @@ async fn a_short_time_between_tries_counts_behind_a_caller_with_a_long_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_time_between_tries_counts_only_while_its_caller_is_in_line() {
+async fn short_retry_delay_stops_applying_when_its_caller_leaves() {
     let [first, second] = processes();
     second.store.have_queue(false);
     first.holds(TTL).await;
@@ -78,7 +78,7 @@ async fn a_short_time_between_tries_counts_only_while_its_caller_is_in_line() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_polled_rarely_and_is_gone_costs_those_who_queue_less_than_half_of_their_turns() {
+async fn departed_slow_poller_costs_queued_waiters_less_than_half_their_throughput() {
     let [first, second, polls] = processes();
     keep_busy(&[first.clone(), second]);
     polls.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
@@ -95,7 +95,7 @@ async fn who_polled_rarely_and_is_gone_costs_those_who_queue_less_than_half_of_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_polls_at_a_node_that_is_not_heard_joins_its_queue_as_soon_as_it_is() {
+async fn polling_caller_joins_the_queue_as_soon_as_its_node_is_subscribed() {
     let [first, second] = processes();
     second.listens().await;
     second.store.have_queue(false);
@@ -111,14 +111,14 @@ async fn who_polls_at_a_node_that_is_not_heard_joins_its_queue_as_soon_as_it_is(
     assert_eq!(first.count_waiters().await, 1);
 }
 
-/// On the real clock: on one that is paused, a timer that is due takes no time.
+/// Uses the real clock, because a due timer takes no time on a paused one.
 #[tokio::test]
-async fn who_wants_several_locks_and_stands_behind_others_is_not_told_taken_by_a_silent_store() {
+async fn multi_lock_behind_other_callers_does_not_report_busy_on_an_unresponsive_backend() {
     let memory = Arc::default();
     let (store, locker) = process_on(&memory);
     store.refuse_messages(Error::Settings("no channels".into()));
     assert!(takes(&memory.client(), "a", "x", TTL).await);
-    // So both are told that it is taken before one of them stands in line.
+    // The delay makes both callers see a busy reply before either joins the local queue.
     store.set_always(Fate::Late(milliseconds(10)));
     let both = |limit| {
         let schedule = Schedule::new(DELAY, None, Some(milliseconds(limit)));
@@ -136,7 +136,7 @@ async fn who_wants_several_locks_and_stands_behind_others_is_not_told_taken_by_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_that_has_polled_once_costs_those_who_queue_no_turns_for_long() {
+async fn single_poll_does_not_leave_the_lock_idle_for_long() {
     let [first, second, polls] = processes();
     keep_busy(&[first, second]);
     sleep(BEAT).await;
@@ -145,7 +145,7 @@ async fn a_process_that_has_polled_once_costs_those_who_queue_no_turns_for_long(
 
     sleep(10 * BEAT).await;
     for _ in 0..200 {
-        assert!(polls.store.read(&KEY.into()).await.unwrap().is_some(), "it is left free");
+        assert!(polls.store.read(&KEY.into()).await.unwrap().is_some(), "the lock was left idle");
         sleep(BEAT / 5).await;
     }
 }

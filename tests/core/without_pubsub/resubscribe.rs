@@ -1,8 +1,8 @@
-//! When a process whose subscription has failed tries again by itself.
+//! When a process retries a failed subscription on its own.
 
 use super::*;
 
-/// A process that has listened, and whose connection for messages is refused for a while.
+/// Subscribes, loses the subscription, and has new ones refused for a while.
 async fn refused_for_a_while(process: &Process, error: Error) {
     process.listens().await;
     process.store.refuse_messages(error);
@@ -21,7 +21,7 @@ fn refusals_of_a_login() -> [Error; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_subscribes_again_after_a_server_or_a_sentinel_has_refused_its_login() {
+async fn holder_resubscribes_after_an_authentication_failure() {
     for error in refusals_of_a_login() {
         let process = Process::new();
         process.holds(60 * BEAT).await;
@@ -33,7 +33,7 @@ async fn a_holder_subscribes_again_after_a_server_or_a_sentinel_has_refused_its_
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_holds_nothing_does_not_keep_trying_a_login_that_was_refused() {
+async fn idle_process_does_not_retry_after_an_authentication_failure() {
     for error in refusals_of_a_login() {
         let process = Process::new();
 

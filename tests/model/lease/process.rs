@@ -1,4 +1,4 @@
-//! What one process of the small world does about its lock, and what must be true of it.
+//! One process of the lease model: its actions and its invariants.
 
 use std::time::Duration;
 
@@ -9,25 +9,25 @@ use dist_lock::lease::{Grant, validity};
 
 use super::{Held, Move, Plan, TTL, Without};
 
-/// What a step asks the store for.
+/// The kind of a request to the backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Asks {
     Acquire,
-    /// `None`: the step was not noted before it was sent, because that rule is missing.
+    /// `None` means that the update was not recorded before sending, because that rule is disabled.
     Extend(Option<TtlUpdate>, Duration),
     Renew(TtlUpdate),
     Release,
 }
 
-/// A step that is under way.
+/// A request in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Sent {
     pub asks: Asks,
     pub at: BootInstant,
-    /// How many steps its process has sent up to this one.
+    /// The sequence number of the request within its process.
     pub number: u8,
     pub answer: Option<bool>,
-    /// That of the lock which it got.
+    /// The token of the lock that the request acquired.
     pub token: u8,
 }
 
@@ -36,40 +36,43 @@ pub struct Process {
     pub plan: Plan,
     renewed_until: Option<BootInstant>,
     pub hold: Option<Lease>,
-    /// They take any connection, so they may overtake one another.
+    /// The requests in flight. They may use different connections, so they can be reordered.
     pub steps: Vec<Sent>,
-    /// Steps whose connection broke before they were carried out, when, and how many had been sent by then.
+    /// Requests whose connection broke before execution, each with the time of the break and the
+    /// number of requests sent by then.
     pub ghosts: Vec<(Sent, BootInstant, u8)>,
     pub is_paused: bool,
-    /// The token of its lock that was taken away; the message is on its way.
+    /// The token in a revocation message that is in flight to this process.
     pub robbed: Option<u8>,
-    /// The store has carried out a release.
+    /// The backend has executed a release.
     has_freed: bool,
-    /// How many steps it has sent.
+    /// The number of requests sent.
     pub sent: u8,
-    /// It still wants the lock.
+    /// The process still wants the lock.
     wants: bool,
-    /// An attempt for the lock was never answered.
+    /// An acquire attempt never got a reply.
     has_lost: bool,
-    /// The token of its lock.
+    /// The token of the process's lock.
     token: u8,
-    /// That of a lock that was taken away before it heard that it had it.
+    /// The token of a lock that was revoked before its grant arrived.
     missed: Option<u8>,
-    /// Somebody was told that the lock is lost.
+    /// The loss of the lock has been reported to the caller.
     has_heard: bool,
-    /// Its lock has ended.
+    /// The lease has ended.
     has_ended: bool,
-    /// The end of the lease that the store had given it by then.
+    /// The end of the validity that the backend had granted when the lease ended.
     left: Option<BootInstant>,
-    /// Something has to be given back.
+    /// A rollback is pending.
     pub undoes: bool,
-    /// A step was not answered in time that could have kept the lock.
+    /// A request that could have kept the lock got no reply in time.
     is_late: bool,
-    /// An answer was lost to a step that may have kept the lock, or came too late to an extension: then only its ttl ends it.
+    /// The lock is left to expire by its TTL, because a request that may have kept it lost its
+    /// reply, or an extension's reply came too late.
     is_left: bool,
     extensions: Vec<Duration>,
     releases: u8,
-    /// The end of the lease that it last asked for and got, and the number of that step.
+    /// The sequence number of the last successful acquire or extension, and the end of its
+    /// validity.
     asked: (u8, Option<BootInstant>),
 }
 
@@ -101,7 +104,7 @@ impl Process {
         }
     }
 
-    /// Whether it has nothing to do any more, or has never begun.
+    /// Whether the process has finished or has not started.
     pub fn is_idle(&self) -> bool {
         let wants = self.wants && self.sent > 0;
         !self.is_open() && !wants && !self.undoes && self.steps.is_empty()
@@ -123,40 +126,40 @@ impl Process {
         self.hold.as_ref().is_some_and(is_due)
     }
 
-    /// Whether its lease is over, and nobody was told.
+    /// Whether the lease has expired without the loss having been reported.
     fn is_over(&self, now: BootInstant) -> bool {
-        // Nor does it matter while a release is under way, except where there are several.
+        // Expiry does not matter while a release is in flight, unless there are several releases.
         let matters = |hold: &Lease| hold.is_open() || self.plan.releases > 0;
         let is_over = |hold: &Lease| hold.ended().is_none() && hold.valid_until() <= now;
         !self.has_heard && self.hold.as_ref().is_some_and(|hold| is_over(hold) && matters(hold))
     }
 
-    /// Whether it does something before any time passes.
+    /// Whether the process must act before time can advance.
     pub fn is_busy(&self, without: Without, now: BootInstant) -> bool {
         let is_renewed = self.hold.as_ref().is_some_and(Lease::is_renewed);
         let is_busy = self.undoes || self.is_due(without, now) || (is_renewed && self.is_over(now));
         is_busy && !self.is_paused
     }
 
-    /// When it has something to do next.
+    /// The time of the process's next timer.
     pub fn next(&self, now: BootInstant) -> Option<BootInstant> {
         let hold = self.hold.as_ref().filter(|hold| hold.is_open() && !self.is_paused)?;
         let dues = [hold.next(), Some(hold.valid_until())].into_iter().flatten();
         dues.filter(|due| *due > now).min()
     }
 
-    /// Time passes.
+    /// Records that time advances.
     pub fn waits(&mut self) {
         self.is_late |= self.is_paused || self.steps.iter().any(|step| self.counts(step));
     }
 
-    /// Whether the lock may end if this step is not answered in time. One that is renewed is kept however long an
-    /// extension takes, but not once its holder wanted to release it.
+    /// Whether the lock may expire if this request gets no reply in time. A renewed lock survives a
+    /// slow extension, but not a slow release.
     fn counts(&self, step: &Sent) -> bool {
         !self.plan.renews || matches!(step.asks, Asks::Renew(_) | Asks::Release)
     }
 
-    /// What it can do now. Once the world `ends`, it only releases.
+    /// The enabled events of this process. Once the run `ends`, the process only releases.
     pub fn moves(&self, p: usize, without: Without, now: BootInstant, ends: bool) -> Vec<Move> {
         let mut moves = Vec::new();
         let mut may = |may: bool, next: Move| moves.extend(may.then_some(next));
@@ -218,7 +221,7 @@ impl Process {
         }
     }
 
-    /// What became of a step.
+    /// Handles the outcome of a request.
     pub fn hears(
         &mut self,
         step: &Sent,
@@ -252,7 +255,8 @@ impl Process {
             }
             _ => {}
         }
-        // Both cases of the rule occur: who extends stands for one whose id was given out.
+        // Cover both cases of the rule: a process that extends stands for one whose lock id was
+        // exposed.
         if is_done && !is_held && matches!(step.asks, Asks::Extend(..)) {
             self.is_left = true;
         } else {
@@ -260,10 +264,10 @@ impl Process {
         }
     }
 
-    /// What became of an attempt for the lock.
+    /// Handles the outcome of an acquire attempt.
     fn is_answered(&mut self, step: &Sent, answer: UpdateOutcome, now: BootInstant) {
         match answer {
-            // Too late: it asks once more.
+            // The grant has expired on arrival, so the process tries again.
             UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum
                 if step.at + validity(TTL) <= now => {}
             UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum => {
@@ -286,18 +290,19 @@ impl Process {
         }
     }
 
-    /// A release was carried out, for the lock with this token.
+    /// Records that a release was executed for the lock with this token.
     pub fn frees(&mut self, token: Option<u8>) {
         self.has_freed |= token == Some(self.token);
     }
 
-    /// An attempt for the lock was carried out late. It is looked for until none can come any more.
+    /// Handles an acquire attempt that was executed late. Cleanup repeats until no more attempts
+    /// can arrive.
     pub fn finds_late_attempt(&mut self, without: Without) {
         let has_ended = self.hold.as_ref().is_none_or(|hold| hold.ended().is_some());
         self.undoes |= !self.wants && has_ended && without != Without::Late;
     }
 
-    /// Looks for what must not be, given what the store has for it.
+    /// Checks the invariants, given the lock that the backend has for this process.
     pub fn check(
         &mut self,
         held: Option<Held>,
@@ -305,14 +310,14 @@ impl Process {
         now: BootInstant,
     ) -> Result<(), &'static str> {
         let is_quiet = self.steps.is_empty() && self.ghosts.is_empty() && !self.undoes;
-        // What the store will have for it for longer than a moment.
+        // The validity in the backend, ignoring the safety margin at the end of the TTL.
         let lease = held.map(|held| held.lease).filter(|lease| *lease > now);
         let Some(hold) = &self.hold else {
             let is_left = is_quiet && !self.wants && lease.is_some();
-            return if is_left { Err("leaves a lock that it never had") } else { Ok(()) };
+            return if is_left { Err("leaves a lock behind that it never acquired") } else { Ok(()) };
         };
         if self.sent > 15 {
-            return Err("asks the store without end");
+            return Err("sends requests endlessly");
         }
         let valid_until = hold.valid_until();
         let believes = hold.is_open() && valid_until > now;
@@ -320,29 +325,30 @@ impl Process {
             && self.robbed != Some(self.token)
             && held.is_none_or(|held| held.ends < valid_until)
         {
-            return Err("believes in a lock that it does not have");
+            return Err("has a valid lease without the lock");
         }
         if believes && self.has_heard {
-            return Err("has a lock back that was said to be lost");
+            return Err("regains a lock that was reported as lost");
         }
         if let Some(end) = hold.ended().filter(|_| !self.has_ended) {
             (self.has_ended, self.left) = (true, lease);
             self.undoes |= self.has_lost && without != Without::Late;
             if self.has_freed && end == End::Revoked {
-                return Err("is told that it lost the lock that it released");
+                return Err("sees a released lock reported as revoked");
             }
             let is_kept = self.plan.renews || (is_quiet && self.asked.1 > Some(now));
             if end == End::Expired && is_kept && !self.is_late {
-                return Err("loses a lock though it was answered in time");
+                return Err("loses a lock although every reply came in time");
             }
             return Ok(());
         }
         let is_known = self.left.filter(|_| self.is_late);
         if is_quiet && !self.is_left && self.has_ended && lease > is_known {
-            return Err("leaves a lock in which it does not believe");
+            return Err("leaves a lock behind after its lease ended");
         }
         if is_quiet && self.has_ended && held.is_none() && self.robbed.is_none() {
-            // Nothing can happen to it any more, so it does not matter what did.
+            // Nothing more can happen to this process, so reset its history to merge equivalent
+            // states.
             let renewed_until = self.renewed_until;
             *self = Process { wants: false, renewed_until, ..Process::new(&self.plan, now) };
         }

@@ -1,4 +1,5 @@
-//! A small world for one lock: a store, and processes that may hold the lock. Every event is a move.
+//! The lease model: one lock, one backend, and processes that may hold the lock. Every event is a
+//! `Move`.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -13,74 +14,75 @@ mod process;
 
 use process::{Asks, Process, Sent};
 
-/// A rule that is taken out.
+/// The rule to disable. Each variant describes the resulting bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Without {
     Nothing,
-    /// An extension counts only once it is answered.
+    /// An extension counts only once its reply has arrived.
     EarliestEnd,
-    /// Who was told that its lease is over may have the lock back.
+    /// A lease that was reported as lost can become valid again.
     Finality,
-    /// A lock is not given back that was kept for one who was told that it is lost.
+    /// A lock is not released when a late renewal has kept it after its loss was reported.
     GivingBack,
-    /// The store is told nothing again where only another step can tell when the lock ends.
+    /// No further request is sent when only that could determine the lock's expiry.
     OnceMore,
-    /// A holder believes in its lock until the release is answered.
+    /// A lease stays valid until the reply to its release arrives.
     LettingGo,
-    /// The store's word that a lock is not ours is a loss, though a release is under way.
+    /// A "not held" reply counts as a loss even while a release is in flight.
     NotOurs,
-    /// A theft is forgotten if the grant is still on its way.
+    /// A revocation is ignored if the grant is still in flight.
     Thefts,
-    /// Nobody looks for attempts that are carried out when the lock has ended.
+    /// Acquire attempts that are executed after the lock has ended are not cleaned up.
     Late,
-    /// A renewal sets the ttl though the lock has more left.
+    /// A renewal sets the TTL even if that shortens the lock.
     NeverShorter,
 }
 
-/// What may happen.
+/// The bounds of a model.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope {
-    /// What each process does about its lock.
+    /// The behaviour of each process.
     pub plans: &'static [Plan],
-    /// Steps that are refused, or lose their connection.
+    /// The number of requests that may be refused or lose their connection.
     pub faults: u8,
-    /// How often a process stands still while time passes.
+    /// The number of times that a process may pause while time advances.
     pub pauses: u8,
-    /// Time passes in such steps, unless somebody has something to do earlier.
+    /// Time advances by this much, unless a timer is due earlier.
     pub tick: Duration,
     /// After this time, holders only release.
     pub lasts: Duration,
     pub without: Without,
 }
 
-/// What a process does about its lock.
+/// The behaviour of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Plan {
-    /// It takes the lock from whoever has it.
+    /// Whether the process steals the lock from its holder.
     pub steals: bool,
     /// Whether the lock is renewed.
     pub renews: bool,
-    /// The ttls of the extensions that it may make, in any order.
+    /// The TTLs of the extensions that the process may make, in any order.
     pub extensions: &'static [Duration],
-    /// How often it releases a lock that it releases already.
+    /// The number of additional releases while one is already in flight.
     pub releases: u8,
 }
 
-/// The ttl of a lock.
+/// The TTL of a lock.
 pub const TTL: Duration = Duration::from_secs(9);
 
-/// How late a step may be carried out once its connection has broken, and another one has brought a later one. An
-/// acquire may come at any time, and so may a renewal, unless it corrects what its holder has shortened.
+/// How late a request from a broken connection can still be executed after a later request. An
+/// acquire can arrive at any time. So can a renewal, unless it corrects a TTL that the holder has
+/// shortened.
 const LATE: Duration = Duration::from_secs(1);
 
-/// Who has the lock in the store.
+/// The lock as the backend stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Held {
     pub by: usize,
     /// Larger than those of all earlier holders.
     pub token: u8,
     pub ends: BootInstant,
-    /// The end of the lease that the last step gave.
+    /// The end of the validity that the last request granted.
     pub lease: BootInstant,
 }
 
@@ -102,17 +104,17 @@ pub enum Move {
     Extend(usize, Duration),
     Renew(usize),
     Release(usize),
-    /// What nobody believes in is given back.
+    /// Rolls back a lock that has no valid lease.
     Undo(usize),
-    /// Somebody asks about a lock whose lease is over.
+    /// The caller reads the state of an expired lease.
     Look(usize),
-    /// The message that its lock was taken away.
+    /// A revocation message arrives.
     Message(usize),
     Serve(usize, usize),
     Read(usize, usize),
     Refuse(usize, usize),
     Break(usize, usize),
-    /// A step whose connection broke is carried out all the same.
+    /// A request from a broken connection is executed after all.
     Late(usize, usize),
     Pause(usize),
     Wake(usize),
@@ -123,7 +125,7 @@ fn renews(step: &Sent) -> bool {
     matches!(step.asks, Asks::Renew(TtlUpdate { purpose: Purpose::Renews, .. }))
 }
 
-/// When the world began.
+/// The model's start time.
 fn start() -> BootInstant {
     static START: OnceLock<BootInstant> = OnceLock::new();
     *START.get_or_init(BootInstant::now)
@@ -136,12 +138,12 @@ impl World {
         World { now: start(), store: None, token: 0, processes, faults, pauses }
     }
 
-    /// Whether nothing is left of any lock.
+    /// Whether the lock is free and all processes are idle.
     pub fn is_over(&self) -> bool {
         self.store.is_none() && self.processes.iter().all(Process::is_idle)
     }
 
-    /// All that can happen next.
+    /// Returns the events that are enabled in this state.
     pub fn moves(&self, scope: &Scope) -> Vec<Move> {
         let mut moves = Vec::new();
         let ends = self.now >= start() + scope.lasts;
@@ -165,7 +167,7 @@ impl World {
             moves.extend((!is_awake).then_some(Move::Wake(p)));
         }
         let is_busy = |process: &Process| process.is_busy(scope.without, self.now);
-        // In the end, only what nobody believes in is left to its time.
+        // At the end of the run, time advances only to expire a lock that has no valid lease.
         let is_waited_for =
             !ends || (self.store.is_some() && self.processes.iter().all(Process::is_idle));
         if is_waited_for && !self.processes.iter().any(is_busy) {
@@ -174,7 +176,7 @@ impl World {
         moves
     }
 
-    /// Lets something happen. An error says what must not be.
+    /// Applies an event. An error describes the invariant that was violated.
     pub fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         let (now, without) = (self.now, scope.without);
         match next {
@@ -184,7 +186,8 @@ impl World {
                 let process = &mut self.processes[p];
                 process.steps[number].answer = Some(answer);
                 process.steps[number].token = self.store.map_or(0, |held| held.token);
-                // What a broken connection has left in the server or a proxy is carried out before long.
+                // Requests that a broken connection left in the server or a proxy are executed soon
+                // or never.
                 let shortens = process.plan.extensions.iter().any(|ttl| *ttl < TTL);
                 let is_renewal = |ghost: &Sent| {
                     matches!(ghost.asks, Asks::Renew(_)) && (renews(ghost) || !shortens)
@@ -248,7 +251,7 @@ impl World {
         Ok(())
     }
 
-    /// The store.
+    /// Executes a request on the backend. Returns whether it succeeded.
     fn carry_out(&mut self, p: usize, step: &Sent, without: Without) -> bool {
         let Plan { steals, .. } = self.processes[p].plan;
         let is_its = self.store.is_some_and(|held| held.by == p);
@@ -258,7 +261,7 @@ impl World {
                 let mut held =
                     Held { by: p, token, ends: self.now + TTL, lease: step.at + validity(TTL) };
                 match self.store {
-                    // It never gets shorter.
+                    // A retried acquire never shortens the lock.
                     Some(before) if is_its => {
                         held.token = before.token;
                         held.ends = held.ends.max(before.ends);
@@ -289,7 +292,7 @@ impl World {
         }
     }
 
-    /// Time passes until somebody has something to do, or for a tick.
+    /// Advances time to the next timer, or by one tick at most.
     fn pass(&mut self, tick: Duration) {
         let now = self.now;
         self.processes.iter_mut().for_each(Process::waits);

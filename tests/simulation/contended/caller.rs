@@ -1,4 +1,4 @@
-//! What the callers of the simulation do with locks.
+//! The behaviour of a simulated caller.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use crate::support::rng::Chance;
 use crate::support::network::Thread;
 
 impl Run {
-    /// One caller asks for a lock, uses it and lets it go, or forgets to.
+    /// Acquires a lock, uses it, and then releases it or forgets to.
     pub(super) async fn call(&self, process: usize, thread: &Thread, chance: &mut Chance) {
         let locker = &thread.locker;
         let name = self.names.fetch_add(1, Ordering::Relaxed);
@@ -31,7 +31,7 @@ impl Run {
             is_scoped: false,
         });
         let renews = renewal.is_some();
-        // No longer than it may be held.
+        // `max_hold` caps the lease.
         let lease = most.filter(|_| renews).map_or(ttl, |most| ttl.min(most));
         let delay = Duration::from_millis(50);
         let (retries, limit) = match chance.below(10) {
@@ -56,7 +56,8 @@ impl Run {
         let is_alone = !steal && sharing == LockMode::Exclusive;
         let in_turn =
             (self.plan.several && is_alone && chance.per_mille(300)).then(|| chance.per_mille(500));
-        // Who is granted one of several goes on.
+        // A multi-lock call keeps waiting after one grant, so exempt it from the grant latency
+        // check.
         let lease = if in_turn.is_some() { Duration::ZERO } else { lease };
         thread.has_time().await;
         let call = self.witness.calls(process, &owner, lease, sharing);
@@ -89,11 +90,11 @@ impl Run {
             self.witness.breaks("12: every call ends by its deadline", words);
         }
         if let Err(error @ (Error::Permits(_) | Error::Unsupported(_))) = &answer {
-            self.witness.breaks("who agrees is not refused", format!("call {name}: {error}"));
+            self.witness.breaks("a matching lock mode is accepted", format!("call {name}: {error}"));
         }
         let Ok(Some(locks)) = answer else { return self.witness.ended(call) };
         if locks.iter().any(|lock| locker.has_expired(lock, BootInstant::now())) {
-            // Its thread had no time for the answer.
+            // The lease expired while the thread was busy.
             let give_back =
                 |(key, lock): (&SharedStr, Lock)| locker.roll_back(key.clone(), lock.id, ttl);
             keys.iter().zip(locks).for_each(give_back);
@@ -136,7 +137,7 @@ impl Run {
         }
         sleep(holds).await;
         match chance.below(20) {
-            // It forgets to, or its extension ends it.
+            // The caller forgets to release, or ends the lock with an extension to zero.
             0 | 1 => {}
             2 => {
                 self.witness.lets_go(&lock.id);

@@ -1,4 +1,4 @@
-//! The witness of the simulation finds out what is broken: it is shown stores that lie.
+//! Tests of the checker itself: it must detect bugs that are injected into the backend.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::simulate;
 use crate::support::rng::Chance;
 use crate::support::network::{Lie, Weather};
 
-/// Some run in which the store tells this lie breaks one of these promises.
+/// Asserts that some run with this bug violates one of these guarantees.
 fn finds(lie: Lie, weather: Weather, promises: &[&str]) {
     let plan = |seed| {
         move |_: &mut Chance| Plan {
@@ -28,52 +28,52 @@ fn finds(lie: Lie, weather: Weather, promises: &[&str]) {
     };
     let mut broken = (1..20).flat_map(|seed| simulate(seed, plan(seed)).broken);
     let is_meant = |words: String| promises.iter().any(|promise| words.contains(promise));
-    assert!(broken.any(is_meant), "nobody notices that {promises:?} is broken");
+    assert!(broken.any(is_meant), "no violation of {promises:?} was detected");
 }
 
 #[test]
-fn the_witness_finds_a_store_that_grants_to_everybody() {
-    finds(Lie::EverybodyHolds, Weather::FAIR, &["2: who says held has it"]);
+fn checker_detects_a_backend_that_grants_every_acquire() {
+    finds(Lie::EverybodyHolds, Weather::FAIR, &["2: a valid lease holds the lock"]);
 }
 
 #[test]
-fn the_witness_finds_tokens_that_stand_still() {
+fn checker_detects_tokens_that_do_not_increase() {
     finds(Lie::TokensStandStill, Weather::FAIR, &["4: "]);
 }
 
 #[test]
-fn the_witness_finds_that_nobody_beats_when_messages_get_lost() {
+fn checker_detects_missing_heartbeats_when_messages_are_lost() {
     let lossy = Weather { lost_messages: 200, ..Weather::FAIR };
 
     finds(Lie::BeatsAreSwallowed, lossy, &["10: ", "8, 9: "]);
 }
 
 #[test]
-fn the_witness_finds_waiters_that_lose_their_place() {
-    finds(Lie::BeatsLoseThePlace, Weather::FAIR, &["11: order of arrival"]);
+fn checker_detects_waiters_that_lose_their_queue_position() {
+    finds(Lie::BeatsLoseThePlace, Weather::FAIR, &["11: FIFO order"]);
 }
 
 #[test]
-fn the_witness_finds_renewals_that_do_nothing() {
-    finds(Lie::ExtendsDoNothing, Weather::FAIR, &["2: who says held has it"]);
+fn checker_detects_renewals_that_do_nothing() {
+    finds(Lie::ExtendsDoNothing, Weather::FAIR, &["2: a valid lease holds the lock"]);
 }
 
 #[test]
-fn the_witness_finds_waiters_that_never_leave() {
-    finds(Lie::AbandonsDoNothing, Weather::FAIR, &["12: who gave up leaves nothing"]);
+fn checker_detects_cancelled_waiters_that_stay_in_the_queue() {
+    finds(Lie::AbandonsDoNothing, Weather::FAIR, &["12: a failed call leaves nothing behind"]);
 }
 
 #[test]
-fn the_witness_finds_a_store_in_which_anybody_releases() {
-    finds(Lie::AnybodyReleases, Weather::FAIR, &["3: only one's own"]);
+fn checker_detects_a_release_by_a_non_holder() {
+    finds(Lie::AnybodyReleases, Weather::FAIR, &["3: only the holder can release or extend"]);
 }
 
 #[test]
-fn the_witness_finds_a_permit_too_many() {
-    finds(Lie::OnePermitMore, Weather::FAIR, &["1: so many hold it"]);
+fn checker_detects_one_permit_too_many() {
+    finds(Lie::OnePermitMore, Weather::FAIR, &["1: holders stay within the capacity"]);
 }
 
 #[test]
-fn the_witness_finds_that_nobody_is_told_of_a_theft() {
-    finds(Lie::ThievesAreSilent, Weather::FAIR, &["6: who was stolen from is told"]);
+fn checker_detects_an_unreported_revocation() {
+    finds(Lie::ThievesAreSilent, Weather::FAIR, &["6: a revocation is reported"]);
 }

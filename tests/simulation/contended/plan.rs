@@ -1,31 +1,31 @@
-//! What may happen in a run of the simulation.
+//! The configuration of a simulation run.
 
 use std::time::Duration;
 
 use crate::support::rng::Chance;
 use crate::support::network::{Lie, Weather};
 
-/// What may happen in a run.
+/// The workload and the faults of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub lasts: Duration,
     pub processes: usize,
     pub callers: usize,
     pub weather: Weather,
-    /// Processes die and others begin.
+    /// Processes crash and new ones start.
     pub crashes: bool,
-    /// Processes stand still, lose their subscriptions; the store is out of reach.
+    /// Processes stall or lose their subscriptions, and the backend has outages.
     pub trouble: bool,
     pub version_2: bool,
     pub has_queue: bool,
-    /// Keys are shared, too, and some have permits.
+    /// Callers also use shared locks and semaphores.
     pub shares: bool,
-    /// Locks are taken away from their holders now and then.
+    /// Locks are sometimes stolen or force-released.
     pub steals: bool,
-    /// Some want two locks, at once or one after the other.
+    /// Some callers acquire two locks, atomically or sequentially.
     pub several: bool,
     pub lie: Option<Lie>,
-    /// Processes speak to the store as to a Redis.
+    /// Processes connect over real sockets with the Redis protocol.
     pub speaks: bool,
 }
 
@@ -73,7 +73,7 @@ impl Plan {
         }
     }
 
-    /// The same, where no message is lost unless its connection breaks.
+    /// A random plan over real sockets, where a message is lost only when its connection breaks.
     pub fn over_connections(chance: &mut Chance) -> Self {
         let plan = Plan { has_queue: true, speaks: true, ..Plan::of(chance) };
         let weather = Weather {

@@ -1,4 +1,4 @@
-//! Notes what each step did to a key, its holders and its queue.
+//! Tracks how each operation changes a key's holders and queue, and checks those changes.
 
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ impl Seen {
         self.report.broken.push(format!("[{at:?}] {promise}: {words}"));
     }
 
-    /// Prints what happens, if it is asked for.
+    /// Prints an event if `TRACE` is set.
     pub(super) fn trace(&self, words: impl FnOnce() -> String) {
         if self.traces {
             println!("[{:?}] {}", self.began.map(|began| began.elapsed()), words());
@@ -24,9 +24,10 @@ impl Seen {
             && self.disturbed.get(&process).is_none_or(|until| *until < since)
     }
 
-    /// 4: each new hold's token is larger, and 5: a hold that is asked for again keeps its own.
+    /// Guarantee 4: each new grant has a larger token. Guarantee 5: a retried acquire keeps its
+    /// token.
     pub(super) fn note_tokens(&mut self, key: &SharedStr, mut tokens: Vec<(SharedStr, Token)>) {
-        // Those that were granted in one step are told in several ways.
+        // The grants of one operation come from several sources, in no particular order.
         tokens.sort_by_key(|(_, token)| *token);
         for (id, token) in &tokens {
             let entry = self.keys.entry(key.clone()).or_default();
@@ -35,7 +36,7 @@ impl Seen {
             let is_held = entry.holders.contains(id);
             if !is_known && (*token <= last || is_held && self.tokens.contains_key(id)) {
                 let words = format!("{id} has {token} after {last}, {:?}", self.tokens.get(id));
-                self.breaks("4: tokens grow", words);
+                self.breaks("4: tokens increase", words);
             }
             if !is_known {
                 self.keys.entry(key.clone()).or_default().last_token = *token;
@@ -70,7 +71,7 @@ impl Seen {
                     && (fact.done || !before.iter().all(has_it)) =>
             {
                 let words = format!("{step:?} when {before:?} had it, now {holders:?}");
-                self.breaks("3: only one's own", words);
+                self.breaks("3: only the holder can release or extend", words);
             }
             "steal" | "force" => {
                 for id in before.iter().filter(|id| !has_it(id)) {
@@ -93,13 +94,13 @@ impl Seen {
         }
     }
 
-    /// With whom whoever has this owner's text would hold a lock.
+    /// The lock mode that the call with this owner requested.
     fn sharing(&self, owner: &SharedStr) -> LockMode {
         let call = self.by_owner.get(owner).map(|number| &self.calls[*number]);
         call.map_or(LockMode::Exclusive, |call| call.sharing)
     }
 
-    /// `stolen`: who has it now has taken it before its turn.
+    /// `stolen` means that the new holder was allowed to skip the queue.
     pub(super) fn note_holders(
         &mut self,
         name: &SharedStr,
@@ -135,13 +136,14 @@ impl Seen {
         for (holder, (id, call, since)) in overtaken {
             if self.is_undisturbed(self.calls[call].process, self.calls[call].began) {
                 let words = format!("{holder:?} came before {id}, waiting since {since:?}");
-                self.breaks("11: order of arrival", words);
+                self.breaks("11: FIFO order", words);
             }
         }
         self.check_idle(name, &holders);
     }
 
-    /// 1: who holds a key does so with as many as it asked for.
+    /// Guarantee 1: all holders of a key requested the same mode, and their number is within its
+    /// capacity.
     fn check_company(&mut self, name: &SharedStr, holders: &[(SharedStr, SharedStr)]) {
         let asked: Vec<LockMode> = holders.iter().map(|(_, owner)| self.sharing(owner)).collect();
         let fits = |sharing: &LockMode| match sharing.capacity() {
@@ -151,13 +153,14 @@ impl Seen {
         };
         if !asked.iter().all(|sharing| fits(sharing) && *sharing == asked[0]) {
             self.breaks(
-                "1: so many hold it as asked for",
+                "1: holders stay within the capacity",
                 format!("{name}: {holders:?} {asked:?}"),
             );
         }
     }
 
-    /// 8, 9: a free lock reaches a live waiter within a beat, and so does a free share the first who waits.
+    /// Guarantees 8 and 9: within one heartbeat, a free lock reaches a live waiter, and spare
+    /// capacity reaches the first waiter.
     fn check_idle(&mut self, name: &SharedStr, holders: &[(SharedStr, SharedStr)]) {
         let now = Instant::now();
         let Some(key) = self.keys.get(name) else { return };
@@ -191,7 +194,7 @@ impl Seen {
         } else if now - *key.idle.get_or_insert(now) > bound {
             key.idle = None;
             let words = format!("{name}: {waiting:?}, held by {holders:?}");
-            self.breaks("8, 9: a free lock is handed on", words);
+            self.breaks("8, 9: a free lock is handed off", words);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Looks at what processes believe and at what is left.
+//! Checks of the processes' leases, of grant latency, and of leftover state.
 
 use std::collections::HashMap;
 
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{BEAT, Call, SHORT, TICK, Witness, lock};
 
 impl Witness {
-    /// Looks at everything that may become wrong with time.
+    /// Checks the invariants that the passage of time alone can violate.
     pub fn look(&self, thoroughly: bool) {
         self.check_beliefs(None);
         let keys: Vec<SharedStr> = lock(&self.seen).keys.keys().cloned().collect();
@@ -25,8 +25,8 @@ impl Witness {
         }
     }
 
-    /// 1, 2: who says that it holds does; so no two do. 6: who does not any more was told. Of one key, or of
-    /// all.
+    /// Guarantees 1 and 2: a process with a valid lease holds the lock, so no two do. Guarantee 6:
+    /// a holder is notified of a loss. Checks one key, or all keys for `None`.
     pub(super) fn check_beliefs(&self, key: Option<&SharedStr>) {
         let mut seen = lock(&self.seen);
         let now = Instant::now();
@@ -38,13 +38,13 @@ impl Witness {
                 continue;
             }
             let Some(locker) = seen.lockers.get(&handle.process) else { continue };
-            // Asking for its state would end a lock whose lease is over.
+            // Reading the state would have a side effect: it ends a lock whose lease has expired.
             let left = locker.leases().validity(id).unwrap_or_default();
             if left.is_zero() {
                 let since = *handle.lost_since.get_or_insert(now);
                 if handle.told.is_none() && now - since > TICK {
                     handle.told = Some(End::Expired);
-                    broken.push(("6: loss is told in time", format!("{id} was not told")));
+                    broken.push(("6: a loss is reported in time", format!("{id} was not notified")));
                 }
                 continue;
             }
@@ -52,8 +52,8 @@ impl Witness {
                 let is_disturbed =
                     seen.disturbed.get(&handle.process).is_some_and(|until| *until >= handle.got);
                 if self.hears && !is_disturbed && now - stolen > self.beat - BEAT {
-                    let words = format!("{id} was taken away at {stolen:?}");
-                    broken.push(("6: who was stolen from is told", words));
+                    let words = format!("{id} was revoked at {stolen:?}");
+                    broken.push(("6: a revocation is reported", words));
                     handle.let_go = true;
                 }
                 continue;
@@ -63,7 +63,7 @@ impl Witness {
             });
             if !holders.contains(id) {
                 let words = format!("{id} has {left:?} left, but {holders:?} has it");
-                broken.push(("2: who says held has it", words));
+                broken.push(("2: a valid lease holds the lock", words));
                 handle.let_go = true;
             }
             if let Some(end) = handle.told
@@ -71,7 +71,7 @@ impl Witness {
             {
                 handle.let_go = true;
                 broken.push((
-                    "6: who was told does not hold",
+                    "6: a reported loss is final",
                     format!("{id}: {end:?}, {left:?} left"),
                 ));
             }
@@ -81,7 +81,8 @@ impl Witness {
         }
     }
 
-    /// 10: who was granted the lock knows within a beat, though the message got lost.
+    /// Guarantee 10: a waiter learns of its grant within one heartbeat, even if the message was
+    /// lost.
     fn check_grants(&self) {
         let mut seen = lock(&self.seen);
         let now = Instant::now();
@@ -94,14 +95,14 @@ impl Witness {
             .cloned()
             .collect();
         for call in late {
-            seen.breaks("10: a grant is known within a beat", format!("{call:?}"));
+            seen.breaks("10: a grant is noticed within a heartbeat", format!("{call:?}"));
             if let Some(number) = seen.by_owner.get(&call.owner).copied() {
                 seen.calls[number].granted = None;
             }
         }
     }
 
-    /// 12: who ended without the lock left nothing behind past a beat.
+    /// Guarantee 12: a call that ended without the lock leaves nothing behind after one heartbeat.
     fn check_leftovers(&self) {
         let mut seen = lock(&self.seen);
         let now = Instant::now();
@@ -120,18 +121,18 @@ impl Witness {
             let call = seen.calls[number].clone();
             seen.calls[number].checked = true;
             if seen.is_undisturbed(call.process, call.began) && store.contains(&*call.owner) {
-                seen.breaks("12: who gave up leaves nothing", format!("{call:?}"));
+                seen.breaks("12: a failed call leaves nothing behind", format!("{call:?}"));
             }
         }
     }
 
-    /// 12: at the end there is nothing.
+    /// Guarantee 12: nothing is left at the end of the run.
     pub fn check_nothing_is_left(&self) {
         let keys: Vec<SharedStr> = lock(&self.seen).keys.keys().cloned().collect();
         let memory = lock(&self.memory);
         let Some((memory, observer)) = &*memory else { return };
         for key in keys {
-            // A look at a key forgets what ended.
+            // Accessing a key evicts its expired entries.
             observer.release(&key, &"nobody".into()).now_or_never().unwrap().unwrap();
         }
         let store = format!("{memory:?}");
@@ -143,7 +144,7 @@ impl Witness {
         let waiting = waiting.map(|locker| format!("{locker:?}"));
         drop(seen);
         if let Some(waiting) = waiting {
-            self.breaks("12: nobody waits for nobody", waiting);
+            self.breaks("12: no waiter outlives its call", waiting);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How the messages of a store get to a process, or do not.
+//! Fault injection for Pub/Sub messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,65 +11,65 @@ use tokio::time::sleep;
 
 use super::Flaky;
 
-/// How messages get to the process.
+/// The state of a process's subscription.
 #[derive(Debug, Default)]
 pub(super) struct Mail {
     pub is_lost: bool,
     delay: Duration,
     /// How long it takes to subscribe.
     opening: Duration,
-    /// The process's end of the subscription, and how often there was one.
+    /// The receiving end of the current subscription.
     listener: Option<UnboundedSender<Message>>,
     opened: usize,
     refusal: Option<Error>,
-    /// It was lost.
+    /// Notified when the subscription is lost.
     lost: Arc<Notify>,
 }
 
 impl Flaky {
-    /// Whether the messages to this process get lost from now on.
+    /// Sets whether messages to this process are dropped.
     pub fn lose_messages(&self, is_lost: bool) {
         self.messages.lock().unwrap().is_lost = is_lost;
     }
 
-    /// How long the messages to this process take from now on.
+    /// Sets the delay of messages to this process.
     pub fn delay_messages(&self, delay: Duration) {
         self.messages.lock().unwrap().delay = delay;
     }
 
-    /// How long it takes to subscribe from now on.
+    /// Sets how long subscribing takes.
     pub fn delay_subscription(&self, opening: Duration) {
         self.messages.lock().unwrap().opening = opening;
     }
 
-    /// The subscription is lost, which both ends notice.
+    /// Closes the subscription. Both ends notice at once.
     pub fn lose_subscription(&self) {
         let mut mail = self.messages.lock().unwrap();
         mail.listener = None;
         mail.lost.notify_waiters();
     }
 
-    /// One node of a Cluster is heard again.
+    /// Signals that the subscription to one Cluster node was restored.
     pub fn hear_again(&self) {
         self.messages.lock().unwrap().listener.as_ref().unwrap().send(Message::Missed).unwrap();
     }
 
-    /// Subscribing fails from now on.
+    /// Makes subscribing fail with `error`.
     pub fn refuse_messages(&self, error: Error) {
         self.messages.lock().unwrap().refusal = Some(error);
     }
 
-    /// Subscribing succeeds again.
+    /// Makes subscribing succeed again.
     pub fn let_messages_through(&self) {
         self.messages.lock().unwrap().refusal = None;
     }
 
-    /// How often the process subscribed.
+    /// The number of times that the process has subscribed.
     pub fn subscriptions(&self) -> usize {
         self.messages.lock().unwrap().opened
     }
 
-    /// Subscribes.
+    /// Subscribes, and forwards messages with the configured loss and delay.
     pub(super) async fn open_mail(&self) -> Result<Messages> {
         let opening = self.messages.lock().unwrap().opening;
         sleep(opening).await;

@@ -1,9 +1,9 @@
-//! What is told of all that the store does, and to whom.
+//! The hook that observes every operation of the backend.
 
 use dist_lock::backend::{SharedStr, Token};
 use tokio::time::Instant;
 
-/// What a step was.
+/// An operation that a process sent.
 #[derive(Debug, Clone)]
 pub struct Operation {
     pub process: usize,
@@ -11,33 +11,33 @@ pub struct Operation {
     pub key: SharedStr,
     pub id: SharedStr,
     pub owner: SharedStr,
-    /// When its process asked for it.
+    /// When the process issued the request.
     pub asked: Instant,
-    /// Whether its caller polls, and may have the lock in a barge window.
+    /// Whether the caller polls, and so may get the lock in a barge window.
     pub polls: bool,
 }
 
-/// What a step's answer or a message told.
+/// The effects of an operation, as seen in its reply and in the messages that it published.
 #[derive(Debug, Default, Clone)]
 pub struct Fact {
     pub tokens: Vec<(SharedStr, Token)>,
     /// The caller is in the queue now.
     pub queued: bool,
-    /// The store did what was asked: it released, extended, or knew the waiter.
+    /// The operation succeeded: the backend released the lock, extended it, or found the waiter.
     pub done: bool,
 }
 
-/// Sees everything the store does, in order.
+/// Observes every operation of the backend, in order.
 pub trait Audit: Send + Sync + 'static {
-    /// A step for this key is about to be carried out.
+    /// Called before an operation on this key is executed.
     fn before(&self, key: &SharedStr);
-    /// A step was carried out just now.
+    /// Called right after an operation was executed.
     fn step(&self, step: &Operation, fact: &Fact);
-    /// A process was disturbed until then, by more than a lost message.
+    /// Reports that a fault other than a lost message affects the process until the given time.
     fn disturbed(&self, process: usize, until: Instant);
 }
 
-/// Nobody looks.
+/// An audit that ignores everything.
 pub struct Unaudited;
 
 impl Audit for Unaudited {

@@ -1,4 +1,4 @@
-//! The steps of a process, as they go over the network.
+//! The `Backend` implementation of a simulated process, which sends each request over the network.
 
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use tokio::time::{Instant, sleep};
 use super::operations::{self, now};
 use super::{Fact, Lie, Operation, Process};
 
-/// A process that was refused a subscription has one by then, if it can: it tries again within a second.
+/// A process retries a refused subscription within a second, so it has subscribed by this time if
+/// it can.
 pub const UNTIL_NEXT_TRY: Duration = Duration::from_millis(1500);
 
-/// Over a connection as to a Redis, if the process has one.
+/// Delegates to the real Redis client if the process uses the Redis protocol.
 macro_rules! or_over_a_connection {
     ($self:ident.$step:ident($($argument:expr),*)) => {
         if let Some(redis) = &$self.redis {

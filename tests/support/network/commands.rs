@@ -1,4 +1,4 @@
-//! What processes say to the store as to a Redis, and what it does then.
+//! A mock Redis server: parses commands and executes them on the memory backend.
 
 use std::collections::HashSet;
 use std::iter::{Peekable, StepBy};
@@ -12,7 +12,7 @@ use super::operations::{self, now};
 use super::audit::Operation;
 use super::{Process, lock, replies};
 
-/// The scripts that the store was told, by name, and those that it still knows.
+/// The SHA-1 hashes of all scripts that were ever loaded, and of those still in the cache.
 #[derive(Default)]
 pub struct Scripts {
     told: HashSet<String>,
@@ -20,7 +20,7 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    /// Forgets all, as `SCRIPT FLUSH` does.
+    /// Empties the cache, as `SCRIPT FLUSH` does.
     pub fn flush(&mut self) {
         self.known.clear();
     }
@@ -37,12 +37,12 @@ fn name_of(text: &str) -> String {
     sha1_smol::Sha1::from(text).digest().to_string()
 }
 
-/// Takes a whole command off the beginning of what has arrived, if there is one.
+/// Removes and returns the first command in the buffer, or `None` if it is incomplete.
 pub fn take(arrived: &mut Vec<u8>) -> Option<Vec<String>> {
     let number = |at: usize| {
         let end = at + arrived.get(at..)?.iter().position(|byte| *byte == b'\r')?;
-        let digits = std::str::from_utf8(&arrived[at + 1..end]).expect("it is a command");
-        Some((digits.parse::<usize>().expect("it is a command"), end + 2))
+        let digits = std::str::from_utf8(&arrived[at + 1..end]).expect("a valid RESP command");
+        Some((digits.parse::<usize>().expect("a valid RESP command"), end + 2))
     };
     let (count, mut at) = number(0)?;
     let mut words = Vec::with_capacity(count);
@@ -56,12 +56,13 @@ pub fn take(arrived: &mut Vec<u8>) -> Option<Vec<String>> {
     Some(words)
 }
 
-/// Whether this command may shorten a lock. If it came late, nobody could know how long the lock lasts.
+/// Whether this command can shorten a lock. If it were executed late, the lock's expiry would be
+/// unknowable.
 pub fn extends(words: &[String]) -> bool {
     words.iter().any(|word| word == "extend")
 }
 
-/// Does what a command says, and returns the reply.
+/// Executes a command and returns the encoded reply.
 pub fn carry_out(process: &Process, words: &[String]) -> String {
     let scripts = || lock(&process.network.scripts);
     let word = |at: usize| words.get(at).map_or("", |word| &**word);
@@ -75,17 +76,17 @@ pub fn carry_out(process: &Process, words: &[String]) -> String {
             scripts().load(text);
             batch(process, &words[2..])
         }
-        // It asks which run of a server this is.
+        // The client is querying the server's run id.
         ("EVAL", text) if text.contains("run_id") => replies::bulk("run_id:0123456789abcdef"),
         ("EVAL", _) => replies::number(1),
         _ => "+OK\r\n".into(),
     }
 }
 
-/// The steps of a batch, as `src/backend/redis/lua/batch.lua` takes them.
+/// Executes a batch in the format of `src/backend/redis/lua/batch.lua`.
 fn batch(process: &Process, words: &[String]) -> String {
-    let (keys, words) = words[1..].split_at(words[0].parse().expect("it is the number of keys"));
-    // The first key is the fence, and the first argument the process.
+    let (keys, words) = words[1..].split_at(words[0].parse().expect("the number of keys"));
+    // The first key is the fencing counter, and the first argument is the process id.
     let keys = keys[1..].iter().step_by(2);
     let mut words = words[1..].iter().peekable();
     words.next_if(|word| *word == "version-2");
@@ -132,7 +133,7 @@ impl Batch<'_> {
     }
 
     fn answer(&mut self, name: &str, asks: Option<(Waiter, Wait)>) -> String {
-        let (process, key) = (self.process, self.keys.next().expect("there is a key"));
+        let (process, key) = (self.process, self.keys.next().expect("a key for the operation"));
         let key = &SharedStr::from(key.as_str());
         if let Some((waiter, wait)) = asks {
             let waiter = &Waiter { id: self.text(), ..waiter };
@@ -154,7 +155,7 @@ impl Batch<'_> {
             }
             "extend" | "renew" => {
                 let step = step("extend", &"".into());
-                let milliseconds: f64 = self.text().parse().expect("it is a number");
+                let milliseconds: f64 = self.text().parse().expect("a number");
                 let to = match name {
                     "renew" => Ttl::AtLeast(Duration::from_millis(milliseconds as u64)),
                     _ => Ttl::Exactly(milliseconds),
@@ -196,7 +197,7 @@ impl Batch<'_> {
                 let steal = |store: &_, _: &_| operations::steal(store, key, waiter);
                 replies::answer(process.carry_out(&step("steal"), steal), replies::acquired)
             }
-            name => unreachable!("{name} is no step"),
+            name => unreachable!("unknown operation {name}"),
         }
     }
 
@@ -225,18 +226,18 @@ impl Batch<'_> {
     }
 
     fn text(&mut self) -> SharedStr {
-        self.words.next().expect("there is an argument").as_str().into()
+        self.words.next().expect("another argument").as_str().into()
     }
 
     fn number(&mut self) -> u64 {
-        self.text().parse().expect("it is a number")
+        self.text().parse().expect("a number")
     }
 
-    /// A ttl, and who shares the lock.
+    /// Parses a TTL and a lock mode.
     fn terms(&mut self) -> (Duration, LockMode) {
         let terms = self.text();
         let (ttl, capacity) = terms.split_once(':').unwrap_or((&terms, ""));
         let sharing = capacity.parse().map_or(LockMode::Exclusive, LockMode::from_capacity);
-        (Duration::from_millis(ttl.parse().expect("it is a ttl")), sharing)
+        (Duration::from_millis(ttl.parse().expect("a TTL")), sharing)
     }
 }

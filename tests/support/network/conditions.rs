@@ -1,33 +1,34 @@
-//! How bad the network is, and how it lies.
+//! Network conditions, and bugs that can be injected into the backend.
 
 use std::time::Duration;
 
-/// How bad the network is. Shares are per mille.
+/// The latency and fault rates of the network. Rates are per mille.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Weather {
-    /// The longest time one way.
+    /// The maximum one-way latency.
     pub delay: Duration,
-    /// The longest time between an answer and the task that waited for it.
+    /// The maximum delay between a reply and the wake-up of the task that awaits it.
     pub wake_up: Duration,
-    /// Steps that find no connection.
+    /// The rate of requests whose connection is refused.
     pub refused: u64,
-    /// Steps in which the connection breaks, with all that are under way.
+    /// The rate of requests that break the connection, which fails all requests in flight.
     pub broken: u64,
-    /// Steps nobody hears of again.
+    /// The rate of requests that never get a reply.
     pub silent: u64,
-    /// Messages that get lost.
+    /// The rate of lost messages.
     pub lost_messages: u64,
-    /// Messages that come late, and how late at the most.
+    /// The rate of delayed messages, and their maximum delay.
     pub late_messages: u64,
     pub message_delay: Duration,
-    /// Messages that come twice.
+    /// The rate of duplicated messages.
     pub doubled_messages: u64,
-    /// What a broken connection has taken may still arrive after what was sent over the next one, as behind a proxy.
+    /// Whether requests on a broken connection can still arrive after those on the next one, as
+    /// behind a proxy.
     pub keeps: bool,
 }
 
 impl Weather {
-    /// Nothing is lost.
+    /// A network without faults.
     pub const FAIR: Weather = Weather {
         delay: Duration::from_millis(2),
         wake_up: Duration::ZERO,
@@ -42,25 +43,25 @@ impl Weather {
     };
 }
 
-/// A lie of the network, for the tests of the tests.
+/// A deliberate bug in the backend, to test that the checker detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
-    /// Who asks is told that it holds the lock.
+    /// Every acquire succeeds.
     EverybodyHolds,
-    /// The token is always the same.
+    /// The fencing token never increases.
     TokensStandStill,
-    /// Beats never come back.
+    /// Heartbeats never get a reply.
     BeatsAreSwallowed,
-    /// Who beats is out of the queue, and told so.
+    /// A heartbeat removes the waiter from the queue and reports that.
     BeatsLoseThePlace,
-    /// A lock is never extended, though it is said to be.
+    /// An extension reports success but does nothing.
     ExtendsDoNothing,
-    /// Nobody ever leaves the queue.
+    /// A cancellation leaves the waiter in the queue.
     AbandonsDoNothing,
-    /// Whoever releases a key frees it.
+    /// A release frees the lock whatever its id.
     AnybodyReleases,
-    /// There is a permit more than there should be.
+    /// A semaphore grants one permit too many.
     OnePermitMore,
-    /// Nobody is told that its lock was taken away.
+    /// Revocations are not published.
     ThievesAreSilent,
 }

@@ -1,4 +1,4 @@
-//! The store's end of a connection over which a process speaks as to a Redis, and what becomes of it.
+//! The server end of a Redis protocol connection, with its faults.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -18,7 +18,7 @@ use super::backend::UNTIL_NEXT_TRY;
 use super::process::COMMAND_TIMEOUT;
 use super::{Process, commands, no_earlier, replies};
 
-/// How a process connects to the listener at this path.
+/// The settings for connecting to the listener at this path.
 pub fn settings(path: PathBuf) -> Settings {
     Settings {
         target: Target::Server(Endpoint::Unix(path)),
@@ -32,7 +32,7 @@ pub fn settings(path: PathBuf) -> Settings {
     }
 }
 
-/// Lets a process connect for as long as it lives.
+/// Accepts connections from a process until it crashes.
 pub async fn listen(listener: UnixListener, process: Process) {
     while let Ok((stream, _)) = listener.accept().await
         && !process.is_dead()
@@ -58,24 +58,24 @@ pub async fn listen(listener: UnixListener, process: Process) {
 struct Connection {
     process: Process,
     stream: UnixStream,
-    /// What is on its way to the store, and back, and when it arrives.
+    /// The data in flight in each direction, with its arrival time.
     there: VecDeque<(Instant, Vec<u8>)>,
     back: VecDeque<(Instant, Vec<u8>)>,
-    /// The beginning of a command.
+    /// Received bytes that do not form a whole command yet.
     arrived: Vec<u8>,
     messages: Option<Messages>,
 }
 
-/// What becomes of a connection when something arrives.
+/// The fault to inject when data arrives on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Lasts,
-    /// Nothing is heard of it any more.
+    /// The connection stays open, but never replies again.
     IsSilent,
-    /// It breaks before the store does anything, or before the answer leaves.
+    /// The connection breaks before the commands are executed, or before the reply is sent.
     LosesAll,
     LosesAnswer,
-    /// It breaks, and then the store does what it was asked.
+    /// The connection breaks, and the commands are executed after this delay.
     IsLate(Duration),
 }
 
@@ -91,7 +91,7 @@ impl Connection {
         }
     }
 
-    /// Speaks to the process until the connection has ended.
+    /// Serves the connection until it is closed.
     async fn serve(&mut self) {
         let mut cut = self.process.epoch.subscribe();
         let mut room = [0; 1 << 16];
@@ -136,14 +136,14 @@ impl Connection {
         self.back.push_back((when, words.into_bytes()));
     }
 
-    /// Something has arrived at the store. Returns whether that was the end.
+    /// Handles data that has arrived at the server. Returns whether the connection has ended.
     async fn hears(&mut self) -> bool {
         self.process.stalled().await;
         let Some((_, bytes)) = self.there.pop_front() else { return true };
         self.arrived.extend(bytes);
         let fate = self.fate();
         if matches!(fate, Fate::IsLate(_) | Fate::LosesAll) {
-            // The process notices first.
+            // The client notices the failure before anything is executed.
             let _ = self.stream.shutdown().await;
         }
         match fate {
@@ -162,12 +162,12 @@ impl Connection {
         match fate {
             Fate::Lasts => {}
             Fate::IsSilent => {
-                // Until the process has enough of it.
+                // Discard input until the client times out and disconnects.
                 while let Ok(1..) = self.stream.read(&mut [0; 4096]).await {}
                 return true;
             }
             _ => {
-                // Some of what was on its way arrives.
+                // A prefix of the data in flight still arrives.
                 let mut all: Vec<u8> = self.back.drain(..).flat_map(|(_, bytes)| bytes).collect();
                 all.extend(replies.into_bytes());
                 let length = self.process.network.chance(|chance| chance.below(all.len() as u64));
@@ -200,7 +200,7 @@ impl Connection {
         })
     }
 
-    /// The reply to a command. `None`: the store hangs up.
+    /// Returns the reply to a command, or `None` to close the connection.
     fn reply(&mut self, command: &[String]) -> Option<String> {
         if command[0] != "SUBSCRIBE" {
             return Some(commands::carry_out(&self.process, command));
@@ -208,7 +208,7 @@ impl Connection {
         if self.process.is_deaf() {
             return None;
         }
-        let messages = now(self.process.client.subscribe()).expect("memory lets us");
+        let messages = now(self.process.client.subscribe()).expect("the memory backend accepts subscriptions");
         self.messages = Some(self.process.listen(messages));
         Some(replies::subscribed())
     }

@@ -1,4 +1,4 @@
-//! What the store does at each step, and what that tells whoever looks on.
+//! Executes each operation on the memory backend and derives its effects for the audit.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use futures_util::FutureExt;
 
 use super::audit::{Audit, Fact, Operation};
 
-/// Memory answers at once.
+/// Resolves a future of the memory backend, which is always ready.
 pub fn now<T>(answer: impl Future<Output = T>) -> T {
-    answer.now_or_never().expect("memory answers at once")
+    answer.now_or_never().expect("the memory backend is always ready")
 }
 
 fn seen(view: &View) -> Vec<(SharedStr, Token)> {
@@ -46,7 +46,7 @@ pub fn acquire(
     (answer, fact)
 }
 
-/// What an answer to this waiter tells.
+/// Derives the effects from the reply to an acquire.
 pub fn of_acquired(answer: &Result<Acquired>, id: &SharedStr, wait: Wait) -> Fact {
     let mut fact = Fact::default();
     match answer {
@@ -68,7 +68,7 @@ pub fn steal(client: &Client, key: &SharedStr, waiter: &Waiter) -> (Result<Acqui
     (answer, fact)
 }
 
-/// `first`: the step for the first of the locks, which its process notes itself.
+/// `first` is the operation for the first lock, which the process reports to the audit itself.
 pub fn acquire_all(
     client: &Client,
     wanted: &[(SharedStr, Waiter)],

@@ -1,4 +1,4 @@
-//! One process's way to the store: what it loses, delays and brings.
+//! One process's link to the backend, which drops and delays its requests, replies and messages.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -16,27 +16,27 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Fact, Lie, Network, Operation, connection, lock, no_earlier};
 
-/// A step that was not answered for this long failed.
+/// A request fails if it has no reply after this time.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One process's way to the store. Cloning is shallow.
+/// One process's link to the backend. Clones share their state.
 #[derive(Clone)]
 pub struct Process {
     pub(super) network: Arc<Network>,
     number: usize,
     pub(super) client: Arc<Client>,
-    /// What it speaks with, if it speaks to the store as to a Redis.
+    /// The real Redis client, if the process uses the Redis protocol.
     pub(super) redis: Option<Arc<Redis>>,
     line: Arc<Mutex<Line>>,
-    /// Counts the connections.
+    /// Incremented whenever the connection breaks.
     pub(super) epoch: Arc<watch::Sender<u64>>,
     settling: Arc<Mutex<Settling>>,
 }
 
-/// Whether the store may have forgotten locks.
+/// The grace period after a restart, in which the backend may have lost locks.
 #[derive(Default)]
 struct Settling {
-    /// How long its answers do not count after a restart.
+    /// How long replies are distrusted after a restart.
     time: Duration,
     /// The restarts that the process has noticed.
     restarts: u64,
@@ -47,17 +47,17 @@ struct Settling {
 struct Line {
     is_dead: bool,
     stalled_until: Option<Instant>,
-    /// Until then the store lets it have no subscription.
+    /// Subscribing is refused until this time.
     deaf_until: Option<Instant>,
-    /// On one connection things arrive in the order they were sent.
+    /// Arrival times, which keep the traffic on one connection in order.
     last_request: Option<Instant>,
     last_reply: Option<Instant>,
-    /// The end of the subscription at the store, and that at the process.
+    /// The server end and the client end of the subscription.
     at_store: Option<Messages>,
     at_process: Option<Listener>,
 }
 
-/// Where messages arrive, in the order they were sent.
+/// Receives messages in the order in which they were published.
 struct Listener {
     sender: UnboundedSender<Message>,
     last: Option<Instant>,
@@ -83,8 +83,8 @@ impl Process {
         };
         if let Some(sockets) = network.sockets.get() {
             let path = sockets.path().join(number.to_string());
-            let listener = UnixListener::bind(&path).expect("nobody else has this name");
-            let redis = Redis::new(connection::settings(path)).expect("the settings are right");
+            let listener = UnixListener::bind(&path).expect("the socket path is unused");
+            let redis = Redis::new(connection::settings(path)).expect("the settings are valid");
             process.client = Arc::new(memory.client_of(redis.process().clone()));
             process.redis = Some(Arc::new(redis));
             tokio::spawn(connection::listen(listener, process.clone()));
@@ -92,13 +92,14 @@ impl Process {
         process
     }
 
-    /// The process believes no answer for so long after the store was started again without its data.
+    /// Sets how long the process distrusts replies after the backend has restarted without its
+    /// data.
     pub fn settles_for(self, time: Duration) -> Self {
         lock(&self.settling).time = time;
         self
     }
 
-    /// Notices on a new connection whether the store was started again.
+    /// Starts the grace period if the backend has restarted, as a new connection would detect.
     fn meets_store(&self) {
         let restarts = self.network.restarts.load(Ordering::Relaxed);
         let mut settling = lock(&self.settling);
@@ -115,7 +116,7 @@ impl Process {
         self.number
     }
 
-    /// Nothing it does from now on reaches the store, which may take a while to notice.
+    /// Crashes the process. Nothing more reaches the backend, which may take a while to notice.
     pub fn die(&self) {
         lock(&self.line).is_dead = true;
         lock(&self.line).at_process = None;
@@ -131,14 +132,14 @@ impl Process {
         lock(&self.line).is_dead
     }
 
-    /// Nothing comes or goes for a while, and nothing is lost.
+    /// Holds back all traffic for a while, without losing any.
     pub fn stall(&self, lasts: Duration) {
         let until = Instant::now() + lasts;
         self.disturbed(until);
         lock(&self.line).stalled_until = Some(until);
     }
 
-    /// No messages reach it for a while, but everything else does.
+    /// Blocks Pub/Sub for a while. Requests still work.
     pub fn deafen(&self, lasts: Duration) {
         let until = Instant::now() + lasts;
         self.disturbed(until);
@@ -150,7 +151,7 @@ impl Process {
         lock(&self.line).deaf_until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// The connection for messages breaks; either end may notice first.
+    /// Breaks the Pub/Sub connection. Either end may notice first.
     pub fn lose_subscription(&self) {
         let (store_first, apart) = self
             .network
@@ -182,7 +183,7 @@ impl Process {
         self.network.audit.disturbed(self.number, until);
     }
 
-    /// Whether the store has somebody who hears its messages for this process, as far as it knows.
+    /// Whether the backend considers this process subscribed.
     pub(super) fn is_heard(&self) -> bool {
         lock(&self.line).at_store.is_some()
     }
@@ -191,7 +192,7 @@ impl Process {
         lock(&self.line).at_store.as_mut()?.try_recv().ok()
     }
 
-    /// Begins a subscription, whose end at the store is given.
+    /// Starts a subscription, given its server end.
     pub(super) fn listen(&self, at_store: Messages) -> Messages {
         let (sender, messages) = unbounded_channel();
         let mut line = lock(&self.line);
@@ -202,7 +203,8 @@ impl Process {
         messages
     }
 
-    /// The subscriber's connection has ended. The store notices later, unless the process has subscribed again.
+    /// Handles a closed subscriber connection. The backend notices later, unless the process has
+    /// resubscribed.
     pub(super) fn hears_less(&self) {
         let is_replaced =
             lock(&self.line).at_process.as_ref().is_some_and(|one| !one.sender.is_closed());
@@ -211,7 +213,7 @@ impl Process {
         }
     }
 
-    /// Brings a message to the process, if it gets there.
+    /// Delivers a message to the process, unless the network drops it.
     pub(super) fn carry(&self, message: Message) {
         let weather = self.network.weather();
         let (lost, delay, twice) = self.network.chance(|chance| {
@@ -232,7 +234,7 @@ impl Process {
         tokio::spawn(async move {
             sleep_until(at).await;
             process.stalled().await;
-            // What was under way when the subscription was lost is lost with it.
+            // Messages in flight are lost together with the subscription.
             let Some(listener) = listener.upgrade() else { return };
             if twice {
                 let _ = listener.send(message.clone());
@@ -251,7 +253,7 @@ impl Process {
         }
     }
 
-    /// Sends a step on its way and waits for what comes back.
+    /// Sends a request and waits for its reply.
     pub(super) async fn ask<T: Send + 'static>(
         &self,
         name: &'static str,
@@ -303,7 +305,7 @@ impl Process {
         let step = Operation { process: self.number, name, key, id, owner, asked, polls };
         let (tell, reply) = oneshot::channel();
         let process = self.clone();
-        // What was sent is carried out even if nobody waits for the answer any more.
+        // A request that was sent is executed even if the caller has stopped waiting.
         tokio::spawn(async move {
             sleep_until(arrives).await;
             let is_cut = *process.epoch.borrow() != epoch_then || process.is_dead() || silent;
@@ -314,8 +316,8 @@ impl Process {
                 if never {
                     return;
                 }
-                // It was in a buffer on the way. (An extension that shortens and overtakes none is
-                // hard enough.)
+                // The request was stuck in a buffer. Extensions are exempt by default, because one
+                // that shortens the TTL is hard enough without reordering.
                 let delays_extensions = &process.network.delays_extensions;
                 if step.name != "extend" || delays_extensions.load(Ordering::Relaxed) {
                     sleep(late).await;
@@ -337,7 +339,7 @@ impl Process {
                 _ = epoch.changed() => Err(Error::Unknown(Cause::new("reset"))),
                 answer = reply => match answer {
                     Ok(answer) => answer,
-                    // It waits for what never comes.
+                    // The request was dropped, so no reply will come.
                     Err(_) => std::future::pending().await,
                 },
             }
@@ -355,7 +357,7 @@ impl Process {
         }
     }
 
-    /// The store does what it is asked.
+    /// Executes an operation on the backend and reports it to the audit.
     pub(super) fn carry_out<T>(
         &self,
         step: &Operation,

@@ -1,4 +1,4 @@
-//! What a Redis says, in the words of its protocol.
+//! Encodes replies in the Redis protocol (RESP).
 
 use std::time::Duration;
 
@@ -22,23 +22,23 @@ pub fn list(parts: impl IntoIterator<Item = String>) -> String {
     format!("*{}\r\n{}", parts.len(), parts.concat())
 }
 
-/// A message for who has subscribed.
+/// Encodes a Pub/Sub message.
 pub fn message(message: &Message) -> String {
     let text = match message {
         Message::Granted(key, Handoff { id, token }) => format!("granted {id} {token} 0 {key}"),
         Message::Check(key) => format!("look {key}"),
         Message::Revoked(Handoff { id, token }) => format!("lost {id} {token}"),
-        Message::Missed => unreachable!("no store says this"),
+        Message::Missed => unreachable!("no backend publishes this message"),
     };
     list([bulk("message"), bulk("channel"), bulk(&text)])
 }
 
-/// What who subscribes is told.
+/// Encodes the confirmation of `SUBSCRIBE`.
 pub fn subscribed() -> String {
     list([bulk("subscribe"), bulk("channel"), number(1)])
 }
 
-/// An answer that `write` writes, or the error in its place.
+/// Encodes a successful result with `write`, or else the error.
 pub fn answer<T>(answer: Result<T>, write: impl FnOnce(T) -> String) -> String {
     match answer {
         Ok(answer) => write(answer),
@@ -46,7 +46,7 @@ pub fn answer<T>(answer: Result<T>, write: impl FnOnce(T) -> String) -> String {
             format!("-PERMITS {}\r\n", sharing.capacity().unwrap_or_default())
         }
         Err(Error::Redis { code, message }) => format!("-{code} {message}\r\n"),
-        Err(error) => unreachable!("no store says {error}"),
+        Err(error) => unreachable!("no backend replies with {error}"),
     }
 }
 
@@ -55,7 +55,7 @@ pub fn acquired(answer: Acquired) -> String {
         Acquired::Held(Some(token)) => bulk(&token.to_string()),
         Acquired::Held(None) => number(1),
         Acquired::Busy => number(0),
-        // As `src/backend/redis/lua/fast_path.lua` says it.
+        // The compact format of `src/backend/redis/lua/fast_path.lua`.
         Acquired::Waiting(
             View { held: Held::Ours(Handoff { id, token }), ttl_left: left },
             Some(ticket),
@@ -68,7 +68,7 @@ pub fn acquired(answer: Acquired) -> String {
             list(seen(&view).into_iter().chain(ticket))
         }
         Acquired::NoQueue | Acquired::SplitVote => {
-            unreachable!("no store with a queue says this")
+            unreachable!("no backend with a queue sends this reply")
         }
     }
 }
@@ -130,7 +130,7 @@ pub fn holder(holder: Option<Holder>) -> String {
     ])
 }
 
-/// Without the waiters, for which nobody asks here.
+/// Omits the waiters, which no simulation needs.
 pub fn listing(listing: Listing) -> String {
     let holders = listing.holders.into_iter().map(|one| holder(Some(one)));
     list([list(holders), list([]), NOTHING.into()])

@@ -1,4 +1,4 @@
-//! The same steps on Redis and on the memory store, compared one by one.
+//! Runs the same operations on Redis and on the memory backend, and compares them one by one.
 
 use std::time::Duration;
 
@@ -12,17 +12,17 @@ use super::{Hand, InMemory, InRedis, Operation, World};
 /// Redis counts milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// What came of a comparison.
+/// The result of a comparison.
 #[derive(Debug, PartialEq)]
 pub enum Outcome {
     Same,
-    /// From this step on nobody can say what Redis should have answered: something began or ended in just
-    /// the milliseconds in which it did.
+    /// The expected reply is ambiguous from this operation on, because something started or expired
+    /// in the same milliseconds.
     Unclear(usize),
     Differs(String),
 }
 
-/// A memory store whose clock shows the time we say.
+/// A memory backend whose clock the test controls.
 struct Specification {
     runtime: Runtime,
     hand: InMemory,
@@ -38,8 +38,8 @@ impl Specification {
     }
 }
 
-/// A Redis, and the memory store twice: no step of Redis is earlier than the same step of the first, nor later
-/// than that of the second.
+/// A Redis server and two memory backends that bound it in time. The first executes each operation
+/// no later than Redis, and the second no earlier.
 pub struct Stage {
     bounds: [Specification; 2],
     runtime: Runtime,
@@ -57,7 +57,7 @@ impl Stage {
         }
     }
 
-    /// Carries out `steps` on all stores, each after a `pause`.
+    /// Executes `steps` on all backends, each after a `pause`.
     pub fn compare(&self, steps: &[Operation], pause: Duration) -> Outcome {
         let Stage { bounds, runtime, hand, processes } = self;
         let mut real = runtime.block_on(World::new(hand, processes));
@@ -91,7 +91,7 @@ impl Stage {
         }
         match hand.endless() {
             0 => Outcome::Same,
-            endless => Outcome::Differs(format!("{endless} keys have no end")),
+            endless => Outcome::Differs(format!("{endless} keys have no TTL")),
         }
     }
 }

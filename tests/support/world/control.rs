@@ -1,4 +1,4 @@
-//! What is done to a store from outside, and what it tells its processes.
+//! Out-of-band control of a backend: its clock, its data and its published messages.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -11,26 +11,26 @@ use tokio::time::{advance, sleep, timeout};
 use super::super::server::Server;
 use super::{PROCESSES, TTL};
 
-/// The longest that is waited for what must come.
+/// The timeout for events that must happen.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// What is done to a store that no process does, and what it tells the processes.
+/// Manipulates a backend behind the processes' backs, and collects the messages published to them.
 pub trait Hand {
-    /// The store's time, in whole milliseconds as its steps see it.
+    /// The backend's time, in whole milliseconds as its operations see it.
     fn time(&self) -> u64;
-    /// Where the store's clock is ours to set, it shows that time from now on.
+    /// Sets the backend's clock, if the test controls it.
     async fn set_time(&self, time: u64);
     fn expire(&self, key: &SharedStr);
     fn take_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool;
     fn release_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool;
     fn flush(&self);
-    /// Redis waits; the clock of the memory store follows.
+    /// Waits in real time for Redis. The memory backend's clock follows through `set_time`.
     async fn wait(&self, time: Duration);
-    /// Returns when the store knows that as many processes listen.
+    /// Waits until the backend sees exactly this many subscribers.
     async fn until_quiet(&self, listening: usize);
-    /// How many keys would stay for ever.
+    /// The number of keys without a TTL.
     fn endless(&self) -> usize;
-    /// All messages that were told so far to each process that listens.
+    /// Drains the messages that were published so far to each subscribed process.
     async fn told(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>>;
 }
 
@@ -95,7 +95,7 @@ impl Hand for InMemory {
 
 pub struct InRedis {
     connection: RefCell<redis::Connection>,
-    /// The channels of the processes that listen.
+    /// The channels of the subscribed processes.
     channels: RefCell<Vec<String>>,
 }
 
@@ -168,7 +168,7 @@ impl Hand for InRedis {
     }
 
     async fn told(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>> {
-        // Messages keep their order, so this one comes after those before it.
+        // Messages are delivered in order, so this marker arrives after all earlier ones.
         let mark = Message::Check("mark".into());
         let mut marks = redis::pipe();
         for channel in self.channels.borrow().iter() {
@@ -181,8 +181,8 @@ impl Hand for InRedis {
         for messages in listening {
             let mut heard = Vec::new();
             while let Some(messages) = messages {
-                let message = timeout(LIMIT, messages.recv()).await.expect("the mark comes");
-                match message.expect("the subscription lasts") {
+                let message = timeout(LIMIT, messages.recv()).await.expect("the marker arrives");
+                match message.expect("the subscription stays open") {
                     message if message == mark => break,
                     message => heard.push(message),
                 }

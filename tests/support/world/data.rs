@@ -1,4 +1,5 @@
-//! What the same steps leave in two Redis, one of which carries out each in a script of its own.
+//! Compares the data that the same operations leave in two Redis servers, one batched and one
+//! unbatched.
 
 use std::time::{Duration, Instant};
 
@@ -8,20 +9,20 @@ use tokio::runtime::{Builder, Runtime};
 use super::super::server::Server;
 use super::{Hand, InRedis, Operation, PROCESSES, World};
 
-/// The notes in a queue that are not about a process.
+/// The metadata members of a queue that do not belong to a process.
 const NOTES: [&str; 7] = ["version-2", "window", "delay", "theirs", "shut", "pause", "capacity"];
 
-/// By how much a time may differ (ms): the two are asked one after the other, and who joins a queue does not always
-/// say so.
+/// The tolerance for times (ms). The servers are queried one after the other, and joining a queue
+/// does not always refresh its times.
 const BLUR: i64 = 1000;
 
-/// What is granted by a message ends by itself after this time, at the earliest.
+/// The earliest time after which a provisional grant expires.
 const LASTS: Duration = Duration::from_millis(1500);
 
-/// Something that is written down, and for how much longer it holds (ms).
+/// A stored item and its remaining lifetime (ms).
 type Fact = (String, i64);
 
-/// Two Redis with three processes each.
+/// Two Redis servers with three processes each.
 pub struct Twins {
     runtime: Runtime,
     hands: [InRedis; 2],
@@ -37,8 +38,8 @@ impl Twins {
         }
     }
 
-    /// Carries out `steps` on both, as long as no lock ends by itself, and fails after the first that does not leave
-    /// the same data.
+    /// Executes `steps` on both servers, and fails at the first one that leaves different data.
+    /// Stops early once a lock could have expired.
     pub fn compare(&self, steps: &[Operation]) -> Result<(), String> {
         let Twins { runtime, hands: [one, other], processes: [ones, others] } = self;
         let mut worlds = [(one, ones), (other, others)].map(|(hand, processes)| {
@@ -51,7 +52,7 @@ impl Twins {
         for (number, step) in steps.iter().enumerate() {
             let [alone, together] = worlds.each_mut().map(|world| {
                 runtime.block_on(world.take(step));
-                // It names the tokens in their order.
+                // Draining the messages numbers the tokens in order.
                 runtime.block_on(world.told());
                 world.hand.data()
             });
@@ -69,7 +70,7 @@ impl Twins {
 }
 
 impl InRedis {
-    /// Everything in Redis, without what differs from run to run: tokens, tickets and the names of processes.
+    /// Dumps all data in Redis, except what differs between runs: tokens, tickets and process ids.
     fn data(&self) -> Vec<Fact> {
         let now = self.time() as i64;
         let mut keys: Vec<String> = self.ask(&["KEYS", "*"]);
@@ -106,7 +107,7 @@ impl InRedis {
         facts
     }
 
-    /// The notes by name, and then the waiters in their order.
+    /// Returns the metadata members sorted by name, followed by the waiters in queue order.
     fn members(&self, key: &str, now: i64) -> Vec<Fact> {
         let members: Vec<(String, f64)> = self.ask(&["ZRANGE", key, "0", "-1", "WITHSCORES"]);
         let (notes, waiters): (Vec<_>, Vec<_>) =

@@ -1,4 +1,4 @@
-//! What processes and others do, as data.
+//! The operations of a differential test, and their random generator.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use proptest::sample::select;
 
 use super::{IDS, PROCESSES};
 
-/// What a process does. Ids are numbered over all processes.
+/// An operation of a process or of the environment. Ids are numbered across all processes.
 #[derive(Debug, Clone)]
 pub enum Operation {
     Acquire {
@@ -22,12 +22,12 @@ pub enum Operation {
         key: usize,
         id: usize,
     },
-    /// By whoever holds the key.
+    /// Releases the lock with the id of its current holder.
     HolderReleases {
         process: usize,
         key: usize,
     },
-    /// The same, and in the same script the process asks for the lock again.
+    /// Like `HolderReleases`, and acquires the lock again in the same batch.
     Turn {
         process: usize,
         key: usize,
@@ -59,7 +59,7 @@ pub enum Operation {
         process: usize,
         key: usize,
     },
-    /// All keys at once, the first with this id and each further one with the next.
+    /// Acquires all keys atomically, with consecutive ids that start at `id`.
     All {
         process: usize,
         id: usize,
@@ -77,11 +77,11 @@ pub enum Operation {
         process: usize,
         key: usize,
     },
-    /// The lock reaches the end of its time.
+    /// Expires the lock.
     Expire {
         key: usize,
     },
-    /// `first`: before anybody else could, at the end of another's lock.
+    /// With `first`, the current lock expires, and version 2 acquires it before anybody else can.
     TakeAsVersion2 {
         key: usize,
         id: usize,
@@ -97,9 +97,9 @@ pub enum Operation {
     LoseSubscription {
         process: usize,
     },
-    /// The step before is carried out once more.
+    /// Repeats the previous operation.
     Again,
-    /// From here on, each step shares its script with another one, or has one to itself.
+    /// Sets whether each further operation is batched with another one or sent alone.
     Travel {
         together: bool,
     },
@@ -108,15 +108,15 @@ pub enum Operation {
     },
 }
 
-/// Any of them, as often as it takes for most to do something.
+/// Generates any operation, weighted so that most operations have an effect.
 pub fn any_step() -> impl Strategy<Value = Operation> {
     let process = 0..PROCESSES;
-    // Most of the time there is one key, or nobody would queue.
+    // Mostly use one key, because otherwise nobody would queue.
     let key = prop_oneof![19 => Just(0usize), 1 => Just(1usize)];
     let own = (process.clone(), key.clone(), 0..IDS)
         .prop_map(|(process, key, id)| (process, key, process * IDS + id));
     let any = (process.clone(), key.clone(), 0..PROCESSES * IDS);
-    // The last three are none of PEXPIRE's numbers.
+    // `PEXPIRE` rejects the last three numbers.
     let exactly = select(vec![900_000.0, 500_000.0, 1.5, -1.5, 1e300]).prop_map(Ttl::Exactly);
     let at_least = select(vec![900, 500]).prop_map(Duration::from_secs).prop_map(Ttl::AtLeast);
     let lasts = prop_oneof![2 => exactly, 1 => at_least];
@@ -139,7 +139,7 @@ pub fn any_step() -> impl Strategy<Value = Operation> {
         40 => (process.clone(), 0..3usize)
             .prop_map(|(process, id)| Operation::All { process, id: process * IDS + id }),
         5 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::Read { process, key }),
-        8 => own.clone().prop_filter_map("nobody steals a share", |(process, key, id)| {
+        8 => own.clone().prop_filter_map("a steal is always exclusive", |(process, key, id)| {
             (id % IDS < 4).then_some(Operation::Steal { process, key, id })
         }),
         5 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::Force { process, key }),

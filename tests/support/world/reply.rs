@@ -1,21 +1,22 @@
-//! What an answer says of a lock that two stores must agree about.
+//! Replies in a normalized form, so that two backends can be compared.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use dist_lock::backend::{SharedStr, Token};
 
-/// Tokens by order of first appearance: those of two stores are equal only in that.
+/// Numbers tokens by first appearance, because two backends agree only on their order.
 #[derive(Default)]
 pub(super) struct Tokens {
     by_id: HashMap<SharedStr, Vec<Token>>,
-    /// Before this step, which may grant several shares, and now.
+    /// The largest token before the current operation, which may grant several shared locks.
     pub(super) before: Token,
     pub(super) largest: Token,
 }
 
 impl Tokens {
-    /// "b#2": the second token of the lock "b". A new one is larger than all before it.
+    /// Names a token, such as "b#2" for a later token of lock "b". Asserts that a new token exceeds
+    /// all earlier ones.
     pub(super) fn name(&mut self, id: &str, token: Token) -> String {
         let known = self.by_id.entry(id.into()).or_default();
         let number = known.iter().position(|other| *other == token).unwrap_or_else(|| {
@@ -28,7 +29,7 @@ impl Tokens {
     }
 }
 
-/// What can be compared of an answer: words, and the time left.
+/// The comparable parts of a reply: its text, the remaining TTL and the published messages.
 #[derive(Debug, Default)]
 pub(super) struct Said {
     pub(super) words: String,
@@ -37,14 +38,14 @@ pub(super) struct Said {
 }
 
 impl Said {
-    /// All but how long is left.
+    /// Compares everything except the value of the remaining TTL.
     pub(super) fn is_like(&self, other: &Said) -> bool {
         let lasts = self.left.is_some() == other.left.is_some();
         lasts && self.words == other.words && self.told == other.told
     }
 
-    /// Whether the time left is what it may be, if neither beginning nor look were earlier than those of one nor
-    /// later than those of the other.
+    /// Whether the remaining TTL lies between those of the two bounding replies, within
+    /// `tolerance`.
     pub(super) fn lasts_between(&self, one: &Said, other: &Said, blur: Duration) -> bool {
         let (Some(left), Some(one), Some(other)) = (self.left, one.left, other.left) else {
             return true;
