@@ -17,17 +17,17 @@ use tokio::task::unconstrained;
 /// An allocator that counts the live bytes.
 struct Counting;
 
-static TAKEN: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 // SAFETY: the system's allocator does the work.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        TAKEN.fetch_add(layout.size(), Ordering::Relaxed);
+        ALLOCATED.fetch_add(layout.size(), Ordering::Relaxed);
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        TAKEN.fetch_sub(layout.size(), Ordering::Relaxed);
+        ALLOCATED.fetch_sub(layout.size(), Ordering::Relaxed);
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -48,9 +48,9 @@ fn request(number: usize, timeout: Option<Duration>) -> Acquire {
 }
 
 /// Returns a subscribed locker that holds all keys.
-async fn taken(name: &str) -> Locker<AnyBackend> {
-    let store = AnyBackend::open("p".into(), &Settings::Memory(name.into())).unwrap();
-    let locker = Locker::new(store, Duration::ZERO);
+async fn locker_with_held_keys(name: &str) -> Locker<AnyBackend> {
+    let backend = AnyBackend::open("p".into(), &Settings::Memory(name.into())).unwrap();
+    let locker = Locker::new(backend, Duration::ZERO);
     for number in 0..WAITERS / PER_KEY {
         assert!(locker.acquire(request(number, None)).await.unwrap().is_some());
     }
@@ -61,49 +61,49 @@ async fn taken(name: &str) -> Locker<AnyBackend> {
 }
 
 /// Measures the bytes per waiter in the memory backend, which would otherwise be in Redis.
-async fn measure_store() -> usize {
-    let locker = taken("store").await;
+async fn measure_backend() -> usize {
+    let locker = locker_with_held_keys("store").await;
     let waiter =
         |number: usize| Waiter::with_id(number.to_string().into(), Duration::from_secs(60));
     let waiters: Vec<_> = (0..WAITERS).map(waiter).collect();
 
-    let before = TAKEN.load(Ordering::Relaxed);
+    let before = ALLOCATED.load(Ordering::Relaxed);
     for (number, waiter) in waiters.iter().enumerate() {
         let key = request(number, None).key;
-        let answer = locker.backend().acquire(&key, waiter, Wait::JoinQueue).await;
-        assert!(matches!(answer, Ok(Acquired::Waiting(_, Some(_)))));
+        let reply = locker.backend().acquire(&key, waiter, Wait::JoinQueue).await;
+        assert!(matches!(reply, Ok(Acquired::Waiting(_, Some(_)))));
     }
-    (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
+    (ALLOCATED.load(Ordering::Relaxed) - before) / WAITERS
 }
 
 /// Measures the bytes per waiter, including the backend's. Each is polled twice, as after a
 /// spurious wake-up.
 async fn measure(timeout: Option<Duration>) -> usize {
-    let locker = taken(&format!("waiters {timeout:?}")).await;
+    let locker = locker_with_held_keys(&format!("waiters {timeout:?}")).await;
     let mut waiters = Vec::with_capacity(WAITERS);
 
-    let before = TAKEN.load(Ordering::Relaxed);
+    let before = ALLOCATED.load(Ordering::Relaxed);
     waiters.extend((0..WAITERS).map(|number| Box::pin(locker.acquire(request(number, timeout)))));
     for _ in 0..2 {
         assert!(waiters.iter_mut().all(|waiter| unconstrained(waiter).now_or_never().is_none()));
     }
-    (TAKEN.load(Ordering::Relaxed) - before) / WAITERS
+    (ALLOCATED.load(Ordering::Relaxed) - before) / WAITERS
 }
 
 /// Measures the bytes per held lock.
 async fn measure_held() -> usize {
-    let store = AnyBackend::open("p".into(), &Settings::Memory("held".into())).unwrap();
-    let locker = Locker::new(store, Duration::ZERO);
+    let backend = AnyBackend::open("p".into(), &Settings::Memory("held".into())).unwrap();
+    let locker = Locker::new(backend, Duration::ZERO);
     let request = |number| Acquire { key: format!("lock:{number}").into(), ..request(0, None) };
     assert!(locker.acquire(request(0)).await.unwrap().is_some());
 
     let mut locks = Vec::with_capacity(WAITERS);
-    let before = TAKEN.load(Ordering::Relaxed);
+    let before = ALLOCATED.load(Ordering::Relaxed);
     for number in 1..=WAITERS {
         locks.push(locker.acquire(request(number)).await.unwrap());
     }
-    let taken = TAKEN.load(Ordering::Relaxed) - before;
-    taken / WAITERS
+    let allocated = ALLOCATED.load(Ordering::Relaxed) - before;
+    allocated / WAITERS
 }
 
 // This is a single test, because the allocator counts for the whole process.
@@ -113,10 +113,10 @@ async fn waiters_and_held_locks_stay_within_their_memory_budgets() {
     let held = measure_held().await;
     assert!(held < 1200, "{held} bytes per held lock");
 
-    let in_store = measure_store().await;
-    let for_ever = measure(None).await - in_store;
-    let bounded = measure(Some(Duration::from_secs(30))).await - in_store;
-    println!("{for_ever} bytes for a waiter, {bounded} with a deadline");
-    assert!(for_ever + BINDING <= 400, "{for_ever} bytes per waiter without a deadline");
+    let in_backend = measure_backend().await;
+    let unbounded = measure(None).await - in_backend;
+    let bounded = measure(Some(Duration::from_secs(30))).await - in_backend;
+    println!("{unbounded} bytes for a waiter, {bounded} with a deadline");
+    assert!(unbounded + BINDING <= 400, "{unbounded} bytes per waiter without a deadline");
     assert!(bounded + BINDING <= 520, "{bounded} bytes per waiter with a deadline");
 }

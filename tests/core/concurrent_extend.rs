@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::support::flaky::Fate;
+use crate::support::flaky::Fault;
 use crate::support::holder::*;
 use crate::support::process::*;
 use dist_lock::lease::table::State;
@@ -11,8 +11,8 @@ use tokio::time::sleep;
 #[tokio::test(start_paused = true)]
 async fn reply_to_a_superseded_extension_is_ignored() {
     let process = Process::new();
-    let id = process.take(TTL, None).await;
-    process.store.set([Fate::Late(milliseconds(20)), Fate::Answered]);
+    let id = process.acquire(TTL, None).await;
+    process.backend.inject([Fault::ReplyDelayed(milliseconds(20)), Fault::None]);
 
     let first = process.extend(&id, seconds(60));
     let second = async {
@@ -28,50 +28,52 @@ async fn reply_to_a_superseded_extension_is_ignored() {
 #[tokio::test(start_paused = true)]
 async fn unsent_extension_does_not_revive_an_expired_lease() {
     let process = Process::new();
-    let id = process.take(TTL, None).await;
-    process.store.set([Fate::NotSent, Fate::Answered]);
-    process.store.set_always(Fate::NotSent);
+    let id = process.acquire(TTL, None).await;
+    process.backend.inject([Fault::NotSent, Fault::None]);
+    process.backend.inject_always(Fault::NotSent);
 
     let longer = process.extend(&id, seconds(60));
     let shorter = async {
         sleep(milliseconds(1)).await;
         process.extend(&id, milliseconds(100)).await.unwrap();
         sleep(seconds(1)).await;
-        (process.believes(&id), process.has(&id).await)
+        (process.has_valid_lease(&id), process.is_holder(&id).await)
     };
-    let (_, (believes, has)) = tokio::join!(longer, shorter);
+    let (_, (is_valid, is_holder)) = tokio::join!(longer, shorter);
 
-    assert_eq!((believes, has), (false, false));
+    assert_eq!((is_valid, is_holder), (false, false));
 }
 
 #[tokio::test(start_paused = true)]
 async fn grant_confirmation_in_flight_does_not_undo_an_extension() {
-    let (_first, second, id) = handed_on().await;
+    let (_first, second, id) = handed_off().await;
     // Longer than the delay before the confirmation.
-    second.store.set_for("extend", [Fate::Late(milliseconds(50))]);
+    second.backend.inject_for("extend", [Fault::ReplyDelayed(milliseconds(50))]);
 
     assert_eq!(second.extend(&id, seconds(300)).await, Ok(true));
     sleep(seconds(60)).await;
 
-    assert!(second.has(&id).await, "it was extended to 300 s");
+    assert!(second.is_holder(&id).await, "it was extended to 300 s");
     assert_eq!(second.state(&id), State::Held);
 }
 
 #[tokio::test(start_paused = true)]
 async fn long_extension_does_not_count_while_a_shorter_one_is_in_flight() {
     let process = Process::new();
-    let id = process.take(TTL, None).await;
-    process.store.set([Fate::Late(milliseconds(5)), Fate::LostLate(seconds(5))]);
+    let id = process.acquire(TTL, None).await;
+    process
+        .backend
+        .inject([Fault::ReplyDelayed(milliseconds(5)), Fault::ReplyLostAfter(seconds(5))]);
 
     let short = async {
         sleep(milliseconds(1)).await;
         process.extend(&id, seconds(2)).await
     };
-    let look = async {
+    let check = async {
         sleep(seconds(3)).await;
-        (process.believes(&id), process.has(&id).await)
+        (process.has_valid_lease(&id), process.is_holder(&id).await)
     };
-    let (_, _, seen) = tokio::join!(process.extend(&id, seconds(60)), short, look);
+    let (_, _, seen) = tokio::join!(process.extend(&id, seconds(60)), short, check);
 
     assert_eq!(seen, (false, false));
 }
@@ -79,9 +81,9 @@ async fn long_extension_does_not_count_while_a_shorter_one_is_in_flight() {
 #[tokio::test(start_paused = true)]
 async fn failed_extension_does_not_undo_a_concurrent_successful_one() {
     let process = Process::new();
-    let id = process.take(TTL, None).await;
+    let id = process.acquire(TTL, None).await;
     sleep(seconds(29)).await;
-    process.store.set([Fate::Late(milliseconds(5)), Fate::NotSent, Fate::Refused]);
+    process.backend.inject([Fault::ReplyDelayed(milliseconds(5)), Fault::NotSent, Fault::Refused]);
 
     let failing = async {
         sleep(milliseconds(1)).await;
@@ -91,7 +93,7 @@ async fn failed_extension_does_not_undo_a_concurrent_successful_one() {
     sleep(seconds(2)).await;
 
     assert_eq!((extended, failed.is_err()), (Ok(true), true));
-    assert_eq!((process.believes(&id), process.has(&id).await), (true, true));
+    assert_eq!((process.has_valid_lease(&id), process.is_holder(&id).await), (true, true));
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,8 +101,8 @@ async fn constant_concurrent_extensions_keep_the_lock_with_few_extra_requests() 
     for renews in [true, false] {
         let process = Arc::new(Process::new());
         let renewal = process.renewal(None).filter(|_| renews);
-        let id = process.take(seconds(3), renewal).await;
-        process.store.set_always(Fate::Slow(milliseconds(2)));
+        let id = process.acquire(seconds(3), renewal).await;
+        process.backend.inject_always(Fault::Slow(milliseconds(2)));
 
         let extend = async |pause: u64| {
             for _ in 0..500 {
@@ -111,18 +113,20 @@ async fn constant_concurrent_extensions_keep_the_lock_with_few_extra_requests() 
         tokio::join!(extend(17), extend(18), extend(19), extend(20), extend(21));
 
         assert_eq!(process.state(&id), State::Held);
-        let besides = process.store.count("extend") - 5 * 500;
-        assert!(besides < 1500, "{besides} extra requests");
+        let extra = process.backend.count("extend") - 5 * 500;
+        assert!(extra < 1500, "{extra} extra requests");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn overlapping_failed_extensions_do_not_delay_the_next_renewal() {
     let hour = seconds(3600);
-    for fate in [Fate::Refused, Fate::LostUnsent] {
+    for fault in [Fault::Refused, Fault::ResetBeforeExecution] {
         let process = Process::new();
-        let id = process.take(TTL, process.renewal(None)).await;
-        process.store.set_for("extend", [Fate::NotSent, fate, fate, Fate::Refused, Fate::Refused]);
+        let id = process.acquire(TTL, process.renewal(None)).await;
+        process
+            .backend
+            .inject_for("extend", [Fault::NotSent, fault, fault, Fault::Refused, Fault::Refused]);
 
         let second = async {
             sleep(milliseconds(1)).await;
@@ -132,15 +136,15 @@ async fn overlapping_failed_extensions_do_not_delay_the_next_renewal() {
         assert!(first.is_err() || second.is_err());
         sleep(seconds(40)).await;
 
-        assert_eq!(process.state(&id), State::Held, "{fate:?}");
+        assert_eq!(process.state(&id), State::Held, "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn reply_to_a_superseded_extension_does_not_stop_renewal() {
     let process = Process::new();
-    let id = process.take(TTL, process.renewal(None)).await;
-    process.store.set([Fate::Late(milliseconds(20)), Fate::Answered]);
+    let id = process.acquire(TTL, process.renewal(None)).await;
+    process.backend.inject([Fault::ReplyDelayed(milliseconds(20)), Fault::None]);
 
     let second = async {
         sleep(milliseconds(5)).await;
@@ -150,55 +154,55 @@ async fn reply_to_a_superseded_extension_does_not_stop_renewal() {
     sleep(seconds(5)).await;
 
     assert_eq!((first, second), (Ok(true), Ok(true)));
-    assert_eq!((process.believes(&id), process.has(&id).await), (true, true));
+    assert_eq!((process.has_valid_lease(&id), process.is_holder(&id).await), (true, true));
 }
 
 #[tokio::test(start_paused = true)]
 async fn renewal_continues_while_an_extension_is_retried() {
     for _ in 0..20 {
         let process = Process::new();
-        let id = process.take(seconds(2), process.renewal(None)).await;
+        let id = process.acquire(seconds(2), process.renewal(None)).await;
         sleep(milliseconds(600)).await;
-        process.store.set_always(Fate::NotSent);
+        process.backend.inject_always(Fault::NotSent);
 
         let back = async {
             sleep(seconds(1)).await;
-            process.store.set_always(Fate::Answered);
+            process.backend.inject_always(Fault::None);
         };
         let ((), extended) = tokio::join!(back, process.extend(&id, seconds(2)));
         sleep(seconds(1)).await;
 
-        assert_eq!((extended, process.believes(&id)), (Ok(true), true));
+        assert_eq!((extended, process.has_valid_lease(&id)), (Ok(true), true));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn renewal_keeps_the_lock_during_a_slow_extension() {
     let process = Process::new();
-    let id = process.take(seconds(3), process.renewal(None)).await;
-    process.store.set_for("extend", [Fate::Late(seconds(9))]);
+    let id = process.acquire(seconds(3), process.renewal(None)).await;
+    process.backend.inject_for("extend", [Fault::ReplyDelayed(seconds(9))]);
 
-    let look = async {
+    let check = async {
         sleep(seconds(8)).await;
-        (process.believes(&id), process.has(&id).await)
+        (process.has_valid_lease(&id), process.is_holder(&id).await)
     };
-    let (extended, seen) = tokio::join!(process.extend(&id, seconds(3)), look);
+    let (extended, seen) = tokio::join!(process.extend(&id, seconds(3)), check);
 
     assert_eq!((extended, seen), (Ok(true), (true, true)));
-    assert!(process.believes(&id), "the delayed reply changes nothing");
+    assert!(process.has_valid_lease(&id), "the delayed reply changes nothing");
 }
 
 #[tokio::test(start_paused = true)]
 async fn renewal_is_brought_forward_while_a_shorter_extension_awaits_its_reply() {
     let process = Process::new();
-    let id = process.take(TTL, process.renewal(None)).await;
-    process.store.set_for("extend", [Fate::Late(seconds(9))]);
+    let id = process.acquire(TTL, process.renewal(None)).await;
+    process.backend.inject_for("extend", [Fault::ReplyDelayed(seconds(9))]);
 
-    let look = async {
+    let check = async {
         sleep(seconds(8)).await;
-        (process.believes(&id), process.has(&id).await)
+        (process.has_valid_lease(&id), process.is_holder(&id).await)
     };
-    let (extended, seen) = tokio::join!(process.extend(&id, seconds(3)), look);
+    let (extended, seen) = tokio::join!(process.extend(&id, seconds(3)), check);
 
     assert_eq!((extended, seen), (Ok(true), (true, true)));
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::flaky::Fate;
+use crate::support::flaky::Fault;
 use crate::support::holder::seconds;
 use crate::support::process::{KEY, Process, TTL, id_of, milliseconds, processes, request};
 use dist_lock::backend::SharedStr;
@@ -14,9 +14,14 @@ use tokio::time::{sleep, timeout};
 const LATE: Duration = Duration::from_millis(200);
 
 impl Process {
-    async fn takes(&self, steal: bool) -> SharedStr {
+    async fn acquire_or_steal(&self, steal: bool) -> SharedStr {
         let request = Acquire { steal, ..request(TTL, None) };
-        self.locker.acquire(request).await.unwrap().expect("an acquire without a timeout returns a lock").id
+        self.locker
+            .acquire(request)
+            .await
+            .unwrap()
+            .expect("an acquire without a timeout returns a lock")
+            .id
     }
 
     /// Counts how often the lock, which is free now, becomes held.
@@ -32,7 +37,7 @@ impl Process {
     }
 
     async fn is_free(&self) -> bool {
-        let client = self.store.memory().clone().client();
+        let client = self.backend.memory().clone().client();
         client.read(&KEY.into()).await.unwrap().is_none()
     }
 }
@@ -41,39 +46,38 @@ impl Process {
 enum End {
     Released,
     Extended,
-    GivenBack,
+    RolledBack,
 }
 
 #[tokio::test(start_paused = true)]
 async fn attempt_executed_after_the_lock_has_ended_is_rolled_back() {
-    for (step, steal) in [("acquire", false), ("steal", true)] {
-        for end in [End::Released, End::Extended, End::GivenBack] {
+    for (operation, steal) in [("acquire", false), ("steal", true)] {
+        for end in [End::Released, End::Extended, End::RolledBack] {
             let process = Process::new();
-            process.store.set_for(step, [Fate::CarriedOutLate(LATE)]);
-            let id = process.takes(steal).await;
+            process.backend.inject_for(operation, [Fault::ExecutedLate(LATE)]);
+            let id = process.acquire_or_steal(steal).await;
             match end {
                 End::Released => assert!(process.release(&id).await),
                 End::Extended => {
                     assert_eq!(process.locker.extend(&KEY.into(), &id, 0.0).await, Ok(true));
                 }
-                End::GivenBack => process.locker.roll_back(KEY.into(), id, TTL),
+                End::RolledBack => process.locker.roll_back(KEY.into(), id, TTL),
             }
             yield_now().await;
             assert!(process.is_free().await);
 
             assert_eq!(process.times_taken().await, 1, "the attempt was not executed late");
-            assert!(process.is_free().await, "a late {step} holds the lock that was {end:?}");
+            assert!(process.is_free().await, "a late {operation} holds the lock that was {end:?}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_attempts_executed_after_their_call_was_aborted_are_both_rolled_back()
- {
+async fn two_attempts_executed_after_their_call_was_aborted_are_both_rolled_back() {
     let process = Process::new();
-    let fates = [Fate::CarriedOutLate(LATE), Fate::CarriedOutLate(3 * LATE), Fate::NeverSent];
-    process.store.set_for("acquire", fates);
-    assert!(timeout(LATE / 2, process.takes(false)).await.is_err());
+    let faults = [Fault::ExecutedLate(LATE), Fault::ExecutedLate(3 * LATE), Fault::Blackholed];
+    process.backend.inject_for("acquire", faults);
+    assert!(timeout(LATE / 2, process.acquire_or_steal(false)).await.is_err());
 
     assert_eq!(process.times_taken().await, 2, "the attempts were not executed late");
     assert!(process.is_free().await);
@@ -82,36 +86,36 @@ async fn two_attempts_executed_after_their_call_was_aborted_are_both_rolled_back
 #[tokio::test(start_paused = true)]
 async fn no_cleanup_is_sent_when_every_request_got_a_reply() {
     let process = Process::new();
-    let id = process.takes(false).await;
+    let id = process.acquire_or_steal(false).await;
     assert!(process.release(&id).await);
 
     sleep(TTL).await;
 
-    assert_eq!(process.store.steps().len(), 2, "{:?}", process.store.steps());
+    assert_eq!(process.backend.requests().len(), 2, "{:?}", process.backend.requests());
 }
 
 #[tokio::test(start_paused = true)]
 async fn lock_released_before_its_grant_arrives_is_not_held() {
     let process = Process::new();
-    process.store.set_for("acquire", [Fate::Late(seconds(2))]);
-    process.store.set_for("release", [Fate::Late(seconds(2))]);
-    let calling = process.waits();
+    process.backend.inject_for("acquire", [Fault::ReplyDelayed(seconds(2))]);
+    process.backend.inject_for("release", [Fault::ReplyDelayed(seconds(2))]);
+    let calling = process.spawn_waiter();
     sleep(seconds(1)).await;
-    let holder = process.store.read(&KEY.into()).await.unwrap().expect("the lock was granted");
+    let holder = process.backend.read(&KEY.into()).await.unwrap().expect("the lock was granted");
 
     let is_released = process.release(&holder.id.into()).await;
     let id = id_of(calling).await;
 
     assert!(is_released);
-    assert!(!process.believes(&id));
+    assert!(!process.has_valid_lease(&id));
 }
 
 #[tokio::test(start_paused = true)]
 async fn lock_extended_by_another_process_outlives_the_original_lease() {
-    for fate in [Fate::Answered, Fate::ReplyLost] {
+    for fault in [Fault::None, Fault::ReplyLost] {
         let [first, second] = processes();
-        first.store.set_for("acquire", [fate]);
-        let id = first.take(seconds(1), None).await;
+        first.backend.inject_for("acquire", [fault]);
+        let id = first.acquire(seconds(1), None).await;
         first.watch(&id);
         assert_eq!(second.extend(&id, TTL).await, Ok(true));
 
@@ -119,82 +123,82 @@ async fn lock_extended_by_another_process_outlives_the_original_lease() {
         assert_eq!(first.extend(&id, TTL).await, Ok(false));
         sleep(seconds(1)).await;
 
-        assert!(second.has(&id).await, "{fate:?}");
+        assert!(second.is_holder(&id).await, "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn extension_that_replies_too_late_does_not_undo_that_of_another_process() {
     let [first, second] = processes();
-    let id = first.take(TTL, None).await;
+    let id = first.acquire(TTL, None).await;
     sleep(TTL - milliseconds(100)).await;
-    first.store.set_for("extend", [Fate::Late(LATE)]);
+    first.backend.inject_for("extend", [Fault::ReplyDelayed(LATE)]);
 
-    let look = async {
+    let check = async {
         yield_now().await;
-        first.believes(&id)
+        first.has_valid_lease(&id)
     };
-    let told = tokio::join!(first.extend(&id, TTL), look, second.extend(&id, TTL));
+    let result = tokio::join!(first.extend(&id, TTL), check, second.extend(&id, TTL));
     sleep(LATE).await;
 
-    assert_eq!(told, (Ok(false), false, Ok(true)));
-    assert!(second.has(&id).await);
+    assert_eq!(result, (Ok(false), false, Ok(true)));
+    assert!(second.is_holder(&id).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn scoped_lock_is_released_if_its_extension_replies_too_late() {
     let process = Process::new();
     let renewal = process.renewal(Some(TTL)).map(|renewal| Renewal { is_scoped: true, ..renewal });
-    let id = process.take(TTL, renewal).await;
+    let id = process.acquire(TTL, renewal).await;
     process.watch(&id);
     sleep(TTL - seconds(1)).await;
-    process.store.set_for("extend", [Fate::Late(seconds(2))]);
+    process.backend.inject_for("extend", [Fault::ReplyDelayed(seconds(2))]);
 
     assert_eq!(process.extend(&id, 10 * TTL).await, Ok(false));
     sleep(LATE).await;
 
-    assert!(!process.has(&id).await);
+    assert!(!process.is_holder(&id).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn extension_retried_after_the_lease_does_not_undo_that_of_another_process() {
     let [first, second] = processes();
-    let id = first.take(seconds(1), None).await;
+    let id = first.acquire(seconds(1), None).await;
     assert_eq!(second.extend(&id, TTL).await, Ok(true));
     sleep(milliseconds(1500)).await;
-    first.store.set_for("extend", [Fate::NotSent]);
+    first.backend.inject_for("extend", [Fault::NotSent]);
 
     first.extend(&id, TTL).await.unwrap();
     sleep(seconds(1)).await;
 
-    assert!(second.has(&id).await);
+    assert!(second.is_holder(&id).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn cleanup_of_a_lost_acquire_request_stops_after_its_ttl() {
     let process = Process::new();
-    process.listens().await;
-    process.store.set_for("acquire", [Fate::LostUnsent, Fate::NeverSent]);
-    assert!(process.asks(seconds(1), Some(LATE)).await.unwrap().is_err());
+    process.subscribe().await;
+    process.backend.inject_for("acquire", [Fault::ResetBeforeExecution, Fault::Blackholed]);
+    assert!(process.spawn_acquire(seconds(1), Some(LATE)).await.unwrap().is_err());
     sleep(seconds(3)).await;
-    let looks = process.store.count("cancel");
+    let cleanups = process.backend.count("cancel");
 
     sleep(TTL).await;
 
-    assert!(looks > 1, "the cleanup was not repeated");
-    assert_eq!(process.store.count("cancel"), looks);
+    assert!(cleanups > 1, "the cleanup was not repeated");
+    assert_eq!(process.backend.count("cancel"), cleanups);
 }
 
 #[tokio::test(start_paused = true)]
 async fn refused_rollback_backs_off_even_with_a_short_ttl() {
     let process = Process::new();
-    process.listens().await;
-    process.store.set_for("acquire", [Fate::LostUnsent, Fate::NeverSent]);
-    process.store.set_for("cancel", [Fate::Refused; 1000]);
-    assert!(process.asks(milliseconds(100), Some(LATE)).await.unwrap().is_err());
+    process.subscribe().await;
+    process.backend.inject_for("acquire", [Fault::ResetBeforeExecution, Fault::Blackholed]);
+    process.backend.inject_for("cancel", [Fault::Refused; 1000]);
+    assert!(process.spawn_acquire(milliseconds(100), Some(LATE)).await.unwrap().is_err());
 
     sleep(seconds(120)).await;
 
-    let asked = process.store.count("cancel");
-    assert!((2..12).contains(&asked), "{asked} requests");
+    let sent = process.backend.count("cancel");
+    assert!((2..12).contains(&sent), "{sent} requests");
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::support::flaky::Fate;
+use crate::support::flaky::Fault;
 use crate::support::process::{
-    BEAT, KEY, Process, TTL, id_of, left_in, milliseconds, processes, request, wait_of,
+    HEARTBEAT, KEY, Process, TTL, dump, id_of, milliseconds, processes, request, time_to_acquire,
 };
 use crate::support::takes;
 use dist_lock::backend::{PROVISIONAL_TTL, Wait, Waiter};
@@ -15,19 +15,22 @@ use tokio::time::{Instant, sleep};
 
 impl Process {
     /// Adds a stale waiter to the queue, as if the backend had lost its cancellation.
-    async fn haunts(&self) {
-        let id = id::unique(self.store.process(), 0);
-        self.store.acquire(&KEY.into(), &Waiter::with_id(id, TTL), Wait::JoinQueue).await.unwrap();
+    async fn add_stale_waiter(&self) {
+        let id = id::unique(self.backend.process(), 0);
+        self.backend
+            .acquire(&KEY.into(), &Waiter::with_id(id, TTL), Wait::JoinQueue)
+            .await
+            .unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn grant_that_races_with_an_abort_goes_to_the_next_waiter() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
-    let leaving = second.queues().await;
-    let next = third.queues().await;
-    second.store.delay_messages(milliseconds(100));
+    let holder = first.hold(TTL).await;
+    let leaving = second.enqueue().await;
+    let next = third.enqueue().await;
+    second.backend.delay_messages(milliseconds(100));
 
     first.release(&holder).await;
     sleep(milliseconds(50)).await;
@@ -41,10 +44,10 @@ async fn grant_that_races_with_an_abort_goes_to_the_next_waiter() {
 #[tokio::test(start_paused = true)]
 async fn local_grant_that_races_with_an_abort_goes_to_the_next_waiter() {
     let [process] = processes();
-    let holder = process.holds(TTL).await;
-    let leaving = process.queues().await;
-    let next = process.queues().await;
-    process.store.set_for("release", [Fate::Late(milliseconds(100))]);
+    let holder = process.hold(TTL).await;
+    let leaving = process.enqueue().await;
+    let next = process.enqueue().await;
+    process.backend.inject_for("release", [Fault::ReplyDelayed(milliseconds(100))]);
 
     let releasing = process.clone();
     let released = tokio::spawn(async move { releasing.release(&holder).await });
@@ -60,12 +63,12 @@ async fn local_grant_that_races_with_an_abort_goes_to_the_next_waiter() {
 #[tokio::test(start_paused = true)]
 async fn grant_to_a_stale_waiter_is_released_at_once() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let before = [first.queues().await, second.queues().await];
+    let holder = first.hold(TTL).await;
+    let before = [first.enqueue().await, second.enqueue().await];
     for process in [&first, &first, &second, &second, &first] {
-        process.haunts().await;
+        process.add_stale_waiter().await;
     }
-    let last = [first.queues().await, second.queues().await];
+    let last = [first.enqueue().await, second.enqueue().await];
     let began = Instant::now();
 
     first.release(&holder).await;
@@ -82,67 +85,70 @@ async fn grant_to_a_stale_waiter_is_released_at_once() {
 #[tokio::test(start_paused = true)]
 async fn attempt_that_joins_the_queue_after_an_unconfirmed_release_blocks_nobody() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
+    let holder = first.hold(TTL).await;
     // This opens the subscription.
-    first.queues().await.abort();
+    first.enqueue().await.abort();
     first.release(&holder).await;
-    first.store.set_for("acquire", [Fate::CarriedOutLate(milliseconds(300))]);
+    first.backend.inject_for("acquire", [Fault::ExecutedLate(milliseconds(300))]);
     let owner = "somebody".into();
-    let late = id_of(first.asks_for(Acquire { owner, ..request(TTL, None) })).await;
-    first.store.set_for("release", [Fate::ReplyLost]);
-    let answer = first.locker.release(&KEY.into(), &late).await;
-    assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
-    let holder = second.holds(TTL).await;
+    let late = id_of(first.spawn_request(Acquire { owner, ..request(TTL, None) })).await;
+    first.backend.inject_for("release", [Fault::ReplyLost]);
+    let reply = first.locker.release(&KEY.into(), &late).await;
+    assert!(matches!(reply, Err(Error::Unknown(_))), "{reply:?}");
+    let holder = second.hold(TTL).await;
     sleep(milliseconds(300)).await;
-    assert!(left_in(first.store.memory()).await.contains(&*late), "the attempt was not executed late");
-    let waiter = third.queues().await;
-    sleep(BEAT).await;
+    assert!(
+        dump(first.backend.memory()).await.contains(&*late),
+        "the attempt was not executed late"
+    );
+    let waiter = third.enqueue().await;
+    sleep(HEARTBEAT).await;
 
     second.release(&holder).await;
 
-    assert_eq!(wait_of(waiter).await, Duration::ZERO);
+    assert_eq!(time_to_acquire(waiter).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn grant_to_the_id_of_a_lost_lock_is_released_at_once() {
-    let [first, thief, last] = processes();
-    let lost = first.holds(TTL).await;
-    first.queues().await.abort();
-    let stolen = id_of(thief.asks_for(Acquire { steal: true, ..request(TTL, None) })).await;
+    let [first, stealer, last] = processes();
+    let lost = first.hold(TTL).await;
+    first.enqueue().await.abort();
+    let stolen = id_of(stealer.spawn_request(Acquire { steal: true, ..request(TTL, None) })).await;
     sleep(milliseconds(1)).await;
-    let ghost = Waiter::with_id(lost, TTL);
-    first.store.acquire(&KEY.into(), &ghost, Wait::JoinQueue).await.unwrap();
-    let waiter = last.queues().await;
+    let stale = Waiter::with_id(lost, TTL);
+    first.backend.acquire(&KEY.into(), &stale, Wait::JoinQueue).await.unwrap();
+    let waiter = last.enqueue().await;
 
-    thief.release(&stolen).await;
+    stealer.release(&stolen).await;
 
-    let waited = wait_of(waiter).await;
+    let waited = time_to_acquire(waiter).await;
     assert!(waited <= milliseconds(1), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn expired_lock_skips_stale_waiters_and_reaches_a_live_one() {
     let [first, second] = processes();
-    let dead = first.store.memory().clone().client();
-    assert!(takes(&dead, KEY, "dead", 2 * BEAT).await);
+    let dead = first.backend.memory().clone().client();
+    assert!(takes(&dead, KEY, "dead", 2 * HEARTBEAT).await);
     // Both processes subscribe.
-    let before = [first.queues().await, second.queues().await];
+    let before = [first.enqueue().await, second.enqueue().await];
     for process in [&first, &second, &first] {
-        process.haunts().await;
+        process.add_stale_waiter().await;
     }
-    let last = first.queues().await;
+    let last = first.enqueue().await;
     before.into_iter().for_each(|waiting| waiting.abort());
 
-    let waited = wait_of(last).await;
-    assert!(waited <= 2 * BEAT + milliseconds(10), "{waited:?}");
+    let waited = time_to_acquire(last).await;
+    assert!(waited <= 2 * HEARTBEAT + milliseconds(10), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn delayed_grant_message_does_not_release_the_lock_of_its_holder() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
-    second.store.delay_messages(PROVISIONAL_TTL);
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
+    second.backend.delay_messages(PROVISIONAL_TTL);
 
     first.release(&holder).await;
     // A heartbeat finds the grant before the message arrives.
@@ -155,63 +161,67 @@ async fn delayed_grant_message_does_not_release_the_lock_of_its_holder() {
 #[tokio::test(start_paused = true)]
 async fn grant_message_after_the_lease_does_not_release_a_lock_extended_elsewhere() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.asks(3 * BEAT, None);
+    let holder = first.hold(TTL).await;
+    let waiter = second.spawn_acquire(3 * HEARTBEAT, None);
     sleep(milliseconds(1)).await;
-    second.store.delay_messages(6 * BEAT);
+    second.backend.delay_messages(6 * HEARTBEAT);
     first.release(&holder).await;
     let id = id_of(waiter).await;
     assert_eq!(first.extend(&id, TTL).await, Ok(true));
     second.watch(&id);
 
-    sleep(7 * BEAT).await;
+    sleep(7 * HEARTBEAT).await;
 
     assert_eq!(second.state(&id), State::Lost);
-    assert!(first.has(&id).await);
+    assert!(first.is_holder(&id).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiter_that_times_out_with_a_request_in_flight_does_not_keep_a_handoff() {
     let process = Process::new();
-    let holder = process.holds(TTL).await;
-    let waiter = process.asks(TTL, Some(BEAT / 2));
+    let holder = process.hold(TTL).await;
+    let waiter = process.spawn_acquire(TTL, Some(HEARTBEAT / 2));
     sleep(milliseconds(1)).await;
-    process.store.set_for("acquire", [Fate::Silence]);
-    process.store.lose_subscription();
-    sleep(BEAT / 3).await;
+    process.backend.inject_for("acquire", [Fault::NoReply]);
+    process.backend.lose_subscription();
+    sleep(HEARTBEAT / 3).await;
 
     process.release(&holder).await;
 
     assert!(!matches!(waiter.await.unwrap(), Ok(Some(_))));
-    process.store.hear_again();
-    assert!(wait_of(process.waits()).await < BEAT);
+    process.backend.restore_node_subscription();
+    assert!(time_to_acquire(process.spawn_waiter()).await < HEARTBEAT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn grant_that_arrives_before_the_enqueue_reply_counts() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    second.queues().await.abort();
-    second.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
-    let waiter = second.queues().await;
-    let steps = second.store.steps().len();
+    let holder = first.hold(TTL).await;
+    second.enqueue().await.abort();
+    second.backend.inject_for("acquire", [Fault::ReplyDelayed(milliseconds(100))]);
+    let waiter = second.enqueue().await;
+    let requests = second.backend.requests().len();
 
     first.release(&holder).await;
     let id = id_of(waiter).await;
 
-    let asked = format!("acquire {id}");
-    assert_eq!(second.store.steps()[steps..], [asked], "no other request or rollback was sent");
+    let sent = format!("acquire {id}");
+    assert_eq!(
+        second.backend.requests()[requests..],
+        [sent],
+        "no other request or rollback was sent"
+    );
     assert!(second.release(&id).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn message_that_arrives_after_the_provisional_grant_expired_is_ignored() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
-    let late = second.queues().await;
-    let next = third.queues().await;
-    second.store.delay_messages(2 * PROVISIONAL_TTL);
-    second.store.set_for("heartbeat", [Fate::NotSent; 1000]);
+    let holder = first.hold(TTL).await;
+    let late = second.enqueue().await;
+    let next = third.enqueue().await;
+    second.backend.delay_messages(2 * PROVISIONAL_TTL);
+    second.backend.inject_for("heartbeat", [Fault::NotSent; 1000]);
 
     first.release(&holder).await;
     id_of(next).await;
@@ -224,10 +234,10 @@ async fn message_that_arrives_after_the_provisional_grant_expired_is_ignored() {
 async fn handed_off_lock_has_its_full_ttl_when_the_caller_gets_it() {
     for delay in [0, 700, 1900].map(milliseconds) {
         let [first, second] = processes();
-        let holder = first.holds(TTL).await;
-        let waiter = second.queues().await;
-        second.store.delay_messages(delay);
-        second.store.set_for("heartbeat", [Fate::NeverSent; 10]);
+        let holder = first.hold(TTL).await;
+        let waiter = second.enqueue().await;
+        second.backend.delay_messages(delay);
+        second.backend.inject_for("heartbeat", [Fault::Blackholed; 10]);
 
         first.release(&holder).await;
         let id = id_of(waiter).await;
@@ -239,11 +249,11 @@ async fn handed_off_lock_has_its_full_ttl_when_the_caller_gets_it() {
 #[tokio::test(start_paused = true)]
 async fn handoff_just_before_the_deadline_reports_busy_and_goes_to_the_next_waiter() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.asks(TTL, Some(milliseconds(1000)));
+    let holder = first.hold(TTL).await;
+    let waiter = second.spawn_acquire(TTL, Some(milliseconds(1000)));
     sleep(milliseconds(100)).await;
-    let next = third.queues().await;
-    second.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
+    let next = third.enqueue().await;
+    second.backend.inject_for("acquire", [Fault::ReplyDelayed(milliseconds(100))]);
     sleep(milliseconds(850)).await;
 
     first.release(&holder).await;
@@ -257,21 +267,23 @@ async fn grant_revoked_before_the_enqueue_reply_is_ignored() {
     let late = milliseconds(100);
     for next in [late + late / 2, 4 * late] {
         let [first, second] = processes();
-        first.listens().await;
-        let holder = second.holds(TTL).await;
-        first.store.set_for("acquire", [Fate::LostLate(late), Fate::Late(late)]);
-        let waiter = first.queues().await;
+        first.subscribe().await;
+        let holder = second.hold(TTL).await;
+        first
+            .backend
+            .inject_for("acquire", [Fault::ReplyLostAfter(late), Fault::ReplyDelayed(late)]);
+        let waiter = first.enqueue().await;
         second.release(&holder).await;
         sleep(milliseconds(1)).await;
         second.locker.force_release(&KEY.into()).await.unwrap();
-        let holder = second.holds(TTL).await;
+        let holder = second.hold(TTL).await;
         sleep(next).await;
 
         second.release(&holder).await;
 
         let lock = waiter.await.unwrap().unwrap().unwrap();
         assert_eq!(first.state(&lock.id), State::Held);
-        let holder = first.store.read(&KEY.into()).await.unwrap().unwrap();
+        let holder = first.backend.read(&KEY.into()).await.unwrap().unwrap();
         assert_eq!((&*holder.id, holder.token), (&*lock.id, lock.token));
     }
 }
@@ -279,14 +291,14 @@ async fn grant_revoked_before_the_enqueue_reply_is_ignored() {
 #[tokio::test(start_paused = true)]
 async fn grant_that_arrives_after_the_waiter_rejoined_the_queue_is_ignored() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
-    second.store.delay_messages(BEAT + milliseconds(100));
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
+    second.backend.delay_messages(HEARTBEAT + milliseconds(100));
 
     first.release(&holder).await;
     first.locker.force_release(&KEY.into()).await.unwrap();
-    first.holds(TTL).await;
-    sleep(2 * BEAT).await;
+    first.hold(TTL).await;
+    sleep(2 * HEARTBEAT).await;
 
     assert!(!waiter.is_finished(), "another caller holds the lock");
 }
@@ -294,12 +306,12 @@ async fn grant_that_arrives_after_the_waiter_rejoined_the_queue_is_ignored() {
 #[tokio::test(start_paused = true)]
 async fn handed_off_lock_survives_an_unresponsive_server_right_afterwards() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
-    let (waiter, next) = (second.queues().await, third.queues().await);
+    let holder = first.hold(TTL).await;
+    let (waiter, next) = (second.enqueue().await, third.enqueue().await);
 
     first.release(&holder).await;
     let id = id_of(waiter).await;
-    second.store.set_always(Fate::NeverSent);
+    second.backend.inject_always(Fault::Blackholed);
     sleep(3 * PROVISIONAL_TTL).await;
 
     assert!(!next.is_finished());
@@ -309,28 +321,28 @@ async fn handed_off_lock_survives_an_unresponsive_server_right_afterwards() {
 #[tokio::test(start_paused = true)]
 async fn grant_during_the_failover_grace_period_counts_only_after_it() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
-    second.store.settle(3 * BEAT);
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
+    second.backend.start_grace_period(3 * HEARTBEAT);
 
     first.release(&holder).await;
 
-    assert!(wait_of(waiter).await >= 3 * BEAT);
+    assert!(time_to_acquire(waiter).await >= 3 * HEARTBEAT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn grant_to_an_attempt_that_joined_the_queue_late_goes_to_the_next_waiter_at_once() {
     let [first, second, third] = processes();
-    second.listens().await;
-    let holder = first.holds(TTL).await;
-    second.store.set_for("acquire", [Fate::CarriedOutLate(milliseconds(800))]);
-    let leaves = second.queues().await;
+    second.subscribe().await;
+    let holder = first.hold(TTL).await;
+    second.backend.inject_for("acquire", [Fault::ExecutedLate(milliseconds(800))]);
+    let leaving = second.enqueue().await;
     sleep(milliseconds(100)).await;
-    leaves.abort();
+    leaving.abort();
     sleep(milliseconds(750)).await;
-    let next = third.queues().await;
+    let next = third.enqueue().await;
 
     first.release(&holder).await;
 
-    assert!(wait_of(next).await <= milliseconds(1));
+    assert!(time_to_acquire(next).await <= milliseconds(1));
 }

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::flaky::{Fate, Flaky};
+use crate::support::flaky::{Fault, Flaky};
 use crate::support::process::{processes, request};
 use dist_lock::backend::SharedStr;
 use dist_lock::clock::BootInstant;
@@ -20,28 +20,29 @@ const TTL: Duration = Duration::from_secs(5);
 const MANY: usize = 5000;
 
 /// A process that holds many locks, all granted at the same moment.
-struct Crowd {
-    store: Flaky,
+struct ManyLocks {
+    backend: Flaky,
     locker: Locker<Flaky>,
     granted: Instant,
     ids: Vec<SharedStr>,
     holder: Arc<()>,
 }
 
-impl Crowd {
+impl ManyLocks {
     async fn new() -> Self {
-        let store = Flaky::default();
-        let locker = Locker::new(store.clone(), Duration::from_secs(10));
+        let backend = Flaky::default();
+        let locker = Locker::new(backend.clone(), Duration::from_secs(10));
         let holder = Arc::new(());
-        let mut crowd = Crowd { store, locker, granted: Instant::now(), ids: Vec::new(), holder };
+        let mut many =
+            ManyLocks { backend, locker, granted: Instant::now(), ids: Vec::new(), holder };
         for number in 0..MANY {
-            crowd.ids.push(crowd.take(number).await);
+            many.ids.push(many.acquire(number).await);
         }
-        assert_eq!(crowd.granted, Instant::now());
-        crowd
+        assert_eq!(many.granted, Instant::now());
+        many
     }
 
-    async fn take(&self, number: usize) -> SharedStr {
+    async fn acquire(&self, number: usize) -> SharedStr {
         let schedule = Schedule::new(Duration::from_millis(50), Some(0), None);
         let renewal = Some(Renewal {
             max_hold: None,
@@ -62,57 +63,61 @@ impl Crowd {
 
 #[tokio::test(start_paused = true)]
 async fn many_locks_granted_together_are_renewed_without_delaying_other_requests() {
-    let crowd = Crowd::new().await;
+    let many = ManyLocks::new().await;
     // The server is three times as fast as the renewals require.
     let each = TTL / 3 / MANY as u32 / 3;
-    crowd.store.take_time(each);
+    many.backend.set_service_time(each);
 
     sleep(3 * TTL).await;
 
-    assert_eq!(crowd.count(State::Held), MANY);
-    let least = crowd.ids.iter().map(|id| crowd.locker.leases().remaining(id)).min();
+    assert_eq!(many.count(State::Held), MANY);
+    let least = many.ids.iter().map(|id| many.locker.leases().remaining(id)).min();
     assert!(least > Some(TTL / 2), "only {least:?} was left");
-    let waited = crowd.store.longest_wait();
-    assert!(waited < 300 * each, "a request waited behind {} others", waited.div_duration_f64(each));
+    let waited = many.backend.longest_wait();
+    assert!(
+        waited < 300 * each,
+        "a request waited behind {} others",
+        waited.div_duration_f64(each)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn many_locks_are_each_renewed_about_once_per_third_of_their_ttl() {
-    let crowd = Crowd::new().await;
+    let many = ManyLocks::new().await;
 
     sleep(4 * TTL).await;
 
     // The first renewal of each lock comes up to half an interval early.
-    let renewals = crowd.store.count("extend") as f64 / MANY as f64;
+    let renewals = many.backend.count("extend") as f64 / MANY as f64;
     assert!((11.0..=12.6).contains(&renewals), "{renewals} for each");
 }
 
 #[tokio::test(start_paused = true)]
 async fn all_holders_are_notified_at_lease_expiry_when_renewals_get_no_reply() {
-    let crowd = Crowd::new().await;
-    let told = Arc::<Mutex<Vec<_>>>::default();
-    for id in &crowd.ids {
-        let told = told.clone();
-        let on_end = move |end| told.lock().unwrap().push((end, Instant::now()));
-        crowd.locker.watch(id, Box::new(on_end));
+    let many = ManyLocks::new().await;
+    let notified = Arc::<Mutex<Vec<_>>>::default();
+    for id in &many.ids {
+        let notified = notified.clone();
+        let on_end = move |end| notified.lock().unwrap().push((end, Instant::now()));
+        many.locker.watch(id, Box::new(on_end));
     }
-    crowd.store.die();
+    many.backend.crash();
 
     sleep(TTL).await;
 
-    assert_eq!(crowd.count(State::Lost), MANY);
-    let told = told.lock().unwrap();
-    assert_eq!(told.len(), MANY);
-    for (end, at) in &*told {
+    assert_eq!(many.count(State::Lost), MANY);
+    let notified = notified.lock().unwrap();
+    assert_eq!(notified.len(), MANY);
+    for (end, at) in &*notified {
         assert_eq!(*end, End::Expired);
-        let late = (*at - crowd.granted).abs_diff(validity(TTL));
+        let late = (*at - many.granted).abs_diff(validity(TTL));
         assert!(late <= Duration::from_millis(5), "{late:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn due_renewals_are_ordered_by_lease_expiry() {
-    let holds = Leases::default();
+    let leases = Leases::default();
     let holder = Arc::new(());
     let add = |name: String, seconds| {
         let ttl = Duration::from_secs(seconds);
@@ -120,7 +125,7 @@ async fn due_renewals_are_ordered_by_lease_expiry() {
         let renewal =
             Some(Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false });
         let key = name.as_str().into();
-        holds.add(&name.into(), Entry::new(key, &grant, Instant::now(), 0, renewal));
+        leases.add(&name.into(), Entry::new(key, &grant, Instant::now(), 0, renewal));
     };
     (0..90).for_each(|number| add(format!("long {number}"), 60));
     advance(Duration::from_secs(17)).await;
@@ -128,12 +133,12 @@ async fn due_renewals_are_ordered_by_lease_expiry() {
     // The long leases are due since second 20, and the short ones since second 21.
     advance(Duration::from_secs(5)).await;
 
-    let due = holds.take_due(10);
+    let due = leases.take_due(10);
 
     let short = due.iter().filter(|due| due.id.starts_with("short")).count();
     assert_eq!((due.len(), short), (10, 5));
     assert!(due[..5].iter().all(|due| due.id.starts_with("short")));
-    assert_eq!(holds.take_due(1000).len(), 85);
+    assert_eq!(leases.take_due(1000).len(), 85);
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,8 +146,8 @@ async fn rolling_back_thousands_of_possibly_granted_locks_is_fast() {
     let [other, process] = processes();
     let keys: Vec<SharedStr> = (0..MANY).map(|number| format!("k{number}").into()).collect();
     let last = Acquire { key: keys[MANY - 1].clone(), ..request(TTL, None) };
-    other.asks_for(last).await.unwrap().unwrap().expect("the lock is uncontended");
-    process.store.set_for("all", [Fate::LostUnsent]);
+    other.spawn_request(last).await.unwrap().unwrap().expect("the lock is uncontended");
+    process.backend.inject_for("all", [Fault::ResetBeforeExecution]);
     let began = std::time::Instant::now();
 
     let all = process.locker.acquire_all(keys, request(TTL, Some(TTL / 2))).await;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::support::waiter;
-use crate::support::world::{Hand, InMemory, TTL};
+use crate::support::world::{Control, InMemory, TTL};
 use dist_lock::Backend;
 use dist_lock::backend::memory::Client;
 use dist_lock::backend::{
@@ -14,7 +14,7 @@ use dist_lock::backend::{
 use tokio::time::advance;
 
 /// Three subscribed processes on the memory backend. The first one holds the lock.
-async fn specification() -> (Vec<Client>, Vec<Messages>) {
+async fn subscribed_processes() -> (Vec<Client>, Vec<Messages>) {
     let clients = InMemory::new().processes();
     let mut messages = Vec::new();
     for client in &clients {
@@ -32,7 +32,7 @@ async fn release(client: &Client, id: &str) -> Released {
     client.release(&"k".into(), &id.into()).await.unwrap()
 }
 
-async fn beat(client: &Client, id: &str) -> Heartbeat {
+async fn heartbeat(client: &Client, id: &str) -> Heartbeat {
     let delay = Duration::from_millis(80);
     client.heartbeat(&"k".into(), &waiter(id, TTL), delay).await.unwrap()
 }
@@ -48,7 +48,7 @@ fn seconds(seconds: u64) -> Duration {
 #[tokio::test(start_paused = true)]
 async fn process_counts_as_alive_for_three_seconds_after_its_last_heartbeat() {
     for (silent, expected) in [(2_999, Some("a".to_owned())), (3_000, Some("b".to_owned()))] {
-        let (clients, _messages) = specification().await;
+        let (clients, _messages) = subscribed_processes().await;
         join(&clients[1], "a").await;
         advance(Duration::from_millis(silent)).await;
         join(&clients[2], "b").await;
@@ -61,7 +61,7 @@ async fn process_counts_as_alive_for_three_seconds_after_its_last_heartbeat() {
 
 #[tokio::test(start_paused = true)]
 async fn waiter_without_a_heartbeat_for_three_seconds_is_not_listed() {
-    let (clients, _messages) = specification().await;
+    let (clients, _messages) = subscribed_processes().await;
     join(&clients[1], "a").await;
     advance(seconds(2)).await;
     join(&clients[2], "b").await;
@@ -79,14 +79,14 @@ async fn waiter_without_a_heartbeat_for_three_seconds_is_not_listed() {
 
 #[tokio::test(start_paused = true)]
 async fn crashed_writer_blocks_readers_for_at_most_three_seconds() {
-    let (clients, mut messages) = specification().await;
+    let (clients, mut messages) = subscribed_processes().await;
     join(&clients[1], "writer").await;
     drop(messages.remove(1));
     release(&clients[0], "holder").await;
     let reads = async |id| {
         let reader = Waiter { mode: LockMode::Shared, ..waiter(id, TTL) };
-        let asked = clients[0].acquire(&"k".into(), &reader, Wait::No).await.unwrap();
-        matches!(asked, Acquired::Held(_))
+        let reply = clients[0].acquire(&"k".into(), &reader, Wait::No).await.unwrap();
+        matches!(reply, Acquired::Held(_))
     };
     assert!(reads("first").await, "the writer is silent");
     assert!(!reads("second").await, "it may be alive");
@@ -98,7 +98,7 @@ async fn crashed_writer_blocks_readers_for_at_most_three_seconds() {
 
 #[tokio::test(start_paused = true)]
 async fn grant_by_message_is_provisional_and_grant_by_heartbeat_is_not() {
-    let (clients, _messages) = specification().await;
+    let (clients, _messages) = subscribed_processes().await;
     join(&clients[1], "a").await;
     join(&clients[0], "b").await;
     release(&clients[0], "holder").await;
@@ -107,15 +107,19 @@ async fn grant_by_message_is_provisional_and_grant_by_heartbeat_is_not() {
     assert_eq!(holder(&clients[0]).await, Some("a".into()));
     advance(Duration::from_millis(1)).await;
     assert_eq!(holder(&clients[0]).await, None);
-    assert!(matches!(beat(&clients[0], "b").await, Heartbeat::Known(_)));
+    assert!(matches!(heartbeat(&clients[0], "b").await, Heartbeat::Known(_)));
     advance(2 * PROVISIONAL_TTL).await;
 
-    assert_eq!(holder(&clients[0]).await, Some("b".into()), "a grant by heartbeat has the full TTL");
+    assert_eq!(
+        holder(&clients[0]).await,
+        Some("b".into()),
+        "a grant by heartbeat has the full TTL"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn repeated_acquire_confirms_a_provisional_grant() {
-    let (clients, _messages) = specification().await;
+    let (clients, _messages) = subscribed_processes().await;
     join(&clients[1], "a").await;
     release(&clients[0], "holder").await;
     advance(PROVISIONAL_TTL / 2).await;
@@ -128,38 +132,38 @@ async fn repeated_acquire_confirms_a_provisional_grant() {
 
 #[tokio::test(start_paused = true)]
 async fn final_attempt_gets_free_capacity_before_later_waiters() {
-    for sharing in [LockMode::Exclusive, LockMode::from_capacity(2)] {
+    for mode in [LockMode::Exclusive, LockMode::from_capacity(2)] {
         let clients = InMemory::new().processes();
         let _messages = clients[1].subscribe().await.unwrap();
-        let asks = async |id, ttl, wait| {
-            let waiter = Waiter { mode: sharing, ..waiter(id, ttl) };
+        let acquire = async |id, ttl, wait| {
+            let waiter = Waiter { mode, ..waiter(id, ttl) };
             clients[1].acquire(&"k".into(), &waiter, wait).await.unwrap()
         };
-        asks("short", seconds(1), Wait::JoinQueue).await;
+        acquire("short", seconds(1), Wait::JoinQueue).await;
         for id in ["long", "early", "late"] {
-            asks(id, TTL, Wait::JoinQueue).await;
+            acquire(id, TTL, Wait::JoinQueue).await;
         }
         advance(seconds(1)).await;
-        let first = if sharing == LockMode::Exclusive { "long" } else { "early" };
+        let first = if mode == LockMode::Exclusive { "long" } else { "early" };
 
-        let asked = asks(first, TTL, Wait::LeaveQueue).await;
+        let reply = acquire(first, TTL, Wait::LeaveQueue).await;
 
-        assert!(matches!(asked, Acquired::Held(_)), "{sharing:?}: {asked:?}");
+        assert!(matches!(reply, Acquired::Held(_)), "{mode:?}: {reply:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn queue_expires_ten_seconds_after_the_last_heartbeat() {
-    let (clients, _messages) = specification().await;
+    let (clients, _messages) = subscribed_processes().await;
     join(&clients[1], "a").await;
     advance(seconds(9)).await;
-    assert!(matches!(beat(&clients[1], "a").await, Heartbeat::Known(_)));
+    assert!(matches!(heartbeat(&clients[1], "a").await, Heartbeat::Known(_)));
     advance(seconds(9)).await;
-    assert!(matches!(beat(&clients[1], "a").await, Heartbeat::Known(_)));
+    assert!(matches!(heartbeat(&clients[1], "a").await, Heartbeat::Known(_)));
 
     advance(seconds(10)).await;
 
-    assert!(matches!(beat(&clients[1], "a").await, Heartbeat::Lost(_)));
+    assert!(matches!(heartbeat(&clients[1], "a").await, Heartbeat::Lost(_)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,10 +176,10 @@ async fn barge_window_lasts_a_quarter_longer_than_the_delay_and_excludes_queued_
     for id in ["a", "b", "c", "d", "e", "f"] {
         join(&clients[0], id).await;
     }
-    beat(&clients[0], "a").await;
+    heartbeat(&clients[0], "a").await;
     advance(seconds(1)).await;
     memory.release_as_version_2(&key, &"old".into());
-    beat(&clients[0], "a").await;
+    heartbeat(&clients[0], "a").await;
     advance(seconds(2)).await;
 
     for id in ["a", "b", "c"] {
@@ -183,9 +187,13 @@ async fn barge_window_lasts_a_quarter_longer_than_the_delay_and_excludes_queued_
     }
     assert_eq!(release(&clients[0], "d").await, Released::Yes);
     advance(Duration::from_millis(99)).await;
-    let Heartbeat::Known(during) = beat(&clients[0], "e").await else { panic!("the waiter is not queued") };
+    let Heartbeat::Known(during) = heartbeat(&clients[0], "e").await else {
+        panic!("the waiter is not queued")
+    };
     advance(Duration::from_millis(1)).await;
-    let Heartbeat::Known(after) = beat(&clients[0], "e").await else { panic!("the waiter is not queued") };
+    let Heartbeat::Known(after) = heartbeat(&clients[0], "e").await else {
+        panic!("the waiter is not queued")
+    };
 
     assert_eq!(during.held, Held::Window);
     assert!(matches!(after.held, Held::Ours(Handoff { id, .. }) if *id == *"e"));

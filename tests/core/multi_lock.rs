@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::flaky::{Fate, Flaky};
+use crate::support::flaky::{Fault, Flaky};
 use crate::support::holder::seconds;
-use crate::support::process::{BEAT, DELAY, KEY, PATIENCE, TTL, id_of, processes, request};
 use crate::support::multi_lock::*;
+use crate::support::process::{
+    DELAY, HEARTBEAT, KEY, RETRY_BUDGET, TTL, id_of, processes, request,
+};
 use crate::support::{takes, waiter};
 use dist_lock::backend::{LockMode, Memory, SharedStr, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
@@ -29,24 +31,24 @@ async fn all(
 #[tokio::test(start_paused = true)]
 async fn unresponsive_backend_fails_the_call_at_its_deadline_and_leaves_no_lock() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("all", [Fate::Silence]);
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("all", [Fault::NoReply]);
     let started = Instant::now();
 
-    let outcome = all(&locker, &["a", "b"], None, Some(MOMENT)).await;
+    let outcome = all(&locker, &["a", "b"], None, Some(SHORT_DELAY)).await;
 
-    failed_at_its_deadline(outcome, started, MOMENT, &memory).await;
+    assert_failed_at_deadline(outcome, started, SHORT_DELAY, &memory).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn deadline_reports_busy_only_if_the_backend_replied_busy() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
+    let (backend, locker) = process_on(&memory);
     assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
-    assert_eq!(all(&locker, &["a", "b"], None, Some(MOMENT)).await, Ok(None));
+    assert_eq!(all(&locker, &["a", "b"], None, Some(SHORT_DELAY)).await, Ok(None));
 
-    store.set_always(Fate::NotSent);
-    let outcome = all(&locker, &["a", "b"], None, Some(MOMENT)).await;
+    backend.inject_always(Fault::NotSent);
+    let outcome = all(&locker, &["a", "b"], None, Some(SHORT_DELAY)).await;
 
     assert!(matches!(outcome, Err(Error::Unreachable(_))), "{outcome:?}");
 }
@@ -54,27 +56,27 @@ async fn deadline_reports_busy_only_if_the_backend_replied_busy() {
 #[tokio::test(start_paused = true)]
 async fn waiting_caller_rolls_back_locks_that_a_lost_reply_may_have_granted() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("all", [Fate::ReplyLost]);
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("all", [Fault::ReplyLost]);
     let waiting = tokio::spawn(async move { all(&locker, &["a", "b"], None, None).await });
     while holder(&memory, "b").await.is_none() {
         tokio::task::yield_now().await;
     }
-    let thief = memory.clone().client();
-    thief.steal(&"b".into(), &waiter("thief", TTL)).await.unwrap();
+    let stealer = memory.clone().client();
+    stealer.steal(&"b".into(), &waiter("thief", TTL)).await.unwrap();
 
     sleep(seconds(1)).await;
 
     assert_eq!(holder(&memory, "a").await, None);
-    thief.release(&"b".into(), &"thief".into()).await.unwrap();
+    stealer.release(&"b".into(), &"thief".into()).await.unwrap();
     assert_eq!(waiting.await.unwrap().unwrap().unwrap().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn callers_that_each_get_one_of_two_locks_do_not_livelock() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_always(Fate::Late(Duration::from_millis(1)));
+    let (backend, locker) = process_on(&memory);
+    backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(1)));
     let others = memory.clone().client();
     for key in ["a", "b"] {
         assert!(takes(&others, key, "x", TTL).await);
@@ -94,8 +96,8 @@ async fn callers_that_each_get_one_of_two_locks_do_not_livelock() {
         others.release(&key.into(), &"x".into()).await.unwrap();
     }
 
-    for waits in wait_for {
-        timeout(seconds(10), waits).await.expect("it gets both").unwrap();
+    for caller in wait_for {
+        timeout(seconds(10), caller).await.expect("it gets both").unwrap();
     }
 }
 
@@ -103,8 +105,8 @@ async fn callers_that_each_get_one_of_two_locks_do_not_livelock() {
 async fn caller_that_waited_for_a_busy_lock_reports_busy_at_any_deadline() {
     for limit in (30..160).map(Duration::from_millis) {
         let memory = Arc::<Memory>::default();
-        let (store, locker) = process_on(&memory);
-        store.set_always(Fate::Late(Duration::from_millis(10)));
+        let (backend, locker) = process_on(&memory);
+        backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(10)));
         let others = memory.clone().client();
         for key in ["a", "b"] {
             assert!(takes(&others, key, "x", TTL).await);
@@ -130,13 +132,13 @@ async fn caller_that_waited_for_a_busy_lock_reports_busy_at_any_deadline() {
 async fn caller_behind_local_waiters_for_its_next_lock_reports_busy_at_any_deadline() {
     for limit in (30..160).map(Duration::from_millis) {
         let memory = Arc::<Memory>::default();
-        let (store, locker) = process_on(&memory);
-        store.set_always(Fate::Late(Duration::from_millis(10)));
-        store.refuse_messages(Error::Settings("no channels".into()));
+        let (backend, locker) = process_on(&memory);
+        backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(10)));
+        backend.refuse_subscriptions(Error::Settings("no channels".into()));
         let others = memory.clone().client();
-        for (key, patience) in [("a", 25), ("b", 1000)] {
+        for (key, limit_ms) in [("a", 25), ("b", 1000)] {
             assert!(takes(&others, key, "x", TTL).await);
-            let schedule = Schedule::new(DELAY, None, Some(Duration::from_millis(patience)));
+            let schedule = Schedule::new(DELAY, None, Some(Duration::from_millis(limit_ms)));
             let (earlier, request) =
                 (locker.clone(), Acquire::new(key.into(), "".into(), TTL, schedule));
             tokio::spawn(async move { earlier.acquire(request).await });
@@ -156,8 +158,8 @@ async fn many_callers_for_the_same_locks_need_few_requests_each() {
     let memory = Arc::<Memory>::default();
     let processes = [(); 4].map(|()| process_on(&memory));
     let callers = (0..CALLERS).map(|number| {
-        let (store, locker) = processes[number % processes.len()].clone();
-        store.set_always(Fate::Late(Duration::from_millis(1)));
+        let (backend, locker) = processes[number % processes.len()].clone();
+        backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(1)));
         let keys = if number % 3 == 0 { ["a", "b"] } else { ["b", "a"] };
         tokio::spawn(async move {
             let locks = all(&locker, &keys, None, None).await.unwrap().unwrap();
@@ -171,20 +173,20 @@ async fn many_callers_for_the_same_locks_need_few_requests_each() {
         caller.await.unwrap();
     }
 
-    let steps: usize = processes.iter().map(|(store, _)| store.steps().len()).sum();
-    assert!(steps < 10 * CALLERS, "{steps} requests for {CALLERS} callers");
+    let requests: usize = processes.iter().map(|(backend, _)| backend.requests().len()).sum();
+    assert!(requests < 10 * CALLERS, "{requests} requests for {CALLERS} callers");
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_attempt_does_not_report_busy_before_an_earlier_release_is_retried() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
+    let (backend, locker) = process_on(&memory);
     let held = all(&locker, &["a", "b"], None, None).await.unwrap().unwrap();
     assert_eq!(locker.release(&"a".into(), &held[0].id).await, Ok(true));
     // Both requests are in flight when the connection breaks.
-    let lost = Fate::LostUnsentLate(MOMENT);
-    store.set_for("release", [lost, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
-    store.set_for("all", [lost]);
+    let lost = Fault::ResetBeforeExecutionAfter(SHORT_DELAY);
+    backend.inject_for("release", [lost, Fault::NotSent, Fault::NotSent, Fault::NotSent]);
+    backend.inject_for("all", [lost]);
 
     let (key, releases) = (SharedStr::from("b"), locker.clone());
     let releasing = tokio::spawn(async move { releases.release(&key, &held[1].id).await });
@@ -198,12 +200,12 @@ async fn failed_attempt_does_not_report_busy_before_an_earlier_release_is_retrie
 #[tokio::test(start_paused = true)]
 async fn grant_during_the_grace_period_is_not_returned_before_it_ends() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("all", [Fate::Late(MOMENT)]);
-    let settling = store.clone();
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("all", [Fault::ReplyDelayed(SHORT_DELAY)]);
+    let failing_over = backend.clone();
     tokio::spawn(async move {
-        sleep(MOMENT / 2).await;
-        settling.settle(seconds(5));
+        sleep(SHORT_DELAY / 2).await;
+        failing_over.start_grace_period(seconds(5));
     });
     let started = Instant::now();
 
@@ -215,28 +217,31 @@ async fn grant_during_the_grace_period_is_not_returned_before_it_ends() {
 #[tokio::test(start_paused = true)]
 async fn busy_is_never_reported_during_the_grace_period() {
     for has_queue in [true, false] {
-        let store = if has_queue { Flaky::default() } else { Flaky::classic() };
-        let locker = Arc::new(Locker::new(store.clone(), PATIENCE));
+        let backend = if has_queue { Flaky::default() } else { Flaky::without_queue() };
+        let locker = Arc::new(Locker::new(backend.clone(), RETRY_BUDGET));
         let ask = |timeout| {
-            let schedule = Schedule::new(MOMENT, None, timeout);
+            let schedule = Schedule::new(SHORT_DELAY, None, timeout);
             let locker = locker.clone();
             let request = Acquire::new("a".into(), "".into(), TTL, schedule);
             tokio::spawn(async move { locker.acquire(request).await })
         };
         // The first caller acquires the key, but its grant is withheld.
-        store.set_for("acquire", [Fate::Late(MOMENT), Fate::Late(MOMENT)]);
+        backend.inject_for(
+            "acquire",
+            [Fault::ReplyDelayed(SHORT_DELAY), Fault::ReplyDelayed(SHORT_DELAY)],
+        );
         let patient = ask(None);
-        let hasty = ask(Some(Duration::ZERO));
-        let several = tokio::spawn({
-            let (store, locker) = (store.clone(), locker.clone());
-            store.set_for("all", [Fate::Late(MOMENT)]);
+        let impatient = ask(Some(Duration::ZERO));
+        let multi_lock = tokio::spawn({
+            let (backend, locker) = (backend.clone(), locker.clone());
+            backend.inject_for("all", [Fault::ReplyDelayed(SHORT_DELAY)]);
             async move { all(&locker, &["a", "b"], Some(0), None).await }
         });
-        sleep(MOMENT / 2).await;
+        sleep(SHORT_DELAY / 2).await;
         // Longer than the retry budget.
-        store.settle(2 * PATIENCE);
+        backend.start_grace_period(2 * RETRY_BUDGET);
 
-        for refused in [hasty.await.unwrap().map(drop), several.await.unwrap().map(drop)] {
+        for refused in [impatient.await.unwrap().map(drop), multi_lock.await.unwrap().map(drop)] {
             assert!(matches!(refused, Err(Error::Unreachable(_))), "{refused:?}");
         }
         assert!(patient.await.unwrap().unwrap().is_some());
@@ -247,15 +252,15 @@ async fn busy_is_never_reported_during_the_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn steal_during_the_grace_period_is_not_returned_before_it_ends() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("steal", [Fate::Late(MOMENT)]);
-    let settling = store.clone();
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("steal", [Fault::ReplyDelayed(SHORT_DELAY)]);
+    let failing_over = backend.clone();
     tokio::spawn(async move {
-        sleep(MOMENT / 2).await;
-        settling.settle(seconds(5));
+        sleep(SHORT_DELAY / 2).await;
+        failing_over.start_grace_period(seconds(5));
     });
     let started = Instant::now();
-    let schedule = Schedule::new(MOMENT, None, None);
+    let schedule = Schedule::new(SHORT_DELAY, None, None);
     let request = Acquire { steal: true, ..Acquire::new("a".into(), "".into(), TTL, schedule) };
 
     locker.acquire(request).await.unwrap().unwrap();
@@ -266,15 +271,15 @@ async fn steal_during_the_grace_period_is_not_returned_before_it_ends() {
 #[tokio::test(start_paused = true)]
 async fn steal_fails_at_its_deadline_and_leaves_no_lock() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("steal", [Fate::Silence]);
-    let schedule = Schedule::new(MOMENT, None, Some(MOMENT));
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("steal", [Fault::NoReply]);
+    let schedule = Schedule::new(SHORT_DELAY, None, Some(SHORT_DELAY));
     let request = Acquire { steal: true, ..Acquire::new("a".into(), "".into(), TTL, schedule) };
 
     let outcome = timeout(seconds(60), locker.acquire(request)).await;
 
     assert!(matches!(outcome, Ok(Err(Error::Unknown(_)))), "{outcome:?}");
-    sleep(MOMENT).await;
+    sleep(SHORT_DELAY).await;
     assert_eq!(holder(&memory, "a").await, None);
 }
 
@@ -324,66 +329,66 @@ async fn expired_shared_locks_do_not_block_a_multi_lock() {
 #[tokio::test(start_paused = true)]
 async fn multi_lock_waiting_for_its_second_key_does_not_block_other_local_callers() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
+    let (backend, locker) = process_on(&memory);
     let others = memory.clone().client();
     assert!(takes(&others, "a", "x", TTL).await && takes(&others, "b", "x", TTL).await);
     // "a" becomes free just before it is requested alone, while the process is not yet subscribed.
-    store.set_for("all", [Fate::Late(MOMENT)]);
-    let several = locker.clone();
-    let several = tokio::spawn(async move { all(&several, &["a", "b"], None, None).await });
-    sleep(MOMENT / 2).await;
+    backend.inject_for("all", [Fault::ReplyDelayed(SHORT_DELAY)]);
+    let multi_lock = locker.clone();
+    let multi_lock = tokio::spawn(async move { all(&multi_lock, &["a", "b"], None, None).await });
+    sleep(SHORT_DELAY / 2).await;
     others.release(&"a".into(), &"x".into()).await.unwrap();
-    sleep(MOMENT).await;
+    sleep(SHORT_DELAY).await;
 
-    let schedule = Schedule::new(MOMENT, None, None);
+    let schedule = Schedule::new(SHORT_DELAY, None, None);
     assert!(takes(&others, "c", "x", TTL).await);
-    let lone = locker.clone();
+    let single = locker.clone();
     let request = Acquire::new("c".into(), "".into(), TTL, schedule);
-    let lone = tokio::spawn(async move { lone.acquire(request).await });
+    let single = tokio::spawn(async move { single.acquire(request).await });
     sleep(seconds(1)).await;
     others.release(&"c".into(), &"x".into()).await.unwrap();
 
-    let lone = timeout(seconds(5), lone).await.expect("the single acquire is not blocked");
-    assert!(lone.unwrap().unwrap().is_some() && !several.is_finished());
+    let single = timeout(seconds(5), single).await.expect("the single acquire is not blocked");
+    assert!(single.unwrap().unwrap().is_some() && !multi_lock.is_finished());
     others.release(&"b".into(), &"x".into()).await.unwrap();
-    assert!(several.await.unwrap().unwrap().is_some());
+    assert!(multi_lock.await.unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn multi_lock_does_not_overtake_an_earlier_polling_caller() {
     let [others, ours] = processes();
-    ours.store.refuse_messages(Error::Unsupported(Cause::new("no messages")));
-    let holder = others.holds(TTL).await;
-    let polls = ours.queues().await;
+    ours.backend.refuse_subscriptions(Error::Unsupported(Cause::new("no messages")));
+    let holder = others.hold(TTL).await;
+    let poller = ours.enqueue().await;
     let locker = ours.locker.clone();
     others.release(&holder).await;
 
-    let several = tokio::spawn(async move { all(&locker, &[KEY, "another"], None, None).await });
+    let multi_lock = tokio::spawn(async move { all(&locker, &[KEY, "another"], None, None).await });
 
-    let id = timeout(DELAY, id_of(polls)).await.expect("it is the first");
-    assert!(!several.is_finished());
+    let id = timeout(DELAY, id_of(poller)).await.expect("it is the first");
+    assert!(!multi_lock.is_finished());
     ours.release(&id).await;
-    assert!(timeout(DELAY, several).await.expect("it is the next").unwrap().unwrap().is_some());
+    assert!(timeout(DELAY, multi_lock).await.expect("it is the next").unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn multi_lock_ends_on_time_even_if_one_key_became_free_meanwhile() {
     let [first, second] = processes();
-    second.listens().await;
-    let one = first.holds(TTL).await;
-    let other = first.asks_for(Acquire { key: "other".into(), ..request(TTL, None) });
+    second.subscribe().await;
+    let one = first.hold(TTL).await;
+    let other = first.spawn_request(Acquire { key: "other".into(), ..request(TTL, None) });
     id_of(other).await;
-    let schedule = Schedule::new(BEAT, Some(1), None);
+    let schedule = Schedule::new(HEARTBEAT, Some(1), None);
     let (wanted, locker) = (Acquire { schedule, ..request(TTL, None) }, second.locker.clone());
     let began = Instant::now();
     let keys = vec![KEY.into(), "other".into()];
     let call =
         tokio::spawn(async move { (locker.acquire_all(keys, wanted).await, Instant::now()) });
-    sleep(BEAT / 2).await;
+    sleep(HEARTBEAT / 2).await;
 
     first.release(&one).await;
 
-    let (told, ended) = call.await.unwrap();
-    assert_eq!(told, Ok(None));
-    assert!(ended - began < BEAT + DELAY, "{:?}", ended - began);
+    let (result, ended) = call.await.unwrap();
+    assert_eq!(result, Ok(None));
+    assert!(ended - began < HEARTBEAT + DELAY, "{:?}", ended - began);
 }

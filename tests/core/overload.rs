@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::support::flaky::{Fate, Flaky};
-use crate::support::process::{KEY, Process, TTL, left_in, milliseconds, processes, request};
+use crate::support::flaky::{Fault, Flaky};
 use crate::support::lock_modes::{EXCLUSIVE, SHARED};
+use crate::support::process::{KEY, Process, TTL, dump, milliseconds, processes, request};
 use dist_lock::Error;
 use dist_lock::backend::LockMode;
 use tokio::task::JoinSet;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// The time from a request to its reply.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 const WORK: Duration = Duration::from_millis(50);
-const LASTS: Duration = Duration::from_secs(5);
+const DURATION: Duration = Duration::from_secs(5);
 
 /// Waits up to half a second for the lock and works under it. Returns 1 if it was served.
 async fn works(process: Process) -> usize {
@@ -26,19 +26,19 @@ async fn works(process: Process) -> usize {
 
 /// Offers nine times the lock's capacity. Returns the number of callers served, and the capacity.
 async fn served(processes: &[Process]) -> (usize, usize) {
-    for Process { store, .. } in processes {
-        store.set_always(Fate::Slow(ROUND_TRIP));
-        store.delay_messages(ROUND_TRIP / 2);
+    for Process { backend, .. } in processes {
+        backend.inject_always(Fault::Slow(ROUND_TRIP));
+        backend.delay_messages(ROUND_TRIP / 2);
     }
     let (began, mut callers) = (Instant::now(), JoinSet::new());
-    while began.elapsed() < LASTS {
+    while began.elapsed() < DURATION {
         for process in processes {
             callers.spawn(works(process.clone()));
         }
         sleep(WORK * processes.len() as u32 / 9).await;
     }
     // One turn takes the work, a release, a message and a request.
-    let most = LASTS.div_duration_f64(WORK + 3 * ROUND_TRIP) as usize;
+    let most = DURATION.div_duration_f64(WORK + 3 * ROUND_TRIP) as usize;
     (callers.join_all().await.into_iter().sum(), most)
 }
 
@@ -51,21 +51,21 @@ async fn overloaded_queue_keeps_serving_callers_that_still_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn overloaded_polling_keeps_serving_callers_that_still_wait() {
-    let (served, most) = served(&[Process::with(Flaky::classic())]).await;
+    let (served, most) = served(&[Process::with(Flaky::without_queue())]).await;
 
     assert!(served > most * 3 / 4, "{served} of {most}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn overloaded_polling_recovers_after_a_backend_pause() {
-    let process = Process::with(Flaky::classic());
-    let store = process.store.clone();
+    let process = Process::with(Flaky::without_queue());
+    let backend = process.backend.clone();
     tokio::spawn(async move {
-        sleep(LASTS / 5).await;
+        sleep(DURATION / 5).await;
         // Longer than any caller's timeout.
-        store.set_always(Fate::Slow(milliseconds(600)));
+        backend.inject_always(Fault::Slow(milliseconds(600)));
         sleep(milliseconds(600)).await;
-        store.set_always(Fate::Slow(ROUND_TRIP));
+        backend.inject_always(Fault::Slow(ROUND_TRIP));
     });
 
     let (served, most) = served(&[process]).await;
@@ -76,12 +76,12 @@ async fn overloaded_polling_recovers_after_a_backend_pause() {
 #[tokio::test(start_paused = true)]
 async fn timeout_on_an_unresponsive_backend_is_an_error_rather_than_busy() {
     let [one, other] = processes();
-    one.holds(20 * TTL).await;
-    other.store.set_for("acquire", [Fate::Answered, Fate::Slow(milliseconds(5))]);
-    let waiting = other.asks(TTL, Some(milliseconds(5000)));
+    one.hold(20 * TTL).await;
+    other.backend.inject_for("acquire", [Fault::None, Fault::Slow(milliseconds(5))]);
+    let waiting = other.spawn_acquire(TTL, Some(milliseconds(5000)));
     sleep(milliseconds(1000)).await;
 
-    other.store.set_always(Fate::NeverSent);
+    other.backend.inject_always(Fault::Blackholed);
 
     assert!(matches!(waiting.await.unwrap(), Err(Error::Unknown(_))));
 }
@@ -89,9 +89,9 @@ async fn timeout_on_an_unresponsive_backend_is_an_error_rather_than_busy() {
 #[tokio::test(start_paused = true)]
 async fn waiter_stays_queued_until_near_its_deadline_despite_one_slow_reply() {
     let [one, other] = processes();
-    let held = one.holds(20 * TTL).await;
-    other.store.set_for("acquire", [Fate::Answered, Fate::Slow(milliseconds(900))]);
-    let waiting = other.asks(TTL, Some(milliseconds(10_000)));
+    let held = one.hold(20 * TTL).await;
+    other.backend.inject_for("acquire", [Fault::None, Fault::Slow(milliseconds(900))]);
+    let waiting = other.spawn_acquire(TTL, Some(milliseconds(10_000)));
 
     sleep(milliseconds(9800)).await;
     one.release(&held).await;
@@ -101,30 +101,30 @@ async fn waiter_stays_queued_until_near_its_deadline_despite_one_slow_reply() {
 
 #[tokio::test(start_paused = true)]
 async fn waiter_is_removed_from_the_queue_even_if_its_final_attempt_fails() {
-    for fate in [Fate::NotSent, Fate::LostUnsent, Fate::Loading, Fate::Refused] {
+    for fault in [Fault::NotSent, Fault::ResetBeforeExecution, Fault::Loading, Fault::Refused] {
         let [one, other] = processes();
-        one.holds(20 * TTL).await;
-        other.store.set_for("acquire", [Fate::Answered, Fate::Slow(milliseconds(5))]);
-        let waiting = other.asks(TTL, Some(milliseconds(5000)));
+        one.hold(20 * TTL).await;
+        other.backend.inject_for("acquire", [Fault::None, Fault::Slow(milliseconds(5))]);
+        let waiting = other.spawn_acquire(TTL, Some(milliseconds(5000)));
         sleep(milliseconds(1000)).await;
-        assert!(!left_in(one.store.memory()).await.contains("queue: None"));
+        assert!(!dump(one.backend.memory()).await.contains("queue: None"));
 
-        other.store.set_for("acquire", [fate; 50]);
+        other.backend.inject_for("acquire", [fault; 50]);
         waiting.await.unwrap().unwrap_err();
         sleep(milliseconds(500)).await;
 
-        assert!(left_in(one.store.memory()).await.contains("queue: None"), "{fate:?}");
+        assert!(dump(one.backend.memory()).await.contains("queue: None"), "{fault:?}");
     }
 }
 
 /// Holds the lock while one waiter aborts every millisecond for four seconds.
-async fn with_waiters_that_give_up(sharing: LockMode) -> Process {
+async fn with_waiters_that_give_up(mode: LockMode) -> Process {
     let [one, other] = processes();
-    one.holds(20 * TTL).await;
-    other.listens().await;
-    let waiters: Vec<_> = (0..4000).map(|_| other.asks_as(sharing, TTL, None)).collect();
+    one.hold(20 * TTL).await;
+    other.subscribe().await;
+    let waiters: Vec<_> = (0..4000).map(|_| other.spawn_acquire_as(mode, TTL, None)).collect();
     sleep(milliseconds(1)).await;
-    other.store.set_always(Fate::Slow(ROUND_TRIP));
+    other.backend.inject_always(Fault::Slow(ROUND_TRIP));
     tokio::spawn(async {
         for waiter in waiters {
             waiter.abort();
@@ -136,25 +136,25 @@ async fn with_waiters_that_give_up(sharing: LockMode) -> Process {
 
 #[tokio::test(start_paused = true)]
 async fn acquire_does_not_wait_for_cancellations_that_start_after_it() {
-    for (sharing, limit) in [(EXCLUSIVE, 0), (SHARED, 500)] {
-        let process = with_waiters_that_give_up(sharing).await;
+    for (mode, limit) in [(EXCLUSIVE, 0), (SHARED, 500)] {
+        let process = with_waiters_that_give_up(mode).await;
         sleep(2 * ROUND_TRIP).await;
-        let (asked, limit) = (Instant::now(), milliseconds(limit));
+        let (started_at, limit) = (Instant::now(), milliseconds(limit));
 
-        let told = process.asks_as(sharing, TTL, Some(limit)).await.unwrap();
+        let result = process.spawn_acquire_as(mode, TTL, Some(limit)).await.unwrap();
 
-        assert_eq!(told, Ok(None), "{sharing:?}");
-        assert!(asked.elapsed() <= limit + 3 * ROUND_TRIP, "{:?}", asked.elapsed());
+        assert_eq!(result, Ok(None), "{mode:?}");
+        assert!(started_at.elapsed() <= limit + 3 * ROUND_TRIP, "{:?}", started_at.elapsed());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_cancellation_is_forgotten_while_other_waiters_keep_leaving() {
     let process = with_waiters_that_give_up(EXCLUSIVE).await;
-    process.store.set_for("cancel", [Fate::LostLate(2 * ROUND_TRIP)]);
+    process.backend.inject_for("cancel", [Fault::ReplyLostAfter(2 * ROUND_TRIP)]);
     sleep(milliseconds(500)).await;
 
-    let told = process.asks(TTL, Some(milliseconds(500))).await.unwrap();
+    let result = process.spawn_acquire(TTL, Some(milliseconds(500))).await.unwrap();
 
-    assert_eq!(told, Ok(None));
+    assert_eq!(result, Ok(None));
 }

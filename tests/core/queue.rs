@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::support::flaky::{Fate, Flaky};
+use crate::support::flaky::{Fault, Flaky};
 use crate::support::process::{
-    BEAT, DELAY, KEY, Process, TTL, Waiting, beats_in, id_of, left_in, milliseconds, processes,
-    request, wait_of,
+    DELAY, HEARTBEAT, KEY, PendingAcquire, Process, TTL, dump, heartbeats_in, id_of, milliseconds,
+    processes, request, time_to_acquire,
 };
 use dist_lock::backend::Mode;
 use dist_lock::locker::acquire::schedule::Schedule;
@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep, timeout};
 #[tokio::test(start_paused = true)]
 async fn waiters_of_one_process_are_served_in_fifo_order() {
     let [process] = processes();
-    let mut holder = process.holds(TTL).await;
-    let waiters: Vec<Waiting> = (0..50).map(|_| process.waits()).collect();
-    sleep(BEAT).await;
+    let mut holder = process.hold(TTL).await;
+    let waiters: Vec<PendingAcquire> = (0..50).map(|_| process.spawn_waiter()).collect();
+    sleep(HEARTBEAT).await;
 
     for waiter in waiters {
         assert!(!waiter.is_finished());
@@ -29,12 +29,12 @@ async fn waiters_of_one_process_are_served_in_fifo_order() {
 #[tokio::test(start_paused = true)]
 async fn waiters_of_several_processes_are_served_in_fifo_order_without_a_gap() {
     let processes: [Process; 4] = processes();
-    let mut holder = (0, processes[0].holds(TTL).await);
+    let mut holder = (0, processes[0].hold(TTL).await);
     let mut waiters = Vec::new();
     for turn in [2, 1, 3, 0, 0, 3, 1, 2, 2, 0] {
-        waiters.push((turn, processes[turn].queues().await));
+        waiters.push((turn, processes[turn].enqueue().await));
     }
-    sleep(3 * BEAT).await;
+    sleep(3 * HEARTBEAT).await;
 
     for (process, waiter) in waiters {
         let released = Instant::now();
@@ -47,11 +47,11 @@ async fn waiters_of_several_processes_are_served_in_fifo_order_without_a_gap() {
 #[tokio::test(start_paused = true)]
 async fn new_caller_does_not_overtake_waiters() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
     first.release(&holder).await;
 
-    assert_eq!(third.asks(TTL, Some(Duration::ZERO)).await.unwrap(), Ok(None));
+    assert_eq!(third.spawn_acquire(TTL, Some(Duration::ZERO)).await.unwrap(), Ok(None));
 
     id_of(waiter).await;
 }
@@ -59,31 +59,31 @@ async fn new_caller_does_not_overtake_waiters() {
 #[tokio::test(start_paused = true)]
 async fn process_sends_one_heartbeat_per_key_however_many_callers_wait() {
     let [holder, waiting] = processes();
-    holder.holds(TTL).await;
-    let _waiters: Vec<Waiting> = (0..100).map(|_| waiting.waits()).collect();
+    holder.hold(TTL).await;
+    let _waiters: Vec<PendingAcquire> = (0..100).map(|_| waiting.spawn_waiter()).collect();
     sleep(milliseconds(1)).await;
-    let acquires = waiting.store.count("acquire");
+    let acquires = waiting.backend.count("acquire");
 
-    sleep(10 * BEAT).await;
+    sleep(10 * HEARTBEAT).await;
 
-    let beats = waiting.store.count("heartbeat");
-    assert!((9..=11).contains(&beats), "{beats} heartbeats in ten seconds");
-    assert_eq!(waiting.store.count("acquire"), acquires);
+    let heartbeats = waiting.backend.count("heartbeat");
+    assert!((9..=11).contains(&heartbeats), "{heartbeats} heartbeats in ten seconds");
+    assert_eq!(waiting.backend.count("acquire"), acquires);
 }
 
 #[tokio::test(start_paused = true)]
 async fn heartbeat_slows_down_when_the_waiter_with_a_short_ttl_leaves() {
     let [holder, waiting] = processes();
-    holder.holds(TTL).await;
-    let _waiter = waiting.queues().await;
-    let hasty = waiting.asks(milliseconds(20), Some(BEAT));
-    assert_eq!(hasty.await.unwrap(), Ok(None));
-    let before = waiting.store.count("heartbeat");
+    holder.hold(TTL).await;
+    let _waiter = waiting.enqueue().await;
+    let impatient = waiting.spawn_acquire(milliseconds(20), Some(HEARTBEAT));
+    assert_eq!(impatient.await.unwrap(), Ok(None));
+    let before = waiting.backend.count("heartbeat");
     assert!(before > 50, "{before} heartbeats for a TTL of 20 ms");
 
-    let beats = beats_in(&waiting, 10 * BEAT).await;
+    let heartbeats = heartbeats_in(&waiting, 10 * HEARTBEAT).await;
 
-    assert!((9..=12).contains(&beats), "{beats} heartbeats in ten seconds");
+    assert!((9..=12).contains(&heartbeats), "{heartbeats} heartbeats in ten seconds");
 }
 
 #[tokio::test(start_paused = true)]
@@ -92,16 +92,16 @@ async fn unreachable_key_fails_only_its_own_waiters() {
     let mut waiters = Vec::new();
     for name in ["cut off", "a", "b", "c", "d", "e"] {
         let asks = || Acquire { key: name.into(), ..request(10 * TTL, None) };
-        id_of(holder.asks_for(asks())).await;
-        waiters.push(waiting.asks_for(asks()));
+        id_of(holder.spawn_request(asks())).await;
+        waiters.push(waiting.spawn_request(asks()));
     }
-    sleep(BEAT).await;
-    waiting.store.take_time(milliseconds(1));
-    waiting.store.cut_off("cut off".into());
+    sleep(HEARTBEAT).await;
+    waiting.backend.set_service_time(milliseconds(1));
+    waiting.backend.cut_off("cut off".into());
 
-    let beats = beats_in(&waiting, 20 * BEAT).await;
+    let heartbeats = heartbeats_in(&waiting, 20 * HEARTBEAT).await;
 
-    assert!(beats < 150, "{beats} heartbeats for six keys in twenty seconds");
+    assert!(heartbeats < 150, "{heartbeats} heartbeats for six keys in twenty seconds");
     let mut waiters = waiters.into_iter();
     let cut_off = waiters.next().unwrap();
     assert!(cut_off.is_finished(), "the retry budget is exhausted");
@@ -112,25 +112,26 @@ async fn unreachable_key_fails_only_its_own_waiters() {
 #[tokio::test(start_paused = true)]
 async fn handoff_between_processes_costs_one_release_and_one_confirmation() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
-    let before = (first.store.steps().len(), second.store.steps().len());
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
+    let before = (first.backend.requests().len(), second.backend.requests().len());
 
     first.release(&holder).await;
     id_of(waiter).await;
-    sleep(BEAT / 2).await;
+    sleep(HEARTBEAT / 2).await;
 
-    let steps = (first.store.steps().len() - before.0, second.store.steps().len() - before.1);
-    assert_eq!(steps, (1, 1), "the release also grants the lock");
+    let requests =
+        (first.backend.requests().len() - before.0, second.backend.requests().len() - before.1);
+    assert_eq!(requests, (1, 1), "the release also grants the lock");
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiter_that_times_out_leaves_the_queue() {
     let [first, second, third] = processes();
-    let holder = first.holds(TTL).await;
-    let impatient = second.asks(TTL, Some(BEAT));
+    let holder = first.hold(TTL).await;
+    let impatient = second.spawn_acquire(TTL, Some(HEARTBEAT));
     sleep(milliseconds(1)).await;
-    let patient = third.queues().await;
+    let patient = third.enqueue().await;
 
     assert_eq!(impatient.await.unwrap(), Ok(None));
     sleep(milliseconds(1)).await;
@@ -144,34 +145,34 @@ async fn waiter_that_times_out_leaves_the_queue() {
 #[tokio::test(start_paused = true)]
 async fn aborted_waiter_leaves_nothing_behind() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
 
     waiter.abort();
     sleep(milliseconds(1)).await;
     first.release(&holder).await;
 
-    let left = left_in(first.store.memory()).await;
+    let left = dump(first.backend.memory()).await;
     assert!(left.contains("by_key: {}"), "{left}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn shortening_a_lock_wakes_the_first_waiter() {
     let [first, second] = processes();
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
-    sleep(BEAT / 10).await;
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
+    sleep(HEARTBEAT / 10).await;
 
     first.locker.extend(&KEY.into(), &holder, 100.0).await.unwrap();
 
-    let waited = wait_of(waiter).await;
+    let waited = time_to_acquire(waiter).await;
     assert!((milliseconds(100)..=milliseconds(110)).contains(&waited), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn wait_ends_with_its_last_retry() {
     let [first, second] = processes();
-    first.holds(TTL).await;
+    first.hold(TTL).await;
     let began = Instant::now();
 
     let schedule = Schedule::new(DELAY, Some(10), None);
@@ -185,18 +186,18 @@ async fn wait_ends_with_its_last_retry() {
 
 #[tokio::test(start_paused = true)]
 async fn server_without_a_queue_is_polled() {
-    let store = Flaky::classic();
-    let process = Process::with(store);
-    let holder = process.holds(TTL).await;
-    let waiter = process.queues().await;
+    let backend = Flaky::without_queue();
+    let process = Process::with(backend);
+    let holder = process.hold(TTL).await;
+    let waiter = process.enqueue().await;
 
     sleep(10 * DELAY).await;
-    let tries = process.store.count("acquire");
+    let tries = process.backend.count("acquire");
     assert!((10..=13).contains(&tries), "{tries} tries");
-    assert_eq!(process.store.count("heartbeat"), 0);
+    assert_eq!(process.backend.count("heartbeat"), 0);
     process.release(&holder).await;
 
-    assert!(wait_of(waiter).await <= DELAY);
+    assert!(time_to_acquire(waiter).await <= DELAY);
 }
 
 #[tokio::test(start_paused = true)]
@@ -210,22 +211,26 @@ async fn backend_with_a_queue_reports_queue_mode() {
 async fn refused_pubsub_falls_back_to_polling_and_mode_gives_the_reason() {
     let [first, second] = processes();
     let refusal = Error::Redis { code: "NOPERM".into(), message: "no channels".into() };
-    second.store.refuse_messages(refusal);
-    let holder = first.holds(TTL).await;
-    let waiter = second.queues().await;
+    second.backend.refuse_subscriptions(refusal);
+    let holder = first.hold(TTL).await;
+    let waiter = second.enqueue().await;
     sleep(10 * DELAY).await;
     first.release(&holder).await;
 
-    assert!(wait_of(waiter).await <= DELAY);
-    assert_eq!(second.store.count("heartbeat"), 0);
-    let Ok(Mode::Classic(reason)) = second.locker.mode().await else { panic!("expected polling mode") };
+    assert!(time_to_acquire(waiter).await <= DELAY);
+    assert_eq!(second.backend.count("heartbeat"), 0);
+    let Ok(Mode::Classic(reason)) = second.locker.mode().await else {
+        panic!("expected polling mode")
+    };
     assert!(reason.contains("NOPERM no channels"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn server_that_refuses_pubsub_with_oom_still_reports_queue_mode() {
     let [process] = processes();
-    process.store.refuse_messages(Error::Redis { code: "OOM".into(), message: "full".into() });
+    process
+        .backend
+        .refuse_subscriptions(Error::Redis { code: "OOM".into(), message: "full".into() });
 
     assert_eq!(process.locker.mode().await, Ok(Mode::Queue));
 }
@@ -233,15 +238,15 @@ async fn server_that_refuses_pubsub_with_oom_still_reports_queue_mode() {
 #[tokio::test(start_paused = true)]
 async fn flapping_subscription_is_restored_about_once_a_second() {
     let [first, second] = processes();
-    first.holds(TTL).await;
-    let _waiter = second.queues().await;
+    first.hold(TTL).await;
+    let _waiter = second.enqueue().await;
 
     for _ in 0..10_000 {
-        second.store.lose_subscription();
+        second.backend.lose_subscription();
         sleep(milliseconds(1)).await;
     }
 
-    let subscriptions = second.store.subscriptions();
+    let subscriptions = second.backend.subscriptions();
     assert!((10..=20).contains(&subscriptions), "{subscriptions} subscriptions in ten seconds");
 }
 
@@ -251,13 +256,13 @@ async fn tokens_increase_with_every_grant_even_after_data_loss() {
     let mut last = None;
     for round in 0..10 {
         let process = if round % 2 == 0 { &first } else { &second };
-        let lock = process.waits().await.unwrap().unwrap().unwrap();
+        let lock = process.spawn_waiter().await.unwrap().unwrap().unwrap();
         assert!(lock.token > last, "{:?} after {last:?}", lock.token);
         last = lock.token;
         process.release(&lock.id).await;
-        sleep(BEAT).await;
+        sleep(HEARTBEAT).await;
         if round == 5 {
-            first.store.memory().clear();
+            first.backend.memory().clear();
         }
     }
 }
@@ -265,54 +270,54 @@ async fn tokens_increase_with_every_grant_even_after_data_loss() {
 #[tokio::test(start_paused = true)]
 async fn slow_reply_does_not_delay_an_acquire_of_another_lock() {
     let [process] = processes();
-    process.store.set_for("acquire", [Fate::Late(milliseconds(6000))]);
-    let first = process.queues().await;
-    process.listens().await;
+    process.backend.inject_for("acquire", [Fault::ReplyDelayed(milliseconds(6000))]);
+    let first = process.enqueue().await;
+    process.subscribe().await;
 
     let request = Acquire { key: "another".into(), ..request(TTL, None) };
 
-    assert_eq!(wait_of(process.asks_for(request)).await, Duration::ZERO);
+    assert_eq!(time_to_acquire(process.spawn_request(request)).await, Duration::ZERO);
     assert!(!first.is_finished());
 }
 
 #[tokio::test(start_paused = true)]
 async fn callers_that_never_queue_open_no_subscription() {
     let [holder, process] = processes();
-    holder.holds(TTL).await;
-    assert_eq!(process.asks(TTL, Some(Duration::ZERO)).await.unwrap(), Ok(None));
-    process.store.have_queue(false);
+    holder.hold(TTL).await;
+    assert_eq!(process.spawn_acquire(TTL, Some(Duration::ZERO)).await.unwrap(), Ok(None));
+    process.backend.set_has_queue(false);
 
-    assert_eq!(process.asks(TTL, Some(BEAT)).await.unwrap(), Ok(None));
+    assert_eq!(process.spawn_acquire(TTL, Some(HEARTBEAT)).await.unwrap(), Ok(None));
 
-    assert_eq!(process.store.subscriptions(), 0);
+    assert_eq!(process.backend.subscriptions(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiter_that_leaves_during_a_heartbeat_makes_no_other_waiter_retry() {
     let [holder, waiting] = processes();
-    holder.holds(TTL).await;
-    let leaves = waiting.queues().await;
-    let _stay = [waiting.queues().await, waiting.queues().await];
-    let asked = waiting.store.count("acquire");
-    waiting.store.set_for("heartbeat", [Fate::Slow(DELAY)]);
-    while waiting.store.count("heartbeat") == 0 {
+    holder.hold(TTL).await;
+    let leaving = waiting.enqueue().await;
+    let _stay = [waiting.enqueue().await, waiting.enqueue().await];
+    let sent = waiting.backend.count("acquire");
+    waiting.backend.inject_for("heartbeat", [Fault::Slow(DELAY)]);
+    while waiting.backend.count("heartbeat") == 0 {
         sleep(milliseconds(1)).await;
     }
 
-    leaves.abort();
+    leaving.abort();
     sleep(2 * DELAY).await;
 
-    assert_eq!(waiting.store.count("acquire"), asked);
+    assert_eq!(waiting.backend.count("acquire"), sent);
 }
 
 #[tokio::test(start_paused = true)]
 async fn redis_error_ends_a_queued_wait_at_once() {
     let [holder, waiting] = processes();
-    holder.holds(TTL).await;
-    let waiter = waiting.queues().await;
-    waiting.store.set_for("heartbeat", [Fate::Refused]);
+    holder.hold(TTL).await;
+    let waiter = waiting.enqueue().await;
+    waiting.backend.inject_for("heartbeat", [Fault::Refused]);
 
-    let told = timeout(2 * BEAT, waiter).await.expect("the wait ends").unwrap();
+    let result = timeout(2 * HEARTBEAT, waiter).await.expect("the wait ends").unwrap();
 
-    assert!(matches!(told, Err(Error::Redis { .. })), "{told:?}");
+    assert!(matches!(result, Err(Error::Redis { .. })), "{result:?}");
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::flaky::Fate;
+use crate::support::flaky::Fault;
 use crate::support::quorum::*;
 use crate::support::survey;
 use dist_lock::backend::Mode;
@@ -21,8 +21,8 @@ fn start(process: &Process, request: Acquire) -> JoinHandle<Result<Option<Lock>>
 
 #[tokio::test(start_paused = true)]
 async fn quorum_lock_is_exclusive_and_has_no_token() {
-    let stores = Stores::new(3);
-    let ((_, one), (_, other)) = (stores.process(), stores.process());
+    let nodes = Nodes::new(3);
+    let ((_, one), (_, other)) = (nodes.process(), nodes.process());
 
     let lock = one.acquire(once()).await.unwrap().unwrap();
 
@@ -38,11 +38,11 @@ async fn quorum_lock_is_exclusive_and_has_no_token() {
 
 #[tokio::test(start_paused = true)]
 async fn one_hung_or_unreachable_node_causes_no_delay() {
-    for fate in [Fate::Silence, Fate::NeverSent, Fate::NotSent] {
-        let stores = Stores::new(3);
-        let ((ways, one), (others, other)) = (stores.process(), stores.process());
-        ways[1].set_always(fate);
-        others[1].set_always(fate);
+    for fault in [Fault::NoReply, Fault::Blackholed, Fault::NotSent] {
+        let nodes = Nodes::new(3);
+        let ((links, one), (others, other)) = (nodes.process(), nodes.process());
+        links[1].inject_always(fault);
+        others[1].inject_always(fault);
         let started = Instant::now();
 
         let id = hold(&one).await;
@@ -52,52 +52,52 @@ async fn one_hung_or_unreachable_node_causes_no_delay() {
         assert_eq!(one.release(&key(), &id).await, Ok(true));
         hold(&other).await;
 
-        assert_eq!(started.elapsed(), Duration::ZERO, "{fate:?}");
+        assert_eq!(started.elapsed(), Duration::ZERO, "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn failing_node_is_skipped_until_it_recovers() {
-    for fate in [Fate::NotSent, Fate::Loading] {
-        let stores = Stores::new(3);
-        let (ways, process) = stores.process();
-        ways[0].set_always(fate);
+    for fault in [Fault::NotSent, Fault::Loading] {
+        let nodes = Nodes::new(3);
+        let (links, process) = nodes.process();
+        links[0].inject_always(fault);
         for _ in 0..1000 {
             let id = hold(&process).await;
             process.release(&key(), &id).await.unwrap();
             sleep(Duration::from_millis(10)).await;
         }
-        let asked = ways[0].steps().len();
-        assert!(asked < 30, "{fate:?}: {asked} requests in 10 seconds");
+        let sent = links[0].requests().len();
+        assert!(sent < 30, "{fault:?}: {sent} requests in 10 seconds");
 
-        ways[0].set_always(Fate::Answered);
+        links[0].inject_always(Fault::None);
         sleep(Duration::from_secs(1)).await;
         hold(&process).await;
 
-        assert_eq!(stores.held().await, 3, "{fate:?}");
+        assert_eq!(nodes.held().await, 3, "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn release_on_a_read_only_node_is_retried_every_two_seconds() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let id = hold(&process).await;
-    ways[0].set_always(Fate::ReadOnly);
+    links[0].inject_always(Fault::ReadOnly);
 
     assert_eq!(process.release(&key(), &id).await, Ok(true));
     sleep(Duration::from_secs(60)).await;
 
-    let asked = ways[0].count("release");
-    assert!((30..40).contains(&asked), "{asked} requests");
+    let sent = links[0].count("release");
+    assert!((30..40).contains(&sent), "{sent} requests");
 }
 
 #[tokio::test(start_paused = true)]
 async fn slow_key_scan_is_not_treated_as_a_node_failure() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let id = hold(&process).await;
-    ways.iter().for_each(|way| way.set_for("names", [Fate::Late(4 * NODE_TIMEOUT)]));
+    links.iter().for_each(|link| link.inject_for("names", [Fault::ReplyDelayed(4 * NODE_TIMEOUT)]));
 
     let listed = survey(&process, "").await;
 
@@ -107,12 +107,12 @@ async fn slow_key_scan_is_not_treated_as_a_node_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn missing_quorum_is_an_error_rather_than_busy() {
-    for fate in [Fate::NotSent, Fate::Silence, Fate::ReplyLost, Fate::NeverSent] {
-        let stores = Stores::new(3);
-        let (ways, process) = stores.process();
+    for fault in [Fault::NotSent, Fault::NoReply, Fault::ReplyLost, Fault::Blackholed] {
+        let nodes = Nodes::new(3);
+        let (links, process) = nodes.process();
         let id = hold(&process).await;
-        ways[0].set_always(fate);
-        ways[2].set_always(fate);
+        links[0].inject_always(fault);
+        links[2].inject_always(fault);
         let started = Instant::now();
 
         for error in [
@@ -122,69 +122,69 @@ async fn missing_quorum_is_an_error_rather_than_busy() {
             process.read(&key()).await.unwrap_err(),
             process.mode().await.map(|_| ()).err().unwrap_or(Error::Closed),
         ] {
-            assert!(error.is_transient() || error == Error::Closed, "{fate:?}: {error}");
+            assert!(error.is_transient() || error == Error::Closed, "{fault:?}: {error}");
         }
         let took = started.elapsed();
-        assert!((PATIENCE * 4..PATIENCE * 6).contains(&took), "{fate:?}: {took:?}");
-        let steps = ways[0].steps().len();
-        assert!(steps < 200, "{fate:?}: {steps} requests in {took:?}");
+        assert!((RETRY_BUDGET * 4..RETRY_BUDGET * 6).contains(&took), "{fault:?}: {took:?}");
+        let requests = links[0].requests().len();
+        assert!(requests < 200, "{fault:?}: {requests} requests in {took:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn nodes_in_their_grace_period_do_not_report_busy() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    hold(&stores.process().1).await;
-    for way in &ways {
-        way.set_for("acquire", [Fate::Late(DELAY)]);
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    hold(&nodes.process().1).await;
+    for link in &links {
+        link.inject_for("acquire", [Fault::ReplyDelayed(DELAY)]);
     }
-    let asked = start(&process, once());
+    let sent = start(&process, once());
     sleep(DELAY / 2).await;
     // Longer than the retry budget.
-    ways[..2].iter().for_each(|way| way.settle(2 * PATIENCE));
+    links[..2].iter().for_each(|link| link.start_grace_period(2 * RETRY_BUDGET));
 
-    let refused = asked.await.unwrap();
+    let refused = sent.await.unwrap();
 
     assert!(matches!(refused, Err(Error::Unreachable(_))), "{refused:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn votes_discarded_in_a_grace_period_are_rolled_back() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    ways.iter().for_each(|way| way.set_for("acquire", [Fate::Late(DELAY)]));
-    let asked = start(&process, once());
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    links.iter().for_each(|link| link.inject_for("acquire", [Fault::ReplyDelayed(DELAY)]));
+    let sent = start(&process, once());
     sleep(DELAY / 2).await;
 
-    ways.iter().for_each(|way| way.settle(2 * PATIENCE));
+    links.iter().for_each(|link| link.start_grace_period(2 * RETRY_BUDGET));
 
-    assert!(asked.await.unwrap().is_err());
-    some_time().await;
-    assert_eq!(stores.held().await, 0);
+    assert!(sent.await.unwrap().is_err());
+    run_background_tasks().await;
+    assert_eq!(nodes.held().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiter_gets_the_lock_once_a_majority_is_past_its_grace_period() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    let settles = [2 * PATIENCE, 3 * PATIENCE, Duration::ZERO];
-    ways.iter().zip(settles).for_each(|(way, time)| way.settle(time));
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    let grace_periods = [2 * RETRY_BUDGET, 3 * RETRY_BUDGET, Duration::ZERO];
+    links.iter().zip(grace_periods).for_each(|(link, time)| link.start_grace_period(time));
     let started = Instant::now();
 
     let lock = process.acquire(request(None, None)).await.unwrap();
 
     assert!(lock.is_some());
     let took = started.elapsed();
-    assert!((settles[0]..settles[0] + DELAY).contains(&took), "{took:?}");
+    assert!((grace_periods[0]..grace_periods[0] + DELAY).contains(&took), "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn deadline_is_kept_when_no_node_replies() {
-    for fate in [Fate::NotSent, Fate::Silence, Fate::ReplyLost] {
-        let stores = Stores::new(3);
-        let (ways, process) = stores.process();
-        ways.iter().for_each(|way| way.set_always(fate));
+    for fault in [Fault::NotSent, Fault::NoReply, Fault::ReplyLost] {
+        let nodes = Nodes::new(3);
+        let (links, process) = nodes.process();
+        links.iter().for_each(|link| link.inject_always(fault));
         let started = Instant::now();
 
         let error = process.acquire(request(None, Some(DELAY * 5))).await.unwrap_err();
@@ -196,10 +196,10 @@ async fn deadline_is_kept_when_no_node_replies() {
 
 #[tokio::test(start_paused = true)]
 async fn error_names_each_failed_node_and_its_cause() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    ways[0].set_always(Fate::NotSent);
-    ways[2].set_always(Fate::ReplyLost);
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    links[0].inject_always(Fault::NotSent);
+    links[2].inject_always(Fault::ReplyLost);
 
     let error = process.acquire(request(None, Some(DELAY))).await.unwrap_err();
 
@@ -210,10 +210,10 @@ async fn error_names_each_failed_node_and_its_cause() {
 
 #[tokio::test(start_paused = true)]
 async fn error_is_unreachable_and_counts_all_nodes_when_none_is_reached() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let id = hold(&process).await;
-    ways.iter().for_each(|way| way.set_always(Fate::NotSent));
+    links.iter().for_each(|link| link.inject_always(Fault::NotSent));
 
     for error in [
         process.acquire(once()).await.unwrap_err(),
@@ -227,12 +227,12 @@ async fn error_is_unreachable_and_counts_all_nodes_when_none_is_reached() {
 
 #[tokio::test(start_paused = true)]
 async fn redis_errors_that_rule_out_a_quorum_are_not_retried() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    ways[0].set_always(Fate::Refused);
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    links[0].inject_always(Fault::Refused);
     let id = hold(&process).await;
 
-    ways[1].set_always(Fate::Refused);
+    links[1].inject_always(Fault::Refused);
     let started = Instant::now();
     let errors = [
         process.acquire(once()).await.unwrap_err(),
@@ -249,13 +249,13 @@ async fn redis_errors_that_rule_out_a_quorum_are_not_retried() {
 
 #[tokio::test(start_paused = true)]
 async fn acquire_is_not_blocked_by_its_own_earlier_attempt() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let ttl = Duration::from_secs(1);
     // The first attempt times out after a fifth of the TTL, and its replies arrive before the
     // second's.
-    for way in &ways {
-        way.set_for("acquire", [Fate::Late(ttl / 4), Fate::Late(DELAY)]);
+    for link in &links {
+        link.inject_for("acquire", [Fault::ReplyDelayed(ttl / 4), Fault::ReplyDelayed(DELAY)]);
     }
 
     let lock = process.acquire(Acquire { ttl, ..once() }).await.unwrap();
@@ -265,10 +265,10 @@ async fn acquire_is_not_blocked_by_its_own_earlier_attempt() {
 
 #[tokio::test(start_paused = true)]
 async fn acquire_is_not_blocked_by_an_earlier_failed_call() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let ttl = Duration::from_secs(1);
-    ways.iter().for_each(|way| way.set_for("acquire", [Fate::Late(ttl / 4)]));
+    links.iter().for_each(|link| link.inject_for("acquire", [Fault::ReplyDelayed(ttl / 4)]));
     let failing = Acquire { ttl, ..request(None, Some(ttl / 5 + Duration::from_millis(1))) };
     assert!(process.acquire(failing).await.is_err());
 
@@ -279,77 +279,81 @@ async fn acquire_is_not_blocked_by_an_earlier_failed_call() {
 
 #[tokio::test(start_paused = true)]
 async fn aborted_caller_leaves_nothing_behind() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    ways.iter().for_each(|way| way.set([Fate::Late(DELAY)]));
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    links.iter().for_each(|link| link.inject([Fault::ReplyDelayed(DELAY)]));
     let caller = start(&process, request(None, None));
     sleep(DELAY / 2).await;
-    assert_eq!(stores.held().await, 3);
+    assert_eq!(nodes.held().await, 3);
 
     caller.abort();
-    some_time().await;
+    run_background_tasks().await;
 
-    assert_eq!(stores.held().await, 0);
+    assert_eq!(nodes.held().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn release_reaches_a_node_that_recovers_before_the_key_expires() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let id = process.acquire(Acquire { ttl: 20 * TTL, ..once() }).await.unwrap().unwrap().id;
-    some_time().await;
-    ways[2].set_always(Fate::NotSent);
+    run_background_tasks().await;
+    links[2].inject_always(Fault::NotSent);
 
     assert_eq!(process.release(&key(), &id).await, Ok(true));
     sleep(10 * TTL).await;
-    assert_eq!(stores.held().await, 1);
-    ways[2].set_always(Fate::Answered);
-    some_time().await;
+    assert_eq!(nodes.held().await, 1);
+    links[2].inject_always(Fault::None);
+    run_background_tasks().await;
 
-    assert_eq!(stores.held().await, 0);
+    assert_eq!(nodes.held().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn partly_refused_release_invalidates_the_lease() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
-    ways[2].set_for("acquire", [Fate::NotSent]);
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
+    links[2].inject_for("acquire", [Fault::NotSent]);
     let id = hold(&process).await;
-    some_time().await;
-    ways[1..].iter().for_each(|way| way.set_for("release", [Fate::Refused]));
+    run_background_tasks().await;
+    links[1..].iter().for_each(|link| link.inject_for("release", [Fault::Refused]));
 
     process.release(&key(), &id).await.unwrap_err();
 
-    assert!(stores.process().1.acquire(once()).await.unwrap().is_some());
+    assert!(nodes.process().1.acquire(once()).await.unwrap().is_some());
     assert_eq!(process.leases().state(&id), State::Released);
 }
 
 #[tokio::test(start_paused = true)]
 async fn lock_is_renewed_while_a_majority_replies_and_is_lost_in_time_otherwise() {
-    let stores = Stores::new(3);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(3);
+    let (links, process) = nodes.process();
     let holder = Arc::new(());
     let renewal =
         Some(Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false });
     let lock = process.acquire(Acquire { renewal, ..once() }).await.unwrap().unwrap();
-    ways[1].set_always(Fate::Silence);
+    links[1].inject_always(Fault::NoReply);
     sleep(TTL * 10).await;
     assert_eq!(process.leases().state(&lock.id), State::Held);
 
     // Drop the requests as well, because executed renewals would keep the key alive.
-    ways[1..].iter().for_each(|way| way.set_always(Fate::NeverSent));
+    links[1..].iter().for_each(|link| link.inject_always(Fault::Blackholed));
     sleep(TTL / 3 + Duration::from_secs(2)).await;
     assert_eq!(process.leases().state(&lock.id), State::Suspect);
     sleep(TTL).await;
 
     assert_eq!(process.leases().state(&lock.id), State::Lost);
-    assert_eq!(stores.process().1.read(&key()).await, Ok(None), "the lock has expired on a majority");
+    assert_eq!(
+        nodes.process().1.read(&key()).await,
+        Ok(None),
+        "the lock has expired on a majority"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn waiter_gets_the_lock_when_it_expires() {
-    let stores = Stores::new(3);
-    let ((_, one), (_, other)) = (stores.process(), stores.process());
+    let nodes = Nodes::new(3);
+    let ((_, one), (_, other)) = (nodes.process(), nodes.process());
     hold(&one).await;
     let started = Instant::now();
 
@@ -360,15 +364,15 @@ async fn waiter_gets_the_lock_when_it_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn query_retries_only_the_undecided_names() {
-    let stores = Stores::new(1);
-    let (ways, process) = stores.process();
+    let nodes = Nodes::new(1);
+    let (links, process) = nodes.process();
     for name in ["a", "b", "c"] {
         process.acquire(Acquire { key: name.into(), ..once() }).await.unwrap().unwrap();
     }
-    ways[0].set_for("read", [Fate::Answered, Fate::Answered, Fate::ReplyLost]);
+    links[0].inject_for("read", [Fault::None, Fault::None, Fault::ReplyLost]);
 
     assert_eq!(survey(&process, "").await.len(), 3);
 
-    let reads = ways[0].count("read");
+    let reads = links[0].count("read");
     assert!(reads < 2 * 3, "{reads} reads");
 }

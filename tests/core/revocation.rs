@@ -10,10 +10,10 @@ use crate::support::process::*;
 async fn revocation_is_noticed_within_a_second_whenever_it_happens() {
     for held_for in [0, 50, 150, 5000] {
         let [holder, operator] = processes();
-        let id = holder.holds(TTL).await;
+        let id = holder.hold(TTL).await;
         sleep(milliseconds(held_for)).await;
 
-        operator.store.force_release(&KEY.into()).await.unwrap();
+        operator.backend.force_release(&KEY.into()).await.unwrap();
         sleep(milliseconds(1000)).await;
 
         assert_eq!(holder.state(&id), State::Lost, "after {held_for} ms");
@@ -24,27 +24,27 @@ async fn revocation_is_noticed_within_a_second_whenever_it_happens() {
 async fn locks_that_are_released_quickly_open_no_subscription() {
     let process = Process::new();
     for _ in 0..100 {
-        let id = process.holds(TTL).await;
+        let id = process.hold(TTL).await;
         sleep(milliseconds(10)).await;
         process.release(&id).await;
     }
     sleep(TTL).await;
-    assert_eq!(process.store.subscriptions(), 0);
+    assert_eq!(process.backend.subscriptions(), 0);
 
-    process.holds(TTL).await;
+    process.hold(TTL).await;
     sleep(milliseconds(1000)).await;
 
-    assert_eq!(process.store.subscriptions(), 1);
+    assert_eq!(process.backend.subscriptions(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_record_is_dropped_once_the_lock_has_ended_and_is_unreferenced_in_either_order() {
     for is_unreferenced_first in [true, false] {
         let [holder, other] = processes();
-        let id = holder.holds(TTL).await;
-        let holds = holder.locker.leases();
+        let id = holder.hold(TTL).await;
+        let leases = holder.locker.leases();
         if is_unreferenced_first {
-            holds.forget(&id);
+            leases.forget(&id);
             assert_eq!(holder.state(&id), State::Held, "`close` may still release it");
         }
 
@@ -52,10 +52,10 @@ async fn the_record_is_dropped_once_the_lock_has_ended_and_is_unreferenced_in_ei
         sleep(milliseconds(1000)).await;
         if !is_unreferenced_first {
             assert_eq!(holder.state(&id), State::Lost);
-            holds.forget(&id);
+            leases.forget(&id);
         }
 
         assert_eq!(holder.state(&id), State::Unknown);
-        assert_eq!(holds.stats(0).lost, 1);
+        assert_eq!(leases.stats(0).lost, 1);
     }
 }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::flaky::{Fate, Flaky};
+use crate::support::flaky::{Fault, Flaky};
 use crate::support::holder::seconds;
-use crate::support::process::TTL;
 use crate::support::multi_lock::*;
+use crate::support::process::TTL;
 use crate::support::{takes, waiter};
 use dist_lock::backend::{Memory, SharedStr};
 use dist_lock::lease::table::Renewal;
@@ -16,12 +16,12 @@ use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Error, Lock, Locker, Result};
 use tokio::time::{Instant, sleep, timeout};
 
-async fn in_turn(
+async fn acquire_sequentially(
     locker: &Locker<Flaky>,
     keys: &[&str],
     limit: Option<Duration>,
 ) -> Result<Option<Vec<Lock>>> {
-    let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(MOMENT, None, limit));
+    let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(SHORT_DELAY, None, limit));
     locker
         .acquire_sequentially(keys.iter().map(|key| SharedStr::from(*key)).collect(), request)
         .await
@@ -30,35 +30,38 @@ async fn in_turn(
 #[tokio::test(start_paused = true)]
 async fn unresponsive_backend_is_an_error_even_after_the_first_grant() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("acquire", [Fate::Answered, Fate::Silence]);
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("acquire", [Fault::None, Fault::NoReply]);
     let started = Instant::now();
 
-    let outcome = in_turn(&locker, &["a", "b"], Some(seconds(1))).await;
+    let outcome = acquire_sequentially(&locker, &["a", "b"], Some(seconds(1))).await;
 
-    failed_at_its_deadline(outcome, started, seconds(1), &memory).await;
+    assert_failed_at_deadline(outcome, started, seconds(1), &memory).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn brief_lack_of_a_reply_reports_busy_only_if_a_lock_was_contended() {
     for is_free in [true, false] {
         let memory = Arc::<Memory>::default();
-        let (store, locker) = process_on(&memory);
+        let (backend, locker) = process_on(&memory);
         let others = memory.clone().client();
         assert!(is_free || takes(&others, "a", "x", TTL).await);
         locker.mode().await.unwrap();
-        store.set_for("acquire", [Fate::Answered, Fate::Late(MOMENT)]);
-        let several = locker.clone();
-        let limit = Some(MOMENT / 2);
-        let several = tokio::spawn(async move { in_turn(&several, &["a", "b"], limit).await });
-        sleep(MOMENT / 3).await;
+        backend.inject_for("acquire", [Fault::None, Fault::ReplyDelayed(SHORT_DELAY)]);
+        let multi_lock = locker.clone();
+        let limit = Some(SHORT_DELAY / 2);
+        let multi_lock =
+            tokio::spawn(
+                async move { acquire_sequentially(&multi_lock, &["a", "b"], limit).await },
+            );
+        sleep(SHORT_DELAY / 3).await;
         others.release(&"a".into(), &"x".into()).await.unwrap();
 
-        let outcome = several.await.unwrap();
+        let outcome = multi_lock.await.unwrap();
 
-        let is_told = if is_free { outcome.is_err() } else { outcome == Ok(None) };
-        assert!(is_told, "{outcome:?} (a was free: {is_free})");
-        sleep(MOMENT).await;
+        let is_expected = if is_free { outcome.is_err() } else { outcome == Ok(None) };
+        assert!(is_expected, "{outcome:?} (a was free: {is_free})");
+        sleep(SHORT_DELAY).await;
         assert_eq!((holder(&memory, "a").await, holder(&memory, "b").await), (None, None));
     }
 }
@@ -66,52 +69,55 @@ async fn brief_lack_of_a_reply_reports_busy_only_if_a_lock_was_contended() {
 #[tokio::test(start_paused = true)]
 async fn contention_seen_by_an_earlier_local_caller_counts_as_busy() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.have_queue(false);
+    let (backend, locker) = process_on(&memory);
+    backend.set_has_queue(false);
     let others = memory.clone().client();
     assert!(takes(&others, "a", "x", TTL).await);
     let start = |keys: &'static [&str], limit| {
         let locker = locker.clone();
-        tokio::spawn(async move { in_turn(&locker, keys, limit).await })
+        tokio::spawn(async move { acquire_sequentially(&locker, keys, limit).await })
     };
     let earlier = start(&["a"], None);
-    sleep(MOMENT).await;
-    let several = start(&["a", "b"], Some(10 * MOMENT));
-    sleep(9 * MOMENT + MOMENT / 2).await;
+    sleep(SHORT_DELAY).await;
+    let multi_lock = start(&["a", "b"], Some(10 * SHORT_DELAY));
+    sleep(9 * SHORT_DELAY + SHORT_DELAY / 2).await;
 
     others.release(&"a".into(), &"x".into()).await.unwrap();
-    store.set_for("acquire", [Fate::Answered, Fate::Late(MOMENT)]);
+    backend.inject_for("acquire", [Fault::None, Fault::ReplyDelayed(SHORT_DELAY)]);
     earlier.abort();
 
-    assert_eq!(several.await.unwrap(), Ok(None));
+    assert_eq!(multi_lock.await.unwrap(), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn long_lack_of_a_reply_is_an_error_even_if_a_lock_was_contended() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
+    let (backend, locker) = process_on(&memory);
     let others = memory.clone().client();
     assert!(takes(&others, "a", "x", TTL).await);
     locker.mode().await.unwrap();
-    store.set_for("acquire", [Fate::Answered, Fate::Silence]);
+    backend.inject_for("acquire", [Fault::None, Fault::NoReply]);
     let started = Instant::now();
-    let several = locker.clone();
-    let several = tokio::spawn(async move { in_turn(&several, &["a", "b"], Some(TTL)).await });
-    sleep(MOMENT).await;
+    let multi_lock = locker.clone();
+    let multi_lock =
+        tokio::spawn(
+            async move { acquire_sequentially(&multi_lock, &["a", "b"], Some(TTL)).await },
+        );
+    sleep(SHORT_DELAY).await;
     others.release(&"a".into(), &"x".into()).await.unwrap();
 
-    let outcome = several.await.unwrap();
+    let outcome = multi_lock.await.unwrap();
 
-    failed_at_its_deadline(outcome, started, TTL, &memory).await;
+    assert_failed_at_deadline(outcome, started, TTL, &memory).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn time_lost_to_an_outage_does_not_count_as_contention() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("acquire", [Fate::NotSent, Fate::NotSent, Fate::Answered, Fate::Silence]);
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("acquire", [Fault::NotSent, Fault::NotSent, Fault::None, Fault::NoReply]);
 
-    let outcome = in_turn(&locker, &["a", "b"], Some(MOMENT)).await;
+    let outcome = acquire_sequentially(&locker, &["a", "b"], Some(SHORT_DELAY)).await;
 
     assert!(matches!(outcome, Err(Error::Unknown(_))), "{outcome:?}");
 }
@@ -119,12 +125,15 @@ async fn time_lost_to_an_outage_does_not_count_as_contention() {
 #[tokio::test(start_paused = true)]
 async fn call_fails_if_the_locks_expire_within_one_round_trip() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_always(Fate::Late(MOMENT));
+    let (backend, locker) = process_on(&memory);
+    backend.inject_always(Fault::ReplyDelayed(SHORT_DELAY));
     let holder = Arc::new(());
-    let renewal =
-        Renewal { max_hold: Some(MOMENT / 2), holder: Arc::downgrade(&holder), is_scoped: false };
-    let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(MOMENT, None, None));
+    let renewal = Renewal {
+        max_hold: Some(SHORT_DELAY / 2),
+        holder: Arc::downgrade(&holder),
+        is_scoped: false,
+    };
+    let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(SHORT_DELAY, None, None));
     let request = Acquire { renewal: Some(renewal), ..request };
 
     let outcome = locker.acquire_sequentially(vec!["a".into(), "b".into()], request);
@@ -136,11 +145,11 @@ async fn call_fails_if_the_locks_expire_within_one_round_trip() {
 #[tokio::test(start_paused = true)]
 async fn unreachable_backend_is_an_error_however_little_time_is_left() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("acquire", [Fate::Answered]);
-    store.set_always(Fate::NotSent);
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("acquire", [Fault::None]);
+    backend.inject_always(Fault::NotSent);
 
-    let outcome = in_turn(&locker, &["a", "b"], Some(MOMENT)).await;
+    let outcome = acquire_sequentially(&locker, &["a", "b"], Some(SHORT_DELAY)).await;
 
     assert!(matches!(outcome, Err(Error::Unreachable(_))), "{outcome:?}");
 }
@@ -148,13 +157,14 @@ async fn unreachable_backend_is_an_error_however_little_time_is_left() {
 #[tokio::test(start_paused = true)]
 async fn locks_are_returned_if_the_backend_hangs_after_the_last_grant() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
-    store.set_for("extend", [Fate::NeverSent, Fate::NeverSent]);
+    let (backend, locker) = process_on(&memory);
+    backend.inject_for("extend", [Fault::Blackholed, Fault::Blackholed]);
     let started = Instant::now();
 
-    let both = in_turn(&locker, &["a", "b"], Some(MOMENT)).await.unwrap().unwrap();
+    let both =
+        acquire_sequentially(&locker, &["a", "b"], Some(SHORT_DELAY)).await.unwrap().unwrap();
 
-    assert_eq!(started.elapsed(), MOMENT);
+    assert_eq!(started.elapsed(), SHORT_DELAY);
     assert!(both.iter().all(|lock| !locker.leases().remaining(&lock.id).is_zero()));
     sleep(TTL).await;
     assert_eq!((holder(&memory, "a").await, holder(&memory, "b").await), (None, None));
@@ -166,13 +176,14 @@ async fn acquired_locks_are_renewed_while_waiting_for_the_rest() {
     let (_, locker) = process_on(&memory);
     let others = memory.clone().client();
     assert!(takes(&others, "b", "x", 10 * TTL).await);
-    let several = locker.clone();
-    let several = tokio::spawn(async move { in_turn(&several, &["b", "a"], None).await });
+    let multi_lock = locker.clone();
+    let multi_lock =
+        tokio::spawn(async move { acquire_sequentially(&multi_lock, &["b", "a"], None).await });
     sleep(2 * TTL + TTL / 4).await;
     let first = holder(&memory, "a").await;
     others.release(&"b".into(), &"x".into()).await.unwrap();
 
-    let both = several.await.unwrap().unwrap().unwrap();
+    let both = multi_lock.await.unwrap().unwrap().unwrap();
 
     assert_eq!(first.as_deref(), Some(&*both[1].id));
     for Lock { id, .. } in &both {
@@ -192,19 +203,19 @@ async fn max_hold_starts_when_all_locks_are_acquired() {
         let program = Arc::new(());
         let holder_lives = Arc::downgrade(&program);
         let renewal = Renewal { max_hold: Some(longest), holder: holder_lives, is_scoped: false };
-        let schedule = Schedule::new(MOMENT, None, None);
+        let schedule = Schedule::new(SHORT_DELAY, None, None);
         let request = Acquire::new("".into(), "".into(), TTL, schedule);
         let request = Acquire { renewal: Some(renewal), ..request };
-        let several = locker.clone();
-        let several = async move {
-            several.acquire_sequentially(["a", "b"].map(SharedStr::from).into(), request).await
+        let multi_lock = locker.clone();
+        let multi_lock = async move {
+            multi_lock.acquire_sequentially(["a", "b"].map(SharedStr::from).into(), request).await
         };
-        let several = tokio::spawn(several);
+        let multi_lock = tokio::spawn(multi_lock);
         sleep(3 * TTL).await;
         let first = holder(&memory, "a").await;
         others.release(&"b".into(), &"x".into()).await.unwrap();
 
-        let both = several.await.unwrap().unwrap().unwrap();
+        let both = multi_lock.await.unwrap().unwrap().unwrap();
 
         assert_eq!(first.as_deref(), Some(&*both[0].id));
         sleep(longest - seconds(1)).await;
@@ -222,18 +233,19 @@ async fn call_starts_over_if_an_acquired_lock_is_lost_meanwhile() {
     let (_, locker) = process_on(&memory);
     let others = memory.clone().client();
     assert!(takes(&others, "b", "x", TTL).await);
-    let several = locker.clone();
-    let several = tokio::spawn(async move { in_turn(&several, &["a", "b"], None).await });
-    sleep(MOMENT).await;
+    let multi_lock = locker.clone();
+    let multi_lock =
+        tokio::spawn(async move { acquire_sequentially(&multi_lock, &["a", "b"], None).await });
+    sleep(SHORT_DELAY).await;
     others.steal(&"a".into(), &waiter("thief", TTL)).await.unwrap();
     others.release(&"b".into(), &"x".into()).await.unwrap();
-    sleep(MOMENT).await;
+    sleep(SHORT_DELAY).await;
 
-    assert!(!several.is_finished() && takes(&others, "b", "y", TTL).await);
+    assert!(!multi_lock.is_finished() && takes(&others, "b", "y", TTL).await);
     others.release(&"a".into(), &"thief".into()).await.unwrap();
     others.release(&"b".into(), &"y".into()).await.unwrap();
 
-    assert!(several.await.unwrap().unwrap().is_some());
+    assert!(multi_lock.await.unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -242,9 +254,9 @@ async fn aborted_caller_leaves_no_lock_behind() {
     let (_, locker) = process_on(&memory);
     assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
 
-    let outcome = timeout(MOMENT, in_turn(&locker, &["a", "b"], None)).await;
+    let outcome = timeout(SHORT_DELAY, acquire_sequentially(&locker, &["a", "b"], None)).await;
 
     assert!(outcome.is_err());
-    sleep(MOMENT).await;
+    sleep(SHORT_DELAY).await;
     assert_eq!(holder(&memory, "a").await, None);
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::flaky::Fate;
-use crate::support::process::{
-    BEAT, DELAY, KEY, Process, TTL, id_of, milliseconds, processes, wait_of, wait_of_all,
-};
+use crate::support::flaky::Fault;
 use crate::support::lock_modes::{EXCLUSIVE, SHARED, permits};
+use crate::support::process::{
+    DELAY, HEARTBEAT, KEY, Process, TTL, id_of, milliseconds, processes, time_to_acquire,
+    time_to_acquire_all,
+};
 use dist_lock::lease::table::{Renewal, State};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Error};
@@ -19,27 +20,27 @@ async fn readers_share_the_lock_and_exclude_writers() {
     let [first, second] = processes();
     let mut readers = Vec::new();
     for process in [&first, &second, &first, &second] {
-        readers.push((process, process.holds_as(SHARED).await));
+        readers.push((process, process.hold_as(SHARED).await));
     }
-    let writer = second.queues_as(EXCLUSIVE).await;
-    sleep(BEAT).await;
+    let writer = second.enqueue_as(EXCLUSIVE).await;
+    sleep(HEARTBEAT).await;
     for (process, id) in &readers {
         assert!(!writer.is_finished());
         assert!(process.release(id).await);
     }
 
-    assert_eq!(wait_of(writer).await, Duration::ZERO);
-    assert!(!first.gets_as(SHARED).await, "there is a writer");
+    assert_eq!(time_to_acquire(writer).await, Duration::ZERO);
+    assert!(!first.try_acquire_as(SHARED).await, "there is a writer");
 }
 
 #[tokio::test(start_paused = true)]
 async fn reader_does_not_overtake_a_waiting_writer() {
     let [first, second, third] = processes();
-    let reader = first.holds_as(SHARED).await;
-    let writer = second.queues_as(EXCLUSIVE).await;
-    let late = third.queues_as(SHARED).await;
-    assert!(!third.gets_as(SHARED).await);
-    sleep(2 * BEAT).await;
+    let reader = first.hold_as(SHARED).await;
+    let writer = second.enqueue_as(EXCLUSIVE).await;
+    let late = third.enqueue_as(SHARED).await;
+    assert!(!third.try_acquire_as(SHARED).await);
+    sleep(2 * HEARTBEAT).await;
     assert!(!late.is_finished());
 
     first.release(&reader).await;
@@ -47,33 +48,35 @@ async fn reader_does_not_overtake_a_waiting_writer() {
     assert!(!late.is_finished());
     second.release(&writer).await;
 
-    assert_eq!(wait_of(late).await, Duration::ZERO);
+    assert_eq!(time_to_acquire(late).await, Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn permit_count_of_an_aborted_call_causes_no_mismatch() {
     let [process] = processes();
-    process.listens().await;
-    process.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
-    let aborted = process.asks_as(permits(2), TTL, None);
+    process.subscribe().await;
+    process.backend.inject_for("acquire", [Fault::ReplyDelayed(milliseconds(100))]);
+    let aborted = process.spawn_acquire_as(permits(2), TTL, None);
     yield_now().await;
     aborted.abort();
-    process.store.set_for("cancel", [Fate::Slow(milliseconds(100))]);
+    process.backend.inject_for("cancel", [Fault::Slow(milliseconds(100))]);
 
-    assert!(wait_of(process.asks_as(permits(3), TTL, None)).await <= milliseconds(100));
+    assert!(
+        time_to_acquire(process.spawn_acquire_as(permits(3), TTL, None)).await <= milliseconds(100)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn try_once_reader_does_not_overtake_a_writer_that_is_not_yet_queued() {
     let [first, second] = processes();
-    let reader = first.holds_as(SHARED).await;
-    second.store.set_for("acquire", [Fate::Late(milliseconds(100))]);
-    let writer = second.asks_as(EXCLUSIVE, TTL, None);
+    let reader = first.hold_as(SHARED).await;
+    second.backend.inject_for("acquire", [Fault::ReplyDelayed(milliseconds(100))]);
+    let writer = second.spawn_acquire_as(EXCLUSIVE, TTL, None);
     yield_now().await;
     let schedule = Schedule::new(DELAY, Some(0), None);
     let request = Acquire::new(KEY.into(), "".into(), TTL, schedule);
 
-    let share = second.asks_for(Acquire { mode: SHARED, ..request }).await.unwrap();
+    let share = second.spawn_request(Acquire { mode: SHARED, ..request }).await.unwrap();
 
     assert_eq!(share, Ok(None));
     assert!(!writer.is_finished());
@@ -86,36 +89,36 @@ async fn semaphore_never_exceeds_its_permits_and_hands_each_one_off() {
     let [first, second] = processes();
     let mut holders = Vec::new();
     for _ in 0..3 {
-        holders.push(first.holds_as(permits(3)).await);
+        holders.push(first.hold_as(permits(3)).await);
     }
     let mut waiters = Vec::new();
     for process in [&second, &first, &second] {
-        waiters.push(process.queues_as(permits(3)).await);
+        waiters.push(process.enqueue_as(permits(3)).await);
     }
-    assert!(!second.gets_as(permits(3)).await);
-    sleep(2 * BEAT).await;
+    assert!(!second.try_acquire_as(permits(3)).await);
+    sleep(2 * HEARTBEAT).await;
 
     for (holder, waiter) in holders.iter().zip(waiters) {
         assert!(!waiter.is_finished());
         first.release(holder).await;
-        assert_eq!(wait_of(waiter).await, Duration::ZERO);
+        assert_eq!(time_to_acquire(waiter).await, Duration::ZERO);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn permit_count_must_match_both_holders_and_waiters() {
     let [first, second] = processes();
-    let holder = first.holds_as(permits(3)).await;
+    let holder = first.hold_as(permits(3)).await;
     for other in [permits(2), SHARED] {
-        let refused = second.asks_as(other, TTL, None).await.unwrap();
+        let refused = second.spawn_acquire_as(other, TTL, None).await.unwrap();
         assert_eq!(refused.unwrap_err(), Error::Permits(permits(3)));
     }
     first.release(&holder).await;
 
-    let _writer = first.holds_as(EXCLUSIVE).await;
-    let _waits = first.queues_as(permits(3)).await;
+    let _writer = first.hold_as(EXCLUSIVE).await;
+    let _waits = first.enqueue_as(permits(3)).await;
     for other in [permits(4), SHARED] {
-        let refused = second.asks_as(other, TTL, None).await.unwrap();
+        let refused = second.spawn_acquire_as(other, TTL, None).await.unwrap();
         assert_eq!(refused.unwrap_err(), Error::Permits(permits(3)));
     }
 }
@@ -123,39 +126,39 @@ async fn permit_count_must_match_both_holders_and_waiters() {
 #[tokio::test(start_paused = true)]
 async fn permit_count_need_not_match_crashed_processes() {
     let [dying, living] = processes();
-    living.listens().await;
-    dying.asks_as(permits(1), 2 * BEAT, None).await.unwrap().unwrap();
-    let _waits = dying.queues_as(permits(1)).await;
-    sleep(BEAT).await;
-    dying.store.die();
-    sleep(4 * BEAT).await;
+    living.subscribe().await;
+    dying.spawn_acquire_as(permits(1), 2 * HEARTBEAT, None).await.unwrap().unwrap();
+    let _waits = dying.enqueue_as(permits(1)).await;
+    sleep(HEARTBEAT).await;
+    dying.backend.crash();
+    sleep(4 * HEARTBEAT).await;
 
-    living.asks_as(permits(2), TTL, None).await.unwrap().unwrap();
+    living.spawn_acquire_as(permits(2), TTL, None).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn writer_that_times_out_unblocks_readers_at_once() {
     let [first, second, third] = processes();
-    let _reader = first.holds_as(SHARED).await;
-    let writer = second.asks_as(EXCLUSIVE, TTL, Some(milliseconds(300)));
+    let _reader = first.hold_as(SHARED).await;
+    let writer = second.spawn_acquire_as(EXCLUSIVE, TTL, Some(milliseconds(300)));
     sleep(milliseconds(1)).await;
-    let readers = [third.queues_as(SHARED).await, second.queues_as(SHARED).await];
+    let readers = [third.enqueue_as(SHARED).await, second.enqueue_as(SHARED).await];
 
     assert_eq!(writer.await.unwrap(), Ok(None));
 
-    assert!(wait_of_all(readers).await <= milliseconds(1));
+    assert!(time_to_acquire_all(readers).await <= milliseconds(1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn thousand_readers_are_granted_as_soon_as_the_writer_releases() {
     let processes: [Process; 4] = processes();
-    let writer = processes[0].holds_as(EXCLUSIVE).await;
+    let writer = processes[0].hold_as(EXCLUSIVE).await;
     let readers: Vec<_> =
-        (0..1000).map(|number| processes[number % 4].asks_as(SHARED, TTL, None)).collect();
-    sleep(2 * BEAT).await;
+        (0..1000).map(|number| processes[number % 4].spawn_acquire_as(SHARED, TTL, None)).collect();
+    sleep(2 * HEARTBEAT).await;
     processes[0].release(&writer).await;
 
-    let waited = wait_of_all(readers).await;
+    let waited = time_to_acquire_all(readers).await;
 
     // Each further heartbeat of a process takes one millisecond, the timer resolution.
     assert!(waited <= milliseconds(50), "{waited:?}");
@@ -164,24 +167,24 @@ async fn thousand_readers_are_granted_as_soon_as_the_writer_releases() {
 #[tokio::test(start_paused = true)]
 async fn shared_acquires_do_not_wait_for_each_others_replies() {
     let process = Process::new();
-    process.store.set_always(Fate::Late(milliseconds(1)));
+    process.backend.inject_always(Fault::ReplyDelayed(milliseconds(1)));
 
-    let shares = (0..100).map(|_| process.asks_as(permits(100), TTL, Some(DELAY)));
+    let shares = (0..100).map(|_| process.spawn_acquire_as(permits(100), TTL, Some(DELAY)));
 
-    assert!(wait_of_all(shares.collect::<Vec<_>>()).await <= milliseconds(1));
+    assert!(time_to_acquire_all(shares.collect::<Vec<_>>()).await <= milliseconds(1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn change_during_a_heartbeat_is_checked_right_after_it() {
     let [first, second, third] = processes();
-    let reader = first.holds_as(SHARED).await;
-    let writer = second.asks_as(EXCLUSIVE, TTL, Some(BEAT + milliseconds(20)));
+    let reader = first.hold_as(SHARED).await;
+    let writer = second.spawn_acquire_as(EXCLUSIVE, TTL, Some(HEARTBEAT + milliseconds(20)));
     sleep(milliseconds(10)).await;
-    third.store.set_for("heartbeat", [Fate::Late(milliseconds(100))]);
-    let late = third.asks_as(SHARED, TTL, None);
+    third.backend.inject_for("heartbeat", [Fault::ReplyDelayed(milliseconds(100))]);
+    let late = third.spawn_acquire_as(SHARED, TTL, None);
     assert_eq!(writer.await.unwrap(), Ok(None), "the writer leaves while a heartbeat is in flight");
 
-    let waited = wait_of(late).await;
+    let waited = time_to_acquire(late).await;
 
     assert!(waited <= milliseconds(100), "{waited:?}");
     assert_eq!(first.state(&reader), State::Held);
@@ -193,43 +196,43 @@ async fn shared_lock_is_renewed_and_expires_independently_of_the_others() {
     let holder = Arc::new(());
     let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
     let schedule = Schedule::new(DELAY, None, None);
-    let request = Acquire::new(KEY.into(), "".into(), 3 * BEAT, schedule);
+    let request = Acquire::new(KEY.into(), "".into(), 3 * HEARTBEAT, schedule);
     let request = Acquire { mode: SHARED, renewal: Some(renewal), ..request };
-    let renewed = id_of(first.asks_for(request)).await;
-    let other = id_of(second.asks_as(SHARED, 3 * BEAT, None)).await;
+    let renewed = id_of(first.spawn_request(request)).await;
+    let other = id_of(second.spawn_acquire_as(SHARED, 3 * HEARTBEAT, None)).await;
 
-    sleep(20 * BEAT).await;
+    sleep(20 * HEARTBEAT).await;
 
     assert_eq!(first.state(&renewed), State::Held);
     assert_eq!(second.state(&other), State::Lost);
     assert!(!second.release(&other).await, "it ended");
-    assert!(!second.gets_as(EXCLUSIVE).await, "the first still holds it");
+    assert!(!second.try_acquire_as(EXCLUSIVE).await, "the first still holds it");
     assert!(first.release(&renewed).await);
-    assert!(second.gets_as(EXCLUSIVE).await);
+    assert!(second.try_acquire_as(EXCLUSIVE).await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn shortened_permit_is_handed_off_at_its_new_expiry() {
     let [first, second] = processes();
-    let holder = first.holds_as(permits(1)).await;
-    let waiter = second.queues_as(permits(1)).await;
+    let holder = first.hold_as(permits(1)).await;
+    let waiter = second.enqueue_as(permits(1)).await;
     sleep(milliseconds(100)).await;
 
     assert_eq!(first.locker.extend(&KEY.into(), &holder, 200.0).await, Ok(true));
 
-    let waited = wait_of(waiter).await;
+    let waited = time_to_acquire(waiter).await;
     assert!(waited <= milliseconds(210), "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn shared_locks_known_to_the_new_primary_survive_a_failover() {
     let [first, second] = processes();
-    let (one, other) = (first.holds_as(SHARED).await, first.holds_as(SHARED).await);
-    let third = second.holds_as(SHARED).await;
+    let (one, other) = (first.hold_as(SHARED).await, first.hold_as(SHARED).await);
+    let third = second.hold_as(SHARED).await;
     for process in [&first, &second] {
-        process.store.moves();
+        process.backend.fail_over();
     }
-    sleep(BEAT).await;
+    sleep(HEARTBEAT).await;
 
     assert_eq!(first.state(&one), State::Held);
     assert_eq!(first.state(&other), State::Held);
@@ -239,77 +242,76 @@ async fn shared_locks_known_to_the_new_primary_survive_a_failover() {
 #[tokio::test(start_paused = true)]
 async fn permit_of_a_paused_holder_is_lost_and_goes_to_the_next_waiter() {
     let [paused, second] = processes();
-    let share = paused.holds_as(permits(1)).await;
-    let waiter = second.queues_as(permits(1)).await;
-    paused.store.set_always(Fate::NeverSent);
+    let share = paused.hold_as(permits(1)).await;
+    let waiter = second.enqueue_as(permits(1)).await;
+    paused.backend.inject_always(Fault::Blackholed);
     sleep(TTL - milliseconds(10)).await;
     // The lease expires before the permit does.
     assert_eq!(paused.state(&share), State::Lost);
     assert!(!waiter.is_finished());
 
-    assert!(timeout(BEAT, id_of(waiter)).await.is_ok());
+    assert!(timeout(HEARTBEAT, id_of(waiter)).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
 async fn writer_that_times_out_in_a_long_outage_does_not_block_a_queued_reader() {
     let [first, second] = processes();
-    first.holds_as(SHARED).await;
-    second.listens().await;
-    let writer = second.asks_as(EXCLUSIVE, BEAT, Some(BEAT));
-    sleep(BEAT / 10).await;
-    let reader = second.queues_as(SHARED).await;
+    first.hold_as(SHARED).await;
+    second.subscribe().await;
+    let writer = second.spawn_acquire_as(EXCLUSIVE, HEARTBEAT, Some(HEARTBEAT));
+    sleep(HEARTBEAT / 10).await;
+    let reader = second.enqueue_as(SHARED).await;
 
-    second.store.set_always(Fate::NotSent);
+    second.backend.inject_always(Fault::NotSent);
     assert!(writer.await.unwrap().is_err());
-    sleep(3 * BEAT / 2).await;
-    second.store.set_always(Fate::Answered);
+    sleep(3 * HEARTBEAT / 2).await;
+    second.backend.inject_always(Fault::None);
 
-    assert!(wait_of(reader).await <= 2 * BEAT);
+    assert!(time_to_acquire(reader).await <= 2 * HEARTBEAT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn writer_aborted_in_a_long_outage_does_not_block_a_later_reader() {
     let [first, second] = processes();
-    first.holds_as(SHARED).await;
-    second.listens().await;
-    let writer = second.asks_as(EXCLUSIVE, BEAT / 2, None);
-    sleep(BEAT / 10).await;
+    first.hold_as(SHARED).await;
+    second.subscribe().await;
+    let writer = second.spawn_acquire_as(EXCLUSIVE, HEARTBEAT / 2, None);
+    sleep(HEARTBEAT / 10).await;
 
-    second.store.set_always(Fate::NotSent);
+    second.backend.inject_always(Fault::NotSent);
     writer.abort();
-    sleep(2 * BEAT).await;
-    second.store.set_always(Fate::Answered);
+    sleep(2 * HEARTBEAT).await;
+    second.backend.inject_always(Fault::None);
 
-    let reader = second.asks_as(SHARED, TTL, Some(2 * BEAT));
+    let reader = second.spawn_acquire_as(SHARED, TTL, Some(2 * HEARTBEAT));
     assert!(reader.await.unwrap().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn try_once_reader_does_not_inherit_the_busy_result_of_a_retried_writer() {
     let [first, second] = processes();
-    second.listens().await;
-    first.holds_as(SHARED).await;
-    second.store.set_for("acquire", [Fate::ReplyLost]);
-    second.store.set_always(Fate::Late(milliseconds(20)));
-    let writer = second.asks_as(EXCLUSIVE, TTL, Some(Duration::ZERO));
+    second.subscribe().await;
+    first.hold_as(SHARED).await;
+    second.backend.inject_for("acquire", [Fault::ReplyLost]);
+    second.backend.inject_always(Fault::ReplyDelayed(milliseconds(20)));
+    let writer = second.spawn_acquire_as(EXCLUSIVE, TTL, Some(Duration::ZERO));
     sleep(milliseconds(1)).await;
 
-    assert!(second.gets_as(SHARED).await);
+    assert!(second.try_acquire_as(SHARED).await);
     assert_eq!(writer.await.unwrap(), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
-async fn reader_awaiting_its_enqueue_reply_is_granted_when_the_writer_ahead_leaves()
- {
+async fn reader_awaiting_its_enqueue_reply_is_granted_when_the_writer_ahead_leaves() {
     let [first, second, third] = processes();
-    first.holds_as(SHARED).await;
-    let writer = second.queues_as(EXCLUSIVE).await;
-    third.listens().await;
-    sleep(BEAT / 10).await;
-    third.store.set([Fate::Late(milliseconds(20))]);
-    let reader = third.queues_as(SHARED).await;
+    first.hold_as(SHARED).await;
+    let writer = second.enqueue_as(EXCLUSIVE).await;
+    third.subscribe().await;
+    sleep(HEARTBEAT / 10).await;
+    third.backend.inject([Fault::ReplyDelayed(milliseconds(20))]);
+    let reader = third.enqueue_as(SHARED).await;
 
     writer.abort();
 
-    assert!(wait_of(reader).await < BEAT / 10);
+    assert!(time_to_acquire(reader).await < HEARTBEAT / 10);
 }

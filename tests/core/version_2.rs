@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::support::process::{
-    BEAT, DELAY, KEY, Process, TTL, beats_in, id_of, milliseconds, processes, request, wait_of,
+    DELAY, HEARTBEAT, KEY, Process, TTL, heartbeats_in, id_of, milliseconds, processes, request,
+    time_to_acquire,
 };
 use dist_lock::Acquire;
 use dist_lock::backend::SharedStr;
@@ -13,55 +14,55 @@ use tokio::time::{Instant, sleep};
 #[tokio::test(start_paused = true)]
 async fn one_waiter_per_process_polls_while_version_2_holds_the_lock() {
     let [process] = processes();
-    let memory = process.store.memory().clone();
+    let memory = process.backend.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
-    let first = process.queues().await;
-    let _second = process.queues().await;
-    let beats = beats_in(&process, 10 * DELAY).await;
-    assert!((10..=20).contains(&beats), "{beats} heartbeats");
+    let first = process.enqueue().await;
+    let _second = process.enqueue().await;
+    let heartbeats = heartbeats_in(&process, 10 * DELAY).await;
+    assert!((10..=20).contains(&heartbeats), "{heartbeats} heartbeats");
 
     memory.release_as_version_2(&KEY.into(), &"old".into());
 
-    let waited = wait_of(first).await;
+    let waited = time_to_acquire(first).await;
     assert!(waited <= DELAY, "{waited:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn polling_of_a_version_2_holder_slows_down_when_the_fastest_waiter_leaves() {
     let [process] = processes();
-    let memory = process.store.memory().clone();
+    let memory = process.backend.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
-    let _waiter = process.queues().await;
+    let _waiter = process.enqueue().await;
     let schedule = Schedule::new(milliseconds(5), None, Some(10 * DELAY));
-    let hasty = process.asks_for(Acquire { schedule, ..request(TTL, None) });
-    assert_eq!(hasty.await.unwrap(), Ok(None));
-    let before = process.store.count("heartbeat");
+    let impatient = process.spawn_request(Acquire { schedule, ..request(TTL, None) });
+    assert_eq!(impatient.await.unwrap(), Ok(None));
+    let before = process.backend.count("heartbeat");
     assert!(before > 50, "{before} heartbeats for a delay of 5 ms");
 
-    let beats = beats_in(&process, 10 * DELAY).await;
+    let heartbeats = heartbeats_in(&process, 10 * DELAY).await;
 
-    assert!((10..=21).contains(&beats), "{beats} heartbeats");
+    assert!((10..=21).contains(&heartbeats), "{heartbeats} heartbeats");
 }
 
 #[tokio::test(start_paused = true)]
 async fn barge_window_is_capped_at_about_a_second_however_long_the_retry_delay() {
     let [process] = processes();
-    let memory = process.store.memory().clone();
+    let memory = process.backend.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
     let waiters: Vec<_> = (0..12)
         .map(|_| {
-            let schedule = Schedule::new(60 * BEAT, None, None);
-            process.asks_for(Acquire { schedule, ..request(TTL, None) })
+            let schedule = Schedule::new(60 * HEARTBEAT, None, None);
+            process.spawn_request(Acquire { schedule, ..request(TTL, None) })
         })
         .collect();
-    sleep(BEAT + DELAY).await;
+    sleep(HEARTBEAT + DELAY).await;
     memory.release_as_version_2(&KEY.into(), &"old".into());
 
     for waiter in waiters {
         let began = Instant::now();
         let id = id_of(waiter).await;
-        assert!(began.elapsed() <= BEAT * 3 / 2, "{:?}", began.elapsed());
-        sleep(BEAT / 2).await;
+        assert!(began.elapsed() <= HEARTBEAT * 3 / 2, "{:?}", began.elapsed());
+        sleep(HEARTBEAT / 2).await;
         process.release(&id).await;
     }
 }
@@ -73,7 +74,7 @@ async fn version_2_is_not_starved_by_queued_waiters() {
 
 #[tokio::test(start_paused = true)]
 async fn long_version_2_job_does_not_lock_out_other_version_2_processes_as_long() {
-    assert_is_not_starved_by_waiters_with(DELAY, 60 * BEAT).await;
+    assert_is_not_starved_by_waiters_with(DELAY, 60 * HEARTBEAT).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,10 +83,10 @@ async fn version_2_is_not_starved_by_waiters_with_a_shorter_retry_delay() {
 }
 
 /// Acquires the lock in a loop with this retry `delay`, and holds it for `work` each time.
-async fn takes_turns(process: Process, delay: Duration, work: Duration) {
+async fn acquire_in_loop(process: Process, delay: Duration, work: Duration) {
     loop {
         let schedule = Schedule::new(delay, None, None);
-        let id = id_of(process.asks_for(Acquire { schedule, ..request(TTL, None) })).await;
+        let id = id_of(process.spawn_request(Acquire { schedule, ..request(TTL, None) })).await;
         sleep(work).await;
         process.release(&id).await;
     }
@@ -95,12 +96,12 @@ async fn takes_turns(process: Process, delay: Duration, work: Duration) {
 /// `held`.
 async fn assert_is_not_starved_by_waiters_with(delay: Duration, held: Duration) {
     let processes: [Process; 3] = processes();
-    let memory = processes[0].store.memory().clone();
+    let memory = processes[0].backend.memory().clone();
     let key = SharedStr::from(KEY);
     assert!(memory.acquire_as_version_2(&key, &"old".into(), 2 * held));
     for process in processes {
         for _ in 0..3 {
-            tokio::spawn(takes_turns(process.clone(), delay, milliseconds(5)));
+            tokio::spawn(acquire_in_loop(process.clone(), delay, milliseconds(5)));
         }
     }
     sleep(held).await;
@@ -112,25 +113,25 @@ async fn assert_is_not_starved_by_waiters_with(delay: Duration, held: Duration) 
         sleep(DELAY).await;
     }
 
-    assert!(began.elapsed() <= 4 * BEAT, "{:?}", began.elapsed());
+    assert!(began.elapsed() <= 4 * HEARTBEAT, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn barge_window_lasts_at_least_the_retry_delay_of_the_queued_waiters() {
     let delay = 10 * DELAY;
     let processes: [Process; 2] = processes();
-    let looks = processes[0].clone();
-    let memory = looks.store.memory().clone();
+    let observer = processes[0].clone();
+    let memory = observer.backend.memory().clone();
     assert!(memory.acquire_as_version_2(&KEY.into(), &"old".into(), TTL));
     for process in processes {
-        tokio::spawn(takes_turns(process, delay, milliseconds(30)));
+        tokio::spawn(acquire_in_loop(process, delay, milliseconds(30)));
     }
     sleep(milliseconds(30)).await;
     memory.release_as_version_2(&KEY.into(), &"old".into());
 
     let (mut free_since, mut longest) = (Instant::now(), Duration::ZERO);
     for _ in 0..1000 {
-        match looks.locker.read(&KEY.into()).await.unwrap() {
+        match observer.locker.read(&KEY.into()).await.unwrap() {
             Some(_) => free_since = Instant::now(),
             None => longest = longest.max(free_since.elapsed()),
         }

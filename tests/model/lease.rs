@@ -42,38 +42,50 @@ const LONG: Duration = Duration::from_secs(18);
 const HOLDS: Plan = Plan { steals: false, renews: false, extensions: &[], releases: 0 };
 const STEALS: Plan = Plan { steals: true, ..HOLDS };
 
-const CALM: Scope =
-    Scope { plans: &[], faults: 0, pauses: 0, tick: SHORT, lasts: TTL, without: Without::Nothing };
-const SOON: Duration = Duration::from_secs(4);
+const NO_FAULTS: Scope = Scope {
+    plans: &[],
+    faults: 0,
+    pauses: 0,
+    tick: SHORT,
+    duration: TTL,
+    without: Without::Nothing,
+};
+const SHORT_RUN: Duration = Duration::from_secs(4);
 
-const EXTENDED: Scope =
-    Scope { plans: &[Plan { extensions: &[SHORT, LONG], ..HOLDS }], lasts: SOON, ..CALM };
-const EXTENDED_IN_TROUBLE: Scope =
-    Scope { plans: &[Plan { extensions: &[LONG], ..HOLDS }], faults: 1, ..CALM };
-const SHORTENED_IN_TROUBLE: Scope =
-    Scope { plans: &[Plan { extensions: &[SHORT], ..HOLDS }], faults: 1, ..CALM };
-const RENEWED: Scope =
-    Scope { plans: &[Plan { renews: true, extensions: &[SHORT], ..HOLDS }], lasts: SOON, ..CALM };
-const RENEWED_IN_TROUBLE: Scope =
-    Scope { plans: &[Plan { renews: true, ..HOLDS }], faults: 1, pauses: 1, ..CALM };
+const EXTENDED: Scope = Scope {
+    plans: &[Plan { extensions: &[SHORT, LONG], ..HOLDS }],
+    duration: SHORT_RUN,
+    ..NO_FAULTS
+};
+const EXTENDED_WITH_FAULTS: Scope =
+    Scope { plans: &[Plan { extensions: &[LONG], ..HOLDS }], faults: 1, ..NO_FAULTS };
+const SHORTENED_WITH_FAULTS: Scope =
+    Scope { plans: &[Plan { extensions: &[SHORT], ..HOLDS }], faults: 1, ..NO_FAULTS };
+const RENEWED: Scope = Scope {
+    plans: &[Plan { renews: true, extensions: &[SHORT], ..HOLDS }],
+    duration: SHORT_RUN,
+    ..NO_FAULTS
+};
+const RENEWED_WITH_FAULTS: Scope =
+    Scope { plans: &[Plan { renews: true, ..HOLDS }], faults: 1, pauses: 1, ..NO_FAULTS };
 const RENEWED_LATE: Scope = Scope {
     plans: &[Plan { renews: true, extensions: &[LONG], ..HOLDS }],
     faults: 1,
-    lasts: Duration::from_secs(7),
-    ..CALM
+    duration: Duration::from_secs(7),
+    ..NO_FAULTS
 };
 const RELEASED_TWICE: Scope =
-    Scope { plans: &[Plan { releases: 1, ..HOLDS }], faults: 2, lasts: SOON, ..CALM };
-const FOLLOWED: Scope = Scope { plans: &[HOLDS, HOLDS], pauses: 1, ..CALM };
+    Scope { plans: &[Plan { releases: 1, ..HOLDS }], faults: 2, duration: SHORT_RUN, ..NO_FAULTS };
+const FOLLOWED: Scope = Scope { plans: &[HOLDS, HOLDS], pauses: 1, ..NO_FAULTS };
 const STOLEN: Scope =
-    Scope { plans: &[Plan { renews: true, ..HOLDS }, STEALS], lasts: SOON, ..CALM };
+    Scope { plans: &[Plan { renews: true, ..HOLDS }, STEALS], duration: SHORT_RUN, ..NO_FAULTS };
 
 const WORLDS: [Scope; 9] = [
     EXTENDED,
-    EXTENDED_IN_TROUBLE,
-    SHORTENED_IN_TROUBLE,
+    EXTENDED_WITH_FAULTS,
+    SHORTENED_WITH_FAULTS,
     RENEWED,
-    RENEWED_IN_TROUBLE,
+    RENEWED_WITH_FAULTS,
     RENEWED_LATE,
     RELEASED_TWICE,
     FOLLOWED,
@@ -85,7 +97,7 @@ const LARGE_WORLDS: [Scope; 4] = [
     Scope { faults: 1, ..STOLEN },
     Scope { faults: 1, ..RENEWED },
     Scope { faults: 1, ..FOLLOWED },
-    Scope { faults: 1, lasts: TTL, ..EXTENDED },
+    Scope { faults: 1, duration: TTL, ..EXTENDED },
 ];
 
 #[test]
@@ -105,19 +117,19 @@ fn valid_lease_implies_holding_the_lock_in_every_interleaving() {
 
 #[test]
 fn disabling_any_rule_violates_an_invariant() {
-    for (without, scope, says) in [
+    for (without, scope, expected) in [
         (Without::EarliestEnd, EXTENDED, "has a valid lease without the lock"),
-        (Without::Finality, EXTENDED_IN_TROUBLE, "regains a lock that was reported as lost"),
-        (Without::GivingBack, RENEWED_IN_TROUBLE, "leaves a lock behind after its lease ended"),
-        (Without::OnceMore, EXTENDED, "loses a lock although every reply came in time"),
-        (Without::LettingGo, RELEASED_TWICE, "has a valid lease without the lock"),
-        (Without::NotOurs, RELEASED_TWICE, "sees a released lock reported as revoked"),
-        (Without::Thefts, STOLEN, "has a valid lease without the lock"),
-        (Without::Late, RELEASED_TWICE, "leaves a lock behind after its lease ended"),
+        (Without::Finality, EXTENDED_WITH_FAULTS, "regains a lock that was reported as lost"),
+        (Without::Rollback, RENEWED_WITH_FAULTS, "leaves a lock behind after its lease ended"),
+        (Without::Resend, EXTENDED, "loses a lock although every reply came in time"),
+        (Without::EarlyInvalidation, RELEASED_TWICE, "has a valid lease without the lock"),
+        (Without::ReleaseInFlight, RELEASED_TWICE, "sees a released lock reported as revoked"),
+        (Without::EarlyRevocation, STOLEN, "has a valid lease without the lock"),
+        (Without::LateCleanup, RELEASED_TWICE, "leaves a lock behind after its lease ended"),
         (Without::NeverShorter, RENEWED_LATE, "has a valid lease without the lock"),
     ] {
         let fault = explore::explore::<World>(&Scope { without, ..scope }).err();
-        let is_found = fault.is_some_and(|fault| fault.contains(says));
+        let is_found = fault.is_some_and(|fault| fault.contains(expected));
         assert!(is_found, "disabling {without:?} violates no invariant");
     }
 }

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::rng::Chance;
-use crate::support::network::{Network, Process, Unaudited, Weather};
+use crate::support::network::{Conditions, Network, NoAudit, Process};
+use crate::support::rng::Rng;
 use dist_lock::backend::memory::Memory;
 use dist_lock::backend::{Quorum, SharedStr};
 use dist_lock::lease::table::Renewal;
@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 const SEEDS: u64 = 8;
-const LASTS: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(3);
+const DURATION: Duration = Duration::from_secs(30);
+const RETRY_BUDGET: Duration = Duration::from_secs(3);
 const NODE_TIMEOUT: Duration = Duration::from_millis(250);
 const LONGEST_TTL: Duration = Duration::from_secs(3);
 
@@ -31,13 +31,13 @@ type Locks = Arc<Locker<Quorum<Process>>>;
 
 /// The leases of all processes.
 #[derive(Default)]
-struct Beliefs {
+struct Leases {
     held: Mutex<Vec<(Locks, SharedStr)>>,
     grants: AtomicUsize,
     failures: AtomicUsize,
 }
 
-impl Beliefs {
+impl Leases {
     /// The number of leases that are valid now.
     fn count(&self) -> usize {
         let held = self.held.lock().unwrap();
@@ -59,32 +59,32 @@ impl Beliefs {
     }
 }
 
-fn foul(chance: &mut Chance) -> Weather {
-    Weather {
-        delay: Duration::from_millis(chance.one_of(&[0, 1, 5, 30])),
-        refused: chance.one_of(&[0, 5, 100]),
-        broken: chance.one_of(&[0, 5, 50]),
-        silent: chance.one_of(&[0, 1, 20]),
-        ..Weather::FAIR
+fn faulty(rng: &mut Rng) -> Conditions {
+    Conditions {
+        delay: Duration::from_millis(rng.one_of(&[0, 1, 5, 30])),
+        refused: rng.one_of(&[0, 5, 100]),
+        broken: rng.one_of(&[0, 5, 50]),
+        silent: rng.one_of(&[0, 1, 20]),
+        ..Conditions::RELIABLE
     }
 }
 
 /// Acquires, holds, extends and releases in a loop.
-async fn work(locks: Locks, beliefs: Arc<Beliefs>, mut chance: Chance, until: Instant) {
+async fn work(locks: Locks, leases: Arc<Leases>, mut rng: Rng, until: Instant) {
     while Instant::now() < until {
-        let ttl = Duration::from_millis(chance.one_of(&[300, 1000, 3000]));
-        let limit = Duration::from_millis(chance.one_of(&[0, 100, 2000]));
+        let ttl = Duration::from_millis(rng.one_of(&[300, 1000, 3000]));
+        let limit = Duration::from_millis(rng.one_of(&[0, 100, 2000]));
         let schedule = Schedule::new(Duration::from_millis(20), None, Some(limit));
         let holder = Arc::new(());
         let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
-        let renewal = chance.per_mille(300).then_some(renewal);
+        let renewal = rng.per_mille(300).then_some(renewal);
         let (key, owner): (SharedStr, SharedStr) = ("k".into(), "".into());
         let request = Acquire { renewal, ..Acquire::new(key.clone(), owner, ttl, schedule) };
 
         // A single attempt is bounded by the retry budget.
-        let most = if limit.is_zero() { PATIENCE * 2 } else { limit };
+        let most = if limit.is_zero() { RETRY_BUDGET * 2 } else { limit };
         let started = Instant::now();
-        let acquired = if chance.per_mille(50) {
+        let acquired = if rng.per_mille(50) {
             match timeout(limit / 2, locks.acquire(request)).await {
                 Ok(acquired) => acquired,
                 Err(_) => continue,
@@ -97,73 +97,74 @@ async fn work(locks: Locks, beliefs: Arc<Beliefs>, mut chance: Chance, until: In
             Ok(Some(lock)) => lock,
             Ok(None) => continue,
             Err(_) => {
-                beliefs.failures.fetch_add(1, Ordering::Relaxed);
+                leases.failures.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
         };
-        beliefs.begin(&locks, &lock.id);
-        beliefs.check("after a grant");
-        sleep(chance.up_to(ttl)).await;
-        let extensions = if chance.per_mille(300) { 1 + chance.below(4) } else { 0 };
+        leases.begin(&locks, &lock.id);
+        leases.check("after a grant");
+        sleep(rng.up_to(ttl)).await;
+        let extensions = if rng.per_mille(300) { 1 + rng.below(4) } else { 0 };
         for _ in 0..extensions {
-            let time = chance.one_of(&[200, 1000, 3000]);
+            let time = rng.one_of(&[200, 1000, 3000]);
             let _ = locks.extend(&key, &lock.id, time as f64).await;
-            beliefs.check("after an extension");
-            sleep(chance.up_to(Duration::from_millis(time) / 2)).await;
+            leases.check("after an extension");
+            sleep(rng.up_to(Duration::from_millis(time) / 2)).await;
         }
-        beliefs.check("before a release");
-        if chance.per_mille(900) {
+        leases.check("before a release");
+        if rng.per_mille(900) {
             drop(locks.release(&key, &lock.id).await)
         } else {
             sleep(LONGEST_TTL).await
         }
-        beliefs.end(&lock.id);
+        leases.end(&lock.id);
     }
 }
 
 async fn run(seed: u64) -> (usize, usize) {
-    let mut chance = Chance::new(seed);
-    let stores = chance.one_of(&[3, 3, 5]);
-    let networks: Vec<_> = (0..stores)
+    let mut rng = Rng::new(seed);
+    let nodes = rng.one_of(&[3, 3, 5]);
+    let networks: Vec<_> = (0..nodes)
         .map(|_| {
-            let (weather, has_queue) = (foul(&mut chance), chance.per_mille(500));
-            let network =
-                Network::new(Arc::new(Unaudited), chance.fork(), weather, None, has_queue);
+            let (conditions, has_queue) = (faulty(&mut rng), rng.per_mille(500));
+            let network = Network::new(Arc::new(NoAudit), rng.fork(), conditions, None, has_queue);
             network.delay_extensions();
             network
         })
         .collect();
-    let beliefs = Arc::<Beliefs>::default();
-    let until = Instant::now() + LASTS;
+    let leases = Arc::<Leases>::default();
+    let until = Instant::now() + DURATION;
     let mut tasks = JoinSet::new();
     for _ in 0..4 {
         let name = |number: usize| format!("store {number}").into();
-        let members = networks.iter().enumerate();
-        let members = members
-            .map(|(number, network)| (name(number), network.process().settles_for(LONGEST_TTL)));
-        let locks = Arc::new(Locker::new(Quorum::new(members.collect(), NODE_TIMEOUT), PATIENCE));
-        tasks.spawn(work(locks, beliefs.clone(), chance.fork(), until));
+        let voters = networks.iter().enumerate();
+        let voters = voters.map(|(number, network)| {
+            (name(number), network.process().with_grace_period(LONGEST_TTL))
+        });
+        let locks =
+            Arc::new(Locker::new(Quorum::new(voters.collect(), NODE_TIMEOUT), RETRY_BUDGET));
+        tasks.spawn(work(locks, leases.clone(), rng.fork(), until));
     }
     tasks.spawn({
-        let (networks, mut chance) = (networks.clone(), chance.fork());
+        let (networks, mut rng) = (networks.clone(), rng.fork());
         async move {
             while Instant::now() < until {
-                sleep(chance.up_to(Duration::from_secs(4))).await;
-                let hit = chance.below(stores) as usize;
-                match chance.below(4) {
-                    0 => networks[hit].set_weather(foul(&mut chance)),
-                    1 => networks[hit].restart(chance.up_to(Duration::from_secs(1))),
-                    _ => networks[hit].outage(chance.up_to(Duration::from_secs(5))),
+                sleep(rng.up_to(Duration::from_secs(4))).await;
+                let hit = rng.below(nodes) as usize;
+                match rng.below(4) {
+                    0 => networks[hit].set_conditions(faulty(&mut rng)),
+                    1 => networks[hit].restart(rng.up_to(Duration::from_secs(1))),
+                    _ => networks[hit].outage(rng.up_to(Duration::from_secs(5))),
                 }
             }
         }
     });
     tasks.spawn({
-        let beliefs = beliefs.clone();
+        let leases = leases.clone();
         async move {
             while Instant::now() < until {
                 sleep(Duration::from_millis(7)).await;
-                beliefs.check("at a periodic check");
+                leases.check("at a periodic check");
             }
         }
     });
@@ -171,7 +172,7 @@ async fn run(seed: u64) -> (usize, usize) {
         ended.unwrap();
     }
 
-    networks.iter().for_each(|network| network.set_weather(Weather::FAIR));
+    networks.iter().for_each(|network| network.set_conditions(Conditions::RELIABLE));
     // Wait for requests on hung connections, then for the TTL and for pending rollbacks.
     sleep(LONGEST_TTL * 2 + Duration::from_secs(4)).await;
     for network in &networks {
@@ -180,7 +181,7 @@ async fn run(seed: u64) -> (usize, usize) {
         network.end();
     }
     let of = |count: &AtomicUsize| count.load(Ordering::Relaxed);
-    (of(&beliefs.grants), of(&beliefs.failures))
+    (of(&leases.grants), of(&leases.failures))
 }
 
 #[test]

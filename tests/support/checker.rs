@@ -3,8 +3,8 @@
 //! It observes the backend's operations and each process's leases, and checks them against the
 //! numbered guarantees in `docs/guarantees.md`.
 
-mod invariants;
 mod history;
+mod invariants;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,27 +17,27 @@ use dist_lock::{Backend, Lock, Locker};
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use super::network::{Audit, Fact, Operation, Process, Weather};
+use super::network::{Audit, Conditions, Effects, Operation, Process};
 
 /// The maximum interval between two heartbeats.
-const BEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT: Duration = Duration::from_secs(1);
 /// The granularity of timers.
 const TICK: Duration = Duration::from_millis(5);
 
 /// A crashed process blocks nobody after this time. It covers the liveness timeout and a last
 /// request in flight.
-const FORGOTTEN: Duration = Duration::from_secs(4);
+const CRASH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The longest TTL for which the provisional grant is shorter than usual.
-const SHORT: Duration = Duration::from_secs(2);
+const SHORT_TTL: Duration = Duration::from_secs(2);
 
 /// The violated guarantees, and statistics of the run.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Report {
-    pub broken: Vec<String>,
-    pub steps: usize,
+    pub violations: Vec<String>,
+    pub operations: usize,
     pub grants: usize,
-    pub hand_offs: usize,
+    pub handoffs: usize,
     /// Handoffs of a shared lock or a permit.
     pub shares: usize,
     pub losses: usize,
@@ -45,19 +45,19 @@ pub struct Report {
 }
 
 /// Checks the guarantees while the simulation runs.
-pub struct Witness {
+pub struct Checker {
     memory: Mutex<Option<(Arc<Memory>, Client)>>,
-    seen: Mutex<Seen>,
+    history: Mutex<History>,
     /// The heartbeat interval plus the network's round-trip time.
-    beat: Duration,
+    heartbeat: Duration,
     /// Whether messages are neither lost nor delayed.
-    hears: bool,
+    has_reliable_pubsub: bool,
 }
 
 #[derive(Default)]
-struct Seen {
+struct History {
     report: Report,
-    beat: Duration,
+    heartbeat: Duration,
     /// When each crashed process died.
     dead: HashMap<usize, Instant>,
     began: Option<Instant>,
@@ -96,7 +96,7 @@ struct Call {
     process: usize,
     owner: SharedStr,
     ttl: Duration,
-    sharing: LockMode,
+    mode: LockMode,
     began: Instant,
     ended: Option<Instant>,
     got: bool,
@@ -110,26 +110,32 @@ struct Handle {
     process: usize,
     key: SharedStr,
     /// The holder has given the lock up, so it may be gone from the backend.
-    let_go: bool,
+    is_released: bool,
     /// The holder has extended the lock, which can revive an expired lease.
     extended: bool,
     /// When the handle was dropped, which stops renewal.
     dropped: Option<Instant>,
     lost_since: Option<Instant>,
-    told: Option<End>,
+    reported_end: Option<End>,
     got: Instant,
     /// When the lock was revoked.
     stolen: Option<Instant>,
 }
 
-impl Witness {
+impl Checker {
     /// Creates a checker whose time bounds allow for these worst-case conditions.
-    pub fn new(weather: Weather) -> Arc<Self> {
-        let beat = BEAT + 4 * weather.delay + 2 * TICK;
-        let hears = weather.lost_messages == 0 && weather.late_messages == 0;
+    pub fn new(conditions: Conditions) -> Arc<Self> {
+        let heartbeat = HEARTBEAT + 4 * conditions.delay + 2 * TICK;
+        let has_reliable_pubsub = conditions.lost_messages == 0 && conditions.late_messages == 0;
         let traces = std::env::var_os("TRACE").is_some();
-        let seen = Seen { began: Some(Instant::now()), beat, traces, ..Seen::default() };
-        Arc::new(Witness { memory: Mutex::default(), seen: Mutex::new(seen), beat, hears })
+        let history =
+            History { began: Some(Instant::now()), heartbeat, traces, ..History::default() };
+        Arc::new(Checker {
+            memory: Mutex::default(),
+            history: Mutex::new(history),
+            heartbeat,
+            has_reliable_pubsub,
+        })
     }
 
     pub fn observe(&self, memory: &Arc<Memory>) {
@@ -137,139 +143,143 @@ impl Witness {
     }
 
     /// Records that a process has started.
-    pub fn begins(&self, process: usize, locker: Arc<Locker<Process>>) {
-        let mut seen = lock(&self.seen);
-        seen.lockers.insert(process, locker);
-        seen.disturbed.insert(process, Instant::now());
+    pub fn record_start(&self, process: usize, locker: Arc<Locker<Process>>) {
+        let mut history = lock(&self.history);
+        history.lockers.insert(process, locker);
+        history.disturbed.insert(process, Instant::now());
     }
 
     /// Records that a process has crashed. Its leases are no longer checked.
-    pub fn dies(&self, process: usize) {
-        let mut seen = lock(&self.seen);
-        seen.lockers.remove(&process);
-        seen.dead.insert(process, Instant::now());
-        seen.handles.retain(|_, handle| handle.process != process);
+    pub fn record_crash(&self, process: usize) {
+        let mut history = lock(&self.history);
+        history.lockers.remove(&process);
+        history.dead.insert(process, Instant::now());
+        history.handles.retain(|_, handle| handle.process != process);
     }
 
     /// Records the start of a call, and returns the call's number.
-    pub fn calls(
+    pub fn record_call(
         &self,
         process: usize,
         owner: &SharedStr,
         ttl: Duration,
-        sharing: LockMode,
+        mode: LockMode,
     ) -> usize {
-        let mut seen = lock(&self.seen);
+        let mut history = lock(&self.history);
         let call = Call {
             process,
             owner: owner.clone(),
             ttl,
-            sharing,
+            mode,
             began: Instant::now(),
             ended: None,
             got: false,
             granted: None,
             checked: false,
         };
-        seen.calls.push(call);
-        let number = seen.calls.len() - 1;
-        seen.by_owner.insert(owner.clone(), number);
-        seen.report.calls += 1;
+        history.calls.push(call);
+        let number = history.calls.len() - 1;
+        history.by_owner.insert(owner.clone(), number);
+        history.report.calls += 1;
         number
     }
 
     /// Records that a call has returned a lock.
-    pub fn got(self: &Arc<Self>, call: usize, key: &SharedStr, locked: &Lock) {
-        let mut seen = lock(&self.seen);
+    pub fn record_grant(self: &Arc<Self>, call: usize, key: &SharedStr, locked: &Lock) {
+        let mut history = lock(&self.history);
         let now = Instant::now();
-        seen.calls[call].ended = Some(now);
-        seen.calls[call].got = true;
-        let process = seen.calls[call].process;
-        if let (Some(token), Some(known)) = (locked.token, seen.tokens.get(&locked.id))
+        history.calls[call].ended = Some(now);
+        history.calls[call].got = true;
+        let process = history.calls[call].process;
+        if let (Some(token), Some(known)) = (locked.token, history.tokens.get(&locked.id))
             && token != *known
         {
-            let words = format!("{} was returned token {token} but has {known} in the backend", locked.id);
-            seen.breaks("4: a grant has one token", words);
+            let details =
+                format!("{} was returned token {token} but has {known} in the backend", locked.id);
+            history.record_violation("4: a grant has one token", details);
         }
         let handle = Handle {
             process,
             key: key.clone(),
-            let_go: false,
+            is_released: false,
             extended: false,
             dropped: None,
             lost_since: None,
-            told: None,
+            reported_end: None,
             got: now,
             stolen: None,
         };
         // The lock may have been revoked before the grant reached its holder.
-        let is_held = seen.keys.get(key).is_some_and(|key| key.holders.contains(&locked.id));
-        let stolen = seen.stolen.get(&locked.id).copied();
+        let is_held = history.keys.get(key).is_some_and(|key| key.holders.contains(&locked.id));
+        let stolen = history.stolen.get(&locked.id).copied();
         let handle = Handle { stolen: stolen.filter(|_| !is_held), ..handle };
-        seen.handles.insert(locked.id.clone(), handle);
-        let locker = seen.lockers[&process].clone();
-        drop(seen);
-        let (witness, id) = (self.clone(), locked.id.clone());
-        locker.watch(&locked.id, Box::new(move |end| witness.told(&id, end)));
+        history.handles.insert(locked.id.clone(), handle);
+        let locker = history.lockers[&process].clone();
+        drop(history);
+        let (checker, id) = (self.clone(), locked.id.clone());
+        locker.watch(&locked.id, Box::new(move |end| checker.record_end(&id, end)));
     }
 
     /// Records that a call has ended without a lock.
-    pub fn ended(&self, call: usize) {
-        lock(&self.seen).calls[call].ended = Some(Instant::now());
+    pub fn record_failure(&self, call: usize) {
+        lock(&self.history).calls[call].ended = Some(Instant::now());
     }
 
     /// Records that the holder is giving the lock up, so it may be gone from now on.
-    pub fn lets_go(&self, id: &SharedStr) {
-        if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
-            handle.let_go = true;
+    pub fn record_release(&self, id: &SharedStr) {
+        if let Some(handle) = lock(&self.history).handles.get_mut(id) {
+            handle.is_released = true;
         }
     }
 
     /// Records that the holder is extending the lock.
-    pub fn extends(&self, id: &SharedStr) {
-        if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
+    pub fn record_extension(&self, id: &SharedStr) {
+        if let Some(handle) = lock(&self.history).handles.get_mut(id) {
             handle.extended = true;
         }
     }
 
     /// Records that the last handle of the lock was dropped.
-    pub fn drops(&self, id: &SharedStr) {
-        if let Some(handle) = lock(&self.seen).handles.get_mut(id) {
+    pub fn record_drop(&self, id: &SharedStr) {
+        if let Some(handle) = lock(&self.history).handles.get_mut(id) {
             handle.dropped = Some(Instant::now());
         }
     }
 
-    fn told(&self, id: &SharedStr, end: End) {
-        let mut seen = lock(&self.seen);
-        let Some(handle) = seen.handles.get_mut(id) else { return };
-        let before = handle.told.replace(end);
+    fn record_end(&self, id: &SharedStr, end: End) {
+        let mut history = lock(&self.history);
+        let Some(handle) = history.handles.get_mut(id) else { return };
+        let before = handle.reported_end.replace(end);
         if before.is_some() {
-            seen.breaks("6: a loss is reported once", format!("{id}: {before:?}, then {end:?}"));
+            history.record_violation(
+                "6: a loss is reported once",
+                format!("{id}: {before:?}, then {end:?}"),
+            );
         } else if end != End::Released {
-            seen.report.losses += 1;
+            history.report.losses += 1;
         }
     }
 
     /// Records a violation that the test has detected itself.
-    pub fn breaks(&self, promise: &str, words: String) {
-        lock(&self.seen).breaks(promise, words);
+    pub fn record_violation(&self, guarantee: &str, details: String) {
+        lock(&self.history).record_violation(guarantee, details);
     }
 
-    pub fn meets_version_2(&self, key: &SharedStr) {
-        lock(&self.seen).keys.entry(key.clone()).or_default().met_version_2 = true;
+    pub fn record_version_2(&self, key: &SharedStr) {
+        lock(&self.history).keys.entry(key.clone()).or_default().met_version_2 = true;
     }
 
     pub fn report(&self) -> Report {
-        lock(&self.seen).report.clone()
+        lock(&self.history).report.clone()
     }
 
     pub fn has_failed(&self) -> bool {
-        !lock(&self.seen).report.broken.is_empty()
+        !lock(&self.history).report.violations.is_empty()
     }
 
     /// Drops the lockers, whose references would keep the network alive.
     pub fn end(&self) {
-        lock(&self.seen).lockers.clear();
+        lock(&self.history).lockers.clear();
         *lock(&self.memory) = None;
     }
 
@@ -282,7 +292,8 @@ impl Witness {
         let memory = lock(&self.memory);
         let Some((_, observer)) = memory.as_ref() else { return Vec::new() };
         let keys = std::slice::from_ref(key);
-        let listed = observer.list(keys).now_or_never().expect("the memory backend is always ready");
+        let listed =
+            observer.list(keys).now_or_never().expect("the memory backend is always ready");
         listed.expect("memory does not fail").swap_remove(0).holders
     }
 }
@@ -293,42 +304,47 @@ fn owners(listed: &[Holder]) -> Vec<(SharedStr, SharedStr)> {
     listed.iter().map(|one| (one.id.as_str().into(), owner(one))).collect()
 }
 
-impl Audit for Witness {
+impl Audit for Checker {
     fn before(&self, key: &SharedStr) {
         // The lock may have expired since the last operation.
         let holders = self.holders(key);
-        lock(&self.seen).note_holders(key, holders, false);
+        lock(&self.history).record_holders(key, holders, false);
     }
 
-    fn step(&self, step: &Operation, fact: &Fact) {
-        let listed = self.listed(&step.key);
+    fn after(&self, operation: &Operation, effects: &Effects) {
+        let listed = self.listed(&operation.key);
         let holders = owners(&listed);
         // Include holders whose token was in no reply or message.
         let of_holder = |one: &Holder| Some((SharedStr::from(one.id.as_str()), one.token?));
-        let mut tokens = fact.tokens.clone();
+        let mut tokens = effects.tokens.clone();
         tokens.extend(listed.iter().filter_map(of_holder));
-        let mut seen = lock(&self.seen);
-        seen.report.steps += 1;
-        seen.trace(|| format!("{step:?}: {fact:?}, then {holders:?} have it"));
-        let last = seen.tokens.get(&step.id).copied();
-        let is_newer = |(id, token): &(SharedStr, Token)| *id == step.id && Some(*token) > last;
-        if step.name == "all" && tokens.iter().any(is_newer) {
+        let mut history = lock(&self.history);
+        history.report.operations += 1;
+        history.trace(|| format!("{operation:?}: {effects:?}, then {holders:?} have it"));
+        let last = history.tokens.get(&operation.id).copied();
+        let is_newer =
+            |(id, token): &(SharedStr, Token)| *id == operation.id && Some(*token) > last;
+        if operation.name == "all" && tokens.iter().any(is_newer) {
             // A multi-lock has one token, which replaces a token that the queue granted earlier.
-            seen.tokens.remove(&step.id);
+            history.tokens.remove(&operation.id);
         }
-        seen.note_tokens(&step.key, tokens);
-        seen.note_step(step, fact, &holders);
-        seen.note_holders(&step.key, holders, step.name == "steal" || step.polls);
-        drop(seen);
-        self.check_beliefs(Some(&step.key));
+        history.record_tokens(&operation.key, tokens);
+        history.record_operation(operation, effects, &holders);
+        history.record_holders(
+            &operation.key,
+            holders,
+            operation.name == "steal" || operation.polls,
+        );
+        drop(history);
+        self.check_leases(Some(&operation.key));
     }
 
     fn disturbed(&self, process: usize, until: Instant) {
-        let mut seen = lock(&self.seen);
-        seen.trace(|| {
+        let mut history = lock(&self.history);
+        history.trace(|| {
             format!("process {process} is disturbed, {:?} longer", until - Instant::now())
         });
-        let before = seen.disturbed.entry(process).or_insert(until);
+        let before = history.disturbed.entry(process).or_insert(until);
         *before = until.max(*before);
     }
 }

@@ -35,7 +35,7 @@ pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
     let mut from: Vec<Option<(usize, W::Move)>> = vec![None];
     let mut before: Vec<Vec<usize>> = vec![Vec::new()];
     known.insert(worlds[0].clone(), 0);
-    let way = |from: &[Option<(usize, W::Move)>], mut at: usize| {
+    let trace = |from: &[Option<(usize, W::Move)>], mut at: usize| {
         let mut moves = Vec::new();
         while let Some((earlier, next)) = from[at] {
             moves.push(format!("{next:?}"));
@@ -48,8 +48,8 @@ pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
     while at < worlds.len() {
         for next in worlds[at].moves(scope) {
             let mut world = W::clone(&worlds[at]);
-            let gone = world.go(scope, next);
-            gone.map_err(|fault| format!("{fault} after {}, {next:?}", way(&from, at)))?;
+            let outcome = world.go(scope, next);
+            outcome.map_err(|fault| format!("{fault} after {}, {next:?}", trace(&from, at)))?;
             let number = match known.entry(Rc::new(world)) {
                 Entry::Occupied(known) => *known.get(),
                 Entry::Vacant(new) => {
@@ -78,6 +78,6 @@ pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
     }
     match ends.iter().position(|ends| !ends) {
         None => Ok(worlds.len()),
-        Some(stuck) => Err(format!("stuck after {}: {:?}", way(&from, stuck), worlds[stuck])),
+        Some(stuck) => Err(format!("stuck after {}: {:?}", trace(&from, stuck), worlds[stuck])),
     }
 }

@@ -18,33 +18,33 @@ use dist_lock::{Backend, Cause, Error, Holder, Result};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use pubsub::Mail;
+use pubsub::PubSub;
 
 /// The fault to inject into one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum Fault {
     /// The request is executed and its reply arrives.
-    Answered,
+    None,
     /// The request fails without being sent.
     NotSent,
     /// The request is never sent, and the caller waits forever.
-    NeverSent,
+    Blackholed,
     /// The request is executed, but the connection breaks before the reply arrives.
     ReplyLost,
     /// The request is executed, and the caller waits forever for the reply.
-    Silence,
+    NoReply,
     /// The request is executed at once, and the reply takes this long.
-    Late(Duration),
+    ReplyDelayed(Duration),
     /// The request is executed and replied to after this delay.
     Slow(Duration),
     /// The connection breaks before the request is executed. The caller sees an unknown outcome.
-    LostUnsent,
+    ResetBeforeExecution,
     /// Like `ResetBeforeExecution`, but the connection breaks after this delay.
-    LostUnsentLate(Duration),
+    ResetBeforeExecutionAfter(Duration),
     /// Like `ReplyLost`, but the connection breaks after this delay.
-    LostLate(Duration),
+    ReplyLostAfter(Duration),
     /// The connection breaks, and the request is still executed after this delay.
-    CarriedOutLate(Duration),
+    ExecutedLate(Duration),
     /// The server rejects the request with `NOPERM`.
     Refused,
     /// The server's certificate is not trusted.
@@ -60,21 +60,21 @@ pub enum Fate {
 pub struct Flaky {
     client: Arc<Client>,
     has_queue: Arc<AtomicBool>,
-    fates: Arc<Mutex<VecDeque<Fate>>>,
-    by_name: Arc<Mutex<HashMap<&'static str, VecDeque<Fate>>>>,
-    always: Arc<Mutex<Option<Fate>>>,
-    steps: Arc<Mutex<Vec<String>>>,
-    messages: Arc<Mutex<Mail>>,
-    work: Arc<Mutex<Work>>,
-    settles_until: Arc<Mutex<Option<BootInstant>>>,
-    moved: Arc<Notify>,
+    faults: Arc<Mutex<VecDeque<Fault>>>,
+    by_name: Arc<Mutex<HashMap<&'static str, VecDeque<Fault>>>>,
+    always: Arc<Mutex<Option<Fault>>>,
+    requests: Arc<Mutex<Vec<String>>>,
+    messages: Arc<Mutex<PubSub>>,
+    work: Arc<Mutex<Load>>,
+    grace_period_end: Arc<Mutex<Option<BootInstant>>>,
+    failover: Arc<Notify>,
     memory: Arc<Memory>,
     cut_off: Arc<Mutex<Option<SharedStr>>>,
 }
 
 /// The simulated load of the server.
 #[derive(Debug)]
-struct Work {
+struct Load {
     /// The service time of one request.
     each: Duration,
     /// When the server will have finished its backlog.
@@ -94,18 +94,18 @@ impl Flaky {
         Flaky {
             client: Arc::new(memory.clone().client()),
             has_queue: Arc::new(true.into()),
-            fates: Arc::default(),
+            faults: Arc::default(),
             by_name: Arc::default(),
             always: Arc::default(),
-            steps: Arc::default(),
+            requests: Arc::default(),
             messages: Arc::default(),
-            work: Arc::new(Mutex::new(Work {
+            work: Arc::new(Mutex::new(Load {
                 each: Duration::ZERO,
                 done: Instant::now(),
                 longest: Duration::ZERO,
             })),
-            settles_until: Arc::default(),
-            moved: Arc::default(),
+            grace_period_end: Arc::default(),
+            failover: Arc::default(),
             memory: memory.clone(),
             cut_off: Arc::default(),
         }
@@ -117,13 +117,13 @@ impl Flaky {
     }
 
     /// Sets the faults for the next requests with this operation name.
-    pub fn set_for(&self, name: &'static str, fates: impl IntoIterator<Item = Fate>) {
-        self.by_name.lock().unwrap().insert(name, fates.into_iter().collect());
+    pub fn inject_for(&self, name: &'static str, faults: impl IntoIterator<Item = Fault>) {
+        self.by_name.lock().unwrap().insert(name, faults.into_iter().collect());
     }
 
     /// Sets the fault for every request that has no other fault configured.
-    pub fn set_always(&self, fate: Fate) {
-        *self.always.lock().unwrap() = Some(fate);
+    pub fn inject_always(&self, fault: Fault) {
+        *self.always.lock().unwrap() = Some(fault);
     }
 
     /// Fails heartbeats and reads for keys with this suffix, as if their Cluster node were down.
@@ -131,32 +131,32 @@ impl Flaky {
         *self.cut_off.lock().unwrap() = Some(key);
     }
 
-    fn reaches(&self, key: &SharedStr, name: &str, id: &str) -> Result<()> {
+    fn check_reachable(&self, key: &SharedStr, name: &str, id: &str) -> Result<()> {
         if self.cut_off.lock().unwrap().as_ref().is_some_and(|end| key.ends_with(&**end)) {
-            self.steps.lock().unwrap().push(format!("{name} {id}"));
+            self.requests.lock().unwrap().push(format!("{name} {id}"));
             return Err(Error::Unreachable(Cause::new("refused")));
         }
         Ok(())
     }
 
     /// Starts a failover grace period of this length.
-    pub fn settle(&self, time: Duration) {
-        *self.settles_until.lock().unwrap() = Some(BootInstant::now() + time);
+    pub fn start_grace_period(&self, time: Duration) {
+        *self.grace_period_end.lock().unwrap() = Some(BootInstant::now() + time);
     }
 
     /// Drops all further requests and messages, as if the process or its machine had crashed.
-    pub fn die(&self) {
-        self.set_always(Fate::NeverSent);
+    pub fn crash(&self) {
+        self.inject_always(Fault::Blackholed);
         self.messages.lock().unwrap().is_lost = true;
     }
 
     /// Signals a failover to a server that has the same data.
-    pub fn moves(&self) {
-        self.moved.notify_one();
+    pub fn fail_over(&self) {
+        self.failover.notify_one();
     }
 
     /// Makes the server execute requests one at a time, with this service time for each.
-    pub fn take_time(&self, each: Duration) {
+    pub fn set_service_time(&self, each: Duration) {
         self.work.lock().unwrap().each = each;
     }
 
@@ -182,18 +182,18 @@ impl Flaky {
 
     /// The number of requests so far that start with `name`.
     pub fn count(&self, name: &str) -> usize {
-        self.steps().iter().filter(|step| step.starts_with(name)).count()
+        self.requests().iter().filter(|request| request.starts_with(name)).count()
     }
 
     /// A backend without a wait queue, which forces polling mode.
-    pub fn classic() -> Self {
-        let store = Flaky::default();
-        store.have_queue(false);
-        store
+    pub fn without_queue() -> Self {
+        let backend = Flaky::default();
+        backend.set_has_queue(false);
+        backend
     }
 
     /// Sets whether the backend offers this process a wait queue.
-    pub fn have_queue(&self, has_queue: bool) {
+    pub fn set_has_queue(&self, has_queue: bool) {
         self.has_queue.store(has_queue, Ordering::Relaxed);
     }
 
@@ -202,74 +202,74 @@ impl Flaky {
     }
 
     /// Sets the faults for the next requests, whatever their operation.
-    pub fn set(&self, fates: impl IntoIterator<Item = Fate>) {
-        *self.fates.lock().unwrap() = fates.into_iter().collect();
+    pub fn inject(&self, faults: impl IntoIterator<Item = Fault>) {
+        *self.faults.lock().unwrap() = faults.into_iter().collect();
     }
 
     /// The requests so far, each as its operation name and lock id.
-    pub fn steps(&self) -> Vec<String> {
-        self.steps.lock().unwrap().clone()
+    pub fn requests(&self) -> Vec<String> {
+        self.requests.lock().unwrap().clone()
     }
 
-    async fn meet<T>(
+    async fn execute<T>(
         &self,
         name: &str,
         id: &str,
-        step: impl Future<Output = Result<T>>,
+        request: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        self.steps.lock().unwrap().push(format!("{name} {id}"));
+        self.requests.lock().unwrap().push(format!("{name} {id}"));
         let of_name = self.by_name.lock().unwrap().get_mut(name).and_then(VecDeque::pop_front);
-        let next = of_name.or_else(|| self.fates.lock().unwrap().pop_front());
-        let fate = next.or(*self.always.lock().unwrap()).unwrap_or(Fate::Answered);
-        match fate {
-            Fate::NeverSent => return pending().await,
-            Fate::NotSent => return Err(Error::Unreachable(Cause::new("refused"))),
-            Fate::Untrusted => return Err(Error::Untrusted(Cause::new("unknown issuer"))),
-            Fate::Refused => return Err(refusal("NOPERM")),
-            Fate::Loading => return Err(refusal("LOADING")),
-            Fate::ReadOnly => return Err(refusal("READONLY")),
-            Fate::LostUnsent => return Err(Error::Unknown(Cause::new("reset"))),
-            Fate::LostUnsentLate(delay) => {
+        let next = of_name.or_else(|| self.faults.lock().unwrap().pop_front());
+        let fault = next.or(*self.always.lock().unwrap()).unwrap_or(Fault::None);
+        match fault {
+            Fault::Blackholed => return pending().await,
+            Fault::NotSent => return Err(Error::Unreachable(Cause::new("refused"))),
+            Fault::Untrusted => return Err(Error::Untrusted(Cause::new("unknown issuer"))),
+            Fault::Refused => return Err(refusal("NOPERM")),
+            Fault::Loading => return Err(refusal("LOADING")),
+            Fault::ReadOnly => return Err(refusal("READONLY")),
+            Fault::ResetBeforeExecution => return Err(Error::Unknown(Cause::new("reset"))),
+            Fault::ResetBeforeExecutionAfter(delay) => {
                 sleep(delay).await;
                 return Err(Error::Unknown(Cause::new("reset")));
             }
-            Fate::Slow(delay) => sleep(delay).await,
+            Fault::Slow(delay) => sleep(delay).await,
             _ => {}
         }
         self.turn().await;
-        let answer = step.await;
-        match fate {
-            Fate::ReplyLost => Err(Error::Unknown(Cause::new("reset"))),
-            Fate::Silence => pending().await,
-            Fate::Late(delay) => {
+        let reply = request.await;
+        match fault {
+            Fault::ReplyLost => Err(Error::Unknown(Cause::new("reset"))),
+            Fault::NoReply => pending().await,
+            Fault::ReplyDelayed(delay) => {
                 sleep(delay).await;
-                answer
+                reply
             }
-            Fate::LostLate(delay) => {
+            Fault::ReplyLostAfter(delay) => {
                 sleep(delay).await;
                 Err(Error::Unknown(Cause::new("reset")))
             }
-            _ => answer,
+            _ => reply,
         }
     }
 }
 
 impl Flaky {
     /// Returns the delay if the next request with this name is to be executed late.
-    fn is_late(&self, name: &str) -> Option<Duration> {
+    fn execution_delay(&self, name: &str) -> Option<Duration> {
         let mut by_name = self.by_name.lock().unwrap();
-        let fates = by_name.get_mut(name)?;
-        let Some(Fate::CarriedOutLate(delay)) = fates.front() else { return None };
+        let faults = by_name.get_mut(name)?;
+        let Some(Fault::ExecutedLate(delay)) = faults.front() else { return None };
         let delay = *delay;
-        fates.pop_front();
+        faults.pop_front();
         Some(delay)
     }
 }
 
-fn later<T>(delay: Duration, step: impl Future<Output = T> + Send + 'static) -> Error {
+fn execute_later<T>(delay: Duration, request: impl Future<Output = T> + Send + 'static) -> Error {
     tokio::spawn(async move {
         sleep(delay).await;
-        step.await;
+        request.await;
     });
     Error::Unknown(Cause::new("reset"))
 }
@@ -281,33 +281,33 @@ fn refusal(code: &str) -> Error {
 impl Backend for Flaky {
     async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<Acquired> {
         let wait = if self.has_queue() { wait } else { Wait::No };
-        if let Some(delay) = self.is_late("acquire") {
+        if let Some(delay) = self.execution_delay("acquire") {
             let (client, key, waiter) = (self.client.clone(), key.clone(), waiter.clone());
-            let step = async move { client.acquire(&key, &waiter, wait).await };
-            return Err(later(delay, step));
+            let request = async move { client.acquire(&key, &waiter, wait).await };
+            return Err(execute_later(delay, request));
         }
-        match self.meet("acquire", &waiter.id, self.client.acquire(key, waiter, wait)).await? {
+        match self.execute("acquire", &waiter.id, self.client.acquire(key, waiter, wait)).await? {
             Acquired::Busy if !self.has_queue() => Ok(Acquired::NoQueue),
             acquired => Ok(acquired),
         }
     }
 
     async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<Released> {
-        self.meet("release", id, self.client.release(key, id)).await
+        self.execute("release", id, self.client.release(key, id)).await
     }
 
-    async fn extend(&self, key: &SharedStr, id: &SharedStr, lasts: Ttl) -> Result<Released> {
-        if let Some(delay) = self.is_late("extend") {
+    async fn extend(&self, key: &SharedStr, id: &SharedStr, ttl: Ttl) -> Result<Released> {
+        if let Some(delay) = self.execution_delay("extend") {
             let (client, key, id) = (self.client.clone(), key.clone(), id.clone());
-            let step = async move { client.extend(&key, &id, lasts).await };
-            return Err(later(delay, step));
+            let request = async move { client.extend(&key, &id, ttl).await };
+            return Err(execute_later(delay, request));
         }
-        self.meet("extend", id, self.client.extend(key, id, lasts)).await
+        self.execute("extend", id, self.client.extend(key, id, ttl)).await
     }
 
     async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<Released> {
         let name = if self.has_queue() { "cancel" } else { "release" };
-        self.meet(name, &waiter.id, self.client.cancel(key, waiter)).await
+        self.execute(name, &waiter.id, self.client.cancel(key, waiter)).await
     }
 
     async fn heartbeat(
@@ -316,34 +316,34 @@ impl Backend for Flaky {
         first: &Waiter,
         delay: Duration,
     ) -> Result<Heartbeat> {
-        self.reaches(key, "heartbeat", &first.id)?;
-        self.meet("heartbeat", &first.id, self.client.heartbeat(key, first, delay)).await
+        self.check_reachable(key, "heartbeat", &first.id)?;
+        self.execute("heartbeat", &first.id, self.client.heartbeat(key, first, delay)).await
     }
 
     async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
-        self.reaches(key, "read", "")?;
-        self.meet("read", "", self.client.read(key)).await
+        self.check_reachable(key, "read", "")?;
+        self.execute("read", "", self.client.read(key)).await
     }
 
     async fn steal(&self, key: &SharedStr, waiter: &Waiter) -> Result<Acquired> {
-        if let Some(delay) = self.is_late("steal") {
+        if let Some(delay) = self.execution_delay("steal") {
             let (client, key, waiter) = (self.client.clone(), key.clone(), waiter.clone());
-            return Err(later(delay, async move { client.steal(&key, &waiter).await }));
+            return Err(execute_later(delay, async move { client.steal(&key, &waiter).await }));
         }
-        self.meet("steal", &waiter.id, self.client.steal(key, waiter)).await
+        self.execute("steal", &waiter.id, self.client.steal(key, waiter)).await
     }
 
     async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquiredAll> {
         let ids: Vec<&str> = wanted.iter().map(|(_, waiter)| &*waiter.id).collect();
-        self.meet("all", &ids.join(" "), self.client.acquire_all(wanted)).await
+        self.execute("all", &ids.join(" "), self.client.acquire_all(wanted)).await
     }
 
     async fn force_release(&self, key: &SharedStr) -> Result<Released> {
-        self.meet("force", "", self.client.force_release(key)).await
+        self.execute("force", "", self.client.force_release(key)).await
     }
 
     async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
-        self.meet("names", "", self.client.names(prefix)).await
+        self.execute("names", "", self.client.names(prefix)).await
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
@@ -355,7 +355,7 @@ impl Backend for Flaky {
     }
 
     async fn subscribe(&self) -> Result<Messages> {
-        self.open_mail().await
+        self.open_subscription().await
     }
 
     async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
@@ -363,11 +363,11 @@ impl Backend for Flaky {
     }
 
     async fn failed_over(&self) {
-        self.moved.notified().await;
+        self.failover.notified().await;
     }
 
     fn grace_period_end(&self) -> Option<BootInstant> {
-        self.settles_until.lock().unwrap().filter(|until| !until.has_passed())
+        self.grace_period_end.lock().unwrap().filter(|until| !until.has_passed())
     }
 
     fn is_connected(&self) -> bool {

@@ -19,13 +19,18 @@ impl Process {
         Some(Renewal { max_hold, holder: Arc::downgrade(&self.holder), is_scoped: false })
     }
 
-    pub async fn take(&self, ttl: Duration, renewal: Option<Renewal>) -> SharedStr {
+    pub async fn acquire(&self, ttl: Duration, renewal: Option<Renewal>) -> SharedStr {
         let request = Acquire { renewal, ..request(ttl, None) };
-        self.locker.acquire(request).await.unwrap().expect("an acquire without a timeout returns a lock").id
+        self.locker
+            .acquire(request)
+            .await
+            .unwrap()
+            .expect("an acquire without a timeout returns a lock")
+            .id
     }
 
     /// Acquires locks on other keys, which makes the process evict old lease records.
-    pub async fn take_others(&self, count: usize) {
+    pub async fn acquire_others(&self, count: usize) {
         for number in 0..count {
             let key = format!("{number} of {count}").into();
             self.locker.acquire(Acquire { key, ..request(TTL, None) }).await.unwrap();
@@ -36,7 +41,7 @@ impl Process {
         self.locker.extend(&KEY.into(), id, ttl.as_millis() as f64).await
     }
 
-    pub fn believes(&self, id: &SharedStr) -> bool {
+    pub fn has_valid_lease(&self, id: &SharedStr) -> bool {
         matches!(self.state(id), State::Held | State::Suspect)
     }
 
@@ -46,26 +51,26 @@ impl Process {
 
     /// Records each end-of-lease notification for this lock, with its time.
     pub fn watch(&self, id: &SharedStr) -> Arc<Mutex<Vec<(End, Instant)>>> {
-        let told = Arc::<Mutex<Vec<_>>>::default();
-        let tell = told.clone();
-        let on_end = move |end| tell.lock().unwrap().push((end, Instant::now()));
+        let notified = Arc::<Mutex<Vec<_>>>::default();
+        let sink = notified.clone();
+        let on_end = move |end| sink.lock().unwrap().push((end, Instant::now()));
         self.locker.watch(id, Box::new(on_end));
-        told
+        notified
     }
 
     /// Whether the backend has `id` as the holder of the lock.
-    pub async fn has(&self, id: &SharedStr) -> bool {
-        let observer = self.store.memory().clone().client();
+    pub async fn is_holder(&self, id: &SharedStr) -> bool {
+        let observer = self.backend.memory().clone().client();
         let holder = observer.read(&KEY.into()).await.unwrap();
         holder.is_some_and(|holder| *holder.id == **id)
     }
 }
 
 /// Returns two processes and a lock that the first has handed off to the second by Pub/Sub.
-pub async fn handed_on() -> (Process, Process, SharedStr) {
+pub async fn handed_off() -> (Process, Process, SharedStr) {
     let [first, second] = processes();
-    let held = first.take(TTL, None).await;
-    let waiter = second.waits();
+    let held = first.acquire(TTL, None).await;
+    let waiter = second.spawn_waiter();
     sleep(seconds(1)).await;
     first.release(&held).await;
     let id = id_of(waiter).await;

@@ -6,7 +6,7 @@ use dist_lock::Acquire;
 use dist_lock::backend::{LockMode, SharedStr};
 use tokio::time::sleep;
 
-use super::process::{Process, TTL, Waiting, id_of, milliseconds, request};
+use super::process::{PendingAcquire, Process, TTL, id_of, milliseconds, request};
 
 pub const SHARED: LockMode = LockMode::Shared;
 pub const EXCLUSIVE: LockMode = LockMode::Exclusive;
@@ -16,23 +16,28 @@ pub fn permits(count: u32) -> LockMode {
 }
 
 impl Process {
-    pub fn asks_as(&self, sharing: LockMode, ttl: Duration, limit: Option<Duration>) -> Waiting {
-        self.asks_for(Acquire { mode: sharing, ..request(ttl, limit) })
+    pub fn spawn_acquire_as(
+        &self,
+        mode: LockMode,
+        ttl: Duration,
+        limit: Option<Duration>,
+    ) -> PendingAcquire {
+        self.spawn_request(Acquire { mode, ..request(ttl, limit) })
     }
 
     /// Starts an acquire in this mode, and returns once the waiter is in the queue.
-    pub async fn queues_as(&self, sharing: LockMode) -> Waiting {
-        let waiting = self.asks_as(sharing, TTL, None);
+    pub async fn enqueue_as(&self, mode: LockMode) -> PendingAcquire {
+        let waiting = self.spawn_acquire_as(mode, TTL, None);
         sleep(milliseconds(1)).await;
         waiting
     }
 
-    pub async fn holds_as(&self, sharing: LockMode) -> SharedStr {
-        id_of(self.asks_as(sharing, TTL, None)).await
+    pub async fn hold_as(&self, mode: LockMode) -> SharedStr {
+        id_of(self.spawn_acquire_as(mode, TTL, None)).await
     }
 
     /// Tries to acquire the lock in this mode without waiting. Returns whether it was granted.
-    pub async fn gets_as(&self, sharing: LockMode) -> bool {
-        self.asks_as(sharing, TTL, Some(Duration::ZERO)).await.unwrap().unwrap().is_some()
+    pub async fn try_acquire_as(&self, mode: LockMode) -> bool {
+        self.spawn_acquire_as(mode, TTL, Some(Duration::ZERO)).await.unwrap().unwrap().is_some()
     }
 }

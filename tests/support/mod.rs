@@ -2,18 +2,18 @@
 //! simulated network.
 #![allow(dead_code, unused_imports, reason = "each test file uses its part")]
 
-pub mod rng;
+pub mod checker;
 pub mod explore;
 pub mod flaky;
 pub mod holder;
 pub mod known;
+pub mod lock_modes;
+pub mod multi_lock;
 pub mod network;
 pub mod process;
-pub mod server;
-pub mod multi_lock;
-pub mod lock_modes;
 pub mod quorum;
-pub mod checker;
+pub mod rng;
+pub mod server;
 pub mod world;
 
 use std::time::Duration;
@@ -27,8 +27,8 @@ pub fn waiter(id: &str, ttl: Duration) -> Waiter {
 }
 
 /// Tries to acquire a lock without waiting. Returns whether it was granted.
-pub async fn takes(store: &impl Backend, key: &str, id: &str, ttl: Duration) -> bool {
-    let acquired = store.acquire(&key.into(), &waiter(id, ttl), Wait::No).await.unwrap();
+pub async fn takes(backend: &impl Backend, key: &str, id: &str, ttl: Duration) -> bool {
+    let acquired = backend.acquire(&key.into(), &waiter(id, ttl), Wait::No).await.unwrap();
     matches!(acquired, Acquired::Held(_))
 }
 

@@ -8,14 +8,14 @@ use dist_lock::{Backend, Error, Lock, Locker, Result};
 use tokio::time::{Instant, sleep};
 
 use super::flaky::Flaky;
-use super::process::PATIENCE;
+use super::process::RETRY_BUDGET;
 
 /// Longer than a round trip.
-pub const MOMENT: Duration = Duration::from_millis(100);
+pub const SHORT_DELAY: Duration = Duration::from_millis(100);
 
 pub fn process_on(memory: &Arc<Memory>) -> (Flaky, Arc<Locker<Flaky>>) {
-    let store = Flaky::on(memory);
-    (store.clone(), Arc::new(Locker::new(store, PATIENCE)))
+    let backend = Flaky::on(memory);
+    (backend.clone(), Arc::new(Locker::new(backend, RETRY_BUDGET)))
 }
 
 /// Returns the id of the holder of `key`.
@@ -25,7 +25,7 @@ pub async fn holder(memory: &Arc<Memory>, key: &str) -> Option<String> {
 }
 
 /// Asserts that a call failed after exactly `limit` and left no lock behind.
-pub async fn failed_at_its_deadline(
+pub async fn assert_failed_at_deadline(
     outcome: Result<Option<Vec<Lock>>>,
     started: Instant,
     limit: Duration,
@@ -33,6 +33,6 @@ pub async fn failed_at_its_deadline(
 ) {
     assert!(matches!(outcome, Err(Error::Unknown(_))), "{outcome:?}");
     assert_eq!(started.elapsed(), limit);
-    sleep(MOMENT).await;
+    sleep(SHORT_DELAY).await;
     assert_eq!((holder(memory, "a").await, holder(memory, "b").await), (None, None));
 }

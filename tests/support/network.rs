@@ -3,15 +3,15 @@
 //! The network drops, delays and duplicates traffic. Every operation that the backend executes is
 //! reported to an [`Audit`].
 
-mod operations;
 mod audit;
 mod backend;
 mod commands;
+mod conditions;
 mod connection;
+mod operations;
 mod process;
 mod replies;
 mod thread;
-mod conditions;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -22,12 +22,12 @@ use dist_lock::backend::{Handoff, Message};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use super::rng::Chance;
-pub use audit::{Audit, Fact, Operation, Unaudited};
+use super::rng::Rng;
+pub use audit::{Audit, Effects, NoAudit, Operation};
 use commands::Scripts;
+pub use conditions::{Bug, Conditions};
 pub use process::Process;
 pub use thread::Thread;
-pub use conditions::{Lie, Weather};
 
 /// The paused clock jumps to the next timer while data crosses a socket, so a timer must always be
 /// due soon.
@@ -37,16 +37,16 @@ pub const TICK: Duration = Duration::from_millis(1);
 pub struct Network {
     pub memory: Arc<Memory>,
     audit: Arc<dyn Audit>,
-    chance: Mutex<Chance>,
-    weather: Mutex<Weather>,
-    lie: Option<Lie>,
+    rng: Mutex<Rng>,
+    conditions: Mutex<Conditions>,
+    bug: Option<Bug>,
     /// Whether the backend supports a wait queue.
     has_queue: bool,
     processes: Mutex<Vec<Process>>,
     /// Whether extensions can also be reordered behind later requests.
     delays_extensions: AtomicBool,
     /// The end of the current outage.
-    out_until: Mutex<Option<Instant>>,
+    down_until: Mutex<Option<Instant>>,
     /// The number of restarts with data loss.
     restarts: AtomicU64,
     /// The directory of the Unix sockets, if processes connect over the Redis protocol.
@@ -58,21 +58,21 @@ pub struct Network {
 impl Network {
     pub fn new(
         audit: Arc<dyn Audit>,
-        chance: Chance,
-        weather: Weather,
-        lie: Option<Lie>,
+        rng: Rng,
+        conditions: Conditions,
+        bug: Option<Bug>,
         has_queue: bool,
     ) -> Arc<Self> {
         Arc::new(Network {
             has_queue,
             memory: Arc::default(),
             audit,
-            chance: Mutex::new(chance),
-            weather: Mutex::new(weather),
-            lie,
+            rng: Mutex::new(rng),
+            conditions: Mutex::new(conditions),
+            bug,
             processes: Mutex::default(),
             delays_extensions: AtomicBool::new(false),
-            out_until: Mutex::default(),
+            down_until: Mutex::default(),
             restarts: AtomicU64::default(),
             sockets: OnceLock::new(),
             scripts: Mutex::default(),
@@ -81,7 +81,7 @@ impl Network {
     }
 
     /// Makes new processes connect over real sockets with the Redis protocol.
-    pub fn speak(&self) {
+    pub fn use_redis_protocol(&self) {
         self.sockets.get_or_init(|| tempfile::tempdir().expect("a temporary directory"));
         tokio::spawn(async {
             loop {
@@ -103,8 +103,8 @@ impl Network {
         process
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        *lock(&self.weather) = weather;
+    pub fn set_conditions(&self, conditions: Conditions) {
+        *lock(&self.conditions) = conditions;
     }
 
     /// Allows extensions to be reordered behind later requests too.
@@ -113,9 +113,9 @@ impl Network {
     }
 
     /// Breaks all connections and makes the backend unreachable for a while.
-    pub fn outage(&self, lasts: Duration) {
-        let until = Instant::now() + lasts;
-        *lock(&self.out_until) = Some(until);
+    pub fn outage(&self, duration: Duration) {
+        let until = Instant::now() + duration;
+        *lock(&self.down_until) = Some(until);
         for process in lock(&self.processes).iter() {
             process.disturbed(until);
             process.break_connection();
@@ -135,30 +135,30 @@ impl Network {
         lock(&self.processes).clear();
     }
 
-    fn weather(&self) -> Weather {
-        *lock(&self.weather)
+    fn conditions(&self) -> Conditions {
+        *lock(&self.conditions)
     }
 
-    fn chance<T>(&self, draw: impl FnOnce(&mut Chance) -> T) -> T {
-        draw(&mut lock(&self.chance))
+    fn rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
+        draw(&mut lock(&self.rng))
     }
 
-    fn is_out(&self) -> bool {
-        lock(&self.out_until).is_some_and(|until| Instant::now() < until)
+    fn is_down(&self) -> bool {
+        lock(&self.down_until).is_some_and(|until| Instant::now() < until)
     }
 
     /// Routes the messages that the backend has just published to their subscribers.
-    fn deliver(&self, fact: &mut Fact) {
+    fn deliver(&self, effects: &mut Effects) {
         let processes = lock(&self.processes).clone();
         for process in processes {
-            while let Some(message) = process.told() {
+            while let Some(message) = process.next_published() {
                 if let Message::Granted(_, Handoff { id, token }) = &message {
-                    fact.tokens.push((id.clone(), *token));
+                    effects.tokens.push((id.clone(), *token));
                 }
-                let is_hidden = self.lie == Some(Lie::ThievesAreSilent)
+                let is_hidden = self.bug == Some(Bug::SilentRevocation)
                     && matches!(message, Message::Revoked(_));
                 if !is_hidden {
-                    process.carry(message);
+                    process.deliver(message);
                 }
             }
         }

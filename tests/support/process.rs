@@ -14,8 +14,8 @@ use super::flaky::Flaky;
 
 pub const TTL: Duration = Duration::from_secs(30);
 pub const DELAY: Duration = Duration::from_millis(50);
-pub const PATIENCE: Duration = Duration::from_secs(10);
-pub const BEAT: Duration = Duration::from_secs(1);
+pub const RETRY_BUDGET: Duration = Duration::from_secs(10);
+pub const HEARTBEAT: Duration = Duration::from_secs(1);
 pub const KEY: &str = "k";
 
 pub fn milliseconds(milliseconds: u64) -> Duration {
@@ -25,14 +25,14 @@ pub fn milliseconds(milliseconds: u64) -> Duration {
 /// A simulated process.
 #[derive(Clone)]
 pub struct Process {
-    pub store: Flaky,
+    pub backend: Flaky,
     pub locker: Arc<Locker<Flaky>>,
     /// Stands for the owner of the lock handles. Renewal stops when it is dropped.
     pub holder: Arc<()>,
 }
 
 /// An acquire that runs in a background task.
-pub type Waiting = JoinHandle<Result<Option<Lock>>>;
+pub type PendingAcquire = JoinHandle<Result<Option<Lock>>>;
 
 impl Process {
     /// Creates a process with a backend of its own.
@@ -44,44 +44,44 @@ impl Process {
         Process::with(Flaky::on(memory))
     }
 
-    pub fn with(store: Flaky) -> Self {
-        let locker = Arc::new(Locker::new(store.clone(), PATIENCE));
-        Process { store, locker, holder: Arc::default() }
+    pub fn with(backend: Flaky) -> Self {
+        let locker = Arc::new(Locker::new(backend.clone(), RETRY_BUDGET));
+        Process { backend, locker, holder: Arc::default() }
     }
 
     /// Closes the connection and opens it again, keeping the leases.
     pub fn reopened(self) -> Self {
-        let Process { store, locker, holder } = self;
-        let holds = locker.leases().clone();
+        let Process { backend, locker, holder } = self;
+        let leases = locker.leases().clone();
         let callers = locker.callers().clone();
         drop(locker);
-        let locker = Arc::new(Locker::with(store.clone(), PATIENCE, holds, callers));
-        Process { store, locker, holder }
+        let locker = Arc::new(Locker::with(backend.clone(), RETRY_BUDGET, leases, callers));
+        Process { backend, locker, holder }
     }
 
     /// Starts an acquire in the background.
-    pub fn asks_for(&self, request: Acquire) -> Waiting {
+    pub fn spawn_request(&self, request: Acquire) -> PendingAcquire {
         let locker = self.locker.clone();
         tokio::spawn(async move { locker.acquire(request).await })
     }
 
-    pub fn asks(&self, ttl: Duration, limit: Option<Duration>) -> Waiting {
-        self.asks_for(request(ttl, limit))
+    pub fn spawn_acquire(&self, ttl: Duration, limit: Option<Duration>) -> PendingAcquire {
+        self.spawn_request(request(ttl, limit))
     }
 
-    pub fn waits(&self) -> Waiting {
-        self.asks(TTL, None)
+    pub fn spawn_waiter(&self) -> PendingAcquire {
+        self.spawn_acquire(TTL, None)
     }
 
     /// Starts an acquire, and returns once the waiter is in the queue.
-    pub async fn queues(&self) -> Waiting {
-        let waiting = self.waits();
+    pub async fn enqueue(&self) -> PendingAcquire {
+        let waiting = self.spawn_waiter();
         sleep(milliseconds(1)).await;
         waiting
     }
 
-    pub async fn holds(&self, ttl: Duration) -> SharedStr {
-        id_of(self.asks(ttl, None)).await
+    pub async fn hold(&self, ttl: Duration) -> SharedStr {
+        id_of(self.spawn_acquire(ttl, None)).await
     }
 
     pub async fn release(&self, id: &SharedStr) -> bool {
@@ -93,7 +93,7 @@ impl Process {
     }
 
     /// Waits until the process is subscribed.
-    pub async fn listens(&self) {
+    pub async fn subscribe(&self) {
         assert!(matches!(self.locker.mode().await, Ok(Mode::Queue)));
     }
 
@@ -113,17 +113,17 @@ pub fn processes<const COUNT: usize>() -> [Process; COUNT] {
     std::array::from_fn(|_| Process::on(&memory))
 }
 
-pub async fn id_of(waiting: Waiting) -> SharedStr {
+pub async fn id_of(waiting: PendingAcquire) -> SharedStr {
     waiting.await.unwrap().unwrap().expect("the lock").id
 }
 
 /// Measures how long the waiter takes to get the lock.
-pub async fn wait_of(waiting: Waiting) -> Duration {
-    wait_of_all([waiting]).await
+pub async fn time_to_acquire(waiting: PendingAcquire) -> Duration {
+    time_to_acquire_all([waiting]).await
 }
 
 /// Measures how long all the waiters take to get their locks.
-pub async fn wait_of_all(waiting: impl IntoIterator<Item = Waiting>) -> Duration {
+pub async fn time_to_acquire_all(waiting: impl IntoIterator<Item = PendingAcquire>) -> Duration {
     let began = Instant::now();
     for waiting in waiting {
         id_of(waiting).await;
@@ -132,14 +132,14 @@ pub async fn wait_of_all(waiting: impl IntoIterator<Item = Waiting>) -> Duration
 }
 
 /// Counts the heartbeats that the process sends during `time`.
-pub async fn beats_in(process: &Process, time: Duration) -> usize {
-    let before = process.store.count("heartbeat");
+pub async fn heartbeats_in(process: &Process, time: Duration) -> usize {
+    let before = process.backend.count("heartbeat");
     sleep(time).await;
-    process.store.count("heartbeat") - before
+    process.backend.count("heartbeat") - before
 }
 
 /// Dumps the backend's contents, without expired entries.
-pub async fn left_in(memory: &Arc<Memory>) -> String {
+pub async fn dump(memory: &Arc<Memory>) -> String {
     let observer = memory.clone().client();
     observer.release(&KEY.into(), &"nobody".into()).await.unwrap();
     format!("{memory:?}")

@@ -13,33 +13,33 @@ use super::flaky::Flaky;
 
 pub const TTL: Duration = Duration::from_secs(30);
 pub const DELAY: Duration = Duration::from_millis(50);
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const RETRY_BUDGET: Duration = Duration::from_secs(10);
 pub const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub type Process = Arc<Locker<Quorum<Flaky>>>;
 
 /// Independent backends.
-pub struct Stores(pub Vec<Arc<Memory>>);
+pub struct Nodes(pub Vec<Arc<Memory>>);
 
-impl Stores {
+impl Nodes {
     pub fn new(count: usize) -> Self {
-        Stores((0..count).map(|_| Arc::default()).collect())
+        Nodes((0..count).map(|_| Arc::default()).collect())
     }
 
     /// Creates a process, and returns it with its link to each node.
     pub fn process(&self) -> (Vec<Flaky>, Process) {
-        let ways: Vec<_> = self.0.iter().map(Flaky::on).collect();
+        let links: Vec<_> = self.0.iter().map(Flaky::on).collect();
         let name = |number: usize| format!("store {number}").into();
-        let members = ways.iter().cloned().enumerate().map(|(number, way)| (name(number), way));
-        let quorum = Quorum::new(members.collect(), NODE_TIMEOUT);
-        (ways, Arc::new(Locker::new(quorum, PATIENCE)))
+        let voters = links.iter().cloned().enumerate().map(|(number, link)| (name(number), link));
+        let quorum = Quorum::new(voters.collect(), NODE_TIMEOUT);
+        (links, Arc::new(Locker::new(quorum, RETRY_BUDGET)))
     }
 
     /// Returns the holder of the key on each node.
     pub async fn holders(&self) -> Vec<Option<String>> {
         let mut holders = Vec::new();
-        for store in &self.0 {
-            let holder = store.clone().client().read(&key()).await.unwrap();
+        for node in &self.0 {
+            let holder = node.clone().client().read(&key()).await.unwrap();
             holders.push(holder.map(|holder| holder.id));
         }
         holders
@@ -69,6 +69,6 @@ pub async fn hold(process: &Process) -> SharedStr {
 }
 
 /// Gives background tasks time to finish.
-pub async fn some_time() {
+pub async fn run_background_tasks() {
     sleep(Duration::from_secs(5)).await;
 }

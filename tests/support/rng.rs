@@ -4,16 +4,16 @@ use std::time::Duration;
 
 /// A stream of random numbers (SplitMix64).
 #[derive(Debug, Clone)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub fn new(seed: u64) -> Self {
-        Chance(seed)
+        Rng(seed)
     }
 
     /// Returns an independent generator, seeded from this one.
     pub fn fork(&mut self) -> Self {
-        Chance(self.next())
+        Rng(self.next())
     }
 
     pub fn next(&mut self) -> u64 {

@@ -5,9 +5,9 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn attempts_after_an_abort_do_not_keep_acquiring_a_single_key() {
     let memory = Arc::<Memory>::default();
-    let (store, locker) = process_on(&memory);
+    let (backend, locker) = process_on(&memory);
     assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
-    store.set_always(Fate::Late(Duration::from_millis(4)));
+    backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(4)));
     let aborted = locker.acquire(Acquire { key: "a".into(), ..request(TTL, None) });
     assert!(timeout(Duration::from_millis(1), aborted).await.is_err());
 
@@ -15,5 +15,5 @@ async fn attempts_after_an_abort_do_not_keep_acquiring_a_single_key() {
         assert_eq!(all(&locker, &["a", "b"], Some(0), None).await, Ok(None));
     }
 
-    assert!(store.count("acquire") <= 2, "{:?}", store.steps());
+    assert!(backend.count("acquire") <= 2, "{:?}", backend.requests());
 }

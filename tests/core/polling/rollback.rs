@@ -4,45 +4,45 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn acquire_retried_after_a_lost_reply_finds_its_own_lock() {
-    let (store, locker) = locker();
-    store.set([Fate::ReplyLost]);
+    let (backend, locker) = locker();
+    backend.inject([Fault::ReplyLost]);
 
     let lock = locker.acquire(request(Some(0), None)).await.unwrap().expect("it is ours");
 
     let ours = format!("acquire {}", lock.id);
-    assert_eq!(store.steps(), [ours.clone(), ours]);
+    assert_eq!(backend.requests(), [ours.clone(), ours]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_acquire_leaves_no_lock_behind() {
-    let (store, locker) = locker();
-    store.set([Fate::Silence]);
+    let (backend, locker) = locker();
+    backend.inject([Fault::NoReply]);
 
     let error = locker.acquire(request(None, Some(DELAY))).await.unwrap_err();
     sleep(DELAY).await;
 
     assert_eq!(error.code(), "ERR_LOCK_UNKNOWN");
-    assert_eq!(store.read(&"k".into()).await, Ok(None));
+    assert_eq!(backend.read(&"k".into()).await, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn caller_aborted_during_its_grant_leaves_no_lock_behind() {
-    let (store, locker) = locker();
-    store.set([Fate::Late(DELAY)]);
+    let (backend, locker) = locker();
+    backend.inject([Fault::ReplyDelayed(DELAY)]);
     let caller = start(&locker, request(None, None));
     sleep(DELAY / 2).await;
-    assert!(store.read(&"k".into()).await.unwrap().is_some(), "it was granted");
+    assert!(backend.read(&"k".into()).await.unwrap().is_some(), "it was granted");
 
     caller.abort();
     sleep(DELAY).await;
 
-    assert_eq!(store.read(&"k".into()).await, Ok(None));
+    assert_eq!(backend.read(&"k".into()).await, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn lock_granted_to_an_aborted_caller_goes_to_the_next_at_once() {
-    let (store, locker) = locker();
-    store.set([Fate::Late(DELAY)]);
+    let (backend, locker) = locker();
+    backend.inject([Fault::ReplyDelayed(DELAY)]);
     let rarely = Schedule::new(DELAY * 100, None, None);
     let callers =
         [(); 2].map(|()| start(&locker, Acquire::new("k".into(), "".into(), TTL, rarely.clone())));
@@ -58,25 +58,31 @@ async fn lock_granted_to_an_aborted_caller_goes_to_the_next_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn rollback_is_retried_until_the_release_is_confirmed() {
-    let (store, locker) = locker();
-    store.set([Fate::Silence, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
+    let (backend, locker) = locker();
+    backend.inject([Fault::NoReply, Fault::NotSent, Fault::NotSent, Fault::NotSent]);
     locker.acquire(request(None, Some(DELAY))).await.unwrap_err();
 
     sleep(Duration::from_secs(5)).await;
 
-    assert_eq!(store.read(&"k".into()).await, Ok(None));
+    assert_eq!(backend.read(&"k".into()).await, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn rollback_completes_promptly_after_a_long_outage() {
-    let (store, locker) = locker();
-    store.set([Fate::Silence, Fate::NotSent, Fate::NotSent, Fate::NotSent, Fate::NotSent]);
+    let (backend, locker) = locker();
+    backend.inject([
+        Fault::NoReply,
+        Fault::NotSent,
+        Fault::NotSent,
+        Fault::NotSent,
+        Fault::NotSent,
+    ]);
     locker.acquire(request(None, Some(DELAY))).await.unwrap_err();
-    while store.steps().len() < 5 {
+    while backend.requests().len() < 5 {
         sleep(DELAY).await;
     }
 
     sleep(Duration::from_secs(1)).await;
 
-    assert_eq!(store.read(&"k".into()).await, Ok(None));
+    assert_eq!(backend.read(&"k".into()).await, Ok(None));
 }

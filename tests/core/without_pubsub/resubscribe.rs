@@ -4,15 +4,15 @@ use super::*;
 
 /// Subscribes, loses the subscription, and has new ones refused for a while.
 async fn refused_for_a_while(process: &Process, error: Error) {
-    process.listens().await;
-    process.store.refuse_messages(error);
-    process.store.lose_subscription();
-    sleep(2 * BEAT).await;
-    process.store.let_messages_through();
-    sleep(2 * BEAT).await;
+    process.subscribe().await;
+    process.backend.refuse_subscriptions(error);
+    process.backend.lose_subscription();
+    sleep(2 * HEARTBEAT).await;
+    process.backend.allow_subscriptions();
+    sleep(2 * HEARTBEAT).await;
 }
 
-fn refusals_of_a_login() -> [Error; 2] {
+fn authentication_errors() -> [Error; 2] {
     let (code, message) = (|| "WRONGPASS".into(), || "no".into());
     [
         Error::Redis { code: code(), message: message() },
@@ -22,23 +22,23 @@ fn refusals_of_a_login() -> [Error; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn holder_resubscribes_after_an_authentication_failure() {
-    for error in refusals_of_a_login() {
+    for error in authentication_errors() {
         let process = Process::new();
-        process.holds(60 * BEAT).await;
+        process.hold(60 * HEARTBEAT).await;
 
         refused_for_a_while(&process, error).await;
 
-        assert_eq!(process.store.subscriptions(), 2);
+        assert_eq!(process.backend.subscriptions(), 2);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn idle_process_does_not_retry_after_an_authentication_failure() {
-    for error in refusals_of_a_login() {
+    for error in authentication_errors() {
         let process = Process::new();
 
         refused_for_a_while(&process, error).await;
 
-        assert_eq!(process.store.subscriptions(), 1);
+        assert_eq!(process.backend.subscriptions(), 1);
     }
 }

@@ -12,7 +12,7 @@ use dist_lock::lease::validity;
 #[path = "process.rs"]
 mod process;
 
-use process::{Asks, Process, Sent};
+use process::{Process, Request, Sent};
 
 /// The rule to disable. Each variant describes the resulting bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,17 +23,17 @@ pub enum Without {
     /// A lease that was reported as lost can become valid again.
     Finality,
     /// A lock is not released when a late renewal has kept it after its loss was reported.
-    GivingBack,
+    Rollback,
     /// No further request is sent when only that could determine the lock's expiry.
-    OnceMore,
+    Resend,
     /// A lease stays valid until the reply to its release arrives.
-    LettingGo,
+    EarlyInvalidation,
     /// A "not held" reply counts as a loss even while a release is in flight.
-    NotOurs,
+    ReleaseInFlight,
     /// A revocation is ignored if the grant is still in flight.
-    Thefts,
+    EarlyRevocation,
     /// Acquire attempts that are executed after the lock has ended are not cleaned up.
-    Late,
+    LateCleanup,
     /// A renewal sets the TTL even if that shortens the lock.
     NeverShorter,
 }
@@ -50,7 +50,7 @@ pub struct Scope {
     /// Time advances by this much, unless a timer is due earlier.
     pub tick: Duration,
     /// After this time, holders only release.
-    pub lasts: Duration,
+    pub duration: Duration,
     pub without: Without,
 }
 
@@ -73,7 +73,7 @@ pub const TTL: Duration = Duration::from_secs(9);
 /// How late a request from a broken connection can still be executed after a later request. An
 /// acquire can arrive at any time. So can a renewal, unless it corrects a TTL that the holder has
 /// shortened.
-const LATE: Duration = Duration::from_secs(1);
+const MAX_REORDER_DELAY: Duration = Duration::from_secs(1);
 
 /// The lock as the backend stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -89,7 +89,7 @@ pub struct Held {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
     now: BootInstant,
-    store: Option<Held>,
+    backend: Option<Held>,
     /// The last token.
     token: u8,
     processes: Vec<Process>,
@@ -105,9 +105,9 @@ pub enum Move {
     Renew(usize),
     Release(usize),
     /// Rolls back a lock that has no valid lease.
-    Undo(usize),
+    RollBack(usize),
     /// The caller reads the state of an expired lease.
-    Look(usize),
+    ReadState(usize),
     /// A revocation message arrives.
     Message(usize),
     Serve(usize, usize),
@@ -121,8 +121,8 @@ pub enum Move {
     Pass,
 }
 
-fn renews(step: &Sent) -> bool {
-    matches!(step.asks, Asks::Renew(TtlUpdate { purpose: Purpose::Renews, .. }))
+fn renews(call: &Sent) -> bool {
+    matches!(call.request, Request::Renew(TtlUpdate { purpose: Purpose::Renews, .. }))
 }
 
 /// The model's start time.
@@ -135,22 +135,22 @@ impl World {
     pub fn new(scope: &Scope) -> Self {
         let processes = scope.plans.iter().map(|plan| Process::new(plan, start())).collect();
         let Scope { faults, pauses, .. } = *scope;
-        World { now: start(), store: None, token: 0, processes, faults, pauses }
+        World { now: start(), backend: None, token: 0, processes, faults, pauses }
     }
 
     /// Whether the lock is free and all processes are idle.
     pub fn is_over(&self) -> bool {
-        self.store.is_none() && self.processes.iter().all(Process::is_idle)
+        self.backend.is_none() && self.processes.iter().all(Process::is_idle)
     }
 
     /// Returns the events that are enabled in this state.
     pub fn moves(&self, scope: &Scope) -> Vec<Move> {
         let mut moves = Vec::new();
-        let ends = self.now >= start() + scope.lasts;
+        let ends = self.now >= start() + scope.duration;
         for (p, process) in self.processes.iter().enumerate() {
             let is_awake = !process.is_paused;
-            for (number, step) in process.steps.iter().enumerate() {
-                let is_served = step.answer.is_some();
+            for (number, call) in process.in_flight.iter().enumerate() {
+                let is_served = call.reply.is_some();
                 moves.push(if is_served { Move::Read(p, number) } else { Move::Serve(p, number) });
                 if self.faults > 0 {
                     moves.push(Move::Break(p, number));
@@ -158,7 +158,7 @@ impl World {
                 }
             }
             moves.retain(|next| is_awake || !matches!(next, Move::Read(of, _) if *of == p));
-            moves.extend((0..process.ghosts.len()).map(|ghost| Move::Late(p, ghost)));
+            moves.extend((0..process.orphans.len()).map(|orphan| Move::Late(p, orphan)));
             if is_awake {
                 moves.extend(process.moves(p, scope.without, self.now, ends));
             }
@@ -169,7 +169,7 @@ impl World {
         let is_busy = |process: &Process| process.is_busy(scope.without, self.now);
         // At the end of the run, time advances only to expire a lock that has no valid lease.
         let is_waited_for =
-            !ends || (self.store.is_some() && self.processes.iter().all(Process::is_idle));
+            !ends || (self.backend.is_some() && self.processes.iter().all(Process::is_idle));
         if is_waited_for && !self.processes.iter().any(is_busy) {
             moves.push(Move::Pass);
         }
@@ -181,113 +181,113 @@ impl World {
         let (now, without) = (self.now, scope.without);
         match next {
             Move::Serve(p, number) => {
-                let step = self.processes[p].steps[number];
-                let answer = self.carry_out(p, &step, without);
+                let call = self.processes[p].in_flight[number];
+                let reply = self.execute(p, &call, without);
                 let process = &mut self.processes[p];
-                process.steps[number].answer = Some(answer);
-                process.steps[number].token = self.store.map_or(0, |held| held.token);
+                process.in_flight[number].reply = Some(reply);
+                process.in_flight[number].token = self.backend.map_or(0, |held| held.token);
                 // Requests that a broken connection left in the server or a proxy are executed soon
                 // or never.
                 let shortens = process.plan.extensions.iter().any(|ttl| *ttl < TTL);
-                let is_renewal = |ghost: &Sent| {
-                    matches!(ghost.asks, Asks::Renew(_)) && (renews(ghost) || !shortens)
+                let is_renewal = |orphan: &Sent| {
+                    matches!(orphan.request, Request::Renew(_)) && (renews(orphan) || !shortens)
                 };
-                let may_come = |(ghost, broke, sent): &(Sent, BootInstant, u8)| {
-                    let is_soon = step.at < *broke + LATE;
-                    ghost.asks == Asks::Acquire
-                        || is_renewal(ghost)
-                        || *sent >= step.number
+                let may_come = |(orphan, broke, sent): &(Sent, BootInstant, u8)| {
+                    let is_soon = call.at < *broke + MAX_REORDER_DELAY;
+                    orphan.request == Request::Acquire
+                        || is_renewal(orphan)
+                        || *sent >= call.number
                         || is_soon
                 };
-                process.ghosts.retain(may_come);
+                process.orphans.retain(may_come);
             }
-            Move::Late(p, ghost) => {
-                let (step, ..) = self.processes[p].ghosts.remove(ghost);
-                self.carry_out(p, &step, without);
+            Move::Late(p, orphan) => {
+                let (call, ..) = self.processes[p].orphans.remove(orphan);
+                self.execute(p, &call, without);
                 self.processes[p].finds_late_attempt(without);
             }
             Move::Break(p, number) => {
                 self.faults -= 1;
                 let process = &mut self.processes[p];
-                let step = process.steps.remove(number);
-                process.hears(&step, UpdateOutcome::Unknown, without, now);
-                process.ghosts.extend(step.answer.is_none().then_some((step, now, process.sent)));
+                let call = process.in_flight.remove(number);
+                process.handle_reply(&call, UpdateOutcome::Unknown, without, now);
+                process.orphans.extend(call.reply.is_none().then_some((call, now, process.sent)));
             }
             Move::Refuse(p, number) => {
                 self.faults -= 1;
-                let step = self.processes[p].steps.remove(number);
-                self.processes[p].hears(&step, UpdateOutcome::NotExecuted, without, now);
+                let call = self.processes[p].in_flight.remove(number);
+                self.processes[p].handle_reply(&call, UpdateOutcome::NotExecuted, without, now);
             }
             Move::Read(p, number) => {
-                let step = self.processes[p].steps.remove(number);
-                let answer = if step.answer == Some(true) {
+                let call = self.processes[p].in_flight.remove(number);
+                let reply = if call.reply == Some(true) {
                     UpdateOutcome::Executed
                 } else {
                     UpdateOutcome::NotHeld
                 };
-                self.processes[p].hears(&step, answer, without, now);
+                self.processes[p].handle_reply(&call, reply, without, now);
             }
             Move::Pause(p) => {
                 self.pauses -= 1;
                 self.processes[p].is_paused = true;
             }
-            Move::Undo(p) => {
-                self.store.take_if(|held| held.by == p);
-                self.processes[p].undoes = false;
+            Move::RollBack(p) => {
+                self.backend.take_if(|held| held.by == p);
+                self.processes[p].needs_rollback = false;
             }
             Move::Pass => self.pass(scope.tick),
             Move::Acquire(p)
             | Move::Extend(p, _)
             | Move::Renew(p)
             | Move::Release(p)
-            | Move::Look(p)
+            | Move::ReadState(p)
             | Move::Message(p)
             | Move::Wake(p) => self.processes[p].go(next, without, now),
         }
         for (p, process) in self.processes.iter_mut().enumerate() {
-            let held = self.store.filter(|held| held.by == p);
+            let held = self.backend.filter(|held| held.by == p);
             process.check(held, without, self.now).map_err(|fault| format!("{p} {fault}"))?;
         }
         Ok(())
     }
 
     /// Executes a request on the backend. Returns whether it succeeded.
-    fn carry_out(&mut self, p: usize, step: &Sent, without: Without) -> bool {
+    fn execute(&mut self, p: usize, call: &Sent, without: Without) -> bool {
         let Plan { steals, .. } = self.processes[p].plan;
-        let is_its = self.store.is_some_and(|held| held.by == p);
-        match step.asks {
-            Asks::Acquire => {
+        let is_holder = self.backend.is_some_and(|held| held.by == p);
+        match call.request {
+            Request::Acquire => {
                 let token = self.token + 1;
                 let mut held =
-                    Held { by: p, token, ends: self.now + TTL, lease: step.at + validity(TTL) };
-                match self.store {
+                    Held { by: p, token, ends: self.now + TTL, lease: call.at + validity(TTL) };
+                match self.backend {
                     // A retried acquire never shortens the lock.
-                    Some(before) if is_its => {
+                    Some(before) if is_holder => {
                         held.token = before.token;
                         held.ends = held.ends.max(before.ends);
                         held.lease = held.lease.max(before.lease);
                     }
                     Some(_) if !steals => return false,
-                    Some(before) => self.processes[before.by].robbed = Some(before.token),
+                    Some(before) => self.processes[before.by].revoked = Some(before.token),
                     None => {}
                 }
                 self.token = held.token.max(self.token);
-                self.store = Some(held);
+                self.backend = Some(held);
                 true
             }
-            Asks::Extend(_, ttl) | Asks::Renew(TtlUpdate { ttl, .. }) => {
+            Request::Extend(_, ttl) | Request::Renew(TtlUpdate { ttl, .. }) => {
                 let (ends, shortens) =
-                    (self.now + ttl, !renews(step) || without == Without::NeverShorter);
-                let changes = |held: &&mut Held| is_its && (shortens || held.ends <= ends);
-                if let Some(held) = self.store.as_mut().filter(changes) {
-                    (held.ends, held.lease) = (ends, step.at + validity(ttl));
+                    (self.now + ttl, !renews(call) || without == Without::NeverShorter);
+                let changes = |held: &&mut Held| is_holder && (shortens || held.ends <= ends);
+                if let Some(held) = self.backend.as_mut().filter(changes) {
+                    (held.ends, held.lease) = (ends, call.at + validity(ttl));
                 }
-                is_its
+                is_holder
             }
-            Asks::Release => {
-                let freed = self.store.take_if(|_| is_its);
+            Request::Release => {
+                let freed = self.backend.take_if(|_| is_holder);
                 self.processes[p].frees(freed.map(|held| held.token));
-                is_its
+                is_holder
             }
         }
     }
@@ -299,6 +299,6 @@ impl World {
         let dues = self.processes.iter().filter_map(|process| process.next(now));
         self.now = dues.fold(now + tick, BootInstant::min);
         let now = self.now;
-        self.store.take_if(|held| held.ends <= now);
+        self.backend.take_if(|held| held.ends <= now);
     }
 }

@@ -4,76 +4,96 @@ use std::time::Duration;
 
 use super::plan::Plan;
 use super::simulate;
-use crate::support::rng::Chance;
-use crate::support::network::{Lie, Weather};
+use crate::support::network::{Bug, Conditions};
+use crate::support::rng::Rng;
 
 /// Asserts that some run with this bug violates one of these guarantees.
-fn finds(lie: Lie, weather: Weather, promises: &[&str]) {
+fn assert_detected(bug: Bug, conditions: Conditions, guarantees: &[&str]) {
     let plan = |seed| {
-        move |_: &mut Chance| Plan {
-            lasts: Duration::from_secs(20 + seed),
+        move |_: &mut Rng| Plan {
+            duration: Duration::from_secs(20 + seed),
             processes: 3,
             callers: 3,
-            weather,
+            conditions,
             crashes: false,
-            trouble: false,
+            faults: false,
             version_2: false,
             has_queue: true,
-            shares: matches!(lie, Lie::OnePermitMore),
-            steals: matches!(lie, Lie::ThievesAreSilent),
-            several: false,
-            lie: Some(lie),
-            speaks: false,
+            shares: matches!(bug, Bug::OnePermitMore),
+            steals: matches!(bug, Bug::SilentRevocation),
+            multi_locks: false,
+            bug: Some(bug),
+            uses_redis_protocol: false,
         }
     };
-    let mut broken = (1..20).flat_map(|seed| simulate(seed, plan(seed)).broken);
-    let is_meant = |words: String| promises.iter().any(|promise| words.contains(promise));
-    assert!(broken.any(is_meant), "no violation of {promises:?} was detected");
+    let mut broken = (1..20).flat_map(|seed| simulate(seed, plan(seed)).violations);
+    let is_meant = |details: String| guarantees.iter().any(|guarantee| details.contains(guarantee));
+    assert!(broken.any(is_meant), "no violation of {guarantees:?} was detected");
 }
 
 #[test]
 fn checker_detects_a_backend_that_grants_every_acquire() {
-    finds(Lie::EverybodyHolds, Weather::FAIR, &["2: a valid lease holds the lock"]);
+    assert_detected(
+        Bug::GrantsEveryAcquire,
+        Conditions::RELIABLE,
+        &["2: a valid lease holds the lock"],
+    );
 }
 
 #[test]
 fn checker_detects_tokens_that_do_not_increase() {
-    finds(Lie::TokensStandStill, Weather::FAIR, &["4: "]);
+    assert_detected(Bug::ConstantToken, Conditions::RELIABLE, &["4: "]);
 }
 
 #[test]
 fn checker_detects_missing_heartbeats_when_messages_are_lost() {
-    let lossy = Weather { lost_messages: 200, ..Weather::FAIR };
+    let lossy = Conditions { lost_messages: 200, ..Conditions::RELIABLE };
 
-    finds(Lie::BeatsAreSwallowed, lossy, &["10: ", "8, 9: "]);
+    assert_detected(Bug::HeartbeatsHang, lossy, &["10: ", "8, 9: "]);
 }
 
 #[test]
 fn checker_detects_waiters_that_lose_their_queue_position() {
-    finds(Lie::BeatsLoseThePlace, Weather::FAIR, &["11: FIFO order"]);
+    assert_detected(Bug::HeartbeatsDequeue, Conditions::RELIABLE, &["11: FIFO order"]);
 }
 
 #[test]
 fn checker_detects_renewals_that_do_nothing() {
-    finds(Lie::ExtendsDoNothing, Weather::FAIR, &["2: a valid lease holds the lock"]);
+    assert_detected(
+        Bug::ExtendsDoNothing,
+        Conditions::RELIABLE,
+        &["2: a valid lease holds the lock"],
+    );
 }
 
 #[test]
 fn checker_detects_cancelled_waiters_that_stay_in_the_queue() {
-    finds(Lie::AbandonsDoNothing, Weather::FAIR, &["12: a failed call leaves nothing behind"]);
+    assert_detected(
+        Bug::CancelsDoNothing,
+        Conditions::RELIABLE,
+        &["12: a failed call leaves nothing behind"],
+    );
 }
 
 #[test]
 fn checker_detects_a_release_by_a_non_holder() {
-    finds(Lie::AnybodyReleases, Weather::FAIR, &["3: only the holder can release or extend"]);
+    assert_detected(
+        Bug::AnybodyReleases,
+        Conditions::RELIABLE,
+        &["3: only the holder can release or extend"],
+    );
 }
 
 #[test]
 fn checker_detects_one_permit_too_many() {
-    finds(Lie::OnePermitMore, Weather::FAIR, &["1: holders stay within the capacity"]);
+    assert_detected(
+        Bug::OnePermitMore,
+        Conditions::RELIABLE,
+        &["1: holders stay within the capacity"],
+    );
 }
 
 #[test]
 fn checker_detects_an_unreported_revocation() {
-    finds(Lie::ThievesAreSilent, Weather::FAIR, &["6: a revocation is reported"]);
+    assert_detected(Bug::SilentRevocation, Conditions::RELIABLE, &["6: a revocation is reported"]);
 }

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use crate::support::rng::Chance;
-use crate::support::network::{Lie, Weather};
+use crate::support::network::{Bug, Conditions};
+use crate::support::rng::Rng;
 
 /// The workload and the faults of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    pub lasts: Duration,
+    pub duration: Duration,
     pub processes: usize,
     pub callers: usize,
-    pub weather: Weather,
+    pub conditions: Conditions,
     /// Processes crash and new ones start.
     pub crashes: bool,
     /// Processes stall or lose their subscriptions, and the backend has outages.
-    pub trouble: bool,
+    pub faults: bool,
     pub version_2: bool,
     pub has_queue: bool,
     /// Callers also use shared locks and semaphores.
@@ -23,66 +23,66 @@ pub struct Plan {
     /// Locks are sometimes stolen or force-released.
     pub steals: bool,
     /// Some callers acquire two locks, atomically or sequentially.
-    pub several: bool,
-    pub lie: Option<Lie>,
+    pub multi_locks: bool,
+    pub bug: Option<Bug>,
     /// Processes connect over real sockets with the Redis protocol.
-    pub speaks: bool,
+    pub uses_redis_protocol: bool,
 }
 
 impl Plan {
-    pub fn of(chance: &mut Chance) -> Self {
-        let delay = Duration::from_millis(chance.one_of(&[0, 1, 5]));
-        let fair = Weather { delay, ..Weather::FAIR };
-        let foul = Weather {
-            delay: Duration::from_millis(chance.one_of(&[1, 10, 50])),
-            wake_up: Duration::from_millis(chance.one_of(&[0, 0, 2])),
-            refused: chance.one_of(&[0, 5, 30]),
-            broken: chance.one_of(&[0, 5, 50]),
-            silent: chance.one_of(&[0, 1, 20]),
-            lost_messages: chance.one_of(&[0, 50, 300]),
-            late_messages: chance.one_of(&[0, 50, 200]),
-            message_delay: Duration::from_millis(chance.one_of(&[100, 1000, 4000])),
-            doubled_messages: chance.one_of(&[0, 100]),
-            keeps: true,
+    pub fn of(rng: &mut Rng) -> Self {
+        let delay = Duration::from_millis(rng.one_of(&[0, 1, 5]));
+        let reliable = Conditions { delay, ..Conditions::RELIABLE };
+        let faulty = Conditions {
+            delay: Duration::from_millis(rng.one_of(&[1, 10, 50])),
+            wake_up: Duration::from_millis(rng.one_of(&[0, 0, 2])),
+            refused: rng.one_of(&[0, 5, 30]),
+            broken: rng.one_of(&[0, 5, 50]),
+            silent: rng.one_of(&[0, 1, 20]),
+            lost_messages: rng.one_of(&[0, 50, 300]),
+            late_messages: rng.one_of(&[0, 50, 200]),
+            message_delay: Duration::from_millis(rng.one_of(&[100, 1000, 4000])),
+            duplicated_messages: rng.one_of(&[0, 100]),
+            reorders_across_connections: true,
         };
-        let lossy = Weather {
-            lost_messages: chance.one_of(&[50, 300, 1000]),
-            doubled_messages: 50,
-            ..fair
+        let lossy = Conditions {
+            lost_messages: rng.one_of(&[50, 300, 1000]),
+            duplicated_messages: 50,
+            ..reliable
         };
-        let kind = chance.below(4);
-        let has_queue = !chance.per_mille(100);
+        let kind = rng.below(4);
+        let has_queue = !rng.per_mille(100);
         Plan {
-            lasts: Duration::from_secs(40),
-            processes: 3 + chance.below(3) as usize,
-            callers: 2 + chance.below(4) as usize,
-            weather: match kind {
-                0 => fair,
+            duration: Duration::from_secs(40),
+            processes: 3 + rng.below(3) as usize,
+            callers: 2 + rng.below(4) as usize,
+            conditions: match kind {
+                0 => reliable,
                 1 => lossy,
-                _ => foul,
+                _ => faulty,
             },
-            crashes: kind != 0 && chance.per_mille(600),
-            trouble: kind >= 2,
-            version_2: chance.per_mille(250),
+            crashes: kind != 0 && rng.per_mille(600),
+            faults: kind >= 2,
+            version_2: rng.per_mille(250),
             has_queue,
-            shares: has_queue && chance.per_mille(700),
-            steals: has_queue && chance.per_mille(300),
-            several: has_queue && chance.per_mille(500),
-            lie: None,
-            speaks: false,
+            shares: has_queue && rng.per_mille(700),
+            steals: has_queue && rng.per_mille(300),
+            multi_locks: has_queue && rng.per_mille(500),
+            bug: None,
+            uses_redis_protocol: false,
         }
     }
 
     /// A random plan over real sockets, where a message is lost only when its connection breaks.
-    pub fn over_connections(chance: &mut Chance) -> Self {
-        let plan = Plan { has_queue: true, speaks: true, ..Plan::of(chance) };
-        let weather = Weather {
-            delay: plan.weather.delay.max(Duration::from_millis(5)),
+    pub fn over_connections(rng: &mut Rng) -> Self {
+        let plan = Plan { has_queue: true, uses_redis_protocol: true, ..Plan::of(rng) };
+        let conditions = Conditions {
+            delay: plan.conditions.delay.max(Duration::from_millis(5)),
             lost_messages: 0,
             late_messages: 0,
-            doubled_messages: 0,
-            ..plan.weather
+            duplicated_messages: 0,
+            ..plan.conditions
         };
-        Plan { weather, ..plan }
+        Plan { conditions, ..plan }
     }
 }

@@ -4,18 +4,18 @@ use tokio::time::Instant;
 
 use dist_lock::backend::{LockMode, SharedStr, Token};
 
-use super::{FORGOTTEN, Fact, Operation, Seen};
+use super::{CRASH_TIMEOUT, Effects, History, Operation};
 
-impl Seen {
-    pub(super) fn breaks(&mut self, promise: &str, words: String) {
+impl History {
+    pub(super) fn record_violation(&mut self, guarantee: &str, details: String) {
         let at = self.began.map(|began| began.elapsed()).unwrap_or_default();
-        self.report.broken.push(format!("[{at:?}] {promise}: {words}"));
+        self.report.violations.push(format!("[{at:?}] {guarantee}: {details}"));
     }
 
     /// Prints an event if `TRACE` is set.
-    pub(super) fn trace(&self, words: impl FnOnce() -> String) {
+    pub(super) fn trace(&self, details: impl FnOnce() -> String) {
         if self.traces {
-            println!("[{:?}] {}", self.began.map(|began| began.elapsed()), words());
+            println!("[{:?}] {}", self.began.map(|began| began.elapsed()), details());
         }
     }
 
@@ -26,7 +26,7 @@ impl Seen {
 
     /// Guarantee 4: each new grant has a larger token. Guarantee 5: a retried acquire keeps its
     /// token.
-    pub(super) fn note_tokens(&mut self, key: &SharedStr, mut tokens: Vec<(SharedStr, Token)>) {
+    pub(super) fn record_tokens(&mut self, key: &SharedStr, mut tokens: Vec<(SharedStr, Token)>) {
         // The grants of one operation come from several sources, in no particular order.
         tokens.sort_by_key(|(_, token)| *token);
         for (id, token) in &tokens {
@@ -35,8 +35,8 @@ impl Seen {
             let is_known = self.tokens.get(id) == Some(token);
             let is_held = entry.holders.contains(id);
             if !is_known && (*token <= last || is_held && self.tokens.contains_key(id)) {
-                let words = format!("{id} has {token} after {last}, {:?}", self.tokens.get(id));
-                self.breaks("4: tokens increase", words);
+                let details = format!("{id} has {token} after {last}, {:?}", self.tokens.get(id));
+                self.record_violation("4: tokens increase", details);
             }
             if !is_known {
                 self.keys.entry(key.clone()).or_default().last_token = *token;
@@ -45,33 +45,33 @@ impl Seen {
         }
     }
 
-    pub(super) fn note_step(
+    pub(super) fn record_operation(
         &mut self,
-        step: &Operation,
-        fact: &Fact,
+        operation: &Operation,
+        effects: &Effects,
         holders: &[(SharedStr, SharedStr)],
     ) {
-        let key = self.keys.entry(step.key.clone()).or_default();
+        let key = self.keys.entry(operation.key.clone()).or_default();
         let before = key.holders.clone();
         let has_it = |id: &SharedStr| holders.iter().any(|(holder, _)| holder == id);
-        match step.name {
-            "acquire" if fact.queued => {
-                if let Some(call) = self.by_owner.get(&step.owner)
-                    && key.queue.iter().all(|(id, ..)| *id != step.id)
-                    && !has_it(&step.id)
+        match operation.name {
+            "acquire" if effects.queued => {
+                if let Some(call) = self.by_owner.get(&operation.owner)
+                    && key.queue.iter().all(|(id, ..)| *id != operation.id)
+                    && !has_it(&operation.id)
                 {
-                    key.queue.push((step.id.clone(), *call, Instant::now()));
+                    key.queue.push((operation.id.clone(), *call, Instant::now()));
                 }
             }
-            "abandon" => key.queue.retain(|(id, ..)| *id != step.id),
-            "acquire" if fact.done => key.queue.retain(|(id, ..)| *id != step.id),
+            "abandon" => key.queue.retain(|(id, ..)| *id != operation.id),
+            "acquire" if effects.done => key.queue.retain(|(id, ..)| *id != operation.id),
             "release" | "extend"
                 if !before.is_empty()
-                    && !before.contains(&step.id)
-                    && (fact.done || !before.iter().all(has_it)) =>
+                    && !before.contains(&operation.id)
+                    && (effects.done || !before.iter().all(has_it)) =>
             {
-                let words = format!("{step:?} when {before:?} had it, now {holders:?}");
-                self.breaks("3: only the holder can release or extend", words);
+                let details = format!("{operation:?} when {before:?} had it, now {holders:?}");
+                self.record_violation("3: only the holder can release or extend", details);
             }
             "steal" | "force" => {
                 for id in before.iter().filter(|id| !has_it(id)) {
@@ -86,22 +86,22 @@ impl Seen {
             }
             _ => {}
         }
-        if step.name == "extend"
-            && let Some(handle) = self.handles.get(&step.id)
-            && handle.dropped.is_some_and(|dropped| step.asked > dropped)
+        if operation.name == "extend"
+            && let Some(handle) = self.handles.get(&operation.id)
+            && handle.dropped.is_some_and(|dropped| operation.requested > dropped)
         {
-            self.breaks("13: renewal stops", format!("{step:?}"));
+            self.record_violation("13: renewal stops", format!("{operation:?}"));
         }
     }
 
     /// The lock mode that the call with this owner requested.
-    fn sharing(&self, owner: &SharedStr) -> LockMode {
+    fn mode(&self, owner: &SharedStr) -> LockMode {
         let call = self.by_owner.get(owner).map(|number| &self.calls[*number]);
-        call.map_or(LockMode::Exclusive, |call| call.sharing)
+        call.map_or(LockMode::Exclusive, |call| call.mode)
     }
 
     /// `stolen` means that the new holder was allowed to skip the queue.
-    pub(super) fn note_holders(
+    pub(super) fn record_holders(
         &mut self,
         name: &SharedStr,
         holders: Vec<(SharedStr, SharedStr)>,
@@ -111,32 +111,32 @@ impl Seen {
         if !self.keys.contains_key(name) {
             return;
         }
-        self.check_company(name, &holders);
+        self.check_capacity(name, &holders);
         let Some(key) = self.keys.get_mut(name) else { return };
         let ids: Vec<SharedStr> = holders.iter().map(|(id, _)| id.clone()).collect();
         let before = std::mem::replace(&mut key.holders, ids);
         let mut overtaken = Vec::new();
         for (id, _) in holders.iter().filter(|(id, _)| !before.contains(id)) {
             self.report.grants += 1;
-            let place = key.queue.iter().position(|(waiting, ..)| waiting == id);
+            let position = key.queue.iter().position(|(waiting, ..)| waiting == id);
             let version_2 = id.starts_with("old");
-            if let Some(place) = place {
-                let (_, call, _) = key.queue[place];
+            if let Some(position) = position {
+                let (_, call, _) = key.queue[position];
                 self.calls[call].granted = Some(now);
                 self.granted.insert(id.clone(), call);
-                self.report.hand_offs += 1;
-                self.report.shares += usize::from(self.calls[call].sharing != LockMode::Exclusive);
+                self.report.handoffs += 1;
+                self.report.shares += usize::from(self.calls[call].mode != LockMode::Exclusive);
             }
             if !version_2 && !stolen {
-                let earlier = &key.queue[..place.unwrap_or(key.queue.len())];
+                let earlier = &key.queue[..position.unwrap_or(key.queue.len())];
                 overtaken.extend(earlier.iter().cloned().map(|waiting| (id.clone(), waiting)));
             }
             key.queue.retain(|(waiting, ..)| waiting != id);
         }
         for (holder, (id, call, since)) in overtaken {
             if self.is_undisturbed(self.calls[call].process, self.calls[call].began) {
-                let words = format!("{holder:?} came before {id}, waiting since {since:?}");
-                self.breaks("11: FIFO order", words);
+                let details = format!("{holder:?} came before {id}, waiting since {since:?}");
+                self.record_violation("11: FIFO order", details);
             }
         }
         self.check_idle(name, &holders);
@@ -144,17 +144,17 @@ impl Seen {
 
     /// Guarantee 1: all holders of a key requested the same mode, and their number is within its
     /// capacity.
-    fn check_company(&mut self, name: &SharedStr, holders: &[(SharedStr, SharedStr)]) {
-        let asked: Vec<LockMode> = holders.iter().map(|(_, owner)| self.sharing(owner)).collect();
-        let fits = |sharing: &LockMode| match sharing.capacity() {
-            None => asked.len() == 1,
+    fn check_capacity(&mut self, name: &SharedStr, holders: &[(SharedStr, SharedStr)]) {
+        let requested: Vec<LockMode> = holders.iter().map(|(_, owner)| self.mode(owner)).collect();
+        let fits = |mode: &LockMode| match mode.capacity() {
+            None => requested.len() == 1,
             Some(0) => true,
-            Some(permits) => asked.len() <= permits as usize,
+            Some(permits) => requested.len() <= permits as usize,
         };
-        if !asked.iter().all(|sharing| fits(sharing) && *sharing == asked[0]) {
-            self.breaks(
+        if !requested.iter().all(|mode| fits(mode) && *mode == requested[0]) {
+            self.record_violation(
                 "1: holders stay within the capacity",
-                format!("{name}: {holders:?} {asked:?}"),
+                format!("{name}: {holders:?} {requested:?}"),
             );
         }
     }
@@ -173,28 +173,28 @@ impl Seen {
             None => waiting.iter().any(|waiter| could_have_it(&waiter)),
             Some((_, owner)) => {
                 let is_gone = |process: usize| {
-                    self.dead.get(&process).is_some_and(|died| now - *died > FORGOTTEN)
+                    self.dead.get(&process).is_some_and(|died| now - *died > CRASH_TIMEOUT)
                 };
                 let first = waiting.iter().find(|(_, call, _)| !is_gone(self.calls[*call].process));
                 first.filter(could_have_it).is_some_and(|(_, call, _)| {
-                    let asked = self.calls[*call].sharing;
-                    let has_room = match asked.capacity() {
+                    let requested = self.calls[*call].mode;
+                    let has_room = match requested.capacity() {
                         None => false,
                         Some(0) => true,
                         Some(permits) => holders.len() < permits as usize,
                     };
-                    has_room && asked == self.sharing(owner)
+                    has_room && requested == self.mode(owner)
                 })
             }
         };
-        let bound = if met_version_2 { 2 * self.beat } else { self.beat };
+        let bound = if met_version_2 { 2 * self.heartbeat } else { self.heartbeat };
         let Some(key) = self.keys.get_mut(name) else { return };
         if !is_idle {
             key.idle = None;
         } else if now - *key.idle.get_or_insert(now) > bound {
             key.idle = None;
-            let words = format!("{name}: {waiting:?}, held by {holders:?}");
-            self.breaks("8, 9: a free lock is handed off", words);
+            let details = format!("{name}: {waiting:?}, held by {holders:?}");
+            self.record_violation("8, 9: a free lock is handed off", details);
         }
     }
 }

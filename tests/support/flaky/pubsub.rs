@@ -13,11 +13,11 @@ use super::Flaky;
 
 /// The state of a process's subscription.
 #[derive(Debug, Default)]
-pub(super) struct Mail {
+pub(super) struct PubSub {
     pub is_lost: bool,
     delay: Duration,
     /// How long it takes to subscribe.
-    opening: Duration,
+    subscribe_time: Duration,
     /// The receiving end of the current subscription.
     listener: Option<UnboundedSender<Message>>,
     opened: usize,
@@ -28,7 +28,7 @@ pub(super) struct Mail {
 
 impl Flaky {
     /// Sets whether messages to this process are dropped.
-    pub fn lose_messages(&self, is_lost: bool) {
+    pub fn drop_messages(&self, is_lost: bool) {
         self.messages.lock().unwrap().is_lost = is_lost;
     }
 
@@ -38,29 +38,29 @@ impl Flaky {
     }
 
     /// Sets how long subscribing takes.
-    pub fn delay_subscription(&self, opening: Duration) {
-        self.messages.lock().unwrap().opening = opening;
+    pub fn delay_subscription(&self, subscribe_time: Duration) {
+        self.messages.lock().unwrap().subscribe_time = subscribe_time;
     }
 
     /// Closes the subscription. Both ends notice at once.
     pub fn lose_subscription(&self) {
-        let mut mail = self.messages.lock().unwrap();
-        mail.listener = None;
-        mail.lost.notify_waiters();
+        let mut pubsub = self.messages.lock().unwrap();
+        pubsub.listener = None;
+        pubsub.lost.notify_waiters();
     }
 
     /// Signals that the subscription to one Cluster node was restored.
-    pub fn hear_again(&self) {
+    pub fn restore_node_subscription(&self) {
         self.messages.lock().unwrap().listener.as_ref().unwrap().send(Message::Missed).unwrap();
     }
 
     /// Makes subscribing fail with `error`.
-    pub fn refuse_messages(&self, error: Error) {
+    pub fn refuse_subscriptions(&self, error: Error) {
         self.messages.lock().unwrap().refusal = Some(error);
     }
 
     /// Makes subscribing succeed again.
-    pub fn let_messages_through(&self) {
+    pub fn allow_subscriptions(&self) {
         self.messages.lock().unwrap().refusal = None;
     }
 
@@ -70,32 +70,32 @@ impl Flaky {
     }
 
     /// Subscribes, and forwards messages with the configured loss and delay.
-    pub(super) async fn open_mail(&self) -> Result<Messages> {
-        let opening = self.messages.lock().unwrap().opening;
-        sleep(opening).await;
+    pub(super) async fn open_subscription(&self) -> Result<Messages> {
+        let subscribe_time = self.messages.lock().unwrap().subscribe_time;
+        sleep(subscribe_time).await;
         if let Some(refusal) = self.messages.lock().unwrap().refusal.clone() {
             return Err(refusal);
         }
-        let mut told = self.client.subscribe().await?;
+        let mut source = self.client.subscribe().await?;
         let (listener, messages) = unbounded_channel();
         let weak = listener.downgrade();
         let lost = {
-            let mut mail = self.messages.lock().unwrap();
-            mail.listener = Some(listener);
-            mail.opened += 1;
-            mail.lost.clone()
+            let mut pubsub = self.messages.lock().unwrap();
+            pubsub.listener = Some(listener);
+            pubsub.opened += 1;
+            pubsub.lost.clone()
         };
-        let mail = self.messages.clone();
+        let pubsub = self.messages.clone();
         tokio::spawn(async move {
             while weak.strong_count() > 0 {
                 let message = tokio::select! {
-                    message = told.recv() => message,
+                    message = source.recv() => message,
                     () = lost.notified() => None,
                 };
                 let Some(message) = message else { return };
                 let (is_lost, delay) = {
-                    let mail = mail.lock().unwrap();
-                    (mail.is_lost, mail.delay)
+                    let pubsub = pubsub.lock().unwrap();
+                    (pubsub.is_lost, pubsub.delay)
                 };
                 if !is_lost {
                     sleep(delay).await;

@@ -12,14 +12,14 @@ pub struct Operation {
     pub id: SharedStr,
     pub owner: SharedStr,
     /// When the process issued the request.
-    pub asked: Instant,
+    pub requested: Instant,
     /// Whether the caller polls, and so may get the lock in a barge window.
     pub polls: bool,
 }
 
 /// The effects of an operation, as seen in its reply and in the messages that it published.
 #[derive(Debug, Default, Clone)]
-pub struct Fact {
+pub struct Effects {
     pub tokens: Vec<(SharedStr, Token)>,
     /// The caller is in the queue now.
     pub queued: bool,
@@ -32,16 +32,16 @@ pub trait Audit: Send + Sync + 'static {
     /// Called before an operation on this key is executed.
     fn before(&self, key: &SharedStr);
     /// Called right after an operation was executed.
-    fn step(&self, step: &Operation, fact: &Fact);
+    fn after(&self, operation: &Operation, effects: &Effects);
     /// Reports that a fault other than a lost message affects the process until the given time.
     fn disturbed(&self, process: usize, until: Instant);
 }
 
 /// An audit that ignores everything.
-pub struct Unaudited;
+pub struct NoAudit;
 
-impl Audit for Unaudited {
+impl Audit for NoAudit {
     fn before(&self, _: &SharedStr) {}
-    fn step(&self, _: &Operation, _: &Fact) {}
+    fn after(&self, _: &Operation, _: &Effects) {}
     fn disturbed(&self, _: usize, _: Instant) {}
 }

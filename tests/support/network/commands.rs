@@ -8,14 +8,14 @@ use std::time::Duration;
 use dist_lock::Backend;
 use dist_lock::backend::{LockMode, SharedStr, Ttl, Wait, Waiter};
 
-use super::operations::{self, now};
 use super::audit::Operation;
+use super::operations::{self, now};
 use super::{Process, lock, replies};
 
 /// The SHA-1 hashes of all scripts that were ever loaded, and of those still in the cache.
 #[derive(Default)]
 pub struct Scripts {
-    told: HashSet<String>,
+    loaded: HashSet<String>,
     known: HashSet<String>,
 }
 
@@ -27,7 +27,7 @@ impl Scripts {
 
     fn load(&mut self, text: &str) -> String {
         let name = name_of(text);
-        self.told.insert(name.clone());
+        self.loaded.insert(name.clone());
         self.known.insert(name.clone());
         name
     }
@@ -45,36 +45,36 @@ pub fn take(arrived: &mut Vec<u8>) -> Option<Vec<String>> {
         Some((digits.parse::<usize>().expect("a valid RESP command"), end + 2))
     };
     let (count, mut at) = number(0)?;
-    let mut words = Vec::with_capacity(count);
+    let mut args = Vec::with_capacity(count);
     for _ in 0..count {
         let (length, begins) = number(at)?;
         at = begins + length + 2;
         let word = arrived.get(begins..at)?;
-        words.push(String::from_utf8_lossy(&word[..length]).into_owned());
+        args.push(String::from_utf8_lossy(&word[..length]).into_owned());
     }
     arrived.drain(..at);
-    Some(words)
+    Some(args)
 }
 
 /// Whether this command can shorten a lock. If it were executed late, the lock's expiry would be
 /// unknowable.
-pub fn extends(words: &[String]) -> bool {
-    words.iter().any(|word| word == "extend")
+pub fn extends(args: &[String]) -> bool {
+    args.iter().any(|word| word == "extend")
 }
 
 /// Executes a command and returns the encoded reply.
-pub fn carry_out(process: &Process, words: &[String]) -> String {
+pub fn execute(process: &Process, args: &[String]) -> String {
     let scripts = || lock(&process.network.scripts);
-    let word = |at: usize| words.get(at).map_or("", |word| &**word);
+    let word = |at: usize| args.get(at).map_or("", |word| &**word);
     match (word(0), word(1)) {
         ("SCRIPT", "LOAD") => replies::bulk(&scripts().load(word(2))),
         ("SCRIPT", _) => replies::list([replies::number(0)]),
-        ("PUBLISH", _) => replies::number(i64::from(process.is_heard())),
+        ("PUBLISH", _) => replies::number(i64::from(process.is_subscribed())),
         ("EVALSHA", name) if !scripts().known.contains(name) => "-NOSCRIPT No script.\r\n".into(),
-        ("EVALSHA", _) => batch(process, &words[2..]),
-        ("EVAL", text) if scripts().told.contains(&name_of(text)) => {
+        ("EVALSHA", _) => batch(process, &args[2..]),
+        ("EVAL", text) if scripts().loaded.contains(&name_of(text)) => {
             scripts().load(text);
-            batch(process, &words[2..])
+            batch(process, &args[2..])
         }
         // The client is querying the server's run id.
         ("EVAL", text) if text.contains("run_id") => replies::bulk("run_id:0123456789abcdef"),
@@ -84,29 +84,29 @@ pub fn carry_out(process: &Process, words: &[String]) -> String {
 }
 
 /// Executes a batch in the format of `src/backend/redis/lua/batch.lua`.
-fn batch(process: &Process, words: &[String]) -> String {
-    let (keys, words) = words[1..].split_at(words[0].parse().expect("the number of keys"));
+fn batch(process: &Process, args: &[String]) -> String {
+    let (keys, args) = args[1..].split_at(args[0].parse().expect("the number of keys"));
     // The first key is the fencing counter, and the first argument is the process id.
     let keys = keys[1..].iter().step_by(2);
-    let mut words = words[1..].iter().peekable();
-    words.next_if(|word| *word == "version-2");
-    let answers = Batch { process, keys, words }.answers();
-    match &*answers {
+    let mut args = args[1..].iter().peekable();
+    args.next_if(|word| *word == "version-2");
+    let results = Batch { process, keys, args }.results();
+    match &*results {
         [alone] if alone.starts_with([':', '$']) => alone.clone(),
-        _ => replies::list(answers),
+        _ => replies::list(results),
     }
 }
 
 struct Batch<'w> {
     process: &'w Process,
     keys: StepBy<Iter<'w, String>>,
-    words: Peekable<Iter<'w, String>>,
+    args: Peekable<Iter<'w, String>>,
 }
 
 impl Batch<'_> {
-    fn answers(&mut self) -> Vec<String> {
-        let mut answers = Vec::new();
-        while self.words.peek().is_some() {
+    fn results(&mut self) -> Vec<String> {
+        let mut results = Vec::new();
+        while self.args.peek().is_some() {
             let word = self.text();
             let (count, name) = match word.parse() {
                 Ok(count) => (count, self.text()),
@@ -114,106 +114,113 @@ impl Batch<'_> {
             };
             let name = if &*name == "share" { "acquire" } else { &*name };
             if name == "all" {
-                answers.push(self.all());
+                results.push(self.all());
                 continue;
             }
-            let asks = (name == "acquire").then(|| {
-                let (owner, (ttl, sharing)) = (self.text(), self.terms());
+            let acquire_args = (name == "acquire").then(|| {
+                let (owner, (ttl, mode)) = (self.text(), self.terms());
                 let wait = match &*self.text() {
                     "0" => Wait::No,
                     "-1" => Wait::LeaveQueue,
                     "1" => Wait::JoinQueue,
                     delay => Wait::Poll(Duration::from_millis(delay.parse().unwrap())),
                 };
-                (Waiter { id: "".into(), owner, ttl, mode: sharing }, wait)
+                (Waiter { id: "".into(), owner, ttl, mode }, wait)
             });
-            answers.extend((0..count).map(|_| self.answer(name, asks.clone())));
+            results.extend((0..count).map(|_| self.reply(name, acquire_args.clone())));
         }
-        answers
+        results
     }
 
-    fn answer(&mut self, name: &str, asks: Option<(Waiter, Wait)>) -> String {
+    fn reply(&mut self, name: &str, acquire_args: Option<(Waiter, Wait)>) -> String {
         let (process, key) = (self.process, self.keys.next().expect("a key for the operation"));
         let key = &SharedStr::from(key.as_str());
-        if let Some((waiter, wait)) = asks {
+        if let Some((waiter, wait)) = acquire_args {
             let waiter = &Waiter { id: self.text(), ..waiter };
-            let step = Operation {
+            let operation = Operation {
                 polls: matches!(wait, Wait::Poll(_)),
-                ..self.step("acquire", key, &waiter.id, &waiter.owner)
+                ..self.operation("acquire", key, &waiter.id, &waiter.owner)
             };
-            let answer =
-                process.carry_out(&step, |store, _| operations::acquire(store, key, waiter, wait));
-            return replies::answer(answer, replies::acquired);
+            let reply = process
+                .execute(&operation, |backend, _| operations::acquire(backend, key, waiter, wait));
+            return replies::reply(reply, replies::acquired);
         }
         let id = &if matches!(name, "list" | "read") { "".into() } else { self.text() };
-        let step = |name, owner: &SharedStr| self.step(name, key, id, owner);
+        let operation = |name, owner: &SharedStr| self.operation(name, key, id, owner);
         match name {
             "release" => {
-                let step = step("release", &"".into());
-                let answer = process.carry_out(&step, |store, _| operations::release(store, key, id));
-                replies::answer(answer, replies::released)
+                let operation = operation("release", &"".into());
+                let reply =
+                    process.execute(&operation, |backend, _| operations::release(backend, key, id));
+                replies::reply(reply, replies::released)
             }
             "extend" | "renew" => {
-                let step = step("extend", &"".into());
+                let operation = operation("extend", &"".into());
                 let milliseconds: f64 = self.text().parse().expect("a number");
                 let to = match name {
                     "renew" => Ttl::AtLeast(Duration::from_millis(milliseconds as u64)),
                     _ => Ttl::Exactly(milliseconds),
                 };
-                let answer = process.carry_out(&step, |store, _| operations::extend(store, key, id, to));
-                replies::answer(answer, replies::released)
+                let reply = process
+                    .execute(&operation, |backend, _| operations::extend(backend, key, id, to));
+                replies::reply(reply, replies::released)
             }
             "list" => {
                 self.text();
                 let mut listed = now(process.client.list(std::slice::from_ref(key))).unwrap();
                 replies::listing(listed.remove(0))
             }
-            "read" => replies::answer(now(process.client.read(key)), replies::holder),
-            name => self.answer_to_waiter(name, key, id),
+            "read" => replies::reply(now(process.client.read(key)), replies::holder),
+            name => self.reply_to_waiter(name, key, id),
         }
     }
 
-    fn answer_to_waiter(&mut self, name: &str, key: &SharedStr, id: &SharedStr) -> String {
+    fn reply_to_waiter(&mut self, name: &str, key: &SharedStr, id: &SharedStr) -> String {
         let (process, owner) = (self.process, self.text());
-        let (ttl, sharing) = self.terms();
-        let waiter = &Waiter { id: id.clone(), owner, ttl, mode: sharing };
-        let step = |name| self.step(name, key, id, &waiter.owner);
+        let (ttl, mode) = self.terms();
+        let waiter = &Waiter { id: id.clone(), owner, ttl, mode };
+        let operation = |name| self.operation(name, key, id, &waiter.owner);
         match name {
             "abandon" => {
-                let step = step("abandon");
-                let answer = process.carry_out(&step, |store, _| operations::abandon(store, key, waiter));
-                replies::answer(answer, replies::released)
+                let operation = operation("abandon");
+                let reply = process
+                    .execute(&operation, |backend, _| operations::cancel(backend, key, waiter));
+                replies::reply(reply, replies::released)
             }
             "beat" => {
-                let (step, delay) = (step("beat"), Duration::from_millis(self.number()));
-                let beat = |store: &_, _: &_| operations::beat(store, key, waiter, delay);
-                replies::answer(process.carry_out(&step, beat), replies::beaten)
+                let (operation, delay) = (operation("beat"), Duration::from_millis(self.number()));
+                let heartbeat =
+                    |backend: &_, _: &_| operations::heartbeat(backend, key, waiter, delay);
+                replies::reply(process.execute(&operation, heartbeat), replies::heartbeat_reply)
             }
             "steal" if id.is_empty() => {
-                let answer = process.carry_out(&step("force"), |store, _| operations::force(store, key));
-                replies::answer(answer, replies::released)
+                let reply = process
+                    .execute(&operation("force"), |backend, _| operations::force(backend, key));
+                replies::reply(reply, replies::released)
             }
             "steal" => {
-                let steal = |store: &_, _: &_| operations::steal(store, key, waiter);
-                replies::answer(process.carry_out(&step("steal"), steal), replies::acquired)
+                let steal = |backend: &_, _: &_| operations::steal(backend, key, waiter);
+                replies::reply(process.execute(&operation("steal"), steal), replies::acquired)
             }
             name => unreachable!("unknown operation {name}"),
         }
     }
 
     fn all(&mut self) -> String {
-        let (process, owner, (ttl, sharing)) = (self.process, self.text(), self.terms());
+        let (process, owner, (ttl, mode)) = (self.process, self.text(), self.terms());
         let keys: Vec<SharedStr> = self.keys.by_ref().map(|key| key.as_str().into()).collect();
-        let waiter = |id| Waiter { id, owner: owner.clone(), ttl, mode: sharing };
+        let waiter = |id| Waiter { id, owner: owner.clone(), ttl, mode };
         let wanted: Vec<(SharedStr, Waiter)> =
             keys.into_iter().map(|key| (key, waiter(self.text()))).collect();
-        let step = self.step("all", &wanted[0].0, &wanted[0].1.id, &owner);
+        let operation = self.operation("all", &wanted[0].0, &wanted[0].1.id, &owner);
         let audit = &process.network.audit;
-        let all = |store: &_, step: &_| operations::acquire_all(store, &wanted, step, audit);
-        replies::answer(process.carry_out(&step, all), replies::acquired_all)
+        let all = |backend: &_, operation: &_| {
+            operations::acquire_all(backend, &wanted, operation, audit)
+        };
+        replies::reply(process.execute(&operation, all), replies::acquired_all)
     }
 
-    fn step(
+    fn operation(
         &self,
         name: &'static str,
         key: &SharedStr,
@@ -221,12 +228,12 @@ impl Batch<'_> {
         owner: &SharedStr,
     ) -> Operation {
         let (key, id, owner) = (key.clone(), id.clone(), owner.clone());
-        let (process, asked) = (self.process.number(), self.process.network.began);
-        Operation { process, name, key, id, owner, asked, polls: false }
+        let (process, requested) = (self.process.number(), self.process.network.began);
+        Operation { process, name, key, id, owner, requested, polls: false }
     }
 
     fn text(&mut self) -> SharedStr {
-        self.words.next().expect("another argument").as_str().into()
+        self.args.next().expect("another argument").as_str().into()
     }
 
     fn number(&mut self) -> u64 {
@@ -237,7 +244,7 @@ impl Batch<'_> {
     fn terms(&mut self) -> (Duration, LockMode) {
         let terms = self.text();
         let (ttl, capacity) = terms.split_once(':').unwrap_or((&terms, ""));
-        let sharing = capacity.parse().map_or(LockMode::Exclusive, LockMode::from_capacity);
-        (Duration::from_millis(ttl.parse().expect("a TTL")), sharing)
+        let mode = capacity.parse().map_or(LockMode::Exclusive, LockMode::from_capacity);
+        (Duration::from_millis(ttl.parse().expect("a TTL")), mode)
     }
 }

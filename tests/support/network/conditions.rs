@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The latency and fault rates of the network. Rates are per mille.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Weather {
+pub struct Conditions {
     /// The maximum one-way latency.
     pub delay: Duration,
     /// The maximum delay between a reply and the wake-up of the task that awaits it.
@@ -21,15 +21,15 @@ pub struct Weather {
     pub late_messages: u64,
     pub message_delay: Duration,
     /// The rate of duplicated messages.
-    pub doubled_messages: u64,
+    pub duplicated_messages: u64,
     /// Whether requests on a broken connection can still arrive after those on the next one, as
     /// behind a proxy.
-    pub keeps: bool,
+    pub reorders_across_connections: bool,
 }
 
-impl Weather {
+impl Conditions {
     /// A network without faults.
-    pub const FAIR: Weather = Weather {
+    pub const RELIABLE: Conditions = Conditions {
         delay: Duration::from_millis(2),
         wake_up: Duration::ZERO,
         refused: 0,
@@ -38,30 +38,30 @@ impl Weather {
         lost_messages: 0,
         late_messages: 0,
         message_delay: Duration::ZERO,
-        doubled_messages: 0,
-        keeps: true,
+        duplicated_messages: 0,
+        reorders_across_connections: true,
     };
 }
 
 /// A deliberate bug in the backend, to test that the checker detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lie {
+pub enum Bug {
     /// Every acquire succeeds.
-    EverybodyHolds,
+    GrantsEveryAcquire,
     /// The fencing token never increases.
-    TokensStandStill,
+    ConstantToken,
     /// Heartbeats never get a reply.
-    BeatsAreSwallowed,
+    HeartbeatsHang,
     /// A heartbeat removes the waiter from the queue and reports that.
-    BeatsLoseThePlace,
+    HeartbeatsDequeue,
     /// An extension reports success but does nothing.
     ExtendsDoNothing,
     /// A cancellation leaves the waiter in the queue.
-    AbandonsDoNothing,
+    CancelsDoNothing,
     /// A release frees the lock whatever its id.
     AnybodyReleases,
     /// A semaphore grants one permit too many.
     OnePermitMore,
     /// Revocations are not published.
-    ThievesAreSilent,
+    SilentRevocation,
 }

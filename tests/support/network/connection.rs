@@ -13,8 +13,8 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::select;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::backend::RESUBSCRIBE_TIME;
 use super::operations::now;
-use super::backend::UNTIL_NEXT_TRY;
 use super::process::COMMAND_TIMEOUT;
 use super::{Process, commands, no_earlier, replies};
 
@@ -37,19 +37,19 @@ pub async fn listen(listener: UnixListener, process: Process) {
     while let Ok((stream, _)) = listener.accept().await
         && !process.is_dead()
     {
-        let weather = process.network.weather();
-        let is_refused = process.network.chance(|chance| chance.per_mille(weather.refused));
-        if is_refused || process.network.is_out() {
-            process.disturbed(Instant::now() + UNTIL_NEXT_TRY);
+        let conditions = process.network.conditions();
+        let is_refused = process.network.rng(|rng| rng.per_mille(conditions.refused));
+        if is_refused || process.network.is_down() {
+            process.disturbed(Instant::now() + RESUBSCRIBE_TIME);
             continue;
         }
         let process = process.clone();
         tokio::spawn(async move {
             let mut connection = Connection::new(process.clone(), stream);
             connection.serve().await;
-            process.disturbed(Instant::now() + UNTIL_NEXT_TRY);
+            process.disturbed(Instant::now() + RESUBSCRIBE_TIME);
             if connection.messages.take().is_some() {
-                process.hears_less();
+                process.subscriber_disconnected();
             }
         });
     }
@@ -59,7 +59,7 @@ struct Connection {
     process: Process,
     stream: UnixStream,
     /// The data in flight in each direction, with its arrival time.
-    there: VecDeque<(Instant, Vec<u8>)>,
+    outbound: VecDeque<(Instant, Vec<u8>)>,
     back: VecDeque<(Instant, Vec<u8>)>,
     /// Received bytes that do not form a whole command yet.
     arrived: Vec<u8>,
@@ -68,15 +68,15 @@ struct Connection {
 
 /// The fault to inject when data arrives on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Lasts,
+enum Fault {
+    None,
     /// The connection stays open, but never replies again.
-    IsSilent,
+    NoReply,
     /// The connection breaks before the commands are executed, or before the reply is sent.
-    LosesAll,
-    LosesAnswer,
+    ResetBeforeExecution,
+    ReplyLost,
     /// The connection breaks, and the commands are executed after this delay.
-    IsLate(Duration),
+    ExecutedLate(Duration),
 }
 
 impl Connection {
@@ -84,7 +84,7 @@ impl Connection {
         Connection {
             process,
             stream,
-            there: VecDeque::new(),
+            outbound: VecDeque::new(),
             back: VecDeque::new(),
             arrived: Vec::new(),
             messages: None,
@@ -96,18 +96,18 @@ impl Connection {
         let mut cut = self.process.epoch.subscribe();
         let mut room = [0; 1 << 16];
         loop {
-            let (there, back) = (self.there.front().map(at), self.back.front().map(at));
+            let (outbound, back) = (self.outbound.front().map(at), self.back.front().map(at));
             select! {
                 biased;
                 _ = cut.changed() => return,
                 read = self.stream.read(&mut room) => match read {
                     Ok(count @ 1..) => {
-                        let at = no_earlier(self.after_a_while(), &mut self.there.back().map(at));
-                        self.there.push_back((at, room[..count].to_vec()));
+                        let at = no_earlier(self.after_a_while(), &mut self.outbound.back().map(at));
+                        self.outbound.push_back((at, room[..count].to_vec()));
                     }
                     _ => return,
                 },
-                () = until(there) => if self.hears().await { return },
+                () = until(outbound) => if self.receive().await { return },
                 () = until(back) => {
                     self.process.stalled().await;
                     let Some((_, bytes)) = self.back.pop_front() else { return };
@@ -118,7 +118,7 @@ impl Connection {
                 message = next(&mut self.messages) => match message {
                     Some(message) => {
                         let message = replies::message(&message);
-                        self.says(Instant::now(), message);
+                        self.queue_reply(Instant::now(), message);
                     }
                     None => return,
                 },
@@ -127,41 +127,41 @@ impl Connection {
     }
 
     fn after_a_while(&self) -> Instant {
-        let longest = self.process.network.weather().delay;
-        Instant::now() + self.process.network.chance(|chance| chance.up_to(longest))
+        let longest = self.process.network.conditions().delay;
+        Instant::now() + self.process.network.rng(|rng| rng.up_to(longest))
     }
 
-    fn says(&mut self, when: Instant, words: String) {
+    fn queue_reply(&mut self, when: Instant, args: String) {
         let when = no_earlier(when, &mut self.back.back().map(at));
-        self.back.push_back((when, words.into_bytes()));
+        self.back.push_back((when, args.into_bytes()));
     }
 
     /// Handles data that has arrived at the server. Returns whether the connection has ended.
-    async fn hears(&mut self) -> bool {
+    async fn receive(&mut self) -> bool {
         self.process.stalled().await;
-        let Some((_, bytes)) = self.there.pop_front() else { return true };
+        let Some((_, bytes)) = self.outbound.pop_front() else { return true };
         self.arrived.extend(bytes);
-        let fate = self.fate();
-        if matches!(fate, Fate::IsLate(_) | Fate::LosesAll) {
+        let fault = self.fault();
+        if matches!(fault, Fault::ExecutedLate(_) | Fault::ResetBeforeExecution) {
             // The client notices the failure before anything is executed.
             let _ = self.stream.shutdown().await;
         }
-        match fate {
-            Fate::LosesAll => return true,
-            Fate::IsLate(late) => sleep(late).await,
+        match fault {
+            Fault::ResetBeforeExecution => return true,
+            Fault::ExecutedLate(late) => sleep(late).await,
             _ => {}
         }
         let mut replies = String::new();
         while let Some(command) = commands::take(&mut self.arrived) {
-            if fate != Fate::Lasts && commands::extends(&command) {
+            if fault != Fault::None && commands::extends(&command) {
                 return true;
             }
             let Some(reply) = self.reply(&command) else { return true };
             replies.push_str(&reply);
         }
-        match fate {
-            Fate::Lasts => {}
-            Fate::IsSilent => {
+        match fault {
+            Fault::None => {}
+            Fault::NoReply => {
                 // Discard input until the client times out and disconnects.
                 while let Ok(1..) = self.stream.read(&mut [0; 4096]).await {}
                 return true;
@@ -170,32 +170,38 @@ impl Connection {
                 // A prefix of the data in flight still arrives.
                 let mut all: Vec<u8> = self.back.drain(..).flat_map(|(_, bytes)| bytes).collect();
                 all.extend(replies.into_bytes());
-                let length = self.process.network.chance(|chance| chance.below(all.len() as u64));
+                let length = self.process.network.rng(|rng| rng.below(all.len() as u64));
                 let _ = self.stream.write_all(&all[..length as usize]).await;
                 return true;
             }
         }
-        self.says(self.after_a_while(), replies);
+        self.queue_reply(self.after_a_while(), replies);
         false
     }
 
-    fn fate(&self) -> Fate {
-        let weather = self.process.network.weather();
-        self.process.network.chance(|chance| {
+    fn fault(&self) -> Fault {
+        let conditions = self.process.network.conditions();
+        self.process.network.rng(|rng| {
             if self.process.is_dead() {
-                return if chance.per_mille(500) { Fate::LosesAll } else { Fate::LosesAnswer };
+                return if rng.per_mille(500) {
+                    Fault::ResetBeforeExecution
+                } else {
+                    Fault::ReplyLost
+                };
             }
-            if chance.per_mille(weather.silent) {
+            if rng.per_mille(conditions.silent) {
                 self.process.disturbed(Instant::now() + 2 * COMMAND_TIMEOUT);
-                return Fate::IsSilent;
+                return Fault::NoReply;
             }
-            if !chance.per_mille(weather.broken) {
-                return Fate::Lasts;
+            if !rng.per_mille(conditions.broken) {
+                return Fault::None;
             }
-            match chance.below(3) {
-                0 if weather.keeps => Fate::IsLate(chance.up_to(10 * weather.delay)),
-                1 => Fate::LosesAll,
-                _ => Fate::LosesAnswer,
+            match rng.below(3) {
+                0 if conditions.reorders_across_connections => {
+                    Fault::ExecutedLate(rng.up_to(10 * conditions.delay))
+                }
+                1 => Fault::ResetBeforeExecution,
+                _ => Fault::ReplyLost,
             }
         })
     }
@@ -203,12 +209,13 @@ impl Connection {
     /// Returns the reply to a command, or `None` to close the connection.
     fn reply(&mut self, command: &[String]) -> Option<String> {
         if command[0] != "SUBSCRIBE" {
-            return Some(commands::carry_out(&self.process, command));
+            return Some(commands::execute(&self.process, command));
         }
-        if self.process.is_deaf() {
+        if self.process.is_pubsub_blocked() {
             return None;
         }
-        let messages = now(self.process.client.subscribe()).expect("the memory backend accepts subscriptions");
+        let messages =
+            now(self.process.client.subscribe()).expect("the memory backend accepts subscriptions");
         self.messages = Some(self.process.listen(messages));
         Some(replies::subscribed())
     }

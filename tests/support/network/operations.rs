@@ -10,11 +10,11 @@ use dist_lock::backend::{
 use dist_lock::{Backend, Result};
 use futures_util::FutureExt;
 
-use super::audit::{Audit, Fact, Operation};
+use super::audit::{Audit, Effects, Operation};
 
 /// Resolves a future of the memory backend, which is always ready.
-pub fn now<T>(answer: impl Future<Output = T>) -> T {
-    answer.now_or_never().expect("the memory backend is always ready")
+pub fn now<T>(reply: impl Future<Output = T>) -> T {
+    reply.now_or_never().expect("the memory backend is always ready")
 }
 
 fn seen(view: &View) -> Vec<(SharedStr, Token)> {
@@ -24,7 +24,7 @@ fn seen(view: &View) -> Vec<(SharedStr, Token)> {
     }
 }
 
-fn of_released(released: Result<Released>) -> (Result<Released>, Fact) {
+fn of_released(released: Result<Released>) -> (Result<Released>, Effects) {
     let tokens = match &released {
         Ok(Released::HandedOff(handed)) => {
             handed.iter().map(|Handoff { id, token }| (id.clone(), *token)).collect()
@@ -32,7 +32,7 @@ fn of_released(released: Result<Released>) -> (Result<Released>, Fact) {
         _ => Vec::new(),
     };
     let done = matches!(released, Ok(Released::Yes | Released::HandedOff(_)));
-    (released, Fact { tokens, done, queued: false })
+    (released, Effects { tokens, done, queued: false })
 }
 
 pub fn acquire(
@@ -40,32 +40,32 @@ pub fn acquire(
     key: &SharedStr,
     waiter: &Waiter,
     wait: Wait,
-) -> (Result<Acquired>, Fact) {
-    let answer = now(client.acquire(key, waiter, wait));
-    let fact = of_acquired(&answer, &waiter.id, wait);
-    (answer, fact)
+) -> (Result<Acquired>, Effects) {
+    let reply = now(client.acquire(key, waiter, wait));
+    let effects = of_acquired(&reply, &waiter.id, wait);
+    (reply, effects)
 }
 
 /// Derives the effects from the reply to an acquire.
-pub fn of_acquired(answer: &Result<Acquired>, id: &SharedStr, wait: Wait) -> Fact {
-    let mut fact = Fact::default();
-    match answer {
-        Ok(Acquired::Held(Some(token))) => fact.tokens.push((id.clone(), *token)),
+pub fn of_acquired(reply: &Result<Acquired>, id: &SharedStr, wait: Wait) -> Effects {
+    let mut effects = Effects::default();
+    match reply {
+        Ok(Acquired::Held(Some(token))) => effects.tokens.push((id.clone(), *token)),
         Ok(Acquired::Waiting(view, _)) => {
-            fact.tokens = seen(view);
-            fact.queued = wait == Wait::JoinQueue;
+            effects.tokens = seen(view);
+            effects.queued = wait == Wait::JoinQueue;
         }
         _ => {}
     }
-    fact.done =
-        wait == Wait::LeaveQueue && matches!(answer, Ok(Acquired::Busy | Acquired::Waiting(..)));
-    fact
+    effects.done =
+        wait == Wait::LeaveQueue && matches!(reply, Ok(Acquired::Busy | Acquired::Waiting(..)));
+    effects
 }
 
-pub fn steal(client: &Client, key: &SharedStr, waiter: &Waiter) -> (Result<Acquired>, Fact) {
-    let answer = now(client.steal(key, waiter));
-    let fact = of_acquired(&answer, &waiter.id, Wait::No);
-    (answer, fact)
+pub fn steal(client: &Client, key: &SharedStr, waiter: &Waiter) -> (Result<Acquired>, Effects) {
+    let reply = now(client.steal(key, waiter));
+    let effects = of_acquired(&reply, &waiter.id, Wait::No);
+    (reply, effects)
 }
 
 /// `first` is the operation for the first lock, which the process reports to the audit itself.
@@ -74,21 +74,21 @@ pub fn acquire_all(
     wanted: &[(SharedStr, Waiter)],
     first: &Operation,
     audit: &Arc<dyn Audit>,
-) -> (Result<AcquiredAll>, Fact) {
+) -> (Result<AcquiredAll>, Effects) {
     let others = &wanted[1..];
     others.iter().for_each(|(key, _)| audit.before(key));
-    let answer = now(client.acquire_all(wanted));
+    let reply = now(client.acquire_all(wanted));
     for (key, Waiter { id, owner, .. }) in others.iter().cloned() {
-        audit.step(&Operation { key, id, owner, ..first.clone() }, &Fact::default());
+        audit.after(&Operation { key, id, owner, ..first.clone() }, &Effects::default());
     }
-    (answer, Fact::default())
+    (reply, Effects::default())
 }
 
-pub fn force(client: &Client, key: &SharedStr) -> (Result<Released>, Fact) {
+pub fn force(client: &Client, key: &SharedStr) -> (Result<Released>, Effects) {
     of_released(now(client.force_release(key)))
 }
 
-pub fn release(client: &Client, key: &SharedStr, id: &SharedStr) -> (Result<Released>, Fact) {
+pub fn release(client: &Client, key: &SharedStr, id: &SharedStr) -> (Result<Released>, Effects) {
     of_released(now(client.release(key, id)))
 }
 
@@ -97,25 +97,25 @@ pub fn extend(
     key: &SharedStr,
     id: &SharedStr,
     to: Ttl,
-) -> (Result<Released>, Fact) {
+) -> (Result<Released>, Effects) {
     of_released(now(client.extend(key, id, to)))
 }
 
-pub fn abandon(client: &Client, key: &SharedStr, waiter: &Waiter) -> (Result<Released>, Fact) {
+pub fn cancel(client: &Client, key: &SharedStr, waiter: &Waiter) -> (Result<Released>, Effects) {
     of_released(now(client.cancel(key, waiter)))
 }
 
-pub fn beat(
+pub fn heartbeat(
     client: &Client,
     key: &SharedStr,
     first: &Waiter,
     delay: std::time::Duration,
-) -> (Result<Heartbeat>, Fact) {
-    let answer = now(client.heartbeat(key, first, delay));
-    let mut fact = Fact::default();
-    if let Ok(Heartbeat::Known(view) | Heartbeat::Lost(view)) = &answer {
-        fact.tokens = seen(view);
+) -> (Result<Heartbeat>, Effects) {
+    let reply = now(client.heartbeat(key, first, delay));
+    let mut effects = Effects::default();
+    if let Ok(Heartbeat::Known(view) | Heartbeat::Lost(view)) = &reply {
+        effects.tokens = seen(view);
     }
-    fact.done = matches!(answer, Ok(Heartbeat::Known(_)));
-    (answer, fact)
+    effects.done = matches!(reply, Ok(Heartbeat::Known(_)));
+    (reply, effects)
 }

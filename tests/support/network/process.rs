@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Fact, Lie, Network, Operation, connection, lock, no_earlier};
+use super::{Bug, Effects, Network, Operation, connection, lock, no_earlier};
 
 /// A request fails if it has no reply after this time.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,15 +27,15 @@ pub struct Process {
     pub(super) client: Arc<Client>,
     /// The real Redis client, if the process uses the Redis protocol.
     pub(super) redis: Option<Arc<Redis>>,
-    line: Arc<Mutex<Line>>,
+    link: Arc<Mutex<Link>>,
     /// Incremented whenever the connection breaks.
     pub(super) epoch: Arc<watch::Sender<u64>>,
-    settling: Arc<Mutex<Settling>>,
+    grace_period: Arc<Mutex<GracePeriod>>,
 }
 
 /// The grace period after a restart, in which the backend may have lost locks.
 #[derive(Default)]
-struct Settling {
+struct GracePeriod {
     /// How long replies are distrusted after a restart.
     time: Duration,
     /// The restarts that the process has noticed.
@@ -44,16 +44,16 @@ struct Settling {
 }
 
 #[derive(Default)]
-struct Line {
+struct Link {
     is_dead: bool,
     stalled_until: Option<Instant>,
     /// Subscribing is refused until this time.
-    deaf_until: Option<Instant>,
+    pubsub_blocked_until: Option<Instant>,
     /// Arrival times, which keep the traffic on one connection in order.
     last_request: Option<Instant>,
     last_reply: Option<Instant>,
     /// The server end and the client end of the subscription.
-    at_store: Option<Messages>,
+    at_server: Option<Messages>,
     at_process: Option<Listener>,
 }
 
@@ -77,9 +77,9 @@ impl Process {
             number,
             client: Arc::new(memory.clone().client()),
             redis: None,
-            line: Arc::default(),
+            link: Arc::default(),
             epoch: Arc::new(watch::Sender::new(0)),
-            settling: Arc::default(),
+            grace_period: Arc::default(),
         };
         if let Some(sockets) = network.sockets.get() {
             let path = sockets.path().join(number.to_string());
@@ -94,22 +94,22 @@ impl Process {
 
     /// Sets how long the process distrusts replies after the backend has restarted without its
     /// data.
-    pub fn settles_for(self, time: Duration) -> Self {
-        lock(&self.settling).time = time;
+    pub fn with_grace_period(self, time: Duration) -> Self {
+        lock(&self.grace_period).time = time;
         self
     }
 
     /// Starts the grace period if the backend has restarted, as a new connection would detect.
-    fn meets_store(&self) {
+    fn detect_restart(&self) {
         let restarts = self.network.restarts.load(Ordering::Relaxed);
-        let mut settling = lock(&self.settling);
-        if std::mem::replace(&mut settling.restarts, restarts) != restarts {
-            settling.until = Some(BootInstant::now() + settling.time);
+        let mut grace_period = lock(&self.grace_period);
+        if std::mem::replace(&mut grace_period.restarts, restarts) != restarts {
+            grace_period.until = Some(BootInstant::now() + grace_period.time);
         }
     }
 
-    pub(super) fn settles_until(&self) -> Option<BootInstant> {
-        lock(&self.settling).until.filter(|until| !until.has_passed())
+    pub(super) fn grace_period_deadline(&self) -> Option<BootInstant> {
+        lock(&self.grace_period).until.filter(|until| !until.has_passed())
     }
 
     pub fn number(&self) -> usize {
@@ -117,55 +117,54 @@ impl Process {
     }
 
     /// Crashes the process. Nothing more reaches the backend, which may take a while to notice.
-    pub fn die(&self) {
-        lock(&self.line).is_dead = true;
-        lock(&self.line).at_process = None;
-        let line = self.line.clone();
-        let noticed = self.network.chance(|chance| chance.up_to(Duration::from_secs(4)));
+    pub fn crash(&self) {
+        lock(&self.link).is_dead = true;
+        lock(&self.link).at_process = None;
+        let link = self.link.clone();
+        let noticed = self.network.rng(|rng| rng.up_to(Duration::from_secs(4)));
         tokio::spawn(async move {
             sleep(noticed).await;
-            lock(&line).at_store = None;
+            lock(&link).at_server = None;
         });
     }
 
     pub fn is_dead(&self) -> bool {
-        lock(&self.line).is_dead
+        lock(&self.link).is_dead
     }
 
     /// Holds back all traffic for a while, without losing any.
-    pub fn stall(&self, lasts: Duration) {
-        let until = Instant::now() + lasts;
+    pub fn stall(&self, duration: Duration) {
+        let until = Instant::now() + duration;
         self.disturbed(until);
-        lock(&self.line).stalled_until = Some(until);
+        lock(&self.link).stalled_until = Some(until);
     }
 
     /// Blocks Pub/Sub for a while. Requests still work.
-    pub fn deafen(&self, lasts: Duration) {
-        let until = Instant::now() + lasts;
+    pub fn block_pubsub(&self, duration: Duration) {
+        let until = Instant::now() + duration;
         self.disturbed(until);
-        lock(&self.line).deaf_until = Some(until);
+        lock(&self.link).pubsub_blocked_until = Some(until);
         self.lose_subscription();
     }
 
-    pub(super) fn is_deaf(&self) -> bool {
-        lock(&self.line).deaf_until.is_some_and(|until| Instant::now() < until)
+    pub(super) fn is_pubsub_blocked(&self) -> bool {
+        lock(&self.link).pubsub_blocked_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Breaks the Pub/Sub connection. Either end may notice first.
     pub fn lose_subscription(&self) {
-        let (store_first, apart) = self
-            .network
-            .chance(|chance| (chance.per_mille(500), chance.up_to(Duration::from_millis(1500))));
+        let (server_first, apart) =
+            self.network.rng(|rng| (rng.per_mille(500), rng.up_to(Duration::from_millis(1500))));
         self.disturbed(Instant::now() + apart);
-        let (at_store, at_process) = {
-            let mut line = lock(&self.line);
-            (line.at_store.take(), line.at_process.take())
+        let (at_server, at_process) = {
+            let mut link = lock(&self.link);
+            (link.at_server.take(), link.at_process.take())
         };
         tokio::spawn(async move {
-            let (first, second): (Box<dyn Send>, Box<dyn Send>) = if store_first {
-                (Box::new(at_store), Box::new(at_process))
+            let (first, second): (Box<dyn Send>, Box<dyn Send>) = if server_first {
+                (Box::new(at_server), Box::new(at_process))
             } else {
-                (Box::new(at_process), Box::new(at_store))
+                (Box::new(at_process), Box::new(at_server))
             };
             drop(first);
             sleep(apart).await;
@@ -175,8 +174,8 @@ impl Process {
 
     pub(super) fn break_connection(&self) {
         self.epoch.send_modify(|epoch| *epoch += 1);
-        let mut line = lock(&self.line);
-        (line.last_request, line.last_reply) = (None, None);
+        let mut link = lock(&self.link);
+        (link.last_request, link.last_reply) = (None, None);
     }
 
     pub fn disturbed(&self, until: Instant) {
@@ -184,50 +183,50 @@ impl Process {
     }
 
     /// Whether the backend considers this process subscribed.
-    pub(super) fn is_heard(&self) -> bool {
-        lock(&self.line).at_store.is_some()
+    pub(super) fn is_subscribed(&self) -> bool {
+        lock(&self.link).at_server.is_some()
     }
 
-    pub(super) fn told(&self) -> Option<Message> {
-        lock(&self.line).at_store.as_mut()?.try_recv().ok()
+    pub(super) fn next_published(&self) -> Option<Message> {
+        lock(&self.link).at_server.as_mut()?.try_recv().ok()
     }
 
     /// Starts a subscription, given its server end.
-    pub(super) fn listen(&self, at_store: Messages) -> Messages {
+    pub(super) fn listen(&self, at_server: Messages) -> Messages {
         let (sender, messages) = unbounded_channel();
-        let mut line = lock(&self.line);
-        line.at_store = Some(at_store);
-        line.at_process = Some(Listener { sender, last: None });
-        drop(line);
+        let mut link = lock(&self.link);
+        link.at_server = Some(at_server);
+        link.at_process = Some(Listener { sender, last: None });
+        drop(link);
         self.disturbed(Instant::now());
         messages
     }
 
     /// Handles a closed subscriber connection. The backend notices later, unless the process has
     /// resubscribed.
-    pub(super) fn hears_less(&self) {
+    pub(super) fn subscriber_disconnected(&self) {
         let is_replaced =
-            lock(&self.line).at_process.as_ref().is_some_and(|one| !one.sender.is_closed());
+            lock(&self.link).at_process.as_ref().is_some_and(|one| !one.sender.is_closed());
         if !is_replaced {
             self.lose_subscription();
         }
     }
 
     /// Delivers a message to the process, unless the network drops it.
-    pub(super) fn carry(&self, message: Message) {
-        let weather = self.network.weather();
-        let (lost, delay, twice) = self.network.chance(|chance| {
-            let late = chance.per_mille(weather.late_messages);
-            let longest = if late { weather.message_delay } else { weather.delay };
-            let lost = chance.per_mille(weather.lost_messages);
-            (lost, chance.up_to(longest), chance.per_mille(weather.doubled_messages))
+    pub(super) fn deliver(&self, message: Message) {
+        let conditions = self.network.conditions();
+        let (lost, delay, twice) = self.network.rng(|rng| {
+            let late = rng.per_mille(conditions.late_messages);
+            let longest = if late { conditions.message_delay } else { conditions.delay };
+            let lost = rng.per_mille(conditions.lost_messages);
+            (lost, rng.up_to(longest), rng.per_mille(conditions.duplicated_messages))
         });
-        if lost || self.network.is_out() {
+        if lost || self.network.is_down() {
             return;
         }
         let (at, listener) = {
-            let mut line = lock(&self.line);
-            let Some(Listener { sender, last }) = &mut line.at_process else { return };
+            let mut link = lock(&self.link);
+            let Some(Listener { sender, last }) = &mut link.at_process else { return };
             (no_earlier(Instant::now() + delay, last), sender.downgrade())
         };
         let process = self.clone();
@@ -245,7 +244,7 @@ impl Process {
 
     pub(super) async fn stalled(&self) {
         loop {
-            let until = lock(&self.line).stalled_until;
+            let until = lock(&self.link).stalled_until;
             match until {
                 Some(until) if Instant::now() < until => sleep_until(until).await,
                 _ => return,
@@ -254,37 +253,37 @@ impl Process {
     }
 
     /// Sends a request and waits for its reply.
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(super) async fn send<T: Send + 'static>(
         &self,
         name: &'static str,
         key: &SharedStr,
         waiter: Option<(&SharedStr, &SharedStr)>,
         polls: bool,
-        act: impl FnOnce(&Client, &Operation) -> (Result<T>, Fact) + Send + 'static,
+        act: impl FnOnce(&Client, &Operation) -> (Result<T>, Effects) + Send + 'static,
     ) -> Result<T> {
-        let asked = Instant::now();
+        let requested = Instant::now();
         self.stalled().await;
         if self.is_dead() {
             return std::future::pending().await;
         }
-        let weather = self.network.weather();
-        let refused = self.network.chance(|chance| chance.per_mille(weather.refused));
-        if refused || self.network.is_out() {
+        let conditions = self.network.conditions();
+        let refused = self.network.rng(|rng| rng.per_mille(conditions.refused));
+        if refused || self.network.is_down() {
             self.disturbed(Instant::now());
             return Err(Error::Unreachable(Cause::new("refused")));
         }
-        self.meets_store();
-        let (breaks, silent, there, back, wake_up) = self.network.chance(|chance| {
-            let breaks = chance.per_mille(weather.broken);
-            let silent = chance.per_mille(weather.silent);
-            let (there, back) = (chance.up_to(weather.delay), chance.up_to(weather.delay));
-            (breaks, silent, there, back, chance.up_to(weather.wake_up))
+        self.detect_restart();
+        let (breaks, silent, outbound, back, wake_up) = self.network.rng(|rng| {
+            let breaks = rng.per_mille(conditions.broken);
+            let silent = rng.per_mille(conditions.silent);
+            let (outbound, back) = (rng.up_to(conditions.delay), rng.up_to(conditions.delay));
+            (breaks, silent, outbound, back, rng.up_to(conditions.wake_up))
         });
         let now = Instant::now();
-        let (arrives, answered) = {
-            let mut line = lock(&self.line);
-            let arrives = no_earlier(now + there, &mut line.last_request);
-            (arrives, no_earlier(arrives + back, &mut line.last_reply))
+        let (arrives, replied) = {
+            let mut link = lock(&self.link);
+            let arrives = no_earlier(now + outbound, &mut link.last_request);
+            (arrives, no_earlier(arrives + back, &mut link.last_reply))
         };
         if breaks || silent {
             self.disturbed(Instant::now() + COMMAND_TIMEOUT);
@@ -294,7 +293,7 @@ impl Process {
         let epoch_then = *epoch.borrow();
         if breaks {
             let process = self.clone();
-            let at = now + self.network.chance(|chance| chance.up_to(2 * weather.delay));
+            let at = now + self.network.rng(|rng| rng.up_to(2 * conditions.delay));
             tokio::spawn(async move {
                 sleep_until(at).await;
                 process.break_connection();
@@ -302,8 +301,8 @@ impl Process {
         }
         let (id, owner) = waiter.map_or(("".into(), "".into()), |(id, o)| (id.clone(), o.clone()));
         let key = key.clone();
-        let step = Operation { process: self.number, name, key, id, owner, asked, polls };
-        let (tell, reply) = oneshot::channel();
+        let operation = Operation { process: self.number, name, key, id, owner, requested, polls };
+        let (sender, reply) = oneshot::channel();
         let process = self.clone();
         // A request that was sent is executed even if the caller has stopped waiting.
         tokio::spawn(async move {
@@ -312,42 +311,42 @@ impl Process {
             if is_cut {
                 let (never, late) = process
                     .network
-                    .chance(|chance| (chance.per_mille(500), chance.up_to(10 * weather.delay)));
+                    .rng(|rng| (rng.per_mille(500), rng.up_to(10 * conditions.delay)));
                 if never {
                     return;
                 }
                 // The request was stuck in a buffer. Extensions are exempt by default, because one
                 // that shortens the TTL is hard enough without reordering.
                 let delays_extensions = &process.network.delays_extensions;
-                if step.name != "extend" || delays_extensions.load(Ordering::Relaxed) {
+                if operation.name != "extend" || delays_extensions.load(Ordering::Relaxed) {
                     sleep(late).await;
                 }
             }
-            let answer = process.carry_out(&step, act);
-            sleep_until(answered).await;
+            let reply = process.execute(&operation, act);
+            sleep_until(replied).await;
             process.stalled().await;
             sleep(wake_up).await;
             if !silent {
-                let _ = tell.send(answer);
+                let _ = sender.send(reply);
             } else {
                 std::future::pending::<()>().await;
             }
         });
-        let answer = async {
+        let reply = async {
             tokio::select! {
                 biased;
                 _ = epoch.changed() => Err(Error::Unknown(Cause::new("reset"))),
-                answer = reply => match answer {
-                    Ok(answer) => answer,
+                reply = reply => match reply {
+                    Ok(reply) => reply,
                     // The request was dropped, so no reply will come.
                     Err(_) => std::future::pending().await,
                 },
             }
         };
-        match timeout(COMMAND_TIMEOUT, answer).await {
-            Ok(answer) => {
+        match timeout(COMMAND_TIMEOUT, reply).await {
+            Ok(reply) => {
                 self.stalled().await;
-                if self.is_dead() { std::future::pending().await } else { answer }
+                if self.is_dead() { std::future::pending().await } else { reply }
             }
             Err(_) => {
                 self.disturbed(Instant::now());
@@ -358,19 +357,19 @@ impl Process {
     }
 
     /// Executes an operation on the backend and reports it to the audit.
-    pub(super) fn carry_out<T>(
+    pub(super) fn execute<T>(
         &self,
-        step: &Operation,
-        act: impl FnOnce(&Client, &Operation) -> (Result<T>, Fact),
+        operation: &Operation,
+        act: impl FnOnce(&Client, &Operation) -> (Result<T>, Effects),
     ) -> Result<T> {
-        self.network.audit.before(&step.key);
-        let (answer, mut fact) = act(&self.client, step);
-        self.network.deliver(&mut fact);
-        self.network.audit.step(step, &fact);
-        answer
+        self.network.audit.before(&operation.key);
+        let (reply, mut effects) = act(&self.client, operation);
+        self.network.deliver(&mut effects);
+        self.network.audit.after(operation, &effects);
+        reply
     }
 
-    pub(super) fn lies(&self, lie: Lie) -> bool {
-        self.network.lie == Some(lie)
+    pub(super) fn has_bug(&self, bug: Bug) -> bool {
+        self.network.bug == Some(bug)
     }
 }

@@ -39,19 +39,19 @@ pub fn subscribed() -> String {
 }
 
 /// Encodes a successful result with `write`, or else the error.
-pub fn answer<T>(answer: Result<T>, write: impl FnOnce(T) -> String) -> String {
-    match answer {
-        Ok(answer) => write(answer),
-        Err(Error::Permits(sharing)) => {
-            format!("-PERMITS {}\r\n", sharing.capacity().unwrap_or_default())
+pub fn reply<T>(reply: Result<T>, write: impl FnOnce(T) -> String) -> String {
+    match reply {
+        Ok(reply) => write(reply),
+        Err(Error::Permits(mode)) => {
+            format!("-PERMITS {}\r\n", mode.capacity().unwrap_or_default())
         }
         Err(Error::Redis { code, message }) => format!("-{code} {message}\r\n"),
         Err(error) => unreachable!("no backend replies with {error}"),
     }
 }
 
-pub fn acquired(answer: Acquired) -> String {
-    match answer {
+pub fn acquired(reply: Acquired) -> String {
+    match reply {
         Acquired::Held(Some(token)) => bulk(&token.to_string()),
         Acquired::Held(None) => number(1),
         Acquired::Busy => number(0),
@@ -73,15 +73,15 @@ pub fn acquired(answer: Acquired) -> String {
     }
 }
 
-pub fn acquired_all(answer: AcquiredAll) -> String {
-    match answer {
+pub fn acquired_all(reply: AcquiredAll) -> String {
+    match reply {
         AcquiredAll::Held(token) => bulk(&token.to_string()),
         AcquiredAll::Busy(taken) => number(-1 - taken as i64),
     }
 }
 
-pub fn released(answer: Released) -> String {
-    match answer {
+pub fn released(reply: Released) -> String {
+    match reply {
         Released::No => number(0),
         Released::Yes => number(1),
         Released::HandedOff(handed) => match &*handed {
@@ -91,8 +91,8 @@ pub fn released(answer: Released) -> String {
     }
 }
 
-pub fn beaten(answer: Heartbeat) -> String {
-    let (view, is_known) = match answer {
+pub fn heartbeat_reply(reply: Heartbeat) -> String {
+    let (view, is_known) = match reply {
         Heartbeat::Known(view) => (view, 1),
         Heartbeat::Lost(view) => (view, 0),
         Heartbeat::NoQueue => return number(-1),
@@ -118,7 +118,7 @@ fn milliseconds(left: Option<Duration>) -> String {
 
 pub fn holder(holder: Option<Holder>) -> String {
     let or_nothing = |text: Option<String>| text.map_or(NOTHING.into(), |text| bulk(&text));
-    let Some(Holder { id, owner, token, ttl_left: left, mode: sharing }) = holder else {
+    let Some(Holder { id, owner, token, ttl_left: left, mode }) = holder else {
         return list([NOTHING.into(), NOTHING.into(), NOTHING.into(), number(-2), NOTHING.into()]);
     };
     list([
@@ -126,7 +126,7 @@ pub fn holder(holder: Option<Holder>) -> String {
         or_nothing(owner),
         or_nothing(token.map(|token| token.to_string())),
         milliseconds(left),
-        or_nothing(sharing.capacity().map(|capacity| capacity.to_string())),
+        or_nothing(mode.capacity().map(|capacity| capacity.to_string())),
     ])
 }
 

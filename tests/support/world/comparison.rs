@@ -7,7 +7,7 @@ use dist_lock::backend::memory::Client;
 use tokio::runtime::{Builder, Runtime};
 
 use super::super::server::Server;
-use super::{Hand, InMemory, InRedis, Operation, World};
+use super::{Control, InMemory, InRedis, Operation, World};
 
 /// Redis counts milliseconds.
 const ROUNDING: Duration = Duration::from_millis(2);
@@ -25,16 +25,16 @@ pub enum Outcome {
 /// A memory backend whose clock the test controls.
 struct Specification {
     runtime: Runtime,
-    hand: InMemory,
+    control: InMemory,
     processes: Vec<Client>,
 }
 
 impl Specification {
     fn new() -> Self {
         let runtime = Builder::new_current_thread().start_paused(true).build().unwrap();
-        let hand = InMemory::new();
-        let processes = hand.processes();
-        Specification { runtime, hand, processes }
+        let control = InMemory::new();
+        let processes = control.processes();
+        Specification { runtime, control, processes }
     }
 }
 
@@ -43,7 +43,7 @@ impl Specification {
 pub struct Stage {
     bounds: [Specification; 2],
     runtime: Runtime,
-    hand: InRedis,
+    control: InRedis,
     processes: Vec<Redis>,
 }
 
@@ -52,46 +52,49 @@ impl Stage {
         Stage {
             bounds: [Specification::new(), Specification::new()],
             runtime: Builder::new_current_thread().enable_all().build().unwrap(),
-            hand: InRedis::new(server),
+            control: InRedis::new(server),
             processes: InRedis::processes(server),
         }
     }
 
     /// Executes `steps` on all backends, each after a `pause`.
     pub fn compare(&self, steps: &[Operation], pause: Duration) -> Outcome {
-        let Stage { bounds, runtime, hand, processes } = self;
-        let mut real = runtime.block_on(World::new(hand, processes));
-        let mut specified = bounds.each_ref().map(|Specification { runtime, hand, processes }| {
-            (runtime, runtime.block_on(World::new(hand, processes)))
-        });
+        let Stage { bounds, runtime, control, processes } = self;
+        let mut real = runtime.block_on(World::new(control, processes));
+        let mut specified =
+            bounds.each_ref().map(|Specification { runtime, control, processes }| {
+                (runtime, runtime.block_on(World::new(control, processes)))
+            });
         for (number, step) in steps.iter().enumerate() {
             std::thread::sleep(pause);
-            let began = hand.time();
-            let mut says = runtime.block_on(real.take(step));
-            let ended = hand.time();
-            says.told = runtime.block_on(real.told());
+            let began = control.time();
+            let mut reply = runtime.block_on(real.take(step));
+            let ended = control.time();
+            reply.messages_seen = runtime.block_on(real.drain_messages());
             let mut times = [began, ended].into_iter();
             let [earliest, latest] = specified.each_mut().map(|(runtime, world)| {
                 runtime.block_on(async {
-                    world.hand.set_time(times.next().unwrap_or(ended)).await;
-                    let mut says = world.take(step).await;
-                    says.told = world.told().await;
-                    says
+                    world.control.set_time(times.next().unwrap_or(ended)).await;
+                    let mut reply = world.take(step).await;
+                    reply.messages_seen = world.drain_messages().await;
+                    reply
                 })
             });
-            if !earliest.is_like(&latest) {
+            if !earliest.agrees_with(&latest) {
                 return Outcome::Unclear(number);
             }
-            let blur = Duration::from_millis(ended - began) + ROUNDING;
-            if !(says.is_like(&earliest) && says.lasts_between(&earliest, &latest, blur)) {
+            let tolerance = Duration::from_millis(ended - began) + ROUNDING;
+            if !(reply.agrees_with(&earliest)
+                && reply.ttl_is_between(&earliest, &latest, tolerance))
+            {
                 return Outcome::Differs(format!(
-                    "step {number}, {step:?}:\n redis: {says:?}\nmemory: {earliest:?}\n     or: {latest:?}"
+                    "step {number}, {step:?}:\n redis: {reply:?}\nmemory: {earliest:?}\n     or: {latest:?}"
                 ));
             }
         }
-        match hand.endless() {
+        match control.keys_without_ttl() {
             0 => Outcome::Same,
-            endless => Outcome::Differs(format!("{endless} keys have no TTL")),
+            keys_without_ttl => Outcome::Differs(format!("{keys_without_ttl} keys have no TTL")),
         }
     }
 }

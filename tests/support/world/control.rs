@@ -15,7 +15,7 @@ use super::{PROCESSES, TTL};
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Manipulates a backend behind the processes' backs, and collects the messages published to them.
-pub trait Hand {
+pub trait Control {
     /// The backend's time, in whole milliseconds as its operations see it.
     fn time(&self) -> u64;
     /// Sets the backend's clock, if the test controls it.
@@ -27,11 +27,11 @@ pub trait Hand {
     /// Waits in real time for Redis. The memory backend's clock follows through `set_time`.
     async fn wait(&self, time: Duration);
     /// Waits until the backend sees exactly this many subscribers.
-    async fn until_quiet(&self, listening: usize);
+    async fn await_subscribers(&self, listening: usize);
     /// The number of keys without a TTL.
-    fn endless(&self) -> usize;
+    fn keys_without_ttl(&self) -> usize;
     /// Drains the messages that were published so far to each subscribed process.
-    async fn told(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>>;
+    async fn drain_messages(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>>;
 }
 
 pub struct InMemory {
@@ -49,7 +49,7 @@ impl InMemory {
     }
 }
 
-impl Hand for InMemory {
+impl Control for InMemory {
     fn time(&self) -> u64 {
         self.time.get()
     }
@@ -79,17 +79,17 @@ impl Hand for InMemory {
 
     async fn wait(&self, _: Duration) {}
 
-    async fn until_quiet(&self, _: usize) {}
+    async fn await_subscribers(&self, _: usize) {}
 
-    fn endless(&self) -> usize {
+    fn keys_without_ttl(&self) -> usize {
         0
     }
 
-    async fn told(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>> {
-        let heard = |messages: &mut Option<Messages>| {
+    async fn drain_messages(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>> {
+        let received = |messages: &mut Option<Messages>| {
             std::iter::from_fn(|| messages.as_mut()?.try_recv().ok()).collect()
         };
-        listening.iter_mut().map(heard).collect()
+        listening.iter_mut().map(received).collect()
     }
 }
 
@@ -108,53 +108,53 @@ impl InRedis {
         (0..PROCESSES).map(|_| Redis::new(server.settings()).unwrap()).collect()
     }
 
-    pub(super) fn ask<T: redis::FromRedisValue>(&self, words: &[&str]) -> T {
-        let mut command = redis::cmd(words[0]);
-        command.arg(&words[1..]).query(&mut *self.connection.borrow_mut()).unwrap()
+    pub(super) fn send<T: redis::FromRedisValue>(&self, text: &[&str]) -> T {
+        let mut command = redis::cmd(text[0]);
+        command.arg(&text[1..]).query(&mut *self.connection.borrow_mut()).unwrap()
     }
 }
 
-impl Hand for InRedis {
+impl Control for InRedis {
     fn time(&self) -> u64 {
-        let (seconds, microseconds): (u64, u64) = self.ask(&["TIME"]);
+        let (seconds, microseconds): (u64, u64) = self.send(&["TIME"]);
         seconds * 1000 + microseconds / 1000
     }
 
     async fn set_time(&self, _: u64) {}
 
     fn expire(&self, key: &SharedStr) {
-        self.ask::<u64>(&["DEL", key]);
+        self.send::<u64>(&["DEL", key]);
     }
 
     fn take_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
-        let is_taken: bool = self.ask(&["EXISTS", key]);
+        let is_taken: bool = self.send(&["EXISTS", key]);
         if !is_taken {
-            self.ask::<u64>(&["HSET", key, "id", id, "owner", ""]);
-            self.ask::<u64>(&["PEXPIRE", key, &TTL.as_millis().to_string()]);
+            self.send::<u64>(&["HSET", key, "id", id, "owner", ""]);
+            self.send::<u64>(&["PEXPIRE", key, &TTL.as_millis().to_string()]);
         }
         !is_taken
     }
 
     fn release_as_version_2(&self, key: &SharedStr, id: &SharedStr) -> bool {
-        let holder: Option<String> = self.ask(&["HGET", key, "id"]);
+        let holder: Option<String> = self.send(&["HGET", key, "id"]);
         let is_ours = holder.as_deref() == Some(id);
         if is_ours {
-            self.ask::<u64>(&["DEL", key]);
+            self.send::<u64>(&["DEL", key]);
         }
         is_ours
     }
 
     fn flush(&self) {
-        self.ask::<()>(&["FLUSHALL"]);
+        self.send::<()>(&["FLUSHALL"]);
     }
 
     async fn wait(&self, time: Duration) {
         sleep(time).await;
     }
 
-    async fn until_quiet(&self, listening: usize) {
+    async fn await_subscribers(&self, listening: usize) {
         loop {
-            let channels: Vec<String> = self.ask(&["PUBSUB", "CHANNELS", "dist-lock:process:*"]);
+            let channels: Vec<String> = self.send(&["PUBSUB", "CHANNELS", "dist-lock:process:*"]);
             if channels.len() == listening {
                 return drop(self.channels.replace(channels));
             }
@@ -162,12 +162,12 @@ impl Hand for InRedis {
         }
     }
 
-    fn endless(&self) -> usize {
-        let keys: Vec<String> = self.ask(&["KEYS", "*"]);
-        keys.iter().filter(|key| self.ask::<i64>(&["PTTL", key]) == -1).count()
+    fn keys_without_ttl(&self) -> usize {
+        let keys: Vec<String> = self.send(&["KEYS", "*"]);
+        keys.iter().filter(|key| self.send::<i64>(&["PTTL", key]) == -1).count()
     }
 
-    async fn told(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>> {
+    async fn drain_messages(&self, listening: &mut [Option<Messages>]) -> Vec<Vec<Message>> {
         // Messages are delivered in order, so this marker arrives after all earlier ones.
         let mark = Message::Check("mark".into());
         let mut marks = redis::pipe();
@@ -177,18 +177,18 @@ impl Hand for InRedis {
         if !marks.is_empty() {
             marks.exec(&mut *self.connection.borrow_mut()).unwrap();
         }
-        let mut told = Vec::new();
+        let mut messages_seen = Vec::new();
         for messages in listening {
-            let mut heard = Vec::new();
+            let mut received = Vec::new();
             while let Some(messages) = messages {
                 let message = timeout(LIMIT, messages.recv()).await.expect("the marker arrives");
                 match message.expect("the subscription stays open") {
                     message if message == mark => break,
-                    message => heard.push(message),
+                    message => received.push(message),
                 }
             }
-            told.push(heard);
+            messages_seen.push(received);
         }
-        told
+        messages_seen
     }
 }

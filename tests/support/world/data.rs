@@ -7,25 +7,25 @@ use dist_lock::backend::Redis;
 use tokio::runtime::{Builder, Runtime};
 
 use super::super::server::Server;
-use super::{Hand, InRedis, Operation, PROCESSES, World};
+use super::{Control, InRedis, Operation, PROCESSES, World};
 
 /// The metadata members of a queue that do not belong to a process.
-const NOTES: [&str; 7] = ["version-2", "window", "delay", "theirs", "shut", "pause", "capacity"];
+const METADATA: [&str; 7] = ["version-2", "window", "delay", "theirs", "shut", "pause", "capacity"];
 
 /// The tolerance for times (ms). The servers are queried one after the other, and joining a queue
 /// does not always refresh its times.
-const BLUR: i64 = 1000;
+const TOLERANCE: i64 = 1000;
 
 /// The earliest time after which a provisional grant expires.
-const LASTS: Duration = Duration::from_millis(1500);
+const EARLIEST_EXPIRY: Duration = Duration::from_millis(1500);
 
 /// A stored item and its remaining lifetime (ms).
-type Fact = (String, i64);
+type Item = (String, i64);
 
 /// Two Redis servers with three processes each.
 pub struct Twins {
     runtime: Runtime,
-    hands: [InRedis; 2],
+    controls: [InRedis; 2],
     processes: [Vec<Redis>; 2],
 }
 
@@ -33,7 +33,7 @@ impl Twins {
     pub fn new(servers: [&Server; 2]) -> Self {
         Twins {
             runtime: Builder::new_current_thread().enable_all().build().unwrap(),
-            hands: servers.map(InRedis::new),
+            controls: servers.map(InRedis::new),
             processes: servers.map(InRedis::processes),
         }
     }
@@ -41,9 +41,9 @@ impl Twins {
     /// Executes `steps` on both servers, and fails at the first one that leaves different data.
     /// Stops early once a lock could have expired.
     pub fn compare(&self, steps: &[Operation]) -> Result<(), String> {
-        let Twins { runtime, hands: [one, other], processes: [ones, others] } = self;
-        let mut worlds = [(one, ones), (other, others)].map(|(hand, processes)| {
-            let mut world = runtime.block_on(World::new(hand, processes));
+        let Twins { runtime, controls: [one, other], processes: [ones, others] } = self;
+        let mut worlds = [(one, ones), (other, others)].map(|(control, processes)| {
+            let mut world = runtime.block_on(World::new(control, processes));
             runtime.block_on(world.subscribe(PROCESSES - 1));
             world
         });
@@ -53,15 +53,16 @@ impl Twins {
             let [alone, together] = worlds.each_mut().map(|world| {
                 runtime.block_on(world.take(step));
                 // Draining the messages numbers the tokens in order.
-                runtime.block_on(world.told());
-                world.hand.data()
+                runtime.block_on(world.drain_messages());
+                world.control.data()
             });
-            if started.elapsed() > LASTS {
+            if started.elapsed() > EARLIEST_EXPIRY {
                 break;
             }
-            let is_like =
-                |(one, other): (&Fact, &Fact)| one.0 == other.0 && (one.1 - other.1).abs() <= BLUR;
-            if alone.len() != together.len() || !alone.iter().zip(&together).all(is_like) {
+            let agrees_with = |(one, other): (&Item, &Item)| {
+                one.0 == other.0 && (one.1 - other.1).abs() <= TOLERANCE
+            };
+            if alone.len() != together.len() || !alone.iter().zip(&together).all(agrees_with) {
                 return Err(format!("{number}, {step:?}:\n{alone:#?}\n{together:#?}"));
             }
         }
@@ -71,27 +72,27 @@ impl Twins {
 
 impl InRedis {
     /// Dumps all data in Redis, except what differs between runs: tokens, tickets and process ids.
-    fn data(&self) -> Vec<Fact> {
+    fn data(&self) -> Vec<Item> {
         let now = self.time() as i64;
-        let mut keys: Vec<String> = self.ask(&["KEYS", "*"]);
+        let mut keys: Vec<String> = self.send(&["KEYS", "*"]);
         keys.sort();
-        let mut facts = Vec::new();
+        let mut items = Vec::new();
         for key in keys {
-            facts.push((key.clone(), self.ask(&["PTTL", &key])));
-            let kind: String = self.ask(&["TYPE", &key]);
+            items.push((key.clone(), self.send(&["PTTL", &key])));
+            let kind: String = self.send(&["TYPE", &key]);
             let mut inside = match &*kind {
                 "hash" => self.fields(&key, now),
                 "zset" => self.members(&key, now),
                 _ => Vec::new(),
             };
-            facts.append(&mut inside);
+            items.append(&mut inside);
         }
-        facts
+        items
     }
 
-    fn fields(&self, key: &str, now: i64) -> Vec<Fact> {
-        let fields: Vec<(String, String)> = self.ask(&["HGETALL", key]);
-        let mut facts: Vec<_> = fields
+    fn fields(&self, key: &str, now: i64) -> Vec<Item> {
+        let fields: Vec<(String, String)> = self.send(&["HGETALL", key]);
+        let mut items: Vec<_> = fields
             .into_iter()
             .map(|(field, value)| match (&*field, value.split_once(' ')) {
                 ("fence", _) => (field, 0),
@@ -103,29 +104,29 @@ impl InRedis {
                 _ => (format!("{field} {value}"), 0),
             })
             .collect();
-        facts.sort();
-        facts
+        items.sort();
+        items
     }
 
     /// Returns the metadata members sorted by name, followed by the waiters in queue order.
-    fn members(&self, key: &str, now: i64) -> Vec<Fact> {
-        let members: Vec<(String, f64)> = self.ask(&["ZRANGE", key, "0", "-1", "WITHSCORES"]);
-        let (notes, waiters): (Vec<_>, Vec<_>) =
+    fn members(&self, key: &str, now: i64) -> Vec<Item> {
+        let members: Vec<(String, f64)> = self.send(&["ZRANGE", key, "0", "-1", "WITHSCORES"]);
+        let (metadata, waiters): (Vec<_>, Vec<_>) =
             members.into_iter().partition(|(_, score)| *score < 0.0);
-        let mut facts: Vec<_> = notes
+        let mut items: Vec<_> = metadata
             .into_iter()
             .map(|(name, score)| {
-                let name = if NOTES.contains(&&*name) { name } else { "a process".into() };
+                let name = if METADATA.contains(&&*name) { name } else { "a process".into() };
                 let value = -score as i64;
                 (name, if value > 1_000_000_000_000 { value - now } else { value })
             })
             .collect();
-        facts.sort();
-        facts.extend(waiters.into_iter().map(|(waiter, _)| {
-            let mut words = waiter.splitn(3, ' ');
-            let (id, _process, rest) = (words.next(), words.next(), words.next());
+        items.sort();
+        items.extend(waiters.into_iter().map(|(waiter, _)| {
+            let mut text = waiter.splitn(3, ' ');
+            let (id, _process, rest) = (text.next(), text.next(), text.next());
             (format!("{} {}", id.unwrap_or_default(), rest.unwrap_or_default()), 0)
         }));
-        facts
+        items
     }
 }

@@ -31,25 +31,25 @@ impl Tokens {
 
 /// The comparable parts of a reply: its text, the remaining TTL and the published messages.
 #[derive(Debug, Default)]
-pub(super) struct Said {
-    pub(super) words: String,
+pub(super) struct Reply {
+    pub(super) text: String,
     pub(super) left: Option<Duration>,
-    pub(super) told: Vec<Vec<String>>,
+    pub(super) messages_seen: Vec<Vec<String>>,
 }
 
-impl Said {
+impl Reply {
     /// Compares everything except the value of the remaining TTL.
-    pub(super) fn is_like(&self, other: &Said) -> bool {
+    pub(super) fn agrees_with(&self, other: &Reply) -> bool {
         let lasts = self.left.is_some() == other.left.is_some();
-        lasts && self.words == other.words && self.told == other.told
+        lasts && self.text == other.text && self.messages_seen == other.messages_seen
     }
 
     /// Whether the remaining TTL lies between those of the two bounding replies, within
     /// `tolerance`.
-    pub(super) fn lasts_between(&self, one: &Said, other: &Said, blur: Duration) -> bool {
+    pub(super) fn ttl_is_between(&self, one: &Reply, other: &Reply, tolerance: Duration) -> bool {
         let (Some(left), Some(one), Some(other)) = (self.left, one.left, other.left) else {
             return true;
         };
-        (one.min(other).saturating_sub(blur)..=one.max(other) + blur).contains(&left)
+        (one.min(other).saturating_sub(tolerance)..=one.max(other) + tolerance).contains(&left)
     }
 }
