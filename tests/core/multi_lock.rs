@@ -219,7 +219,7 @@ async fn busy_is_never_reported_during_the_grace_period() {
     for has_queue in [true, false] {
         let backend = if has_queue { Flaky::default() } else { Flaky::without_queue() };
         let locker = Arc::new(Locker::new(backend.clone(), RETRY_BUDGET));
-        let ask = |timeout| {
+        let acquire = |timeout| {
             let schedule = Schedule::new(SHORT_DELAY, None, timeout);
             let locker = locker.clone();
             let request = Acquire::new("a".into(), "".into(), TTL, schedule);
@@ -230,8 +230,8 @@ async fn busy_is_never_reported_during_the_grace_period() {
             "acquire",
             [Fault::ReplyDelayed(SHORT_DELAY), Fault::ReplyDelayed(SHORT_DELAY)],
         );
-        let patient = ask(None);
-        let impatient = ask(Some(Duration::ZERO));
+        let patient = acquire(None);
+        let impatient = acquire(Some(Duration::ZERO));
         let multi_lock = tokio::spawn({
             let (backend, locker) = (backend.clone(), locker.clone());
             backend.inject_for("all", [Fault::ReplyDelayed(SHORT_DELAY)]);
@@ -245,7 +245,7 @@ async fn busy_is_never_reported_during_the_grace_period() {
             assert!(matches!(refused, Err(Error::Unreachable(_))), "{refused:?}");
         }
         assert!(patient.await.unwrap().unwrap().is_some());
-        assert_eq!(ask(Some(Duration::ZERO)).await.unwrap(), Ok(None));
+        assert_eq!(acquire(Some(Duration::ZERO)).await.unwrap(), Ok(None));
     }
 }
 

@@ -10,7 +10,7 @@ use crate::support::process::{
 };
 use crate::support::{survey, takes};
 use dist_lock::lease::table::State;
-use dist_lock::{Acquire, Cause, Error};
+use dist_lock::{Acquire, Error};
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -195,7 +195,9 @@ async fn timeout_error_excludes_time_from_before_the_call() {
     for _ in 0..2 {
         second.backend.inject_for("acquire", [Fault::NoReply]);
         let error = second.spawn_acquire(TTL, Some(DELAY)).await.unwrap().unwrap_err();
-        assert_eq!(error, Error::Unknown(Cause::timeout("no answer", DELAY)));
+        let Error::Unknown(cause) = error else { panic!("{error:?}") };
+        assert_eq!(cause.code, Some("ETIMEDOUT"));
+        assert!(cause.to_string().contains(&format!(" {} ms", DELAY.as_millis())), "{cause}");
         sleep(HEARTBEAT).await;
     }
 }

@@ -160,7 +160,7 @@ async fn grace_period_error_replaces_an_earlier_connection_error() {
     backend.start_grace_period(RETRY_BUDGET);
 
     let error = waiter.await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("another server took over"), "{error}");
+    assert!(error.contains("grace period"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -91,9 +91,9 @@ async fn unreachable_key_fails_only_its_own_waiters() {
     let [holder, waiting] = processes();
     let mut waiters = Vec::new();
     for name in ["cut off", "a", "b", "c", "d", "e"] {
-        let asks = || Acquire { key: name.into(), ..request(10 * TTL, None) };
-        id_of(holder.spawn_request(asks())).await;
-        waiters.push(waiting.spawn_request(asks()));
+        let for_key = || Acquire { key: name.into(), ..request(10 * TTL, None) };
+        id_of(holder.spawn_request(for_key())).await;
+        waiters.push(waiting.spawn_request(for_key()));
     }
     sleep(HEARTBEAT).await;
     waiting.backend.set_service_time(milliseconds(1));

@@ -205,7 +205,10 @@ async fn error_names_each_failed_node_and_its_cause() {
 
     assert_eq!(error.code(), "ERR_LOCK_UNKNOWN", "two may have granted it");
     let text = error.to_string();
-    assert!(text.contains("2 of 3 servers failed: store 0: refused; store 2: "), "{text}");
+    for fact in ["2 of 3", "node 0: refused", "node 2: "] {
+        assert!(text.contains(fact), "{text}");
+    }
+    assert!(!text.contains("node 1"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,7 +224,7 @@ async fn error_is_unreachable_and_counts_all_nodes_when_none_is_reached() {
         process.release(&key(), &id).await.unwrap_err(),
     ] {
         assert_eq!(error.code(), "ERR_LOCK_UNREACHABLE");
-        assert!(error.to_string().contains("3 of 3 servers failed"), "{error}");
+        assert!(error.to_string().contains("3 of 3"), "{error}");
     }
 }
 
@@ -243,7 +246,7 @@ async fn redis_errors_that_rule_out_a_quorum_are_not_retried() {
     assert_eq!(started.elapsed(), Duration::ZERO);
     for error in errors {
         assert_eq!(error.redis_code(), Some("NOPERM"), "{error}");
-        assert!(error.to_string().contains("store 0: NOPERM no; store 1: NOPERM no"), "{error}");
+        assert!(error.to_string().contains("node 0: NOPERM no; node 1: NOPERM no"), "{error}");
     }
 }
 

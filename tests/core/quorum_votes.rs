@@ -214,7 +214,7 @@ fn with_latency(
         || Network::new(Arc::new(NoAudit), rng.fork(), Conditions::RELIABLE, None, true);
     let networks: Vec<_> = (0..nodes).map(|_| network()).collect();
     let process = || {
-        let voters = networks.iter().map(|network| ("store".into(), network.process()));
+        let voters = networks.iter().map(|network| ("node".into(), network.process()));
         Arc::new(Locker::new(Quorum::new(voters.collect(), NODE_TIMEOUT), RETRY_BUDGET))
     };
     let processes = (0..processes).map(|_| process()).collect();
@@ -234,11 +234,11 @@ async fn one_of_several_simultaneous_callers_gets_the_lock() {
                     networks[1].outage(RETRY_BUDGET);
                 }
                 let started = Instant::now();
-                let ask = |process: &RemoteLocker| {
+                let acquire = |process: &RemoteLocker| {
                     let process = process.clone();
                     tokio::spawn(async move { process.acquire(once()).await })
                 };
-                let callers: Vec<_> = processes.iter().map(ask).collect();
+                let callers: Vec<_> = processes.iter().map(acquire).collect();
                 let mut got = 0;
                 for caller in callers {
                     got += usize::from(caller.await.unwrap().unwrap().is_some());
@@ -295,10 +295,10 @@ async fn votes_of_thousands_of_timed_out_attempts_are_all_rolled_back() {
         link.inject_for("acquire", vec![Fault::ReplyDelayed(2 * NODE_TIMEOUT); keys.len()]);
         link.inject_for("release", vec![Fault::ReplyDelayed(DELAY); keys.len()]);
     }
-    let ask =
+    let acquire =
         |key: SharedStr| process.acquire(Acquire { key, ..request(None, Some(RETRY_BUDGET)) });
 
-    let locks = join_all(keys.into_iter().map(ask)).await;
+    let locks = join_all(keys.into_iter().map(acquire)).await;
 
     assert!(locks.iter().all(|lock| matches!(lock, Ok(Some(_)))));
 }

@@ -318,8 +318,8 @@ async fn try_once_gets_a_prompt_result_when_the_caller_polling_for_it_leaves() {
 
     readers[0].abort();
 
-    let answered = timeout(DELAY, try_once).await.expect("the next caller polls for it");
-    assert_eq!(answered.unwrap(), Ok(None));
+    let result = timeout(DELAY, try_once).await.expect("the next caller polls for it");
+    assert_eq!(result.unwrap(), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]

@@ -274,9 +274,9 @@ fn guarantees_hold_for_many_more_seeds() {
         let others = threads.spawn(|| run_seeds(others));
         run_seeds(some) + others.join().expect("the guarantees hold")
     });
-    println!("{operations} steps");
+    println!("{operations} operations");
     assert!(
         operations >= MIN_OPERATIONS || seeds.len() < FIXED_SEEDS as usize,
-        "{operations} steps"
+        "{operations} operations"
     );
 }

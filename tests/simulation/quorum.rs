@@ -136,7 +136,7 @@ async fn run(seed: u64) -> (usize, usize) {
     let until = Instant::now() + DURATION;
     let mut tasks = JoinSet::new();
     for _ in 0..4 {
-        let name = |number: usize| format!("store {number}").into();
+        let name = |number: usize| format!("node {number}").into();
         let voters = networks.iter().enumerate();
         let voters = voters.map(|(number, network)| {
             (name(number), network.process().with_grace_period(LONGEST_TTL))

@@ -29,7 +29,7 @@ impl Nodes {
     /// Creates a process, and returns it with its link to each node.
     pub fn process(&self) -> (Vec<Flaky>, Process) {
         let links: Vec<_> = self.0.iter().map(Flaky::on).collect();
-        let name = |number: usize| format!("store {number}").into();
+        let name = |number: usize| format!("node {number}").into();
         let voters = links.iter().cloned().enumerate().map(|(number, link)| (name(number), link));
         let quorum = Quorum::new(voters.collect(), NODE_TIMEOUT);
         (links, Arc::new(Locker::new(quorum, RETRY_BUDGET)))

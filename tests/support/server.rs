@@ -43,11 +43,11 @@ impl Server {
             if server.process.try_wait().ok()?.is_some() {
                 return None;
             }
-            let answer: redis::RedisResult<String> = server
+            let reply: redis::RedisResult<String> = server
                 .client()
                 .get_connection()
                 .and_then(|mut connection| redis::cmd("PING").query(&mut connection));
-            if answer.is_ok() {
+            if reply.is_ok() {
                 return Some(server);
             }
             std::thread::yield_now();

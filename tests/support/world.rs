@@ -86,28 +86,28 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
         self.control.await_subscribers(self.listening.iter().flatten().count()).await;
     }
 
-    async fn take(&mut self, step: &Operation) -> Reply {
-        let step = match (step, self.last.take()) {
+    async fn take(&mut self, operation: &Operation) -> Reply {
+        let operation = match (operation, self.last.take()) {
             (Operation::Again, None) => return Reply::default(),
             (Operation::Again, Some(last)) => last,
-            (step, _) => step.clone(),
+            (operation, _) => operation.clone(),
         };
-        self.last = Some(step.clone());
+        self.last = Some(operation.clone());
         self.tokens.before = self.tokens.largest;
-        self.execute(step).await
+        self.execute(operation).await
     }
 
-    async fn execute(&mut self, step: Operation) -> Reply {
+    async fn execute(&mut self, operation: Operation) -> Reply {
         let name = |key: usize| SharedStr::from(KEYS[key]);
         let version_2 = |id: usize| SharedStr::from(format!("old{id}"));
         let text = |text: String| Reply { text, ..Reply::default() };
-        match step {
+        match operation {
             Operation::Acquire { process, key, id, wait } => {
                 let wait = self.wait(process, wait);
                 let requester = caller(id);
                 let key = name(key);
-                let step = self.processes[process].acquire(&key, &requester, wait);
-                let result = self.send(process, step).await;
+                let operation = self.processes[process].acquire(&key, &requester, wait);
+                let result = self.send(process, operation).await;
                 self.acquired(&requester, result)
             }
             Operation::Turn { process, key, id } => {
@@ -116,9 +116,9 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
                     (self.holder(process, &key).await, self.wait(process, Wait::JoinQueue));
                 let backend = &self.processes[process];
                 // Concurrent requests are sent in one batch, in this order.
-                let steps =
+                let both =
                     join(backend.release(&key, &holder), backend.acquire(&key, &requester, wait));
-                let (released, acquired) = self.send(process, steps).await;
+                let (released, acquired) = self.send(process, both).await;
                 let released = self.normalize(released, Self::released).text;
                 let acquired = self.acquired(&requester, acquired);
                 Reply { text: format!("{released}, {}", acquired.text), ..acquired }
@@ -152,15 +152,15 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
             }
             Operation::Extend { process, key, id: number, lasts } => {
                 let (key, id) = (name(key), id(number));
-                let step = self.processes[process].extend(&key, &id, lasts);
-                let result = self.send(process, step).await;
+                let operation = self.processes[process].extend(&key, &id, lasts);
+                let result = self.send(process, operation).await;
                 self.normalize(result, Self::released)
             }
             Operation::HolderExtends { process, key, lasts } => {
                 let holder = self.holder(process, &name(key)).await;
                 let key = name(key);
-                let step = self.processes[process].extend(&key, &holder, lasts);
-                let result = self.send(process, step).await;
+                let operation = self.processes[process].extend(&key, &holder, lasts);
+                let result = self.send(process, operation).await;
                 self.normalize(result, Self::released)
             }
             Operation::Abandon { process, key, id } => {
@@ -265,11 +265,11 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
         })
     }
 
-    async fn send<T>(&self, process: usize, step: impl Future<Output = T>) -> T {
+    async fn send<T>(&self, process: usize, operation: impl Future<Output = T>) -> T {
         if !self.is_batched {
-            return step.await;
+            return operation.await;
         }
-        join(step, self.processes[process].read(&"another".into())).await.0
+        join(operation, self.processes[process].read(&"another".into())).await.0
     }
 
     async fn holder(&self, process: usize, key: &SharedStr) -> SharedStr {

@@ -127,18 +127,20 @@ impl Process {
     }
 
     /// Whether the lease has expired without the loss having been reported.
-    fn is_over(&self, now: BootInstant) -> bool {
+    fn has_expired(&self, now: BootInstant) -> bool {
         // Expiry does not matter while a release is in flight, unless there are several releases.
         let matters = |hold: &Lease| hold.is_open() || self.plan.releases > 0;
-        let is_over = |hold: &Lease| hold.ended().is_none() && hold.valid_until() <= now;
-        !self.loss_reported && self.hold.as_ref().is_some_and(|hold| is_over(hold) && matters(hold))
+        let has_expired = |hold: &Lease| hold.ended().is_none() && hold.valid_until() <= now;
+        !self.loss_reported
+            && self.hold.as_ref().is_some_and(|hold| has_expired(hold) && matters(hold))
     }
 
     /// Whether the process must act before time can advance.
     pub fn is_busy(&self, without: Without, now: BootInstant) -> bool {
         let is_renewed = self.hold.as_ref().is_some_and(Lease::is_renewed);
-        let is_busy =
-            self.needs_rollback || self.is_due(without, now) || (is_renewed && self.is_over(now));
+        let is_busy = self.needs_rollback
+            || self.is_due(without, now)
+            || (is_renewed && self.has_expired(now));
         is_busy && !self.is_paused
     }
 
@@ -170,7 +172,7 @@ impl Process {
         may(self.needs_rollback, Move::RollBack(p));
         may(self.revoked.is_some(), Move::Message(p));
         may(self.is_due(without, now), Move::Renew(p));
-        may(self.is_over(now), Move::ReadState(p));
+        may(self.has_expired(now), Move::ReadState(p));
         may(!self.has_ended && releases, Move::Release(p));
         for ttl in &self.extensions {
             may(!self.has_ended && self.is_open() && !ends, Move::Extend(p, *ttl));

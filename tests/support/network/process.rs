@@ -302,7 +302,7 @@ impl Process {
         let (id, owner) = waiter.map_or(("".into(), "".into()), |(id, o)| (id.clone(), o.clone()));
         let key = key.clone();
         let operation = Operation { process: self.number, name, key, id, owner, requested, polls };
-        let (sender, reply) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let process = self.clone();
         // A request that was sent is executed even if the caller has stopped waiting.
         tokio::spawn(async move {
@@ -336,7 +336,7 @@ impl Process {
             tokio::select! {
                 biased;
                 _ = epoch.changed() => Err(Error::Unknown(Cause::new("reset"))),
-                reply = reply => match reply {
+                reply = receiver => match reply {
                     Ok(reply) => reply,
                     // The request was dropped, so no reply will come.
                     Err(_) => std::future::pending().await,

@@ -57,25 +57,25 @@ impl Stage {
         }
     }
 
-    /// Executes `steps` on all backends, each after a `pause`.
-    pub fn compare(&self, steps: &[Operation], pause: Duration) -> Outcome {
+    /// Executes `operations` on all backends, each after a `pause`.
+    pub fn compare(&self, operations: &[Operation], pause: Duration) -> Outcome {
         let Stage { bounds, runtime, control, processes } = self;
         let mut real = runtime.block_on(World::new(control, processes));
         let mut specified =
             bounds.each_ref().map(|Specification { runtime, control, processes }| {
                 (runtime, runtime.block_on(World::new(control, processes)))
             });
-        for (number, step) in steps.iter().enumerate() {
+        for (number, operation) in operations.iter().enumerate() {
             std::thread::sleep(pause);
             let began = control.time();
-            let mut reply = runtime.block_on(real.take(step));
+            let mut reply = runtime.block_on(real.take(operation));
             let ended = control.time();
             reply.messages_seen = runtime.block_on(real.drain_messages());
             let mut times = [began, ended].into_iter();
             let [earliest, latest] = specified.each_mut().map(|(runtime, world)| {
                 runtime.block_on(async {
                     world.control.set_time(times.next().unwrap_or(ended)).await;
-                    let mut reply = world.take(step).await;
+                    let mut reply = world.take(operation).await;
                     reply.messages_seen = world.drain_messages().await;
                     reply
                 })
@@ -88,7 +88,7 @@ impl Stage {
                 && reply.ttl_is_between(&earliest, &latest, tolerance))
             {
                 return Outcome::Differs(format!(
-                    "step {number}, {step:?}:\n redis: {reply:?}\nmemory: {earliest:?}\n     or: {latest:?}"
+                    "operation {number}, {operation:?}:\n redis: {reply:?}\nmemory: {earliest:?}\n     or: {latest:?}"
                 ));
             }
         }

@@ -38,9 +38,9 @@ impl Twins {
         }
     }
 
-    /// Executes `steps` on both servers, and fails at the first one that leaves different data.
+    /// Executes `operations` on both servers, and fails at the first one that leaves different data.
     /// Stops early once a lock could have expired.
-    pub fn compare(&self, steps: &[Operation]) -> Result<(), String> {
+    pub fn compare(&self, operations: &[Operation]) -> Result<(), String> {
         let Twins { runtime, controls: [one, other], processes: [ones, others] } = self;
         let mut worlds = [(one, ones), (other, others)].map(|(control, processes)| {
             let mut world = runtime.block_on(World::new(control, processes));
@@ -49,9 +49,9 @@ impl Twins {
         });
         runtime.block_on(worlds[1].take(&Operation::Travel { together: true }));
         let started = Instant::now();
-        for (number, step) in steps.iter().enumerate() {
+        for (number, operation) in operations.iter().enumerate() {
             let [alone, together] = worlds.each_mut().map(|world| {
-                runtime.block_on(world.take(step));
+                runtime.block_on(world.take(operation));
                 // Draining the messages numbers the tokens in order.
                 runtime.block_on(world.drain_messages());
                 world.control.data()
@@ -63,7 +63,7 @@ impl Twins {
                 one.0 == other.0 && (one.1 - other.1).abs() <= TOLERANCE
             };
             if alone.len() != together.len() || !alone.iter().zip(&together).all(agrees_with) {
-                return Err(format!("{number}, {step:?}:\n{alone:#?}\n{together:#?}"));
+                return Err(format!("{number}, {operation:?}:\n{alone:#?}\n{together:#?}"));
             }
         }
         Ok(())
