@@ -1,24 +1,23 @@
-//! The rules of one call where there is no queue, over a store whose answers go astray, on a clock
-//! that is paused.
+//! Polling mode: acquires on a backend that has no queue and loses replies.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::flaky::{Fate, Flaky};
+use crate::support::flaky::{Fault, Flaky};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Lock, Locker, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, advance, sleep, timeout};
 
-mod undoing;
+mod rollback;
 
 const TTL: Duration = Duration::from_secs(30);
 const DELAY: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_BUDGET: Duration = Duration::from_secs(10);
 
 fn locker() -> (Flaky, Arc<Locker<Flaky>>) {
-    let store = Flaky::classic();
-    (store.clone(), Arc::new(Locker::new(store, PATIENCE)))
+    let backend = Flaky::without_queue();
+    (backend.clone(), Arc::new(Locker::new(backend, RETRY_BUDGET)))
 }
 
 fn request(retries: Option<u32>, timeout: Option<Duration>) -> Acquire {
@@ -33,35 +32,35 @@ fn start(locker: &Arc<Locker<Flaky>>, request: Acquire) -> JoinHandle<Result<Opt
 }
 
 async fn hold(locker: &Locker<Flaky>) -> Arc<str> {
-    locker.acquire(request(None, None)).await.unwrap().expect("it is free").id
+    locker.acquire(request(None, None)).await.unwrap().expect("the lock is free").id
 }
 
 #[tokio::test(start_paused = true)]
-async fn n_retries_make_n_plus_one_tries_and_end_on_time() {
-    let (store, locker) = locker();
+async fn n_retries_make_n_plus_one_attempts_and_end_on_time() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let started = Instant::now();
 
     assert_eq!(locker.acquire(request(Some(3), None)).await, Ok(None));
 
     assert_eq!(started.elapsed(), DELAY * 3);
-    assert_eq!(store.count("acquire"), 1 + 4);
+    assert_eq!(backend.count("acquire"), 1 + 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_starts_late_makes_all_its_tries_nevertheless() {
-    let (store, locker) = locker();
+async fn caller_that_starts_late_still_makes_all_its_attempts() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let request = request(Some(3), None);
     sleep(DELAY * 2).await;
 
     assert_eq!(locker.acquire(request).await, Ok(None));
 
-    assert_eq!(store.count("acquire"), 1 + 4);
+    assert_eq!(backend.count("acquire"), 1 + 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_gets_the_lock_when_it_expires() {
+async fn waiter_gets_the_lock_when_it_expires() {
     let (_, locker) = locker();
     hold(&locker).await;
     let started = Instant::now();
@@ -73,27 +72,27 @@ async fn a_waiter_gets_the_lock_when_it_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_in_the_same_process_is_not_waited_for_until_the_next_try() {
-    for way in ["released", "given back", "forced"] {
+async fn local_release_wakes_a_waiter_before_its_next_poll() {
+    for method in ["released", "rolled back", "forced"] {
         let (_, locker) = locker();
         let (key, id) = ("k".into(), hold(&locker).await);
         let waiter = start(&locker, request(None, None));
         sleep(DELAY / 2).await;
         let released = Instant::now();
 
-        match way {
+        match method {
             "released" => assert_eq!(locker.release(&key, &id).await, Ok(true)),
-            "given back" => locker.roll_back(key, id, TTL),
+            "rolled back" => locker.roll_back(key, id, TTL),
             _ => assert_eq!(locker.force_release(&key).await, Ok(true)),
         }
 
         assert!(waiter.await.unwrap().unwrap().is_some());
-        assert_eq!(released.elapsed(), Duration::ZERO, "{way}");
+        assert_eq!(released.elapsed(), Duration::ZERO, "{method}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn tries_that_a_caller_makes_for_others_do_not_count_as_its_own() {
+async fn attempts_made_for_other_callers_do_not_use_up_retries() {
     let (_, locker) = locker();
     let id = hold(&locker).await;
     let waiter = start(&locker, request(Some(3), None));
@@ -108,73 +107,73 @@ async fn tries_that_a_caller_makes_for_others_do_not_count_as_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn those_who_ask_once_do_not_wait_for_each_other() {
-    let (store, locker) = locker();
+async fn try_once_callers_do_not_wait_for_each_other() {
+    let (backend, locker) = locker();
     hold(&locker).await;
-    store.set([Fate::Late(DELAY); 10]);
-    let asked = Instant::now();
+    backend.inject([Fault::ReplyDelayed(DELAY); 10]);
+    let started_at = Instant::now();
 
     let callers: Vec<_> = (0..10).map(|_| start(&locker, request(Some(0), None))).collect();
 
     for caller in callers {
         assert_eq!(caller.await.unwrap(), Ok(None));
     }
-    assert_eq!(asked.elapsed(), DELAY);
+    assert_eq!(started_at.elapsed(), DELAY);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_question_that_is_open_when_the_time_is_over_is_no_silence() {
-    let (store, locker) = locker();
+async fn request_in_flight_at_the_deadline_is_not_a_timeout_error() {
+    let (backend, locker) = locker();
     hold(&locker).await;
-    store.set_for("acquire", [Fate::Late(DELAY / 50), Fate::Late(DELAY)]);
+    backend.inject_for("acquire", [Fault::ReplyDelayed(DELAY / 50), Fault::ReplyDelayed(DELAY)]);
 
-    // Its second question is on its way then.
-    let told = locker.acquire(request(None, Some(DELAY * 7 / 4))).await;
+    // The second request is in flight at the deadline.
+    let result = locker.acquire(request(None, Some(DELAY * 7 / 4))).await;
 
-    assert_eq!((told, store.count("acquire")), (Ok(None), 1 + 2));
+    assert_eq!((result, backend.count("acquire")), (Ok(None), 1 + 2));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_behind_others_hears_soon_that_another_server_takes_over() {
-    let (store, locker) = locker();
+async fn try_once_behind_other_callers_notices_a_failover_promptly() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let waiter = start(&locker, request(None, None));
     sleep(DELAY / 2).await;
-    store.set([Fate::Silence]);
+    backend.inject([Fault::NoReply]);
     let once = start(&locker, request(Some(0), None));
     sleep(DELAY / 2).await;
 
-    store.settle(PATIENCE);
+    backend.start_grace_period(RETRY_BUDGET);
 
-    let told = timeout(DELAY * 4, once).await.expect("it looks now and then").unwrap();
-    assert!(told.is_err(), "{told:?}");
+    let result = timeout(DELAY * 4, once).await.expect("it checks periodically").unwrap();
+    assert!(result.is_err(), "{result:?}");
     waiter.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_for_a_server_that_settles_is_told_that_and_not_what_went_wrong_before() {
-    let (store, locker) = locker();
-    store.set([Fate::NotSent]);
-    let waiter = start(&locker, request(None, Some(PATIENCE / 2)));
+async fn grace_period_error_replaces_an_earlier_connection_error() {
+    let (backend, locker) = locker();
+    backend.inject([Fault::NotSent]);
+    let waiter = start(&locker, request(None, Some(RETRY_BUDGET / 2)));
     sleep(Duration::from_millis(1)).await;
 
-    store.settle(PATIENCE);
+    backend.start_grace_period(RETRY_BUDGET);
 
     let error = waiter.await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("another server took over"), "{error}");
+    assert!(error.contains("grace period"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_are_served_in_order_of_arrival_and_only_the_first_asks() {
-    let (store, locker) = locker();
+async fn waiters_are_served_in_fifo_order_and_only_the_first_polls() {
+    let (backend, locker) = locker();
     let mut holder = hold(&locker).await;
     let mut waiters = Vec::new();
     for _ in 0..100 {
         waiters.push(start(&locker, request(None, None)));
         sleep(DELAY / 10).await;
     }
-    let polls = store.steps().len();
-    assert!(polls <= 12, "{polls} steps for 100 waiters over ten delays");
+    let polls = backend.requests().len();
+    assert!(polls <= 12, "{polls} requests for 100 waiters over ten delays");
 
     for waiter in waiters {
         locker.release(&"k".into(), &holder).await.unwrap();
@@ -183,7 +182,7 @@ async fn waiters_are_served_in_order_of_arrival_and_only_the_first_asks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_leaves_hands_its_place_to_the_next() {
+async fn next_waiter_takes_over_when_the_first_leaves() {
     let (_, locker) = locker();
     let id = hold(&locker).await;
     let first = start(&locker, request(None, None));
@@ -197,8 +196,8 @@ async fn a_waiter_that_leaves_hands_its_place_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_behind_others_is_told_what_the_first_is_told() {
-    let (store, locker) = locker();
+async fn try_once_behind_other_callers_shares_the_result_of_the_first() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let waiter = start(&locker, request(None, None));
     sleep(DELAY / 2).await;
@@ -206,21 +205,21 @@ async fn who_asks_once_behind_others_is_told_what_the_first_is_told() {
 
     assert_eq!(locker.acquire(request(Some(0), None)).await, Ok(None));
     assert_eq!(before.elapsed(), Duration::ZERO, "without waiting for the next try");
-    store.set([Fate::Refused; 2]);
+    backend.inject([Fault::Refused; 2]);
     let error = locker.acquire(request(Some(0), None)).await.unwrap_err();
 
-    assert_eq!(error.code(), "ERR_LOCK_REDIS", "a refusal is not passed off as taken");
+    assert_eq!(error.code(), "ERR_LOCK_REDIS", "a Redis error is not reported as busy");
     waiter.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_has_little_time_behind_others_is_told_that_it_is_taken() {
-    let (store, locker) = locker();
+async fn short_timeout_behind_other_callers_reports_busy() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let waiter = start(&locker, request(None, None));
     sleep(DELAY / 2).await;
-    // Once its time is over, it cannot look any more.
-    store.set_for("read", [Fate::Late(DELAY)]);
+    // The caller has no time for a read once its deadline has passed.
+    backend.inject_for("read", [Fault::ReplyDelayed(DELAY)]);
 
     assert_eq!(locker.acquire(request(None, Some(DELAY / 10))).await, Ok(None));
 
@@ -228,10 +227,10 @@ async fn who_has_little_time_behind_others_is_told_that_it_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_asks_once_does_not_take_an_answer_from_before_it_asked() {
-    let (store, locker) = locker();
+async fn try_once_ignores_replies_to_requests_sent_before_the_call() {
+    let (backend, locker) = locker();
     let id = hold(&locker).await;
-    store.set([Fate::Late(DELAY)]);
+    backend.inject([Fault::ReplyDelayed(DELAY)]);
     let first = start(&locker, request(Some(0), None));
     sleep(DELAY / 2).await;
 
@@ -239,40 +238,40 @@ async fn who_asks_once_does_not_take_an_answer_from_before_it_asked() {
     let second = start(&locker, request(Some(0), None));
 
     assert_eq!(first.await.unwrap(), Ok(None));
-    assert!(second.await.unwrap().unwrap().is_some(), "it asked after the release");
+    assert!(second.await.unwrap().unwrap().is_some(), "the call started after the release");
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_hears_of_its_lock_when_it_is_over_asks_once_more() {
-    let (store, locker) = locker();
+async fn try_once_is_retried_when_the_grant_has_expired_on_arrival() {
+    let (backend, locker) = locker();
     let ttl = Duration::from_secs(1);
-    store.set([Fate::Late(ttl)]);
+    backend.inject([Fault::ReplyDelayed(ttl)]);
 
     let request = Acquire { ttl, ..request(Some(0), None) };
-    let lock = locker.acquire(request).await.unwrap().expect("the second answer");
+    let lock = locker.acquire(request).await.unwrap().expect("the second attempt succeeds");
 
-    let holder = store.read(&"k".into()).await.unwrap();
+    let holder = backend.read(&"k".into()).await.unwrap();
     assert_eq!(holder.map(|holder| holder.id), Some(lock.id.to_string()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_is_kept_whatever_the_server_does() {
-    for fate in [Fate::Silence, Fate::NotSent, Fate::ReplyLost, Fate::Late(TTL)] {
-        let (store, locker) = locker();
-        store.set([fate; 1000]);
+async fn deadline_is_kept_under_every_fault() {
+    for fault in [Fault::NoReply, Fault::NotSent, Fault::ReplyLost, Fault::ReplyDelayed(TTL)] {
+        let (backend, locker) = locker();
+        backend.inject([fault; 1000]);
         let started = Instant::now();
 
         let outcome = locker.acquire(request(None, Some(DELAY * 4))).await;
 
-        assert!(outcome.is_err(), "{fate:?} was answered with {outcome:?}");
-        assert_eq!(started.elapsed(), DELAY * 4, "{fate:?}");
+        assert!(outcome.is_err(), "{fault:?} resulted in {outcome:?}");
+        assert_eq!(started.elapsed(), DELAY * 4, "{fault:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bounded_number_of_tries_bounds_the_wait_for_a_silent_server() {
-    let (store, locker) = locker();
-    store.set([Fate::Silence]);
+async fn retry_limit_bounds_the_wait_for_an_unresponsive_server() {
+    let (backend, locker) = locker();
+    backend.inject([Fault::NoReply]);
     let started = Instant::now();
 
     locker.acquire(request(Some(4), None)).await.unwrap_err();
@@ -281,29 +280,29 @@ async fn a_bounded_number_of_tries_bounds_the_wait_for_a_silent_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_shorter_than_the_patience_is_not_noticed() {
-    let (store, locker) = locker();
-    store.set([Fate::NotSent; 8]);
+async fn acquire_survives_an_outage_shorter_than_the_retry_budget() {
+    let (backend, locker) = locker();
+    backend.inject([Fault::NotSent; 8]);
 
     assert!(locker.acquire(request(None, None)).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_longer_than_the_patience_is_an_error_and_not_a_taken_lock() {
-    let (store, locker) = locker();
-    store.set([Fate::NotSent; 1000]);
+async fn outage_longer_than_the_retry_budget_is_an_error_rather_than_busy() {
+    let (backend, locker) = locker();
+    backend.inject([Fault::NotSent; 1000]);
     let started = Instant::now();
 
     let error = locker.acquire(request(None, None)).await.unwrap_err();
 
     assert_eq!(error.code(), "ERR_LOCK_UNREACHABLE");
-    assert_eq!(started.elapsed().as_secs(), PATIENCE.as_secs());
+    assert_eq!(started.elapsed().as_secs(), RETRY_BUDGET.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_ends_all_callers_of_a_line_at_the_same_time() {
-    let (store, locker) = locker();
-    store.set([Fate::NotSent; 10_000]);
+async fn outage_fails_all_callers_in_a_local_queue_at_the_same_time() {
+    let (backend, locker) = locker();
+    backend.inject([Fault::NotSent; 10_000]);
     let started = Instant::now();
     let callers: Vec<_> = (0..100).map(|_| start(&locker, request(None, None))).collect();
 
@@ -311,19 +310,19 @@ async fn an_outage_ends_all_callers_of_a_line_at_the_same_time() {
         assert_eq!(caller.await.unwrap().unwrap_err().code(), "ERR_LOCK_UNREACHABLE");
     }
 
-    assert_eq!(started.elapsed().as_secs(), PATIENCE.as_secs());
+    assert_eq!(started.elapsed().as_secs(), RETRY_BUDGET.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_waits_behind_a_caller_in_trouble_is_not_told_that_it_is_taken() {
-    let (store, locker) = locker();
+async fn callers_behind_a_failing_caller_get_its_error_rather_than_busy() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let first = start(&locker, request(None, None));
     let others = [request(None, Some(DELAY * 4)), request(Some(4), None)];
     let others = others.map(|request| start(&locker, request));
     sleep(DELAY * 2).await;
 
-    store.set([Fate::NotSent; 1000]);
+    backend.inject([Fault::NotSent; 1000]);
 
     for other in others {
         assert_eq!(other.await.unwrap().unwrap_err().code(), "ERR_LOCK_UNREACHABLE");
@@ -332,15 +331,15 @@ async fn who_waits_behind_a_caller_in_trouble_is_not_told_that_it_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_the_server_says_nothing_nobody_is_told_that_it_is_taken() {
-    let (store, locker) = locker();
+async fn busy_is_not_reported_while_the_server_is_unresponsive() {
+    let (backend, locker) = locker();
     hold(&locker).await;
     let limit = DELAY * 60;
     let calls = [(None, Some(limit)), (Some(60), None), (None, Some(limit + DELAY))];
     let calls = calls.map(|(retries, timeout)| start(&locker, request(retries, timeout)));
     sleep(DELAY * 2).await;
 
-    store.set([Fate::Silence; 1000]);
+    backend.inject([Fault::NoReply; 1000]);
 
     for call in calls {
         let outcome = call.await.unwrap();
@@ -349,11 +348,11 @@ async fn while_the_server_says_nothing_nobody_is_told_that_it_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_ends_every_call_at_once() {
-    let (store, locker) = locker();
+async fn redis_error_fails_every_operation_at_once() {
+    let (backend, locker) = locker();
     let key = "k".into();
 
-    store.set([Fate::Refused; 4]);
+    backend.inject([Fault::Refused; 4]);
     let started = Instant::now();
     let codes = [
         locker.acquire(request(None, None)).await.unwrap_err().code(),
@@ -367,20 +366,20 @@ async fn a_refusal_ends_every_call_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_whose_reply_was_lost_does_not_claim_that_the_lock_was_not_ours() {
-    let (store, locker) = locker();
+async fn release_with_a_lost_reply_reports_an_unknown_outcome() {
+    let (backend, locker) = locker();
     let id = hold(&locker).await;
-    store.set([Fate::ReplyLost]);
+    backend.inject([Fault::ReplyLost]);
 
     let error = locker.release(&"k".into(), &id).await.unwrap_err();
 
     assert_eq!(error.code(), "ERR_LOCK_UNKNOWN");
-    assert_eq!(store.read(&"k".into()).await, Ok(None), "but it is free");
+    assert_eq!(backend.read(&"k".into()).await, Ok(None), "but it is free");
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_and_extend_act_on_their_own_id_only() {
-    let (store, locker) = locker();
+async fn release_and_extend_affect_only_their_own_id() {
+    let (backend, locker) = locker();
     let id = hold(&locker).await;
 
     assert_eq!(locker.release(&"k".into(), &"another".into()).await, Ok(false));
@@ -388,7 +387,7 @@ async fn release_and_extend_act_on_their_own_id_only() {
     advance(TTL - DELAY).await;
 
     assert_eq!(
-        store.read(&"k".into()).await.unwrap().map(|holder| holder.id),
+        backend.read(&"k".into()).await.unwrap().map(|holder| holder.id),
         Some(id.to_string())
     );
 }

@@ -1,5 +1,5 @@
-//! Goes through every order of events in small worlds, with the rules of `src/lease/state.rs` and without
-//! each of them.
+//! Model check of `src/lease/state.rs`: explores every interleaving in small models, with all rules
+//! and with each rule disabled.
 
 use std::env;
 use std::time::Duration;
@@ -42,55 +42,67 @@ const LONG: Duration = Duration::from_secs(18);
 const HOLDS: Plan = Plan { steals: false, renews: false, extensions: &[], releases: 0 };
 const STEALS: Plan = Plan { steals: true, ..HOLDS };
 
-const CALM: Scope =
-    Scope { plans: &[], faults: 0, pauses: 0, tick: SHORT, lasts: TTL, without: Without::Nothing };
-const SOON: Duration = Duration::from_secs(4);
+const NO_FAULTS: Scope = Scope {
+    plans: &[],
+    faults: 0,
+    pauses: 0,
+    tick: SHORT,
+    duration: TTL,
+    without: Without::Nothing,
+};
+const SHORT_RUN: Duration = Duration::from_secs(4);
 
-const EXTENDED: Scope =
-    Scope { plans: &[Plan { extensions: &[SHORT, LONG], ..HOLDS }], lasts: SOON, ..CALM };
-const EXTENDED_IN_TROUBLE: Scope =
-    Scope { plans: &[Plan { extensions: &[LONG], ..HOLDS }], faults: 1, ..CALM };
-const SHORTENED_IN_TROUBLE: Scope =
-    Scope { plans: &[Plan { extensions: &[SHORT], ..HOLDS }], faults: 1, ..CALM };
-const RENEWED: Scope =
-    Scope { plans: &[Plan { renews: true, extensions: &[SHORT], ..HOLDS }], lasts: SOON, ..CALM };
-const RENEWED_IN_TROUBLE: Scope =
-    Scope { plans: &[Plan { renews: true, ..HOLDS }], faults: 1, pauses: 1, ..CALM };
+const EXTENDED: Scope = Scope {
+    plans: &[Plan { extensions: &[SHORT, LONG], ..HOLDS }],
+    duration: SHORT_RUN,
+    ..NO_FAULTS
+};
+const EXTENDED_WITH_FAULTS: Scope =
+    Scope { plans: &[Plan { extensions: &[LONG], ..HOLDS }], faults: 1, ..NO_FAULTS };
+const SHORTENED_WITH_FAULTS: Scope =
+    Scope { plans: &[Plan { extensions: &[SHORT], ..HOLDS }], faults: 1, ..NO_FAULTS };
+const RENEWED: Scope = Scope {
+    plans: &[Plan { renews: true, extensions: &[SHORT], ..HOLDS }],
+    duration: SHORT_RUN,
+    ..NO_FAULTS
+};
+const RENEWED_WITH_FAULTS: Scope =
+    Scope { plans: &[Plan { renews: true, ..HOLDS }], faults: 1, pauses: 1, ..NO_FAULTS };
 const RENEWED_LATE: Scope = Scope {
     plans: &[Plan { renews: true, extensions: &[LONG], ..HOLDS }],
     faults: 1,
-    lasts: Duration::from_secs(7),
-    ..CALM
+    duration: Duration::from_secs(7),
+    ..NO_FAULTS
 };
 const RELEASED_TWICE: Scope =
-    Scope { plans: &[Plan { releases: 1, ..HOLDS }], faults: 2, lasts: SOON, ..CALM };
-const FOLLOWED: Scope = Scope { plans: &[HOLDS, HOLDS], pauses: 1, ..CALM };
+    Scope { plans: &[Plan { releases: 1, ..HOLDS }], faults: 2, duration: SHORT_RUN, ..NO_FAULTS };
+const FOLLOWED: Scope = Scope { plans: &[HOLDS, HOLDS], pauses: 1, ..NO_FAULTS };
 const STOLEN: Scope =
-    Scope { plans: &[Plan { renews: true, ..HOLDS }, STEALS], lasts: SOON, ..CALM };
+    Scope { plans: &[Plan { renews: true, ..HOLDS }, STEALS], duration: SHORT_RUN, ..NO_FAULTS };
 
 const WORLDS: [Scope; 9] = [
     EXTENDED,
-    EXTENDED_IN_TROUBLE,
-    SHORTENED_IN_TROUBLE,
+    EXTENDED_WITH_FAULTS,
+    SHORTENED_WITH_FAULTS,
     RENEWED,
-    RENEWED_IN_TROUBLE,
+    RENEWED_WITH_FAULTS,
     RENEWED_LATE,
     RELEASED_TWICE,
     FOLLOWED,
     STOLEN,
 ];
 
-/// Some minutes' work: `LONG=1 cargo test --release hold::in_every_order -- --include-ignored`.
+/// These take minutes: `LONG=1 cargo test --release model::lease -- --include-ignored`.
 const LARGE_WORLDS: [Scope; 4] = [
     Scope { faults: 1, ..STOLEN },
     Scope { faults: 1, ..RENEWED },
     Scope { faults: 1, ..FOLLOWED },
-    Scope { faults: 1, lasts: TTL, ..EXTENDED },
+    Scope { faults: 1, duration: TTL, ..EXTENDED },
 ];
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn in_every_order_of_events_who_believes_in_a_lock_has_it() {
+fn valid_lease_implies_holding_the_lock_in_every_interleaving() {
     let mut states = 0;
     let large = LARGE_WORLDS.iter().filter(|_| env::var_os("LONG").is_some());
     for scope in WORLDS.iter().chain(large) {
@@ -100,24 +112,24 @@ fn in_every_order_of_events_who_believes_in_a_lock_has_it() {
         states += found;
     }
     println!("{states} states in all");
-    assert!(states > 10_000, "{states} states are no test");
+    assert!(states > 10_000, "only {states} states were explored");
 }
 
 #[test]
-fn without_any_of_the_rules_somebody_believes_or_is_told_what_is_not_so() {
-    for (without, scope, says) in [
-        (Without::EarliestEnd, EXTENDED, "believes in a lock that it does not have"),
-        (Without::Finality, EXTENDED_IN_TROUBLE, "has a lock back that was said to be lost"),
-        (Without::GivingBack, RENEWED_IN_TROUBLE, "leaves a lock in which it does not believe"),
-        (Without::OnceMore, EXTENDED, "loses a lock though it was answered in time"),
-        (Without::LettingGo, RELEASED_TWICE, "believes in a lock that it does not have"),
-        (Without::NotOurs, RELEASED_TWICE, "is told that it lost the lock that it released"),
-        (Without::Thefts, STOLEN, "believes in a lock that it does not have"),
-        (Without::Late, RELEASED_TWICE, "leaves a lock in which it does not believe"),
-        (Without::NeverShorter, RENEWED_LATE, "believes in a lock that it does not have"),
+fn disabling_any_rule_violates_an_invariant() {
+    for (without, scope, expected) in [
+        (Without::EarliestEnd, EXTENDED, "has a valid lease without the lock"),
+        (Without::Finality, EXTENDED_WITH_FAULTS, "regains a lock that was reported as lost"),
+        (Without::Rollback, RENEWED_WITH_FAULTS, "leaves a lock behind after its lease ended"),
+        (Without::Resend, EXTENDED, "loses a lock although every reply came in time"),
+        (Without::EarlyInvalidation, RELEASED_TWICE, "has a valid lease without the lock"),
+        (Without::ReleaseInFlight, RELEASED_TWICE, "sees a released lock reported as revoked"),
+        (Without::EarlyRevocation, STOLEN, "has a valid lease without the lock"),
+        (Without::LateCleanup, RELEASED_TWICE, "leaves a lock behind after its lease ended"),
+        (Without::NeverShorter, RENEWED_LATE, "has a valid lease without the lock"),
     ] {
         let fault = explore::explore::<World>(&Scope { without, ..scope }).err();
-        let is_found = fault.is_some_and(|fault| fault.contains(says));
-        assert!(is_found, "nobody notices that {without:?} is missing");
+        let is_found = fault.is_some_and(|fault| fault.contains(expected));
+        assert!(is_found, "disabling {without:?} violates no invariant");
     }
 }

@@ -1,15 +1,17 @@
-//! One memory store and the network between it and several processes, which loses, delays and
-//! repeats what it carries. Everything the store does goes past an [`Audit`].
+//! A simulated network between several processes and one memory backend.
+//!
+//! The network drops, delays and duplicates traffic. Every operation that the backend executes is
+//! reported to an [`Audit`].
 
-mod acts;
 mod audit;
 mod backend;
 mod commands;
+mod conditions;
 mod connection;
+mod operations;
 mod process;
 mod replies;
 mod thread;
-mod weather;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -20,33 +22,34 @@ use dist_lock::backend::{Handoff, Message};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use super::chance::Chance;
-pub use audit::{Audit, Fact, Operation, Unaudited};
+use super::rng::Rng;
+pub use audit::{Audit, Effects, NoAudit, Operation};
 use commands::Scripts;
+pub use conditions::{Bug, Conditions};
 pub use process::Process;
 pub use thread::Thread;
-pub use weather::{Lie, Weather};
 
-/// The paused clock jumps to the next timer when something arrives over a socket, so there has to be one soon.
+/// The paused clock jumps to the next timer while data crosses a socket, so a timer must always be
+/// due soon.
 pub const TICK: Duration = Duration::from_millis(1);
 
-/// The network and the store behind it.
+/// The network and the backend behind it.
 pub struct Network {
     pub memory: Arc<Memory>,
     audit: Arc<dyn Audit>,
-    chance: Mutex<Chance>,
-    weather: Mutex<Weather>,
-    lie: Option<Lie>,
-    /// Whether the store can keep a queue.
+    rng: Mutex<Rng>,
+    conditions: Mutex<Conditions>,
+    bug: Option<Bug>,
+    /// Whether the backend supports a wait queue.
     has_queue: bool,
     processes: Mutex<Vec<Process>>,
-    /// Whether an extension, too, may be carried out after what was sent later.
+    /// Whether extensions can also be reordered behind later requests.
     delays_extensions: AtomicBool,
-    /// Until then nobody reaches the store.
-    out_until: Mutex<Option<Instant>>,
-    /// How often it was started again without its data.
+    /// The end of the current outage.
+    down_until: Mutex<Option<Instant>>,
+    /// The number of restarts with data loss.
     restarts: AtomicU64,
-    /// Where processes connect to it, if they speak to it as to a Redis.
+    /// The directory of the Unix sockets, if processes connect over the Redis protocol.
     sockets: OnceLock<TempDir>,
     scripts: Mutex<Scripts>,
     began: Instant,
@@ -55,21 +58,21 @@ pub struct Network {
 impl Network {
     pub fn new(
         audit: Arc<dyn Audit>,
-        chance: Chance,
-        weather: Weather,
-        lie: Option<Lie>,
+        rng: Rng,
+        conditions: Conditions,
+        bug: Option<Bug>,
         has_queue: bool,
     ) -> Arc<Self> {
         Arc::new(Network {
             has_queue,
             memory: Arc::default(),
             audit,
-            chance: Mutex::new(chance),
-            weather: Mutex::new(weather),
-            lie,
+            rng: Mutex::new(rng),
+            conditions: Mutex::new(conditions),
+            bug,
             processes: Mutex::default(),
             delays_extensions: AtomicBool::new(false),
-            out_until: Mutex::default(),
+            down_until: Mutex::default(),
             restarts: AtomicU64::default(),
             sockets: OnceLock::new(),
             scripts: Mutex::default(),
@@ -77,9 +80,9 @@ impl Network {
         })
     }
 
-    /// From now on, new processes speak to the store as to a Redis, over connections.
-    pub fn speak(&self) {
-        self.sockets.get_or_init(|| tempfile::tempdir().expect("there is room"));
+    /// Makes new processes connect over real sockets with the Redis protocol.
+    pub fn use_redis_protocol(&self) {
+        self.sockets.get_or_init(|| tempfile::tempdir().expect("a temporary directory"));
         tokio::spawn(async {
             loop {
                 sleep(TICK).await;
@@ -87,12 +90,12 @@ impl Network {
         });
     }
 
-    /// The store forgets the scripts that it was told.
+    /// Empties the backend's script cache.
     pub fn flush_scripts(&self) {
         lock(&self.scripts).flush();
     }
 
-    /// A new process.
+    /// Starts a new process.
     pub fn process(self: &Arc<Self>) -> Process {
         let mut processes = lock(&self.processes);
         let process = Process::new(self, processes.len());
@@ -100,19 +103,19 @@ impl Network {
         process
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        *lock(&self.weather) = weather;
+    pub fn set_conditions(&self, conditions: Conditions) {
+        *lock(&self.conditions) = conditions;
     }
 
-    /// From now on an extension, too, may be carried out after what was sent later.
+    /// Allows extensions to be reordered behind later requests too.
     pub fn delay_extensions(&self) {
         self.delays_extensions.store(true, Ordering::Relaxed);
     }
 
-    /// Nobody reaches the store for a while; all connections break.
-    pub fn outage(&self, lasts: Duration) {
-        let until = Instant::now() + lasts;
-        *lock(&self.out_until) = Some(until);
+    /// Breaks all connections and makes the backend unreachable for a while.
+    pub fn outage(&self, duration: Duration) {
+        let until = Instant::now() + duration;
+        *lock(&self.down_until) = Some(until);
         for process in lock(&self.processes).iter() {
             process.disturbed(until);
             process.break_connection();
@@ -120,42 +123,42 @@ impl Network {
         }
     }
 
-    /// The store is started again, without its data.
+    /// Restarts the backend without its data.
     pub fn restart(&self, takes: Duration) {
         self.outage(takes);
         self.memory.clear();
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Forgets the processes, which would keep the network alive.
+    /// Drops the processes, whose references would keep the network alive.
     pub fn end(&self) {
         lock(&self.processes).clear();
     }
 
-    fn weather(&self) -> Weather {
-        *lock(&self.weather)
+    fn conditions(&self) -> Conditions {
+        *lock(&self.conditions)
     }
 
-    fn chance<T>(&self, draw: impl FnOnce(&mut Chance) -> T) -> T {
-        draw(&mut lock(&self.chance))
+    fn rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
+        draw(&mut lock(&self.rng))
     }
 
-    fn is_out(&self) -> bool {
-        lock(&self.out_until).is_some_and(|until| Instant::now() < until)
+    fn is_down(&self) -> bool {
+        lock(&self.down_until).is_some_and(|until| Instant::now() < until)
     }
 
-    /// Takes the messages the store has just told to where they are going.
-    fn deliver(&self, fact: &mut Fact) {
+    /// Routes the messages that the backend has just published to their subscribers.
+    fn deliver(&self, effects: &mut Effects) {
         let processes = lock(&self.processes).clone();
         for process in processes {
-            while let Some(message) = process.told() {
+            while let Some(message) = process.next_published() {
                 if let Message::Granted(_, Handoff { id, token }) = &message {
-                    fact.tokens.push((id.clone(), *token));
+                    effects.tokens.push((id.clone(), *token));
                 }
-                let is_hidden = self.lie == Some(Lie::ThievesAreSilent)
+                let is_hidden = self.bug == Some(Bug::SilentRevocation)
                     && matches!(message, Message::Revoked(_));
                 if !is_hidden {
-                    process.carry(message);
+                    process.deliver(message);
                 }
             }
         }

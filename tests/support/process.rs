@@ -1,4 +1,4 @@
-//! Processes that ask for one lock of one store in the background, on a clock that is paused.
+//! Simulated processes that acquire one lock on one backend in background tasks, on a paused clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,28 +14,28 @@ use super::flaky::Flaky;
 
 pub const TTL: Duration = Duration::from_secs(30);
 pub const DELAY: Duration = Duration::from_millis(50);
-pub const PATIENCE: Duration = Duration::from_secs(10);
-pub const BEAT: Duration = Duration::from_secs(1);
+pub const RETRY_BUDGET: Duration = Duration::from_secs(10);
+pub const HEARTBEAT: Duration = Duration::from_secs(1);
 pub const KEY: &str = "k";
 
 pub fn milliseconds(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// One process.
+/// A simulated process.
 #[derive(Clone)]
 pub struct Process {
-    pub store: Flaky,
+    pub backend: Flaky,
     pub locker: Arc<Locker<Flaky>>,
-    /// Whoever has the handles of its locks.
+    /// Stands for the owner of the lock handles. Renewal stops when it is dropped.
     pub holder: Arc<()>,
 }
 
-/// A call that was made in the background.
-pub type Waiting = JoinHandle<Result<Option<Lock>>>;
+/// An acquire that runs in a background task.
+pub type PendingAcquire = JoinHandle<Result<Option<Lock>>>;
 
 impl Process {
-    /// One that has a store for itself.
+    /// Creates a process with a backend of its own.
     pub fn new() -> Self {
         Process::with(Flaky::default())
     }
@@ -44,44 +44,44 @@ impl Process {
         Process::with(Flaky::on(memory))
     }
 
-    pub fn with(store: Flaky) -> Self {
-        let locker = Arc::new(Locker::new(store.clone(), PATIENCE));
-        Process { store, locker, holder: Arc::default() }
+    pub fn with(backend: Flaky) -> Self {
+        let locker = Arc::new(Locker::new(backend.clone(), RETRY_BUDGET));
+        Process { backend, locker, holder: Arc::default() }
     }
 
-    /// Closes its connection, and opens it again.
+    /// Closes the connection and opens it again, keeping the leases.
     pub fn reopened(self) -> Self {
-        let Process { store, locker, holder } = self;
-        let holds = locker.leases().clone();
+        let Process { backend, locker, holder } = self;
+        let leases = locker.leases().clone();
         let callers = locker.callers().clone();
         drop(locker);
-        let locker = Arc::new(Locker::with(store.clone(), PATIENCE, holds, callers));
-        Process { store, locker, holder }
+        let locker = Arc::new(Locker::with(backend.clone(), RETRY_BUDGET, leases, callers));
+        Process { backend, locker, holder }
     }
 
-    /// Asks in the background.
-    pub fn asks_for(&self, request: Acquire) -> Waiting {
+    /// Starts an acquire in the background.
+    pub fn spawn_request(&self, request: Acquire) -> PendingAcquire {
         let locker = self.locker.clone();
         tokio::spawn(async move { locker.acquire(request).await })
     }
 
-    pub fn asks(&self, ttl: Duration, limit: Option<Duration>) -> Waiting {
-        self.asks_for(request(ttl, limit))
+    pub fn spawn_acquire(&self, ttl: Duration, limit: Option<Duration>) -> PendingAcquire {
+        self.spawn_request(request(ttl, limit))
     }
 
-    pub fn waits(&self) -> Waiting {
-        self.asks(TTL, None)
+    pub fn spawn_waiter(&self) -> PendingAcquire {
+        self.spawn_acquire(TTL, None)
     }
 
-    /// Returns when the waiter is in the queue.
-    pub async fn queues(&self) -> Waiting {
-        let waiting = self.waits();
+    /// Starts an acquire, and returns once the waiter is in the queue.
+    pub async fn enqueue(&self) -> PendingAcquire {
+        let waiting = self.spawn_waiter();
         sleep(milliseconds(1)).await;
         waiting
     }
 
-    pub async fn holds(&self, ttl: Duration) -> SharedStr {
-        id_of(self.asks(ttl, None)).await
+    pub async fn hold(&self, ttl: Duration) -> SharedStr {
+        id_of(self.spawn_acquire(ttl, None)).await
     }
 
     pub async fn release(&self, id: &SharedStr) -> bool {
@@ -92,8 +92,8 @@ impl Process {
         self.locker.release(&KEY.into(), id).await
     }
 
-    /// Waits until messages reach it.
-    pub async fn listens(&self) {
+    /// Waits until the process is subscribed.
+    pub async fn subscribe(&self) {
         assert!(matches!(self.locker.mode().await, Ok(Mode::Queue)));
     }
 
@@ -102,28 +102,28 @@ impl Process {
     }
 }
 
-/// What asks for the lock alone, for `limit` at the most.
+/// A request for the exclusive lock that waits for at most `limit`.
 pub fn request(ttl: Duration, limit: Option<Duration>) -> Acquire {
     Acquire::new(KEY.into(), "".into(), ttl, Schedule::new(DELAY, None, limit))
 }
 
-/// Processes that use one store.
+/// Creates processes that share one backend.
 pub fn processes<const COUNT: usize>() -> [Process; COUNT] {
     let memory = Arc::<Memory>::default();
     std::array::from_fn(|_| Process::on(&memory))
 }
 
-pub async fn id_of(waiting: Waiting) -> SharedStr {
+pub async fn id_of(waiting: PendingAcquire) -> SharedStr {
     waiting.await.unwrap().unwrap().expect("the lock").id
 }
 
-/// How long it takes until the waiter has the lock.
-pub async fn wait_of(waiting: Waiting) -> Duration {
-    wait_of_all([waiting]).await
+/// Measures how long the waiter takes to get the lock.
+pub async fn time_to_acquire(waiting: PendingAcquire) -> Duration {
+    time_to_acquire_all([waiting]).await
 }
 
-/// How long it takes until all of them have their lock.
-pub async fn wait_of_all(waiting: impl IntoIterator<Item = Waiting>) -> Duration {
+/// Measures how long all the waiters take to get their locks.
+pub async fn time_to_acquire_all(waiting: impl IntoIterator<Item = PendingAcquire>) -> Duration {
     let began = Instant::now();
     for waiting in waiting {
         id_of(waiting).await;
@@ -131,15 +131,15 @@ pub async fn wait_of_all(waiting: impl IntoIterator<Item = Waiting>) -> Duration
     began.elapsed()
 }
 
-/// How often the process says that it still waits, in this time.
-pub async fn beats_in(process: &Process, time: Duration) -> usize {
-    let before = process.store.count("beat");
+/// Counts the heartbeats that the process sends during `time`.
+pub async fn heartbeats_in(process: &Process, time: Duration) -> usize {
+    let before = process.backend.count("heartbeat");
     sleep(time).await;
-    process.store.count("beat") - before
+    process.backend.count("heartbeat") - before
 }
 
-/// What lies in the store, without what ended.
-pub async fn left_in(memory: &Arc<Memory>) -> String {
+/// Dumps the backend's contents, without expired entries.
+pub async fn dump(memory: &Arc<Memory>) -> String {
     let observer = memory.clone().client();
     observer.release(&KEY.into(), &"nobody".into()).await.unwrap();
     format!("{memory:?}")

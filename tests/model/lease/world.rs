@@ -1,4 +1,5 @@
-//! A small world for one lock: a store, and processes that may hold the lock. Every event is a move.
+//! The lease model: one lock, one backend, and processes that may hold the lock. Every event is a
+//! `Move`.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -11,83 +12,84 @@ use dist_lock::lease::validity;
 #[path = "process.rs"]
 mod process;
 
-use process::{Asks, Process, Sent};
+use process::{Process, Request, Sent};
 
-/// A rule that is taken out.
+/// The rule to disable. Each variant describes the resulting bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Without {
     Nothing,
-    /// An extension counts only once it is answered.
+    /// An extension counts only once its reply has arrived.
     EarliestEnd,
-    /// Who was told that its lease is over may have the lock back.
+    /// A lease that was reported as lost can become valid again.
     Finality,
-    /// A lock is not given back that was kept for one who was told that it is lost.
-    GivingBack,
-    /// The store is told nothing again where only another step can tell when the lock ends.
-    OnceMore,
-    /// A holder believes in its lock until the release is answered.
-    LettingGo,
-    /// The store's word that a lock is not ours is a loss, though a release is under way.
-    NotOurs,
-    /// A theft is forgotten if the grant is still on its way.
-    Thefts,
-    /// Nobody looks for attempts that are carried out when the lock has ended.
-    Late,
-    /// A renewal sets the ttl though the lock has more left.
+    /// A lock is not released when a late renewal has kept it after its loss was reported.
+    Rollback,
+    /// No further request is sent when only that could determine the lock's expiry.
+    Resend,
+    /// A lease stays valid until the reply to its release arrives.
+    EarlyInvalidation,
+    /// A "not held" reply counts as a loss even while a release is in flight.
+    ReleaseInFlight,
+    /// A revocation is ignored if the grant is still in flight.
+    EarlyRevocation,
+    /// Acquire attempts that are executed after the lock has ended are not cleaned up.
+    LateCleanup,
+    /// A renewal sets the TTL even if that shortens the lock.
     NeverShorter,
 }
 
-/// What may happen.
+/// The bounds of a model.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope {
-    /// What each process does about its lock.
+    /// The behaviour of each process.
     pub plans: &'static [Plan],
-    /// Steps that are refused, or lose their connection.
+    /// The number of requests that may be refused or lose their connection.
     pub faults: u8,
-    /// How often a process stands still while time passes.
+    /// The number of times that a process may pause while time advances.
     pub pauses: u8,
-    /// Time passes in such steps, unless somebody has something to do earlier.
+    /// Time advances by this much, unless a timer is due earlier.
     pub tick: Duration,
     /// After this time, holders only release.
-    pub lasts: Duration,
+    pub duration: Duration,
     pub without: Without,
 }
 
-/// What a process does about its lock.
+/// The behaviour of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Plan {
-    /// It takes the lock from whoever has it.
+    /// Whether the process steals the lock from its holder.
     pub steals: bool,
     /// Whether the lock is renewed.
     pub renews: bool,
-    /// The ttls of the extensions that it may make, in any order.
+    /// The TTLs of the extensions that the process may make, in any order.
     pub extensions: &'static [Duration],
-    /// How often it releases a lock that it releases already.
+    /// The number of additional releases while one is already in flight.
     pub releases: u8,
 }
 
-/// The ttl of a lock.
+/// The TTL of a lock.
 pub const TTL: Duration = Duration::from_secs(9);
 
-/// How late a step may be carried out once its connection has broken, and another one has brought a later one. An
-/// acquire may come at any time, and so may a renewal, unless it corrects what its holder has shortened.
-const LATE: Duration = Duration::from_secs(1);
+/// How late a request from a broken connection can still be executed after a later request. An
+/// acquire can arrive at any time. So can a renewal, unless it corrects a TTL that the holder has
+/// shortened.
+const MAX_REORDER_DELAY: Duration = Duration::from_secs(1);
 
-/// Who has the lock in the store.
+/// The lock as the backend stores it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Held {
     pub by: usize,
     /// Larger than those of all earlier holders.
     pub token: u8,
     pub ends: BootInstant,
-    /// The end of the lease that the last step gave.
+    /// The end of the validity that the last request granted.
     pub lease: BootInstant,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
     now: BootInstant,
-    store: Option<Held>,
+    backend: Option<Held>,
     /// The last token.
     token: u8,
     processes: Vec<Process>,
@@ -102,28 +104,28 @@ pub enum Move {
     Extend(usize, Duration),
     Renew(usize),
     Release(usize),
-    /// What nobody believes in is given back.
-    Undo(usize),
-    /// Somebody asks about a lock whose lease is over.
-    Look(usize),
-    /// The message that its lock was taken away.
+    /// Rolls back a lock that has no valid lease.
+    RollBack(usize),
+    /// The caller reads the state of an expired lease.
+    ReadState(usize),
+    /// A revocation message arrives.
     Message(usize),
     Serve(usize, usize),
     Read(usize, usize),
     Refuse(usize, usize),
     Break(usize, usize),
-    /// A step whose connection broke is carried out all the same.
+    /// A request from a broken connection is executed after all.
     Late(usize, usize),
     Pause(usize),
     Wake(usize),
     Pass,
 }
 
-fn renews(step: &Sent) -> bool {
-    matches!(step.asks, Asks::Renew(TtlUpdate { purpose: Purpose::Renews, .. }))
+fn renews(call: &Sent) -> bool {
+    matches!(call.request, Request::Renew(TtlUpdate { purpose: Purpose::Renews, .. }))
 }
 
-/// When the world began.
+/// The model's start time.
 fn start() -> BootInstant {
     static START: OnceLock<BootInstant> = OnceLock::new();
     *START.get_or_init(BootInstant::now)
@@ -133,22 +135,22 @@ impl World {
     pub fn new(scope: &Scope) -> Self {
         let processes = scope.plans.iter().map(|plan| Process::new(plan, start())).collect();
         let Scope { faults, pauses, .. } = *scope;
-        World { now: start(), store: None, token: 0, processes, faults, pauses }
+        World { now: start(), backend: None, token: 0, processes, faults, pauses }
     }
 
-    /// Whether nothing is left of any lock.
+    /// Whether the lock is free and all processes are idle.
     pub fn is_over(&self) -> bool {
-        self.store.is_none() && self.processes.iter().all(Process::is_idle)
+        self.backend.is_none() && self.processes.iter().all(Process::is_idle)
     }
 
-    /// All that can happen next.
+    /// Returns the events that are enabled in this state.
     pub fn moves(&self, scope: &Scope) -> Vec<Move> {
         let mut moves = Vec::new();
-        let ends = self.now >= start() + scope.lasts;
+        let ends = self.now >= start() + scope.duration;
         for (p, process) in self.processes.iter().enumerate() {
             let is_awake = !process.is_paused;
-            for (number, step) in process.steps.iter().enumerate() {
-                let is_served = step.answer.is_some();
+            for (number, call) in process.in_flight.iter().enumerate() {
+                let is_served = call.reply.is_some();
                 moves.push(if is_served { Move::Read(p, number) } else { Move::Serve(p, number) });
                 if self.faults > 0 {
                     moves.push(Move::Break(p, number));
@@ -156,7 +158,7 @@ impl World {
                 }
             }
             moves.retain(|next| is_awake || !matches!(next, Move::Read(of, _) if *of == p));
-            moves.extend((0..process.ghosts.len()).map(|ghost| Move::Late(p, ghost)));
+            moves.extend((0..process.orphans.len()).map(|orphan| Move::Late(p, orphan)));
             if is_awake {
                 moves.extend(process.moves(p, scope.without, self.now, ends));
             }
@@ -165,137 +167,138 @@ impl World {
             moves.extend((!is_awake).then_some(Move::Wake(p)));
         }
         let is_busy = |process: &Process| process.is_busy(scope.without, self.now);
-        // In the end, only what nobody believes in is left to its time.
+        // At the end of the run, time advances only to expire a lock that has no valid lease.
         let is_waited_for =
-            !ends || (self.store.is_some() && self.processes.iter().all(Process::is_idle));
+            !ends || (self.backend.is_some() && self.processes.iter().all(Process::is_idle));
         if is_waited_for && !self.processes.iter().any(is_busy) {
             moves.push(Move::Pass);
         }
         moves
     }
 
-    /// Lets something happen. An error says what must not be.
+    /// Applies an event. An error describes the invariant that was violated.
     pub fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         let (now, without) = (self.now, scope.without);
         match next {
             Move::Serve(p, number) => {
-                let step = self.processes[p].steps[number];
-                let answer = self.carry_out(p, &step, without);
+                let call = self.processes[p].in_flight[number];
+                let reply = self.execute(p, &call, without);
                 let process = &mut self.processes[p];
-                process.steps[number].answer = Some(answer);
-                process.steps[number].token = self.store.map_or(0, |held| held.token);
-                // What a broken connection has left in the server or a proxy is carried out before long.
+                process.in_flight[number].reply = Some(reply);
+                process.in_flight[number].token = self.backend.map_or(0, |held| held.token);
+                // Requests that a broken connection left in the server or a proxy are executed soon
+                // or never.
                 let shortens = process.plan.extensions.iter().any(|ttl| *ttl < TTL);
-                let is_renewal = |ghost: &Sent| {
-                    matches!(ghost.asks, Asks::Renew(_)) && (renews(ghost) || !shortens)
+                let is_renewal = |orphan: &Sent| {
+                    matches!(orphan.request, Request::Renew(_)) && (renews(orphan) || !shortens)
                 };
-                let may_come = |(ghost, broke, sent): &(Sent, BootInstant, u8)| {
-                    let is_soon = step.at < *broke + LATE;
-                    ghost.asks == Asks::Acquire
-                        || is_renewal(ghost)
-                        || *sent >= step.number
+                let may_come = |(orphan, broke, sent): &(Sent, BootInstant, u8)| {
+                    let is_soon = call.at < *broke + MAX_REORDER_DELAY;
+                    orphan.request == Request::Acquire
+                        || is_renewal(orphan)
+                        || *sent >= call.number
                         || is_soon
                 };
-                process.ghosts.retain(may_come);
+                process.orphans.retain(may_come);
             }
-            Move::Late(p, ghost) => {
-                let (step, ..) = self.processes[p].ghosts.remove(ghost);
-                self.carry_out(p, &step, without);
+            Move::Late(p, orphan) => {
+                let (call, ..) = self.processes[p].orphans.remove(orphan);
+                self.execute(p, &call, without);
                 self.processes[p].finds_late_attempt(without);
             }
             Move::Break(p, number) => {
                 self.faults -= 1;
                 let process = &mut self.processes[p];
-                let step = process.steps.remove(number);
-                process.hears(&step, UpdateOutcome::Unknown, without, now);
-                process.ghosts.extend(step.answer.is_none().then_some((step, now, process.sent)));
+                let call = process.in_flight.remove(number);
+                process.handle_reply(&call, UpdateOutcome::Unknown, without, now);
+                process.orphans.extend(call.reply.is_none().then_some((call, now, process.sent)));
             }
             Move::Refuse(p, number) => {
                 self.faults -= 1;
-                let step = self.processes[p].steps.remove(number);
-                self.processes[p].hears(&step, UpdateOutcome::NotExecuted, without, now);
+                let call = self.processes[p].in_flight.remove(number);
+                self.processes[p].handle_reply(&call, UpdateOutcome::NotExecuted, without, now);
             }
             Move::Read(p, number) => {
-                let step = self.processes[p].steps.remove(number);
-                let answer = if step.answer == Some(true) {
+                let call = self.processes[p].in_flight.remove(number);
+                let reply = if call.reply == Some(true) {
                     UpdateOutcome::Executed
                 } else {
                     UpdateOutcome::NotHeld
                 };
-                self.processes[p].hears(&step, answer, without, now);
+                self.processes[p].handle_reply(&call, reply, without, now);
             }
             Move::Pause(p) => {
                 self.pauses -= 1;
                 self.processes[p].is_paused = true;
             }
-            Move::Undo(p) => {
-                self.store.take_if(|held| held.by == p);
-                self.processes[p].undoes = false;
+            Move::RollBack(p) => {
+                self.backend.take_if(|held| held.by == p);
+                self.processes[p].needs_rollback = false;
             }
             Move::Pass => self.pass(scope.tick),
             Move::Acquire(p)
             | Move::Extend(p, _)
             | Move::Renew(p)
             | Move::Release(p)
-            | Move::Look(p)
+            | Move::ReadState(p)
             | Move::Message(p)
             | Move::Wake(p) => self.processes[p].go(next, without, now),
         }
         for (p, process) in self.processes.iter_mut().enumerate() {
-            let held = self.store.filter(|held| held.by == p);
+            let held = self.backend.filter(|held| held.by == p);
             process.check(held, without, self.now).map_err(|fault| format!("{p} {fault}"))?;
         }
         Ok(())
     }
 
-    /// The store.
-    fn carry_out(&mut self, p: usize, step: &Sent, without: Without) -> bool {
+    /// Executes a request on the backend. Returns whether it succeeded.
+    fn execute(&mut self, p: usize, call: &Sent, without: Without) -> bool {
         let Plan { steals, .. } = self.processes[p].plan;
-        let is_its = self.store.is_some_and(|held| held.by == p);
-        match step.asks {
-            Asks::Acquire => {
+        let is_holder = self.backend.is_some_and(|held| held.by == p);
+        match call.request {
+            Request::Acquire => {
                 let token = self.token + 1;
                 let mut held =
-                    Held { by: p, token, ends: self.now + TTL, lease: step.at + validity(TTL) };
-                match self.store {
-                    // It never gets shorter.
-                    Some(before) if is_its => {
+                    Held { by: p, token, ends: self.now + TTL, lease: call.at + validity(TTL) };
+                match self.backend {
+                    // A retried acquire never shortens the lock.
+                    Some(before) if is_holder => {
                         held.token = before.token;
                         held.ends = held.ends.max(before.ends);
                         held.lease = held.lease.max(before.lease);
                     }
                     Some(_) if !steals => return false,
-                    Some(before) => self.processes[before.by].robbed = Some(before.token),
+                    Some(before) => self.processes[before.by].revoked = Some(before.token),
                     None => {}
                 }
                 self.token = held.token.max(self.token);
-                self.store = Some(held);
+                self.backend = Some(held);
                 true
             }
-            Asks::Extend(_, ttl) | Asks::Renew(TtlUpdate { ttl, .. }) => {
+            Request::Extend(_, ttl) | Request::Renew(TtlUpdate { ttl, .. }) => {
                 let (ends, shortens) =
-                    (self.now + ttl, !renews(step) || without == Without::NeverShorter);
-                let changes = |held: &&mut Held| is_its && (shortens || held.ends <= ends);
-                if let Some(held) = self.store.as_mut().filter(changes) {
-                    (held.ends, held.lease) = (ends, step.at + validity(ttl));
+                    (self.now + ttl, !renews(call) || without == Without::NeverShorter);
+                let changes = |held: &&mut Held| is_holder && (shortens || held.ends <= ends);
+                if let Some(held) = self.backend.as_mut().filter(changes) {
+                    (held.ends, held.lease) = (ends, call.at + validity(ttl));
                 }
-                is_its
+                is_holder
             }
-            Asks::Release => {
-                let freed = self.store.take_if(|_| is_its);
+            Request::Release => {
+                let freed = self.backend.take_if(|_| is_holder);
                 self.processes[p].frees(freed.map(|held| held.token));
-                is_its
+                is_holder
             }
         }
     }
 
-    /// Time passes until somebody has something to do, or for a tick.
+    /// Advances time to the next timer, or by one tick at most.
     fn pass(&mut self, tick: Duration) {
         let now = self.now;
         self.processes.iter_mut().for_each(Process::waits);
         let dues = self.processes.iter().filter_map(|process| process.next(now));
         self.now = dues.fold(now + tick, BootInstant::min);
         let now = self.now;
-        self.store.take_if(|held| held.ends <= now);
+        self.backend.take_if(|held| held.ends <= now);
     }
 }

@@ -1,4 +1,4 @@
-//! What those who want several locks of one store at once, or in turn, have and leave; on a clock that is paused.
+//! Helpers for multi-lock tests, atomic or sequential, on a paused clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,24 +8,24 @@ use dist_lock::{Backend, Error, Lock, Locker, Result};
 use tokio::time::{Instant, sleep};
 
 use super::flaky::Flaky;
-use super::process::PATIENCE;
+use super::process::RETRY_BUDGET;
 
-/// Longer than a step and its answer take.
-pub const MOMENT: Duration = Duration::from_millis(100);
+/// Longer than a round trip.
+pub const SHORT_DELAY: Duration = Duration::from_millis(100);
 
 pub fn process_on(memory: &Arc<Memory>) -> (Flaky, Arc<Locker<Flaky>>) {
-    let store = Flaky::on(memory);
-    (store.clone(), Arc::new(Locker::new(store, PATIENCE)))
+    let backend = Flaky::on(memory);
+    (backend.clone(), Arc::new(Locker::new(backend, RETRY_BUDGET)))
 }
 
-/// Who holds `key`, by its id.
+/// Returns the id of the holder of `key`.
 pub async fn holder(memory: &Arc<Memory>, key: &str) -> Option<String> {
     let holder = memory.clone().client().read(&key.into()).await.unwrap();
     holder.map(|holder| holder.id)
 }
 
-/// A call ended after `limit`, with an error, and leaves no lock behind.
-pub async fn failed_at_its_deadline(
+/// Asserts that a call failed after exactly `limit` and left no lock behind.
+pub async fn assert_failed_at_deadline(
     outcome: Result<Option<Vec<Lock>>>,
     started: Instant,
     limit: Duration,
@@ -33,6 +33,6 @@ pub async fn failed_at_its_deadline(
 ) {
     assert!(matches!(outcome, Err(Error::Unknown(_))), "{outcome:?}");
     assert_eq!(started.elapsed(), limit);
-    sleep(MOMENT).await;
+    sleep(SHORT_DELAY).await;
     assert_eq!((holder(memory, "a").await, holder(memory, "b").await), (None, None));
 }
