@@ -117,7 +117,7 @@ impl Router for Connection {
 
     async fn subscribe(&self) -> Result<Messages> {
         if self.connector().server().loses_messages {
-            let some = "messages of some nodes behind its address do not reach those who subscribe";
+            let some = "Pub/Sub messages from some nodes behind this address do not reach subscribers";
             return Err(Error::Unsupported(Cause::new(some)));
         }
         pubsub::subscribe(self.connector().clone()).await

@@ -52,7 +52,7 @@ pub async fn discover_slots(endpoints: Vec<Endpoint>, opener: &Connector) -> Res
 
 /// The error where there is no node to ask.
 pub fn no_node() -> Error {
-    Error::Unreachable(Cause::new("no node of the Cluster is known"))
+    Error::Unreachable(Cause::new("no Cluster node is known"))
 }
 
 /// Of these failures, the one that says most.
@@ -69,7 +69,7 @@ fn silence(nodes: &[Asked], long: Duration) -> Error {
         return refusal;
     }
     let fates: Vec<_> = nodes.iter().take(MOST_NAMED).map(Asked::fate).collect();
-    let mut cause = Cause::timeout("no node of the Cluster answered", long);
+    let mut cause = Cause::timeout("no Cluster node replied", long);
     cause.message += &format!(" ({})", fates.join("; "));
     Error::Unreachable(cause)
 }
@@ -85,7 +85,7 @@ impl Asked {
             reply.and_then(|reply| match slots::read(&reply, &Address::from(&self.endpoint)) {
                 ranges if ranges.is_empty() => Err(Error::Redis {
                     code: "CLUSTERDOWN".into(),
-                    message: format!("{} knows of no slots", self.endpoint),
+                    message: format!("{} reports no hash slots", self.endpoint),
                 }),
                 ranges => Ok(ranges),
             });
@@ -124,7 +124,7 @@ fn explain(error: Error) -> Error {
     match error {
         Error::Redis { code, .. } if reply::is_cluster_disabled(&error) => {
             let message = "this server is not a node of a Redis Cluster: \
-                make the manager from its URL or { host, port }";
+                create the manager from its URL or { host, port }";
             Error::Redis { code, message: message.into() }
         }
         error => error,

@@ -61,7 +61,7 @@ pub fn reply_for(step: &Operation, mut answer: Value) -> Result<Value> {
         }
         (Action::Acquire { .. }, _) => Err(Error::Redis {
             code: "TRYAGAIN".into(),
-            message: "a lock is not granted while its slot is being moved".into(),
+            message: "a lock cannot be granted while its hash slot is migrating".into(),
         }),
         _ => Ok(answer),
     }

@@ -150,7 +150,7 @@ impl Cluster {
                 None => return Err(self.in_trouble(error)),
             }
         }
-        let lost = format!("{MOST_NODES} nodes in turn said that the key is at another");
+        let lost = format!("too many Cluster redirections ({MOST_NODES})");
         Err(self.in_trouble(Error::Unreachable(Cause::new(lost))))
     }
 }

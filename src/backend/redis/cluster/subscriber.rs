@@ -127,7 +127,7 @@ impl Listener {
         {
             Ok(Progress::Failed(error)) => Err(error.clone()),
             Ok(_) => Ok(()),
-            Err(_) => Err(Error::Unreachable(Cause::new("nobody listens any more"))),
+            Err(_) => Err(Error::Unreachable(Cause::new("the Pub/Sub subscription was closed"))),
         }
     }
 }

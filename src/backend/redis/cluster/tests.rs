@@ -250,7 +250,7 @@ async fn no_kind_of_question_waits_for_a_node_that_hangs_once_it_is_replaced() {
         async { tokio::join!(read, cluster.scan(""), cluster.mode(None), cluster.subscribe()) };
     let (read, scan, mode, subscribe) = timeout(2 * LIMIT, all).await.expect("in time");
 
-    let replaced = Some(Error::Unknown(Cause::new("another node took over")));
+    let replaced = Some(Error::Unknown(Cause::new("the node was replaced in a failover")));
     for error in [read.err(), scan.err(), mode.err(), subscribe.err()] {
         assert_eq!(error, replaced);
     }
@@ -297,7 +297,7 @@ async fn a_seed_that_is_gone_does_not_hide_that_the_others_are_silent() {
         Topology::new(id::process(), all).unwrap().discover().await.unwrap_err().to_string();
 
     assert!(
-        error.contains("no node of the Cluster answered") && error.contains("/nowhere"),
+        error.contains("no Cluster node replied") && error.contains("/nowhere"),
         "{error}"
     );
 }

@@ -114,7 +114,7 @@ impl Topology {
         select! {
             biased;
             answer = question => answer,
-            () = replaced => Err(Error::Unknown(Cause::new("another node took over"))),
+            () = replaced => Err(Error::Unknown(Cause::new("the node was replaced in a failover"))),
         }
     }
 

@@ -212,7 +212,7 @@ impl Batch {
         for (Pending { operation: step, .. }, answer) in self.steps.iter().zip(answers) {
             let is_meant = || step.acquires() && step.keys().any(|key| resent.contains(key));
             if matches!(answer, Ok(Value::Int(..=0))) && is_meant() {
-                *answer = Err(Error::Unreachable(Cause::new("an earlier step was sent again")));
+                *answer = Err(Error::Unreachable(Cause::new("an earlier operation on this lock had to be re-sent")));
             }
         }
     }

@@ -10,5 +10,5 @@ pub fn failure(reply: &Value) -> Option<Cause> {
     let Value::ServerError(error) = reply else { return None };
     let text = format!("{} {}", error.code(), error.details().unwrap_or_default());
     let is_failure = text.starts_with(char::is_lowercase) && text.contains("upstream");
-    is_failure.then(|| Cause::new(format!("a gateway said: {}", text.trim_end())))
+    is_failure.then(|| Cause::new(format!("proxy error: {}", text.trim_end())))
 }

@@ -31,9 +31,9 @@ impl Replication {
                 if got >= self.replicas {
                     return Ok(());
                 }
-                (got, Cause::timeout("no more of them answered", self.timeout))
+                (got, Cause::timeout("no further acknowledgement", self.timeout))
             }
-            Ok(_) => (0, Cause::new("the server sent no number for WAIT")),
+            Ok(_) => (0, Cause::new("the reply to WAIT was not an integer")),
             // It was made a replica, and the new primary may or may not know of it.
             Err(Error::Redis { code, message }) if code == "UNBLOCKED" => {
                 return Err(Error::Unknown(Cause::new(message)));

@@ -315,7 +315,7 @@ impl Connector {
     /// What the latest attempt to connect lacks, for people.
     pub fn describe_progress(&self) -> String {
         let what = match *lock(&self.progress) {
-            Progress::Credentials => "the function for credentials has not returned any",
+            Progress::Credentials => "the credentials provider has not returned",
             Progress::Connection => "no connection",
             Progress::Answer if self.settings.tls.is_some() => {
                 "it accepts connections, but does not answer over TLS"

@@ -35,7 +35,7 @@ impl Connector {
     /// refuses our scripts answers, too.
     pub async fn describe(&self) -> Result<String> {
         let Some(mut text) = reply::info(self.query(redis::cmd("INFO")).await?) else {
-            return Err(Error::Unknown(Cause::new("the server sent no text for INFO")));
+            return Err(Error::Unknown(Cause::new("the reply to INFO was not a string")));
         };
         // An Active-Active database may say only when asked that it is one.
         let mut question = redis::cmd("INFO");

@@ -78,7 +78,7 @@ fn unless_itself(stream: TcpStream) -> io::Result<TcpStream> {
 /// A refusal shows that the host was reached. Another of its addresses may be of a family that cannot be used here.
 fn most_telling(failures: Vec<io::Error>) -> io::Error {
     let is_other = |failure: &io::Error| failure.kind() != io::ErrorKind::ConnectionRefused;
-    let nowhere = || io::Error::new(io::ErrorKind::NotFound, "it has no address");
+    let nowhere = || io::Error::new(io::ErrorKind::NotFound, "the host has no usable address");
     failures.into_iter().min_by_key(is_other).unwrap_or_else(nowhere)
 }
 

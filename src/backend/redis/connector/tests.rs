@@ -62,5 +62,5 @@ async fn that_a_connection_was_closed_is_not_given_as_the_reason_why_the_next_ta
     assert!(opened.await.is_err());
 
     told.retain(|(_, age, at)| *at - began >= *age);
-    assert!(told[0].0.ends_with("the function for credentials has not returned any"), "{told:?}");
+    assert!(told[0].0.ends_with("the credentials provider has not returned"), "{told:?}");
 }

@@ -131,7 +131,7 @@ impl Transport {
 
     fn not_encrypted(&self, endpoint: &Endpoint) -> Error {
         Error::TlsRejected(Cause::new(format!(
-            "{endpoint} does not speak TLS: use a URL with redis in place of rediss, or no option `{}`",
+            "{endpoint} does not use TLS: use redis:// instead of rediss://, or remove the option `{}`",
             self.option
         )))
     }
@@ -169,7 +169,7 @@ impl Transport {
                     && tls_detection::is_tls_only(endpoint).await =>
             {
                 Err(Error::TlsRequired(Cause::new(format!(
-                    "{endpoint} speaks TLS: use a URL with rediss, or the option `{}`",
+                    "{endpoint} requires TLS: use a rediss:// URL, or set the option `{}`",
                     self.option
                 ))))
             }

@@ -131,5 +131,5 @@ pub fn check_primary(endpoint: &Endpoint, role: Option<redis::Value>) -> Result<
 
 /// The error for a server that has this `role`, as Redis calls it.
 pub fn not_primary(endpoint: &Endpoint, role: &str) -> Error {
-    Error::Unreachable(Cause::new(format!("{endpoint}: no primary, its role is {role}")))
+    Error::Unreachable(Cause::new(format!("{endpoint}: not a primary, its role is {role}")))
 }

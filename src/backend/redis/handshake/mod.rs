@@ -81,7 +81,7 @@ impl Handshake<'_> {
             && reply::is_cluster_disabled(&error)
         {
             // It would grant any lock.
-            let other = format!("{}: no node of the Cluster any more", self.candidate.endpoint);
+            let other = format!("{}: no longer a Cluster node", self.candidate.endpoint);
             return Err(Error::Unreachable(Cause::new(other)));
         }
         let mut replies = replies.into_iter();

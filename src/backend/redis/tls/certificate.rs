@@ -178,7 +178,7 @@ impl fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.common().pop().or_else(|| self.parts(ORGANISATION).pop()) {
             Some(name) => write!(f, "{:?}", name.chars().take(100).collect::<String>()),
-            None => f.write_str("an authority without a name"),
+            None => f.write_str("an unnamed CA"),
         }
     }
 }

@@ -150,16 +150,16 @@ impl TlsSettings {
         let chain = certificates("cert", cert)?;
         // The errors of what reads PEM repeat the line at fault, which may be the key.
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|_| invalid("key", "it is no private key in PEM"))?;
+            .map_err(|_| invalid("key", "it is not a PEM private key"))?;
         let key = provider.key_provider.load_private_key(key).map_err(|_| {
             invalid(
                 "key",
-                "its kind is not supported: use RSA with 2048, 3072 or 4096 bits and the exponent 65537, ECDSA with P-256 or P-384, or Ed25519",
+                "its key type is not supported: use RSA with 2048, 3072 or 4096 bits and the exponent 65537, ECDSA with P-256 or P-384, or Ed25519",
             )
         })?;
         let ours = Certificate::read(&chain[0]).ok_or_else(|| invalid("cert", "it is damaged"))?;
         if key.public_key().is_some_and(|key| key != ours.public_key()) {
-            return Err(invalid("key", "it belongs to another certificate than `cert`"));
+            return Err(invalid("key", "it does not match the certificate in `cert`"));
         }
         Ok(Some(CertifiedKey::new(chain, key)))
     }

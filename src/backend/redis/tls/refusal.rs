@@ -37,7 +37,7 @@ struct Premature;
 
 impl fmt::Display for Premature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("it is not known yet whom the platform trusts")
+        f.write_str("the platform's CA certificates have not been loaded yet")
     }
 }
 
@@ -55,18 +55,18 @@ pub fn is_premature(error: &rustls::Error) -> bool {
 
 /// The server's certificate cannot be read at all.
 pub fn unreadable() -> rustls::Error {
-    refusal("what it shows is no certificate".into())
+    refusal("its certificate cannot be parsed".into())
 }
 
 /// The server's certificate is for clients, or for signing others.
 pub fn of_another_use() -> rustls::Error {
-    refusal("its certificate is not for servers: it lists other uses".into())
+    refusal("its certificate is not for servers: its key usage does not allow server authentication".into())
 }
 
 /// The server's signature does not fit its certificate, as far as we can check.
 pub fn unproven() -> rustls::Error {
     refusal(
-        "it did not prove that its certificate is its own; a key of RSA needs at least 2048 bits for that"
+        "its handshake signature could not be verified with its certificate; an RSA key needs at least 2048 bits"
             .into(),
     )
 }
@@ -75,11 +75,11 @@ pub fn unproven() -> rustls::Error {
 pub fn of_another_host(names: &[String], host: &ServerName<'_>) -> rustls::Error {
     let host = host.to_str();
     if names.is_empty() {
-        return refusal(format!("its certificate is for no host, and so not for {host}"));
+        return refusal(format!("its certificate names no host, so it is not valid for {host}"));
     }
     if names.iter().any(|name| *name == host) {
         return refusal(format!(
-            "its certificate has {host} only as a name: an address belongs into its subjectAltName, as IP:{host}"
+            "its certificate has {host} only as a DNS name: an IP address must be in its subjectAltName, as IP:{host}"
         ));
     }
     let more = if names.len() > NAMES_SHOWN { ", …" } else { "" };
@@ -111,11 +111,11 @@ pub fn of_issuer(
             server.not_after
         ),
         _ if server.not_before > now => format!(
-            "its certificate is not valid before {}, and it is {now} here: set the clocks",
+            "its certificate is not valid before {}, and it is {now} here: check the clocks",
             server.not_before
         ),
         CertExpired { .. } | CertNotValidYet { .. } | InvalidCertValidity => format!(
-            "the certificate of its authority {}, or of one above that, is not valid any more, or not yet, and it is {now} here",
+            "the certificate of its CA {}, or of a CA higher in the chain, has expired or is not valid yet, and it is {now} here",
             server.issuer
         ),
         UnknownIssuer | InvalidSignatureForPublicKey if server.is_self_issued() => {
@@ -123,21 +123,21 @@ pub fn of_issuer(
         }
         UnknownIssuer => format!(
             "its certificate is signed by {}, which is not trusted: pass the certificate of that \
-             authority {TO_TRUST}",
+             CA {TO_TRUST}",
             missing(server, others)
         ),
         InvalidSignatureForPublicKey => {
-            "its certificate, or that of an authority above it, is not signed by the authority that is \
-             trusted, but by another of the same name, or with a key or in a way that is too weak"
+            "its certificate, or a CA certificate in its chain, is not signed by the CA that is \
+             trusted, but by another CA of the same name, or with a key or algorithm that is too weak"
                 .into()
         }
         UnsupportedSignatureAlgorithmContext(_)
         | UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
-            "its certificate is signed in a way that is not supported: use RSA with 2048 bits or \
+            "its certificate has a signature algorithm that is not supported: use RSA with 2048 bits or \
              more, ECDSA with P-256 or P-384, or Ed25519, and SHA-256 or SHA-384"
                 .into()
         }
-        other => format!("its certificate breaks the rules: {}", in_words(other)),
+        other => format!("its certificate is invalid: {}", in_words(other)),
     })
 }
 
@@ -185,14 +185,14 @@ pub fn reason(error: &rustls::Error, wants_certificate: bool) -> String {
         _ if is_missing || *alert == CertificateRequired => {
             "it wants a client certificate: pass the TLS options `cert` and `key`"
         }
-        UnknownCA => "it does not know the authority of our certificate, the TLS option `cert`",
-        CertificateExpired => "our certificate, the TLS option `cert`, has expired",
+        UnknownCA => "it does not trust the CA of the client certificate (the TLS option `cert`)",
+        CertificateExpired => "the client certificate (the TLS option `cert`) has expired",
         BadCertificate | CertificateRevoked | CertificateUnknown | UnsupportedCertificate => {
-            "it does not accept our certificate, the TLS option `cert`"
+            "it does not accept the client certificate (the TLS option `cert`)"
         }
-        ProtocolVersion => "it speaks none of the versions of TLS that we may",
+        ProtocolVersion => "it supports none of the allowed versions of TLS",
         HandshakeFailure => {
-            "it found nothing in common with us: it needs TLS 1.3, or 1.2 with ECDHE, on X25519, P-256 or P-384"
+            "no common cipher suite or key exchange: it needs TLS 1.3, or 1.2 with ECDHE, on X25519, P-256 or P-384"
         }
         _ => return error.to_string(),
     };
