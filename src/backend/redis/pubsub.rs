@@ -2,13 +2,13 @@
 //!
 //! Invariants:
 //!
-//! - A subscription has a connection of its own, so a message can never be mistaken for a reply.
-//! - A subscription that is silent for [`PING_INTERVAL`] is checked with `PING`.
+//! - A subscription has a dedicated connection, so a message can never be mistaken for a reply.
+//! - A subscription that is idle for [`PING_INTERVAL`] is checked with `PING`.
 //!
-//! A script that hands off a lock counts the receivers of its message, and skips a waiter whose process is
-//! not subscribed. Redis also replicates what a script publishes, and after a failover a process may still
-//! be subscribed on a replica. So the script keeps that message from the replicas (`tell_here` in
-//! `queue.lua`), and a server that cannot do so is used in polling mode.
+//! A script that hands off a lock counts the receivers of its message, and skips a waiter whose
+//! process is not subscribed. Redis also replicates what a script publishes, and after a failover a
+//! process may still be subscribed on a replica. So the script turns off replication for that
+//! message (see `lua/queue/queue.lua`), and a server that cannot do so is used in polling mode.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,10 +71,10 @@ impl Subscriber {
 
 /// Subscribes to the channel of this process. The messages end when the connection does, or when the server
 /// is no longer the primary. Dropping the receiver closes the connection.
-pub async fn subscribe(opener: Arc<Connector>) -> Result<Messages> {
-    opener.server().check_publish()?;
-    let (mut subscriber, mut failover) = opener.open_subscriber().await?;
-    let is_useless = opener.server().subscribed()?;
+pub async fn subscribe(connector: Arc<Connector>) -> Result<Messages> {
+    connector.server().check_publish()?;
+    let (mut subscriber, mut failover) = connector.open_subscriber().await?;
+    let is_useless = connector.server().subscribed()?;
     let (sender, messages) = unbounded_channel();
     tokio::spawn(async move {
         let forward = async {
@@ -86,7 +86,7 @@ pub async fn subscribe(opener: Arc<Connector>) -> Result<Messages> {
         };
         // Only the first branch is an outage. In the others, we end the subscription ourselves.
         select! {
-            () = forward => opener.reachability.set_unreachable("the Pub/Sub connection was lost"),
+            () = forward => connector.reachability.set_unreachable("the Pub/Sub connection was lost"),
             () = failover.wait() => {}
             () = is_useless.notified() => {}
             () = sender.closed() => {}

@@ -1,4 +1,4 @@
-//! What carries the steps of a store: one server, or the nodes of a Cluster.
+//! The [`Router`] trait, which sends operations to a single server or to the nodes of a Cluster.
 
 use futures_util::TryFutureExt;
 use futures_util::future::try_join_all;
@@ -18,50 +18,51 @@ use crate::error::{Cause, Error, Result};
 use crate::key;
 use crate::key::Slot;
 
-/// The most keys that Redis looks at before others have their turn.
-const MOST_SCANNED: usize = 1000;
+/// The maximum `COUNT` of a `SCAN`, which bounds how long other clients are blocked.
+const MAX_SCAN_COUNT: usize = 1000;
 
-/// So many bytes of keys take a while.
-const LONG_REPLY: usize = 1 << 20;
+/// A `SCAN` reply with more bytes of keys than this reduces the next `COUNT`.
+const LARGE_REPLY_BYTES: usize = 1 << 20;
 
-/// What carries the steps of a store.
+/// Sends the operations of a Redis backend to the right server.
 pub trait Router: Send + Sync + 'static {
-    /// Sends `step` to the server that has its key, and returns the reply.
-    fn send(&self, step: Operation) -> impl Future<Output = Result<Value>> + Send;
+    /// Sends `operation` to the server that owns its key, and returns the reply.
+    fn send(&self, operation: Operation) -> impl Future<Output = Result<Value>> + Send;
 
-    /// The keys that begin with `prefix`.
+    /// The keys that start with `prefix`.
     fn scan(&self, prefix: &str) -> impl Future<Output = Result<Vec<SharedStr>>> + Send;
 
-    /// [`crate::Backend::part`].
+    /// See [`crate::Backend::slot_of`].
     fn slot_of(&self, _key: &SharedStr) -> Slot {
         0
     }
 
-    /// The answers to [`Action::list`] for `keys`; at one moment, where one script reaches them all.
+    /// The replies to [`Action::list`] for `keys`. They are an atomic snapshot if one script can
+    /// reach all keys.
     fn list(&self, keys: &[SharedStr]) -> impl Future<Output = Result<Vec<Value>>> + Send;
 
-    /// What connections are made from.
+    /// The connector, or in a Cluster the template for the nodes' connectors.
     fn connector(&self) -> &Connector;
 
-    /// [`crate::Backend::subscribe`].
+    /// See [`crate::Backend::subscribe`].
     fn subscribe(&self) -> impl Future<Output = Result<Messages>> + Send;
 
-    /// [`crate::Backend::mode`].
+    /// See [`crate::Backend::mode`].
     fn mode(&self, key: Option<&SharedStr>) -> impl Future<Output = Result<Mode>> + Send;
 
-    /// What a server says of itself, for people: the text of `INFO`.
+    /// The server's `INFO` output, for diagnostics.
     fn describe(&self) -> impl Future<Output = Result<String>> + Send;
 
-    /// [`crate::Backend::is_connected`].
+    /// See [`crate::Backend::is_connected`].
     fn is_connected(&self) -> bool;
 
-    /// [`crate::Backend::settles_until`].
+    /// See [`crate::Backend::grace_period_end`].
     fn grace_period_end(&self) -> Option<BootInstant>;
 }
 
 impl Router for Connection {
-    fn send(&self, step: Operation) -> impl Future<Output = Result<Value>> + Send {
-        self.send(step).map_err(explain)
+    fn send(&self, operation: Operation) -> impl Future<Output = Result<Value>> + Send {
+        self.send(operation).map_err(explain)
     }
 
     async fn scan(&self, prefix: &str) -> Result<Vec<SharedStr>> {
@@ -71,10 +72,13 @@ impl Router for Connection {
             let action = Action::Command(script::scan(&cursor, prefix, count));
             let reply = self.send(Operation::new(self.connector().process.clone(), action)).await;
             let (next, keys) = reply::scanned(reply.map_err(explain)?)?;
-            // Keys may have millions of letters, and then few of them are a long reply.
+            // A key can be megabytes long, so even a few keys can make a large reply.
             let length: usize = keys.iter().map(|key| key.len()).sum();
-            count =
-                if length > LONG_REPLY { 1.max(count / 10) } else { MOST_SCANNED.min(10 * count) };
+            count = if length > LARGE_REPLY_BYTES {
+                1.max(count / 10)
+            } else {
+                MAX_SCAN_COUNT.min(10 * count)
+            };
             found.extend(keys);
             if next == b"0" {
                 return Ok(found);
@@ -89,9 +93,9 @@ impl Router for Connection {
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Value>> {
         if !self.is_open() {
-            // Only then is it known what the server can do.
+            // Connect first: the server's capabilities are known only after the handshake.
             match self.mode(None).await {
-                // It lets look all the same.
+                // A replica still allows reads.
                 Err(error) if error.redis_code() == Some("READONLY") => {}
                 known => drop(known?),
             }
@@ -99,15 +103,15 @@ impl Router for Connection {
         if self.connector().server().is_sharded {
             return list_by_slot(self, keys).await;
         }
-        let steps: Vec<Operation> =
+        let operations: Vec<Operation> =
             keys.iter().map(|key| Operation::new(key.clone(), Action::list())).collect();
-        // With its text: this is rare, and a script sent by name might have to be sent again.
+        // Use `EVAL`: listing is rare, and `EVALSHA` might have to be re-sent.
         let command = script::command(
-            steps.iter(),
-            ScriptOptions { uses_eval: true, ..self.connector().dialect() },
+            operations.iter(),
+            ScriptOptions { uses_eval: true, ..self.connector().script_options() },
         );
-        let step = Operation::new(self.connector().process.clone(), Action::Command(command));
-        let reply = self.send(step).await.map_err(explain)?;
+        let operation = Operation::new(self.connector().process.clone(), Action::Command(command));
+        let reply = self.send(operation).await.map_err(explain)?;
         reply::batch_results(reply, keys.len())?.into_iter().collect()
     }
 
@@ -117,17 +121,19 @@ impl Router for Connection {
 
     async fn subscribe(&self) -> Result<Messages> {
         if self.connector().server().loses_messages {
-            let some = "Pub/Sub messages from some nodes behind this address do not reach subscribers";
-            return Err(Error::Unsupported(Cause::new(some)));
+            let reason =
+                "Pub/Sub messages from some nodes behind this address do not reach subscribers";
+            return Err(Error::Unsupported(Cause::new(reason)));
         }
         pubsub::subscribe(self.connector().clone()).await
     }
 
     async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
-        // Any step connects. A replica refuses even to release what nobody holds.
-        let nobody = &self.connector().process;
-        let step = Operation::new(nobody.clone(), Action::Release { id: nobody.clone() });
-        mode_after(self.connector(), self.send(step).await.map(drop))
+        // Any operation opens the connection. Releasing an unused key also detects a replica, which
+        // rejects it.
+        let unused = &self.connector().process;
+        let operation = Operation::new(unused.clone(), Action::Release { id: unused.clone() });
+        mode_after(self.connector(), self.send(operation).await.map(drop))
     }
 
     async fn describe(&self) -> Result<String> {
@@ -143,21 +149,22 @@ impl Router for Connection {
     }
 }
 
-/// [`Router::mode`] of a server, once some `step` was sent to it. Whether that one is allowed does not matter.
-pub fn mode_after(opener: &Connector, step: Result<()>) -> Result<Mode> {
-    match step {
-        // It was the connection that was refused, so no step would get there.
-        Err(error) if opener.has_failed_with(&error) => Err(error),
+/// The [`Router::mode`] of a server, given the `result` of any operation on it. It does not matter
+/// whether the operation itself was allowed.
+pub fn mode_after(connector: &Connector, result: Result<()>) -> Result<Mode> {
+    match result {
+        // The handshake was rejected, so no operation can reach the server.
+        Err(error) if connector.has_failed_with(&error) => Err(error),
         Err(error) if error.redis_code() == Some("READONLY") => Err(error),
         Ok(()) | Err(Error::Redis { .. } | Error::Unsupported(_)) => {
-            Ok(opener.server().capabilities.mode())
+            Ok(connector.server().capabilities.mode())
         }
         Err(error) => Err(error),
     }
 }
 
-/// [`Router::list`] where a script reaches one slot only.
+/// [`Router::list`] for servers on which a script can reach only one hash slot.
 pub async fn list_by_slot(servers: &impl Router, keys: &[SharedStr]) -> Result<Vec<Value>> {
-    let ask = |key: &SharedStr| Router::send(servers, Operation::new(key.clone(), Action::list()));
-    try_join_all(keys.iter().map(ask)).await
+    let list = |key: &SharedStr| Router::send(servers, Operation::new(key.clone(), Action::list()));
+    try_join_all(keys.iter().map(list)).await
 }

@@ -1,4 +1,4 @@
-//! Everything that decides which server to connect to, and as whom.
+//! Connection settings for a single server or a Sentinel-managed primary.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,64 +11,64 @@ use super::tls::TlsSettings;
 /// How to connect. Equal settings share one connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// Which server is meant.
+    /// The server to connect to.
     pub target: Target,
-    /// The number of the database.
+    /// The database number.
     pub database: u32,
-    /// Who we are.
+    /// How to authenticate.
     pub credentials: Credentials,
-    /// Encryption, if any.
+    /// The TLS settings, or `None` for plaintext.
     pub tls: Option<TlsSettings>,
     /// How long a call waits for a connection.
     pub connect_timeout: Duration,
     /// How long one command may wait for its reply.
     pub command_timeout: Duration,
-    /// For how long nothing is granted after another server took over, since that one may not know
-    /// all locks that are held.
+    /// How long no lock is granted after a failover, because the new primary may be missing held
+    /// locks.
     pub grace_period: Duration,
-    /// How many replicas must have what is granted, if any.
+    /// The replica acknowledgement that a grant needs, if any.
     pub replication: Option<Replication>,
 }
 
-/// How to prove that replicas know of a grant, too.
+/// The arguments of the `WAIT` that follows a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Replication {
-    /// The least number of replicas that have it.
+    /// The minimum number of replicas that must acknowledge.
     pub replicas: u32,
-    /// How long they may take.
+    /// How long to wait for them.
     pub timeout: Duration,
 }
 
 impl Settings {
-    /// How long one attempt to connect may take. Several fit into the time that a call waits, since another server
-    /// may have to be found.
+    /// The timeout of one connection attempt. Several attempts fit into `connect_timeout`, because
+    /// a different server may have to be found.
     pub(super) fn attempt_timeout(&self) -> Duration {
-        (self.connect_timeout / 4).max(LEAST_ATTEMPT).min(self.connect_timeout)
+        (self.connect_timeout / 4).max(MIN_ATTEMPT_TIMEOUT).min(self.connect_timeout)
     }
 
-    /// Whether the program is asked something about each new connection. It cannot answer while its event loop
-    /// is blocked.
+    /// Whether each new connection needs a JavaScript callback, which cannot run while the event
+    /// loop is blocked.
     pub(super) fn calls_javascript(&self) -> bool {
-        let has_judge = |tls: &TlsSettings| tls.judge.is_some();
+        let has_identity_check = |tls: &TlsSettings| tls.judge.is_some();
         let sentinels = match &self.target {
             Target::Primary(sentinels) => sentinels.tls.as_ref(),
             Target::Server(_) => None,
         };
         matches!(self.credentials, Credentials::Dynamic(_))
-            || self.tls.as_ref().is_some_and(has_judge)
-            || sentinels.is_some_and(has_judge)
+            || self.tls.as_ref().is_some_and(has_identity_check)
+            || sentinels.is_some_and(has_identity_check)
     }
 }
 
-/// Enough for the several round trips that TLS takes, even around the world.
-const LEAST_ATTEMPT: Duration = Duration::from_secs(2);
+/// Enough for the round trips of a TLS handshake, even between continents.
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Which server is meant.
+/// The server to connect to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Target {
-    /// The one that listens there.
+    /// The server at a fixed address.
     Server(Endpoint),
-    /// The primary that sentinels name.
+    /// The primary that the sentinels report.
     Primary(Box<Sentinels>),
 }
 
@@ -81,31 +81,31 @@ impl fmt::Display for Target {
     }
 }
 
-/// Sentinels, and the primary they are asked for.
+/// The sentinels and the primary that they monitor.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Sentinels {
-    /// Where they listen.
+    /// The sentinels' addresses.
     pub endpoints: Vec<Endpoint>,
-    /// What they call the primary.
+    /// The primary's name in the Sentinel configuration.
     pub name: String,
-    /// Who we are to them.
+    /// The credentials for the sentinels.
     pub login: Option<Login>,
-    /// Encryption of what is said to them, if any.
+    /// The TLS settings for the sentinels, or `None` for plaintext.
     pub tls: Option<TlsSettings>,
-    /// Where to reach a server that sentinels say is at `host:port`.
+    /// Maps a reported `host:port` to the address that is reachable from this process.
     pub nat_map: BTreeMap<String, (String, u16)>,
 }
 
-/// Where a server listens.
+/// The address of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Endpoint {
     /// A host name or address and a port.
     Tcp {
-        /// Name or address, an IPv6 one without brackets.
+        /// A host name or IP address. An IPv6 address has no brackets.
         host: String,
-        /// Port.
+        /// The TCP port.
         port: u16,
-        /// The kind of address to use if the name has several.
+        /// The IP version to use if the name resolves to both.
         family: Option<Family>,
     },
     /// The path of a unix socket.
@@ -122,7 +122,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A kind of internet address.
+/// An IP version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Family {
     /// IPv4.

@@ -19,7 +19,7 @@ async fn connect(capacity: usize) -> (Client, DuplexStream) {
     (Client::new(Box::new(stream)).await.unwrap(), server)
 }
 
-/// What a client makes of `bytes` as the reply to a command.
+/// The client's result when the server replies to a command with `bytes`.
 async fn reply_to(bytes: &[u8]) -> Option<Result<Value>> {
     let (mut client, mut server) = connect(1024).await;
     client.send(redis::cmd("PING"));

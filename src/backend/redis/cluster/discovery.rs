@@ -1,4 +1,4 @@
-//! One look at the map: asking nodes in turn which of them has which slots, until one answers.
+//! Slot discovery: sends `CLUSTER SLOTS` to one node after another until one of them replies.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -18,69 +18,77 @@ use crate::backend::redis::settings::Endpoint;
 use crate::error::{Cause, Error, Result};
 use crate::task::lock;
 
-/// While some nodes hang, those that have failed are asked again after this long: they may be back.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// While some nodes hang, the nodes that failed are retried at this interval, because they may have
+/// recovered.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An error says what became of so many nodes at most.
-const MOST_NAMED: usize = 3;
+/// The maximum number of nodes that a timeout error describes.
+const MAX_NODES_IN_ERROR: usize = 3;
 
-/// A node that is asked over a connection of its own: those for steps may be stuck.
-struct Asked {
+/// A `CLUSTER SLOTS` query to one node. It uses a dedicated connection, because the command
+/// connection may be stuck.
+struct NodeQuery {
     endpoint: Endpoint,
-    opener: Connector,
-    /// Why the latest try has failed, if it has.
+    connector: Connector,
+    /// The error of the latest attempt, if that failed.
     failure: Mutex<Option<Error>>,
 }
 
-/// The first answer of any of these nodes, which are reached with the settings of `opener`. Fails once all have
-/// failed, or after `connectTimeout`.
-pub async fn discover_slots(endpoints: Vec<Endpoint>, opener: &Connector) -> Result<Vec<Range>> {
-    let nodes: Vec<_> = endpoints.into_iter().map(|one| Asked::new(one, opener)).collect();
-    let mut again: FuturesUnordered<_> = nodes.iter().map(Asked::answers_again).collect();
-    let (began, limit) = (Instant::now(), opener.settings.connect_timeout);
-    let was_silent = |node: &Asked| node.failure().is_some_and(|error| error.is_timeout());
+/// Returns the slot ranges from the first of `endpoints` that replies, connecting with the settings
+/// of `connector`. Fails once all nodes have failed, or after `connectTimeout`.
+pub async fn discover_slots(endpoints: Vec<Endpoint>, connector: &Connector) -> Result<Vec<Range>> {
+    let nodes: Vec<_> =
+        endpoints.into_iter().map(|endpoint| NodeQuery::new(endpoint, connector)).collect();
+    let mut retries: FuturesUnordered<_> =
+        nodes.iter().map(NodeQuery::retry_until_success).collect();
+    let (started, limit) = (Instant::now(), connector.settings.connect_timeout);
+    let timed_out = |node: &NodeQuery| node.failure().is_some_and(|error| error.is_timeout());
     select! {
         biased;
-        answer = race::first_success(Vec::from_iter(nodes.iter().map(Asked::ask)), race::head_start(limit, nodes.len())) => match answer {
-            Err(_) if nodes.iter().any(was_silent) => Err(silence(&nodes, began.elapsed())),
-            answer => answer.map_err(gravest),
+        result = race::first_success(Vec::from_iter(nodes.iter().map(NodeQuery::run)), race::head_start(limit, nodes.len())) => match result {
+            Err(_) if nodes.iter().any(timed_out) => Err(timeout_error(&nodes, started.elapsed())),
+            result => result.map_err(most_relevant),
         },
-        Some(ranges) = again.next() => Ok(ranges),
-        () = sleep(limit) => Err(silence(&nodes, began.elapsed())),
+        Some(ranges) = retries.next() => Ok(ranges),
+        () = sleep(limit) => Err(timeout_error(&nodes, started.elapsed())),
     }
 }
 
-/// The error where there is no node to ask.
+/// The error for an empty list of nodes.
 pub fn no_node() -> Error {
     Error::Unreachable(Cause::new("no Cluster node is known"))
 }
 
-/// Of these failures, the one that says most.
-fn gravest(failures: Vec<Error>) -> Error {
+/// Picks the most informative failure: a permanent error is preferred to a transient one.
+fn most_relevant(failures: Vec<Error>) -> Error {
     failures.into_iter().min_by_key(Error::is_transient).unwrap_or_else(no_node)
 }
 
-/// The error once some nodes have been silent for so `long`.
-fn silence(nodes: &[Asked], long: Duration) -> Error {
-    // The others would say the same.
+/// The error to report when some nodes have not replied after `elapsed`.
+fn timeout_error(nodes: &[NodeQuery], elapsed: Duration) -> Error {
+    // The nodes that hang would return the same authentication or ACL error.
     let is_refusal =
         |error: &Error| error.is_auth_failure() || error.redis_code() == Some("NOPERM");
-    if let Some(refusal) = nodes.iter().filter_map(Asked::failure).find(is_refusal) {
+    if let Some(refusal) = nodes.iter().filter_map(NodeQuery::failure).find(is_refusal) {
         return refusal;
     }
-    let fates: Vec<_> = nodes.iter().take(MOST_NAMED).map(Asked::fate).collect();
-    let mut cause = Cause::timeout("no Cluster node replied", long);
-    cause.message += &format!(" ({})", fates.join("; "));
+    let statuses: Vec<_> = nodes.iter().take(MAX_NODES_IN_ERROR).map(NodeQuery::status).collect();
+    let mut cause = Cause::timeout("no Cluster node replied", elapsed);
+    cause.message += &format!(" ({})", statuses.join("; "));
     Error::Unreachable(cause)
 }
 
-impl Asked {
-    fn new(endpoint: Endpoint, opener: &Connector) -> Self {
-        Asked { opener: opener.for_endpoint(endpoint.clone()), endpoint, failure: Mutex::default() }
+impl NodeQuery {
+    fn new(endpoint: Endpoint, connector: &Connector) -> Self {
+        NodeQuery {
+            connector: connector.for_endpoint(endpoint.clone()),
+            endpoint,
+            failure: Mutex::default(),
+        }
     }
 
-    async fn ask(&self) -> Result<Vec<Range>> {
-        let reply = self.opener.query(slots::command()).await.map_err(explain);
+    async fn run(&self) -> Result<Vec<Range>> {
+        let reply = self.connector.query(slots::command()).await.map_err(explain);
         let ranges =
             reply.and_then(|reply| match slots::read(&reply, &Address::from(&self.endpoint)) {
                 ranges if ranges.is_empty() => Err(Error::Redis {
@@ -92,12 +100,12 @@ impl Asked {
         ranges.inspect_err(|error| *lock(&self.failure) = Some(error.clone()))
     }
 
-    /// Its answer after it has failed.
-    async fn answers_again(&self) -> Vec<Range> {
+    /// Retries the query after each failure, and returns the first successful reply.
+    async fn retry_until_success(&self) -> Vec<Range> {
         loop {
-            sleep(ASK_AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
             if self.failure().is_some()
-                && let Ok(ranges) = self.ask().await
+                && let Ok(ranges) = self.run().await
             {
                 return ranges;
             }
@@ -108,18 +116,18 @@ impl Asked {
         lock(&self.failure).clone()
     }
 
-    /// Why it has not answered, for people.
-    fn fate(&self) -> String {
+    /// Describes why the node has not replied, for an error message.
+    fn status(&self) -> String {
         match self.failure() {
-            None => self.opener.describe_progress(),
-            // It names the node.
+            None => self.connector.describe_progress(),
+            // The cause already contains the node's address.
             Some(Error::Unreachable(cause)) => cause.to_string(),
             Some(error) => format!("{}: {error}", self.endpoint),
         }
     }
 }
 
-/// What an error in reply to the question for slots means.
+/// Adds a remedy to the error of a server that has Cluster support disabled.
 fn explain(error: Error) -> Error {
     match error {
         Error::Redis { code, .. } if reply::is_cluster_disabled(&error) => {

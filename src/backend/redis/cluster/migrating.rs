@@ -1,13 +1,14 @@
-//! What can be done with nothing but a lock's own key, while its slot is being moved: its other keys may be
-//! at another node.
+//! Single-key fallbacks for a hash slot that is migrating, when a lock's keys may be on two nodes.
 //!
-//! **While a slot is moved, the usual scripts are refused**, since one of their keys is on neither side.
-//! That is safe, but in a long move, renewed locks would be lost, and waiters fail. So a release, an
-//! extension, a beat or a look that gets `TRYAGAIN` is sent again for the lock's key alone
-//! (`src/backend/redis/lua/migrating.lua`). Such a look answers a query, and an acquire that does not wait. One that
-//! waits is told that it is in the queue, which tells it otherwise at the first beat after the
-//! move: then it joins, as after any other loss of the queue. To release or extend a shared lock
-//! takes more than its key, and waits for the end of the move.
+//! During a migration, Redis rejects the normal scripts with `TRYAGAIN`, because one of their keys
+//! exists on neither node. That is safe, but in a long migration renewed locks would expire and
+//! waiters would fail. So a release, extension, heartbeat or read that gets `TRYAGAIN` is re-sent
+//! with only the lock's own key (`lua/migrating.lua`).
+//!
+//! - A single-key read serves a query, and an acquire that does not wait.
+//! - An acquire that waits is reported as queued. Its first heartbeat after the migration finds no
+//!   queue entry, and it joins as it would after any other loss of the queue.
+//! - Releasing or extending a shared lock needs more keys, and waits for the end of the migration.
 
 use std::time::Duration;
 
@@ -17,42 +18,43 @@ use crate::backend::Wait;
 use crate::backend::redis::command::operation::{Action, Operation};
 use crate::error::{Error, Result};
 
-/// What to ask in place of `step`, if anything. Who wants to wait asks as if it did already.
-pub fn single_key_operation(step: &Operation) -> Option<Operation> {
-    match &step.action {
+/// The single-key replacement for `operation`, if there is one. An acquire that would join the
+/// queue sends a heartbeat, as if it had already joined.
+pub fn single_key_operation(operation: &Operation) -> Option<Operation> {
+    match &operation.action {
         Action::Release { .. } | Action::Extend { .. } | Action::Beat { .. } | Action::Read => {
-            Some(step.clone())
+            Some(operation.clone())
         }
         Action::Acquire { waiter, wait: Wait::JoinQueue } => {
-            let beat = Action::Beat { first: waiter.clone(), delay: Duration::ZERO };
-            Some(Operation::new(step.key.clone(), beat))
+            let heartbeat = Action::Beat { first: waiter.clone(), delay: Duration::ZERO };
+            Some(Operation::new(operation.key.clone(), heartbeat))
         }
         Action::List { .. }
         | Action::Acquire { wait: Wait::No | Wait::LeaveQueue | Wait::Poll(_), .. } => {
-            Some(Operation::new(step.key.clone(), Action::Read))
+            Some(Operation::new(operation.key.clone(), Action::Read))
         }
         _ => None,
     }
 }
 
-/// What the `answer` to that question means for `step`.
-pub fn reply_for(step: &Operation, mut answer: Value) -> Result<Value> {
-    if let Action::Acquire { waiter, wait: Wait::JoinQueue } = &step.action
-        && let Value::Array(seen) = &mut answer
-        && let [_, _, Value::BulkString(holder), _, Value::Int(at), known] = &mut **seen
+/// Converts the `reply` to a [`single_key_operation`] into the reply to the original `operation`.
+pub fn reply_for(operation: &Operation, mut reply: Value) -> Result<Value> {
+    if let Action::Acquire { waiter, wait: Wait::JoinQueue } = &operation.action
+        && let Value::Array(fields) = &mut reply
+        && let [_, _, Value::BulkString(holder), _, Value::Int(at), ticket] = &mut **fields
         && *holder != waiter.id.as_bytes()
     {
-        // The queue does not know of it: the first beat after the move says so, and then it joins.
-        // Until then, it has the ticket that it would have got.
-        *known = Value::BulkString(format!("{at}000").into());
-        return Ok(answer);
+        // The waiter is not in the queue. It joins when the first heartbeat after the migration
+        // reveals that. Until then, it uses the ticket that it would have received.
+        *ticket = Value::BulkString(format!("{at}000").into());
+        return Ok(reply);
     }
-    let holder = || match &answer {
+    let holder = || match &reply {
         Value::Array(fields) => fields.first(),
         _ => None,
     };
-    match (&step.action, holder()) {
-        (Action::List { .. }, Some(Value::BulkString(_))) => Ok(listing(vec![answer])),
+    match (&operation.action, holder()) {
+        (Action::List { .. }, Some(Value::BulkString(_))) => Ok(listing(vec![reply])),
         (Action::List { .. }, _) => Ok(listing(Vec::new())),
         (Action::Acquire { waiter, .. }, Some(Value::BulkString(id)))
             if *id != waiter.id.as_bytes() =>
@@ -63,11 +65,11 @@ pub fn reply_for(step: &Operation, mut answer: Value) -> Result<Value> {
             code: "TRYAGAIN".into(),
             message: "a lock cannot be granted while its hash slot is migrating".into(),
         }),
-        _ => Ok(answer),
+        _ => Ok(reply),
     }
 }
 
-/// Who holds a lock, for whom nobody is known to wait.
+/// A list reply with these holders and no waiters.
 fn listing(holders: Vec<Value>) -> Value {
     Value::Array(vec![Value::Array(holders), Value::Array(Vec::new()), Value::Nil])
 }

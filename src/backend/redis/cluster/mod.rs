@@ -1,14 +1,13 @@
-//! A Redis Cluster: each step goes to the node that has its key, and on to another one if that node
-//! says so.
+//! Redis Cluster: routes each operation by the hash slot of its key, and follows redirections.
 //!
-//! **In a Cluster, each step finds its node by the slot of its key.** Each node has a `Connection`
-//! of its own, under the one name of the process. A script touches keys of one slot only, so steps
-//! that are ready together are sorted by slot, and each slot has its own last token; with a single
-//! server, nothing is hashed. `MOVED` corrects the map at once for its slot and in the background
-//! for the rest, `ASK` is followed on the spot, and after five nodes the call pauses as after any
-//! failure. The map is asked for over separate connections, since those for steps may be stuck: at
-//! most five times a second, and of another node when one has not answered for a quarter of a
-//! second at most.
+//! - Each node has its own `Connection`. All connections use the same process id.
+//! - A script may only touch keys of one slot, so batches are grouped by slot and each slot has its
+//!   own fencing counter. With a single server, keys are not hashed.
+//! - `MOVED` updates its slot immediately and the rest of the slot map in the background. `ASK` is
+//!   followed immediately. After five nodes, the call backs off as it does after any failure.
+//! - The slot map is fetched over dedicated connections, because the command connections may be
+//!   stuck. It is fetched at most five times a second, and the next node is queried after 250 ms at
+//!   most.
 
 use std::sync::{Arc, OnceLock};
 
@@ -45,133 +44,141 @@ use slots::Redirection;
 use subscriber::ClusterSubscriber;
 use topology::Topology;
 
-/// The most nodes that one step is sent to. After that, its caller pauses before it tries again.
-const MOST_NODES: usize = 5;
+/// The maximum number of nodes that one operation is sent to. After that, the caller backs off and
+/// retries.
+const MAX_ATTEMPTS: usize = 5;
 
-/// The nodes of a Cluster. Replicas are never asked: what they know of a lock may be out of date.
+/// A Redis Cluster. Replicas are never queried, because their view of a lock may be stale.
 #[derive(Debug)]
 pub struct Cluster {
     topology: Arc<Topology>,
-    watch: OnceLock<Task>,
+    monitor: OnceLock<Task>,
 }
 
 impl Cluster {
-    /// The Cluster that `settings` name; an error names what cannot be used in them.
+    /// Creates a client for the Cluster in `settings`. An error names the invalid setting.
     pub fn new(process: SharedStr, settings: Settings) -> Result<Self> {
         Ok(Cluster {
             topology: Arc::new(Topology::new(process, settings)?),
-            watch: OnceLock::new(),
+            monitor: OnceLock::new(),
         })
     }
 
-    /// The map, which is [watched](watch) from now on.
-    fn watched(&self) -> &Topology {
-        self.watch.get_or_init(|| Task::start(monitor::watch(Arc::downgrade(&self.topology))));
+    /// Returns the topology, and starts its [monitor](monitor::watch) on first use.
+    fn monitored(&self) -> &Topology {
+        self.monitor.get_or_init(|| Task::start(monitor::watch(Arc::downgrade(&self.topology))));
         &self.topology
     }
 
-    /// How waiting works with one node; connects to find out.
+    /// Connects to `node` and returns its waiting mode.
     async fn mode_of(&self, node: &Arc<Node>) -> Result<Mode> {
-        let looked = self.watched().unless_replaced(node.slot(), node, node.ping()).await;
-        mode_after(node.connector(), looked).map_err(|error| self.in_trouble(error))
+        let pinged = self.monitored().unless_replaced(node.slot(), node, node.ping()).await;
+        mode_after(node.connector(), pinged).map_err(|error| self.handle_error(error))
     }
 
-    /// Looks at the map again if `error`, with which a step failed, may mean that it is wrong.
-    fn in_trouble(&self, error: Error) -> Error {
+    /// Schedules a refresh if an operation's `error` suggests a stale slot map, and returns the
+    /// error to report.
+    fn handle_error(&self, error: Error) -> Error {
         if node::suggests_stale_map(&error) {
             self.topology.schedule_refresh();
         }
         match error {
-            // A redirection to a node that cannot be named.
+            // A redirection without a usable address.
             Error::Redis { code, message } if code == "MOVED" || code == "ASK" => {
                 Error::Unreachable(Cause::new(format!("{code} {message}")))
             }
-            // It has the address of a node that is gone.
+            // Another service now has the address of a former node.
             Error::NotRedis(cause) => Error::Unreachable(cause),
             error => error,
         }
     }
 
-    /// Sends `step` to the node that has its key. `is_done`: whether a node that was replaced since has carried
-    /// it out; then the one that took over may or may not know of that.
-    async fn send(&self, step: &Operation, is_done: &mut bool) -> Result<Value> {
-        let slot = step.slot().ok_or(Error::CrossSlot)?;
+    /// Sends `operation` to the node that owns its key.
+    ///
+    /// Sets `was_applied` if a node executed the operation and was then replaced in a failover. The
+    /// new primary may or may not have that write.
+    async fn send(&self, operation: &Operation, was_applied: &mut bool) -> Result<Value> {
+        let slot = operation.slot().ok_or(Error::CrossSlot)?;
         let mut route = Route { slot, asking: false, is_migrating: false };
-        let mut alone: Option<Operation> = None;
-        let mut other: Option<Arc<Node>> = None;
-        for _ in 0..MOST_NODES {
-            route.asking = other.is_some();
-            let node = match other.take() {
-                Some(other) => other,
+        let mut single_key: Option<Operation> = None;
+        let mut ask_target: Option<Arc<Node>> = None;
+        for _ in 0..MAX_ATTEMPTS {
+            route.asking = ask_target.is_some();
+            let node = match ask_target.take() {
+                Some(ask_target) => ask_target,
                 None => self.topology.owner(slot).await?,
             };
-            let question = alone.as_ref().unwrap_or(step).clone();
-            let asked = Instant::now();
-            let question = node.send(Operation { route: Some(route), ..question });
-            let had = Some(slot).filter(|_| !route.asking);
-            let answer = self.watched().unless_replaced(had, &node, question).await;
-            let took = asked.elapsed();
-            if answer.is_ok() && node.was_slow(took) && !self.topology.is_replaced(slot, &node) {
-                // It may have been replaced meanwhile, and not know that yet.
+            let request = single_key.as_ref().unwrap_or(operation).clone();
+            let sent_at = Instant::now();
+            let request = node.send(Operation { route: Some(route), ..request });
+            let owned_slot = Some(slot).filter(|_| !route.asking);
+            let reply = self.monitored().unless_replaced(owned_slot, &node, request).await;
+            let latency = sent_at.elapsed();
+            if reply.is_ok() && node.was_slow(latency) && !self.topology.is_replaced(slot, &node) {
+                // A slow node may have been replaced in a failover without knowing it yet.
                 node.record_timeout();
                 self.topology.refresh_briefly().await;
             }
-            let error = match answer {
-                // What it did is lost with it. A lock that ended there need not be known to the node
-                // that took over.
-                Ok(answer)
-                    if step.is_idempotent()
+            let error = match reply {
+                // The writes of a replaced node may be lost, so the operation is repeated. The new
+                // primary may not know a lock that was released on the old one.
+                Ok(reply)
+                    if operation.is_idempotent()
                         && !route.asking
                         && self.topology.is_replaced(slot, &node) =>
                 {
-                    *is_done |= has_done(step, &answer);
+                    *was_applied |= has_changed_holder(operation, &reply);
                     continue;
                 }
-                Ok(Value::Int(0)) if *is_done && !step.grants() => return Ok(Value::Int(1)),
-                Ok(answer) => {
-                    node.record_latency(took);
+                Ok(Value::Int(0)) if *was_applied && !operation.grants() => {
+                    return Ok(Value::Int(1));
+                }
+                Ok(reply) => {
+                    node.record_latency(latency);
                     return if route.is_migrating {
-                        migrating::reply_for(step, answer)
+                        migrating::reply_for(operation, reply)
                     } else {
-                        Ok(answer)
+                        Ok(reply)
                     };
                 }
                 Err(error) => error,
             };
             match redirection(&error, &node) {
                 Some(Redirection::Moved(address)) => self.topology.moved(slot, address).await,
-                Some(Redirection::Ask(address)) => other = Some(self.topology.node(slot, address)),
-                // Some keys of the slot have been moved, others have not. A lock that is held can
-                // be extended and released all the same.
+                Some(Redirection::Ask(address)) => {
+                    ask_target = Some(self.topology.node(slot, address))
+                }
+                // The slot is migrating and only some of its keys have moved. A held lock can still
+                // be extended and released.
                 None if error.redis_code() == Some("TRYAGAIN") && !route.is_migrating => {
-                    alone = Some(migrating::single_key_operation(step).ok_or(error)?);
+                    single_key = Some(migrating::single_key_operation(operation).ok_or(error)?);
                     route.is_migrating = true;
                 }
-                None => return Err(self.in_trouble(error)),
+                None => return Err(self.handle_error(error)),
             }
         }
-        let lost = format!("too many Cluster redirections ({MOST_NODES})");
-        Err(self.in_trouble(Error::Unreachable(Cause::new(lost))))
+        let message = format!("too many Cluster redirections ({MAX_ATTEMPTS})");
+        Err(self.handle_error(Error::Unreachable(Cause::new(message))))
     }
 }
 
 impl Router for Cluster {
-    async fn send(&self, step: Operation) -> Result<Value> {
-        let mut is_done = false;
-        let answer = self.send(&step, &mut is_done).await;
-        answer.map_err(|error| match is_done {
+    async fn send(&self, operation: Operation) -> Result<Value> {
+        let mut was_applied = false;
+        let reply = self.send(&operation, &mut was_applied).await;
+        reply.map_err(|error| match was_applied {
             true => Error::Unknown(Cause::new(error.to_string())),
             false => error,
         })
     }
 
     async fn scan(&self, prefix: &str) -> Result<Vec<SharedStr>> {
-        // Nothing in the replies says that another node has got slots, or has taken over.
+        // `SCAN` replies do not reveal resharding or a failover, so refresh the slot map first.
         self.topology.refresh().await?;
         let primaries = self.topology.primaries().await?;
         let scans = primaries
             .iter()
-            .map(|node| self.watched().unless_replaced(node.slot(), node, node.scan(prefix)));
+            .map(|node| self.monitored().unless_replaced(node.slot(), node, node.scan(prefix)));
         Ok(try_join_all(scans).await?.concat())
     }
 
@@ -190,21 +197,23 @@ impl Router for Cluster {
     async fn subscribe(&self) -> Result<Messages> {
         let primaries = self.topology.primaries().await?;
         let (sender, messages) = unbounded_channel();
-        let ear = Arc::new(ClusterSubscriber::new(sender));
-        self.topology.listen(ear.clone());
-        let hears = async |node: &Arc<Node>| {
-            self.watched().unless_replaced(node.slot(), node, node.listen(&ear).subscribed()).await
+        let subscriber = Arc::new(ClusterSubscriber::new(sender));
+        self.topology.listen(subscriber.clone());
+        let subscribe_to = async |node: &Arc<Node>| {
+            self.monitored()
+                .unless_replaced(node.slot(), node, node.listen(&subscriber).subscribed())
+                .await
         };
-        // One node is enough: no step joins a queue before the messages of its own node reach us.
-        let mut heard: FuturesUnordered<_> = primaries.iter().map(hears).collect();
-        let mut trouble = no_node();
-        while let Some(answer) = heard.next().await {
-            match answer {
-                Err(error) if error.is_transient() => trouble = error,
-                answer => return answer.map(|()| messages),
+        // One node is enough: an acquire joins a queue only after its own node has a subscription.
+        let mut subscriptions: FuturesUnordered<_> = primaries.iter().map(subscribe_to).collect();
+        let mut last_error = no_node();
+        while let Some(reply) = subscriptions.next().await {
+            match reply {
+                Err(error) if error.is_transient() => last_error = error,
+                reply => return reply.map(|()| messages),
             }
         }
-        Err(trouble)
+        Err(last_error)
     }
 
     async fn mode(&self, key: Option<&SharedStr>) -> Result<Mode> {
@@ -214,17 +223,17 @@ impl Router for Cluster {
         let primaries = self.topology.primaries().await?;
         let mut modes: FuturesUnordered<_> =
             primaries.iter().map(|node| self.mode_of(node)).collect();
-        let mut all = Err(no_node());
+        let mut result = Err(no_node());
         while let Some(mode) = modes.next().await {
             match mode {
-                Ok(Mode::Queue) => all = all.or(Ok(Mode::Queue)),
-                // If one node has no queue, not all waiters can be in one.
+                Ok(Mode::Queue) => result = result.or(Ok(Mode::Queue)),
+                // If one node has no queue, the Cluster as a whole cannot guarantee one.
                 Ok(classic) => return Ok(classic),
-                // The other nodes may still answer.
-                Err(error) => all = all.or(Err(error)),
+                // The other nodes may still reply.
+                Err(error) => result = result.or(Err(error)),
             }
         }
-        all
+        result
     }
 
     async fn describe(&self) -> Result<String> {
@@ -240,12 +249,12 @@ impl Router for Cluster {
     }
 }
 
-/// Whether `answer` says that `step` has changed who holds a lock.
-fn has_done(step: &Operation, answer: &Value) -> bool {
-    step.has_granted(answer) || (step.may_release() && !matches!(answer, Value::Int(..=0)))
+/// Whether `reply` shows that `operation` granted or released a lock.
+fn has_changed_holder(operation: &Operation, reply: &Value) -> bool {
+    operation.has_granted(reply) || (operation.may_release() && !matches!(reply, Value::Int(..=0)))
 }
 
-/// Where `node` redirects a step, if `error` is a redirection.
+/// Parses `error` as a `MOVED` or `ASK` redirection from `node`.
 fn redirection(error: &Error, node: &Node) -> Option<Redirection> {
     match error {
         Error::Redis { code, message } => {

@@ -1,12 +1,16 @@
-//! Finds out that a node is gone or was replaced while nobody asks it anything.
+//! Background health check that detects a failed or replaced Cluster node while no operation is
+//! sent to it.
 //!
-//! **A Cluster tells nobody that a node was replaced.** So each node on which a lock may be held, or whose answer is awaited, is
-//! asked for a key once a second, and the map is looked at if it fails, hangs or has lost its
-//! slots. Once another node has taken over, nobody waits for the old one's answers any more:
-//! callers try again. A node that hung, was replaced and wakes up answers what it was asked before,
-//! and does not know better for a moment. So after an answer that took 100 ms, the map is looked at
-//! first, for two seconds at most; if the node has lost all its slots, what it said is void, and the node that took over is
-//! asked the same. A node that has lost only this slot moved the lock along, so its answer counts.
+//! A Cluster does not notify clients of a failover. So once a second, the monitor reads a key on
+//! each node that may have one of our locks or owes us a reply. The slot map is refreshed if the
+//! node fails, hangs or has lost its slots. After a failover, operations stop waiting for the old
+//! primary and their callers retry.
+//!
+//! A primary that hung and was replaced still replies to earlier requests when it resumes, and
+//! briefly believes that it is the primary. So a reply that took 100 ms triggers a refresh, which
+//! is awaited for two seconds at most. If the node has lost all its slots, its reply is discarded
+//! and the operation is sent to the new primary. If it has lost only this slot, the lock migrated
+//! with the slot and the reply is valid.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -17,19 +21,19 @@ use tokio::time::sleep;
 
 use super::topology::Topology;
 
-/// The pause between two looks at the nodes: about this long after a node was replaced, holders hear
-/// that a lock is lost.
-const BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
+/// The time between health checks. Holders learn of a lost lock about this long after a failover.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Looks at the map again for as long as a node is [in doubt](super::node::Node::is_in_doubt).
+/// Refreshes the slot map in each round in which a node [needs
+/// it](super::node::Node::needs_refresh). Ends when the topology is dropped.
 pub async fn watch(topology: Weak<Topology>) {
     loop {
-        sleep(BETWEEN_ROUNDS).await;
+        sleep(CHECK_INTERVAL).await;
         let Some(topology) = topology.upgrade() else { return };
-        let nodes = topology.responsible();
-        let doubts: FuturesUnordered<_> = nodes.iter().map(|node| node.needs_refresh()).collect();
-        if doubts.any(|is_in_doubt| async move { is_in_doubt }).await {
-            // If nobody answers, the next look may tell more.
+        let nodes = topology.last_known_owners();
+        let checks: FuturesUnordered<_> = nodes.iter().map(|node| node.needs_refresh()).collect();
+        if checks.any(|needs_refresh| async move { needs_refresh }).await {
+            // If no node replies, the next round tries again.
             let _ = topology.discover().await;
         }
     }

@@ -1,4 +1,4 @@
-//! Everything that decides which Cluster to connect to, and as whom.
+//! Connection settings for a Redis Cluster.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,26 @@ use crate::backend::redis::settings::Endpoint;
 /// How to connect to a Cluster. Equal settings share one connection to each node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// How to connect to each node, apart from its address.
+    /// The settings for each node, apart from its address.
     pub node: redis::Settings,
-    /// Some nodes, which can be asked for the others.
+    /// The seed nodes, from which the other nodes are discovered.
     pub seeds: Vec<Endpoint>,
-    /// Where to reach a node that says it is at `host:port`.
+    /// Maps an announced `host:port` to the address that is reachable from this process.
     pub nat_map: BTreeMap<String, (String, u16)>,
 }
 
-/// Where a node says that it, or another one, listens.
+/// A node address as the Cluster announces it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Address {
-    /// Name or address, an IPv6 one without brackets.
+    /// A host name or IP address. An IPv6 address has no brackets.
     pub host: String,
-    /// Port.
+    /// The TCP port.
     pub port: u16,
 }
 
 impl Settings {
-    /// Where to reach a node that says it is at `address`.
-    pub fn reached(&self, Address { host, port }: Address) -> Endpoint {
+    /// Translates an announced address into the endpoint to connect to.
+    pub fn endpoint_for(&self, Address { host, port }: Address) -> Endpoint {
         let mapped = self.nat_map.get(&format!("{host}:{port}")).cloned();
         let (host, port) = mapped.unwrap_or((host, port));
         let family = self.seeds.iter().find_map(|seed| match seed {
@@ -42,7 +42,7 @@ impl From<&Endpoint> for Address {
     fn from(endpoint: &Endpoint) -> Self {
         match endpoint {
             Endpoint::Tcp { host, port, .. } => Address { host: host.clone(), port: *port },
-            // No node listens on a unix socket only.
+            // A Cluster node always has a TCP port, so this address is never announced.
             Endpoint::Unix(path) => Address { host: path.display().to_string(), port: 0 },
         }
     }

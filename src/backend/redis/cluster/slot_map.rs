@@ -1,4 +1,4 @@
-//! The nodes of a Cluster, and which of them has which slot.
+//! The slot map: the known Cluster nodes and the owner of each hash slot.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -10,85 +10,92 @@ use crate::backend::redis::connector::Connector;
 use crate::backend::redis::settings::Endpoint;
 use crate::key::{SLOTS, Slot};
 
-/// The nodes of a Cluster that are known, and which has which slot.
+/// The known nodes and the owner of each hash slot.
 #[derive(Debug, Default)]
-pub struct Map {
-    /// The owner of each slot; empty as long as nothing is known.
+pub struct SlotMap {
+    /// The owner of each slot. Empty until the first discovery.
     owners: Vec<Option<Arc<Node>>>,
-    /// The last known owner of each slot, which nobody may have for a moment during a failover.
-    last: Vec<Option<Arc<Node>>>,
+    /// The last known owner of each slot. During a failover, a slot may briefly have no current
+    /// owner.
+    last_owners: Vec<Option<Arc<Node>>>,
     nodes: HashMap<Endpoint, Arc<Node>>,
-    ear: Option<Arc<ClusterSubscriber>>,
+    subscriber: Option<Arc<ClusterSubscriber>>,
 }
 
-impl Map {
-    /// Whether nothing is known.
+impl SlotMap {
+    /// Whether no slots have been discovered yet.
     pub fn is_empty(&self) -> bool {
         self.owners.is_empty()
     }
 
-    /// The node that has `slot`.
+    /// The node that owns `slot`.
     pub fn owner(&self, slot: Slot) -> Option<Arc<Node>> {
         self.owners.get(usize::from(slot)).cloned().flatten()
     }
 
-    /// All nodes that have slots.
+    /// All nodes that own slots.
     pub fn primaries(&self) -> Vec<Arc<Node>> {
-        each_once(&self.owners)
+        distinct_nodes(&self.owners)
     }
 
-    /// Whether `node`, which had `slot`, has lost all its slots, and another one has this.
+    /// Whether `node`, the former owner of `slot`, has lost all its slots and `slot` has a new
+    /// owner.
     pub fn is_replaced(&self, slot: Slot, node: &Arc<Node>) -> bool {
         self.owner(slot).is_some_and(|owner| !Arc::ptr_eq(&owner, node))
             && !has_slots(&self.owners, node)
     }
 
-    /// All nodes.
+    /// All known nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 
-    /// The node at `endpoint`, which has or gets slots, reached with the settings of `opener`.
-    pub fn node(&mut self, endpoint: Endpoint, opener: &Connector) -> Arc<Node> {
-        let new = |endpoint: &Endpoint| Arc::new(Node::new(endpoint.clone(), opener));
+    /// Returns the node at `endpoint`, which owns or is importing slots. A new node uses the
+    /// settings of `connector`.
+    pub fn node(&mut self, endpoint: Endpoint, connector: &Connector) -> Arc<Node> {
+        let new = |endpoint: &Endpoint| Arc::new(Node::new(endpoint.clone(), connector));
         let node = self.nodes.entry(endpoint).or_insert_with_key(new).clone();
-        if let Some(ear) = &self.ear {
-            node.listen(ear);
+        if let Some(subscriber) = &self.subscriber {
+            node.listen(subscriber);
         }
         node
     }
 
-    /// Passes the messages of all nodes, including those to come, to `ear`.
-    pub fn listen(&mut self, ear: Arc<ClusterSubscriber>) {
+    /// Forwards the Pub/Sub messages of all current and future nodes to `subscriber`.
+    pub fn listen(&mut self, subscriber: Arc<ClusterSubscriber>) {
         for node in self.primaries() {
-            node.listen(&ear);
+            node.listen(&subscriber);
         }
-        self.ear = Some(ear);
+        self.subscriber = Some(subscriber);
     }
 
-    /// Gives `slot` to this node. Returns whether it [took over](Self::replace).
+    /// Assigns `slot` to `node`. Returns whether that may be a failover; see
+    /// [`replace`](Self::replace).
     pub fn assign(&mut self, slot: Slot, node: &Arc<Node>) -> bool {
         let had_slots = has_slots(&self.owners, node);
         let slot = usize::from(slot);
         let Some(owner) = self.owners.get_mut(slot) else { return false };
         *owner = Some(node.clone());
-        let before = self.last[slot].replace(node.clone());
+        let before = self.last_owners[slot].replace(node.clone());
         let before = before.filter(|before| !Arc::ptr_eq(before, node));
         before.iter().for_each(|before| node.inherits_from(before));
         !had_slots && before.is_some()
     }
 
-    /// Gives the slots to these nodes, and takes all others away. Returns the nodes that took over:
-    /// they got slots of another node, which may have failed. That is ruled out only if both have slots before and after:
-    /// then they were moved together with their locks. Who had some when we last looked may have been a replica since.
+    /// Replaces all slot assignments. Returns the nodes that may have been promoted in a failover.
+    ///
+    /// Any change of owner may be a failover, unless the old owner still has slots and the new
+    /// owner already had some. In that case the slots migrated together with their locks. Having
+    /// had slots is not enough by itself: the new owner may have been a replica since the last
+    /// refresh.
     pub fn replace(
         &mut self,
         owned: impl Iterator<Item = (RangeInclusive<Slot>, Endpoint)>,
-        opener: &Connector,
+        connector: &Connector,
     ) -> Vec<Arc<Node>> {
         let mut owners = vec![None; SLOTS];
         for (slots, endpoint) in owned {
-            let node = self.node(endpoint, opener);
+            let node = self.node(endpoint, connector);
             node.connector().server().slot = Some(*slots.start());
             for slot in slots {
                 if let Some(owner) = owners.get_mut(usize::from(slot)) {
@@ -97,11 +104,11 @@ impl Map {
             }
         }
         let before = std::mem::replace(&mut self.owners, owners);
-        self.last.resize(SLOTS, None);
+        self.last_owners.resize(SLOTS, None);
         let mut changes: Vec<[Arc<Node>; 2]> = Vec::new();
-        for (last, to) in self.last.iter_mut().zip(&self.owners) {
+        for (last_owners, to) in self.last_owners.iter_mut().zip(&self.owners) {
             let Some(to) = to else { continue };
-            let from = last.replace(to.clone());
+            let from = last_owners.replace(to.clone());
             let Some(from) = from.filter(|from| !Arc::ptr_eq(from, to)) else { continue };
             to.inherits_from(&from);
             let is_known =
@@ -111,24 +118,24 @@ impl Map {
             }
         }
         changes.retain(|[from, to]| !has_slots(&self.owners, from) || !has_slots(&before, to));
-        let took_over = each_once(&Vec::from_iter(changes.into_iter().map(|[_, to]| Some(to))));
-        // Steps that others are carrying out go on.
-        let responsible = self.responsible();
-        self.nodes.retain(|_, node| responsible.iter().any(|one| Arc::ptr_eq(one, node)));
-        took_over
+        let promoted = distinct_nodes(&Vec::from_iter(changes.into_iter().map(|[_, to]| Some(to))));
+        // Operations in flight on a removed node still complete.
+        let last_known_owners = self.last_known_owners();
+        self.nodes.retain(|_, node| last_known_owners.iter().any(|one| Arc::ptr_eq(one, node)));
+        promoted
     }
 
-    /// The nodes that have slots, or had them last: nobody may have them for a moment.
-    pub fn responsible(&self) -> Vec<Arc<Node>> {
-        each_once(&self.last)
+    /// The current or last known owners of all slots, including slots that are briefly unassigned.
+    pub fn last_known_owners(&self) -> Vec<Arc<Node>> {
+        distinct_nodes(&self.last_owners)
     }
 }
 
-/// The nodes among `owners`.
-fn each_once(owners: &[Option<Arc<Node>>]) -> Vec<Arc<Node>> {
+/// The nodes in `owners`, without duplicates.
+fn distinct_nodes(owners: &[Option<Arc<Node>>]) -> Vec<Arc<Node>> {
     let mut nodes: Vec<Arc<Node>> = Vec::new();
     for owner in owners.iter().flatten() {
-        // Slots of one node are mostly in a row, so the last one found is looked at first.
+        // A node's slots are mostly consecutive, so the most recently added node is checked first.
         if !nodes.iter().rev().any(|known| Arc::ptr_eq(known, owner)) {
             nodes.push(owner.clone());
         }
@@ -136,7 +143,7 @@ fn each_once(owners: &[Option<Arc<Node>>]) -> Vec<Arc<Node>> {
     nodes
 }
 
-/// Whether this node has any slot.
+/// Whether `node` owns any slot.
 fn has_slots(owners: &[Option<Arc<Node>>], node: &Arc<Node>) -> bool {
     owners.iter().flatten().any(|owner| Arc::ptr_eq(owner, node))
 }
@@ -159,7 +166,7 @@ mod tests {
         Endpoint::Tcp { host: "127.0.0.1".into(), port, family: None }
     }
 
-    fn opener() -> Connector {
+    fn connector() -> Connector {
         let settings = Settings {
             target: Target::Server(at(1)),
             database: 0,
@@ -173,15 +180,15 @@ mod tests {
         Connector::new(settings).unwrap()
     }
 
-    /// Lets every client subscribe, and tells of each that does.
+    /// Accepts every subscription and reports it on `subscribed`.
     async fn serve(listener: TcpListener, subscribed: UnboundedSender<()>) {
         while let Ok((mut stream, _)) = listener.accept().await {
             let subscribed = subscribed.clone();
             tokio::spawn(async move {
-                let mut room = [0; 4096];
-                while let Ok(count @ 1..) = stream.read(&mut room).await {
+                let mut buffer = [0; 4096];
+                while let Ok(count @ 1..) = stream.read(&mut buffer).await {
                     let _ = stream.write_all(b":1\r\n").await;
-                    if String::from_utf8_lossy(&room[..count]).contains("SUBSCRIBE") {
+                    if String::from_utf8_lossy(&buffer[..count]).contains("SUBSCRIBE") {
                         let _ = subscribed.send(());
                     }
                 }
@@ -190,63 +197,63 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_gets_its_slots_back_is_listened_to_again() {
+    async fn a_node_that_regains_its_slots_is_subscribed_to_again() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (told, mut subscribed) = unbounded_channel();
-        tokio::spawn(serve(listener, told));
-        let (opener, mut map) = (opener(), Map::default());
-        map.replace([(ALL, at(port))].into_iter(), &opener);
+        let (on_subscribe, mut subscribed) = unbounded_channel();
+        tokio::spawn(serve(listener, on_subscribe));
+        let (connector, mut map) = (connector(), SlotMap::default());
+        map.replace([(ALL, at(port))].into_iter(), &connector);
         let (sender, messages) = unbounded_channel();
         map.listen(Arc::new(ClusterSubscriber::new(sender)));
         subscribed.recv().await;
 
-        // Another node takes over, and only then somebody listens anew.
-        map.replace([(ALL, at(1))].into_iter(), &opener);
+        // A failover happens first, and a new subscriber is registered afterwards.
+        map.replace([(ALL, at(1))].into_iter(), &connector);
         drop(messages);
         let (sender, _messages) = unbounded_channel();
         map.listen(Arc::new(ClusterSubscriber::new(sender)));
-        map.replace([(ALL, at(port))].into_iter(), &opener);
+        map.replace([(ALL, at(port))].into_iter(), &connector);
 
         assert!(timeout(Duration::from_secs(5), subscribed.recv()).await.is_ok());
     }
 
     #[test]
-    fn a_node_takes_over_also_slots_that_nobody_had_for_a_moment() {
-        let (opener, mut map) = (opener(), Map::default());
+    fn a_failover_is_detected_even_if_the_slots_were_briefly_unassigned() {
+        let (connector, mut map) = (connector(), SlotMap::default());
         let others = || (100..=16383, at(2));
-        map.replace([(0..=99, at(1)), others()].into_iter(), &opener);
+        map.replace([(0..=99, at(1)), others()].into_iter(), &connector);
 
-        assert_eq!(map.replace([others()].into_iter(), &opener).len(), 0);
+        assert_eq!(map.replace([others()].into_iter(), &connector).len(), 0);
         assert!(map.owner(0).is_none());
-        let took_over = map.replace([(0..=99, at(3)), others()].into_iter(), &opener);
-        let back = map.replace([others()].into_iter(), &opener).len()
-            + map.replace([(0..=99, at(3)), others()].into_iter(), &opener).len();
+        let promoted = map.replace([(0..=99, at(3)), others()].into_iter(), &connector);
+        let back = map.replace([others()].into_iter(), &connector).len()
+            + map.replace([(0..=99, at(3)), others()].into_iter(), &connector).len();
 
-        assert_eq!(took_over.len(), 1);
-        assert_eq!(took_over[0].endpoint(), &at(3));
-        assert_eq!(back, 0, "a node that has the slots again took them from nobody");
+        assert_eq!(promoted.len(), 1);
+        assert_eq!(promoted[0].endpoint(), &at(3));
+        assert_eq!(back, 0, "regaining its own slots is not a failover");
     }
 
     #[test]
-    fn a_node_takes_over_from_one_that_is_gone_though_it_had_slots_when_we_last_looked() {
-        let (opener, mut map) = (opener(), Map::default());
-        map.replace([(0..=99, at(1)), (100..=16383, at(2))].into_iter(), &opener);
+    fn an_existing_primary_that_inherits_all_slots_of_another_counts_as_a_failover() {
+        let (connector, mut map) = (connector(), SlotMap::default());
+        map.replace([(0..=99, at(1)), (100..=16383, at(2))].into_iter(), &connector);
 
-        let took_over = map.replace([(ALL, at(2))].into_iter(), &opener);
+        let promoted = map.replace([(ALL, at(2))].into_iter(), &connector);
 
-        assert_eq!(Vec::from_iter(took_over.iter().map(|node| node.endpoint())), [&at(2)]);
+        assert_eq!(Vec::from_iter(promoted.iter().map(|node| node.endpoint())), [&at(2)]);
     }
 
     #[test]
-    fn a_node_that_had_slots_takes_over_from_nobody_when_it_gets_more() {
-        let (opener, mut map) = (opener(), Map::default());
-        map.replace([(0..=99, at(1)), (100..=16383, at(2))].into_iter(), &opener);
+    fn resharding_between_two_primaries_is_not_a_failover() {
+        let (connector, mut map) = (connector(), SlotMap::default());
+        map.replace([(0..=99, at(1)), (100..=16383, at(2))].into_iter(), &connector);
         let growing = map.owner(100).unwrap();
 
         assert!(!map.assign(0, &growing));
         let moved = [(2..=99, at(1)), (0..=1, at(2)), (100..=16383, at(2))].into_iter();
 
-        assert_eq!(map.replace(moved, &opener).len(), 0);
+        assert_eq!(map.replace(moved, &connector).len(), 0);
     }
 }

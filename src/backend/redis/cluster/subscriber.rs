@@ -1,11 +1,14 @@
-//! The messages of all nodes as one stream.
+//! Pub/Sub in a Cluster: merges the messages of all primaries into one stream.
 //!
-//! `PUBLISH` counts the listeners on the node where the script runs (`tell` in `src/backend/redis/lua/queue/queue.lua`), but
-//! all nodes pass the message on. So a process
-//! subscribes to every primary, and joins no queue before the key's node counts it, or it would be passed over. Where it
-//! cannot subscribe, it polls. It might then still hear of its grant from another node, after the
-//! lock went to the next waiter, but a message alone grants nothing. Sharded messages (Redis 7) would spare the nodes that
-//! nobody listens to, but take a subscription for each slot in use, and a second way for servers without them.
+//! `PUBLISH` is broadcast to all nodes, but counts only the subscribers on the node that runs the
+//! script (see `lua/queue/queue.lua`). A handoff skips a waiter that is not counted. So a process
+//! subscribes on every primary, and joins a queue only once it is subscribed on the key's node.
+//!
+//! If it cannot subscribe there, it polls. Another node may still deliver a grant message after the
+//! lock has gone to the next waiter. That is safe, because a message alone does not grant a lock.
+//!
+//! Sharded Pub/Sub (Redis 7) would avoid the broadcast, but needs one subscription per slot in use
+//! and a second code path for older servers.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -24,141 +27,146 @@ use crate::retry::Backoff;
 use crate::task::Task;
 use crate::task::lock;
 
-/// The pause after the first failure to subscribe; each further one doubles it.
+/// The backoff after a failure to subscribe.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
-/// The same grant arrives from all nodes within moments. Up to this many others may come in
-/// between.
-const REMEMBERED: usize = 1024;
+/// How many recent grants are kept for deduplication. All nodes deliver the same grant at nearly
+/// the same time.
+const DEDUP_WINDOW: usize = 1024;
 
-/// Takes the messages of all nodes.
+/// Receives the messages of all nodes and drops duplicate grants.
 #[derive(Debug)]
 pub struct ClusterSubscriber {
     listener: UnboundedSender<Message>,
-    /// The latest grants that were heard of. Two in different slots may have the same token.
-    heard: Mutex<VecDeque<Handoff>>,
+    /// The most recent grants. The id is compared too, because fencing tokens are unique only
+    /// within a slot.
+    recent_grants: Mutex<VecDeque<Handoff>>,
 }
 
 impl ClusterSubscriber {
-    /// Passes messages on to `listener`.
+    /// Creates a subscriber that forwards messages to `listener`.
     pub fn new(listener: UnboundedSender<Message>) -> Self {
-        ClusterSubscriber { listener, heard: Mutex::default() }
+        ClusterSubscriber { listener, recent_grants: Mutex::default() }
     }
 
-    fn hear(&self, message: Message) {
+    fn forward(&self, message: Message) {
         let is_new = match &message {
-            Message::Granted(_, handed) => self.is_new(handed),
+            Message::Granted(_, handoff) => self.is_new(handoff),
             _ => true,
         };
         if is_new {
-            // If nobody listens any more, the listeners end by themselves.
+            // If the receiver has been dropped, each `Listener` stops by itself.
             let _ = self.listener.send(message);
         }
     }
 
-    fn is_new(&self, handed: &Handoff) -> bool {
-        let mut heard = lock(&self.heard);
-        // Mostly it is among the last.
-        let is_new = !heard.iter().rev().any(|one| one == handed);
+    fn is_new(&self, handoff: &Handoff) -> bool {
+        let mut recent_grants = lock(&self.recent_grants);
+        // A duplicate is usually among the newest entries.
+        let is_new = !recent_grants.iter().rev().any(|one| one == handoff);
         if is_new {
-            heard.push_back(handed.clone());
-            let too_many = heard.len().saturating_sub(REMEMBERED);
-            heard.drain(..too_many);
+            recent_grants.push_back(handoff.clone());
+            let excess = recent_grants.len().saturating_sub(DEDUP_WINDOW);
+            recent_grants.drain(..excess);
         }
         is_new
     }
 }
 
-/// Listens to one node until it is dropped, and subscribes again when the connection breaks.
+/// The subscription on one node. It resubscribes after a connection failure, until it is dropped.
 #[derive(Debug)]
 pub struct Listener {
-    ear: Arc<ClusterSubscriber>,
-    progress: watch::Receiver<Progress>,
-    /// Lets those who wait for the progress go on in the order they came, which `watch` does not.
-    line: tokio::sync::Mutex<()>,
+    subscriber: Arc<ClusterSubscriber>,
+    state: watch::Receiver<State>,
+    /// Resumes the callers of `subscribed` in FIFO order, which `watch` does not guarantee.
+    fifo: tokio::sync::Mutex<()>,
     _task: Task,
 }
 
 #[derive(Debug)]
-enum Progress {
+enum State {
     Opening,
     Open,
     Failed(Error),
 }
 
 impl Listener {
-    /// Listens to the server that `opener` leads to.
-    pub fn start(opener: Arc<Connector>, ear: Arc<ClusterSubscriber>) -> Self {
-        let (told, progress) = watch::channel(Progress::Opening);
+    /// Starts subscribing on the server of `connector`.
+    pub fn start(connector: Arc<Connector>, subscriber: Arc<ClusterSubscriber>) -> Self {
+        let (state_sender, state) = watch::channel(State::Opening);
         let _task = Task::start({
-            let ear = ear.clone();
+            let subscriber = subscriber.clone();
             async move {
                 select! {
-                    () = listen(&opener, &ear, &told) => {}
-                    () = ear.listener.closed() => {}
+                    () = listen(&connector, &subscriber, &state_sender) => {}
+                    () = subscriber.listener.closed() => {}
                 }
             }
         });
-        Listener { ear, progress, line: tokio::sync::Mutex::default(), _task }
+        Listener { subscriber, state, fifo: tokio::sync::Mutex::default(), _task }
     }
 
-    /// Whether it passes messages on to this `ear`.
-    pub fn feeds(&self, ear: &Arc<ClusterSubscriber>) -> bool {
-        Arc::ptr_eq(&self.ear, ear)
+    /// Whether this listener forwards its messages to `subscriber`.
+    pub fn forwards_to(&self, subscriber: &Arc<ClusterSubscriber>) -> bool {
+        Arc::ptr_eq(&self.subscriber, subscriber)
     }
 
-    /// Whether it has no connection to its node, but may have one later. Steps may be waiting for that.
+    /// Whether the subscription is down but may recover. Operations may be waiting for it.
     pub fn is_reconnecting(&self) -> bool {
-        match &*self.progress.borrow() {
-            // It has ended.
-            _ if self.ear.listener.is_closed() => false,
-            Progress::Opening => true,
-            Progress::Open => false,
-            Progress::Failed(error) => error.is_transient(),
+        match &*self.state.borrow() {
+            // The listener has stopped.
+            _ if self.subscriber.listener.is_closed() => false,
+            State::Opening => true,
+            State::Open => false,
+            State::Failed(error) => error.is_transient(),
         }
     }
 
-    /// Waits until it is known whether the messages of this node reach us. An error says why they
-    /// do not.
+    /// Waits for the outcome of the current attempt to subscribe. `Err` gives the reason why it
+    /// failed.
     pub async fn subscribed(&self) -> Result<()> {
-        let _turn = self.line.lock().await;
-        let mut progress = self.progress.clone();
-        match progress.wait_for(|progress| !matches!(progress, Progress::Opening)).await.as_deref()
-        {
-            Ok(Progress::Failed(error)) => Err(error.clone()),
+        let _turn = self.fifo.lock().await;
+        let mut state = self.state.clone();
+        match state.wait_for(|state| !matches!(state, State::Opening)).await.as_deref() {
+            Ok(State::Failed(error)) => Err(error.clone()),
             Ok(_) => Ok(()),
             Err(_) => Err(Error::Unreachable(Cause::new("the Pub/Sub subscription was closed"))),
         }
     }
 }
 
-async fn listen(opener: &Arc<Connector>, ear: &ClusterSubscriber, told: &watch::Sender<Progress>) {
-    let mut pause = BACKOFF.initial;
+async fn listen(
+    connector: &Arc<Connector>,
+    subscriber: &ClusterSubscriber,
+    state_sender: &watch::Sender<State>,
+) {
+    let mut delay = BACKOFF.initial;
     loop {
-        match pubsub::subscribe(opener.clone()).await {
+        match pubsub::subscribe(connector.clone()).await {
             Ok(mut messages) => {
                 let opened = Instant::now();
-                told.send_replace(Progress::Open);
-                // What was published before the subscription is lost.
-                ear.hear(Message::Missed);
+                state_sender.send_replace(State::Open);
+                // Messages published before the subscription are lost.
+                subscriber.forward(Message::Missed);
                 while let Some(message) = messages.recv().await {
-                    ear.hear(message);
+                    subscriber.forward(message);
                 }
-                told.send_replace(Progress::Opening);
-                // The node may be gone: a beat finds out.
-                ear.hear(Message::Missed);
+                state_sender.send_replace(State::Opening);
+                // The node may be down. The heartbeat that this triggers will detect that.
+                subscriber.forward(Message::Missed);
                 if opened.elapsed() >= BACKOFF.max {
-                    pause = BACKOFF.initial;
+                    delay = BACKOFF.initial;
                     continue;
                 }
-                // A node may let us subscribe only to hang up.
+                // Back off, because a node may accept each subscription and then close the
+                // connection.
             }
             Err(error) => {
-                told.send_replace(Progress::Failed(error));
+                state_sender.send_replace(State::Failed(error));
             }
         }
-        sleep(pause).await;
-        pause = BACKOFF.next(pause);
+        sleep(delay).await;
+        delay = BACKOFF.next(delay);
     }
 }
 
@@ -169,49 +177,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_grant_that_is_heard_from_several_nodes_is_told_once() {
+    fn a_grant_received_from_several_nodes_is_forwarded_once() {
         let (sender, mut messages) = unbounded_channel();
-        let ear = ClusterSubscriber::new(sender);
+        let subscriber = ClusterSubscriber::new(sender);
         let granted = |id: &str, token| {
-            let handed = Handoff { id: id.into(), token };
-            Message::Granted("k".into(), handed)
+            let handoff = Handoff { id: id.into(), token };
+            Message::Granted("k".into(), handoff)
         };
 
         for (id, token) in [("a", 1), ("a", 1), ("b", 1), ("a", 1), ("a", 2), ("b", 1)] {
-            ear.hear(granted(id, token));
+            subscriber.forward(granted(id, token));
         }
-        for token in 3..3 * REMEMBERED as u64 {
-            ear.hear(granted("a", token));
+        for token in 3..3 * DEDUP_WINDOW as u64 {
+            subscriber.forward(granted("a", token));
         }
 
         for (id, token) in [("a", 1), ("b", 1), ("a", 2), ("a", 3)] {
             assert_eq!(messages.try_recv(), Ok(granted(id, token)));
         }
-        assert_eq!(ear.heard.lock().unwrap().len(), REMEMBERED);
+        assert_eq!(subscriber.recent_grants.lock().unwrap().len(), DEDUP_WINDOW);
     }
 
     #[tokio::test]
-    async fn who_waits_to_be_heard_goes_on_in_the_order_they_came_and_before_who_comes_later() {
-        let (told, progress) = watch::channel(Progress::Opening);
+    async fn callers_waiting_for_the_subscription_resume_in_fifo_order() {
+        let (state_sender, state) = watch::channel(State::Opening);
         let _task = Task::start(async {});
-        let ear = Arc::new(ClusterSubscriber::new(unbounded_channel().0));
-        let listener = Arc::new(Listener { ear, progress, line: Default::default(), _task });
+        let subscriber = Arc::new(ClusterSubscriber::new(unbounded_channel().0));
+        let listener = Arc::new(Listener { subscriber, state, fifo: Default::default(), _task });
         let order = Arc::<Mutex<Vec<u32>>>::default();
-        let ask = |number| {
+        let spawn_waiter = |number| {
             let (listener, order) = (listener.clone(), order.clone());
             tokio::spawn(async move {
                 listener.subscribed().await.unwrap();
                 order.lock().unwrap().push(number);
             })
         };
-        let waiting: Vec<_> = (0..30).map(ask).collect();
+        let waiting: Vec<_> = (0..30).map(spawn_waiter).collect();
         tokio::task::yield_now().await;
 
-        let late = ask(30);
-        told.send_replace(Progress::Open);
+        let late = spawn_waiter(30);
+        state_sender.send_replace(State::Open);
 
-        for asked in waiting {
-            asked.await.unwrap();
+        for waiter in waiting {
+            waiter.await.unwrap();
         }
         late.await.unwrap();
         assert_eq!(*order.lock().unwrap(), Vec::from_iter(0..=30));

@@ -18,28 +18,29 @@ mod stale_primary;
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The port of the node that has all slots but the last, as far as some nodes know.
-type Known = Arc<AtomicU16>;
+/// The port of the node that owns all slots but the last, in the view of the fake nodes that share
+/// this value.
+type OwnerPort = Arc<AtomicU16>;
 
-/// A node that gives each step the same answer.
+/// A fake node that sends the same reply to every operation.
 #[derive(Clone)]
-struct Fake {
-    answer: &'static str,
-    knows: Known,
-    /// Who has the last slot; 0 if it is the same.
+struct FakeNode {
+    canned_reply: &'static str,
+    owner: OwnerPort,
+    /// The port of the owner of the last slot, or 0 if that is the owner of the other slots.
     last: u16,
-    /// While it carries out a step, others learn that this one took over from it.
-    successor: Option<(Known, u16)>,
+    /// Simulates a failover during each operation: the shared view is set to this port.
+    successor: Option<(OwnerPort, u16)>,
 }
 
-impl Fake {
+impl FakeNode {
     async fn serve(self, listener: TcpListener) {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(self.clone().speak(stream));
+            tokio::spawn(self.clone().handle(stream));
         }
     }
 
-    async fn speak(self, mut stream: TcpStream) {
+    async fn handle(self, mut stream: TcpStream) {
         let mut commands = Commands::default();
         while let Ok(1..) = stream.read_buf(&mut commands.0).await {
             while let Some(command) = commands.pop() {
@@ -48,11 +49,11 @@ impl Fake {
                     "EVALSHA" => {
                         if let Some((others, successor)) = &self.successor {
                             others.store(*successor, Ordering::SeqCst);
-                            sleep(node::SLOW).await;
+                            sleep(node::SLOW_REPLY).await;
                         }
-                        self.answer.into()
+                        self.canned_reply.into()
                     }
-                    "SCAN" | "INFO" => self.answer.into(),
+                    "SCAN" | "INFO" => self.canned_reply.into(),
                     _ => ":1\r\n".into(),
                 };
                 if stream.write_all(reply.as_bytes()).await.is_err() {
@@ -66,9 +67,9 @@ impl Fake {
         let range = |first, last, port| {
             format!("*3\r\n:{first}\r\n:{last}\r\n*2\r\n$9\r\n127.0.0.1\r\n:{port}\r\n")
         };
-        let most = self.knows.load(Ordering::SeqCst);
-        let last = if self.last == 0 { most } else { self.last };
-        format!("*2\r\n{}{}", range(0, 16382, most), range(16383, 16383, last))
+        let owner_port = self.owner.load(Ordering::SeqCst);
+        let last = if self.last == 0 { owner_port } else { self.last };
+        format!("*2\r\n{}{}", range(0, 16382, owner_port), range(16383, 16383, last))
     }
 }
 
@@ -87,9 +88,9 @@ fn settings(port: u16) -> Settings {
     Settings { node, seeds: vec![seed], nat_map: Default::default() }
 }
 
-/// The answer to a step that a node carries out with the answer `old` while it is replaced by one that
-/// answers `new`. `is_aware`: the old one knows that it was replaced.
-async fn ask(
+/// Runs `action` on a node that replies `old` while it is replaced by a node that replies `new`.
+/// With `is_aware`, the old node's slot map shows the failover.
+async fn send_during_failover(
     action: Action,
     old: &'static str,
     new: &'static str,
@@ -99,10 +100,20 @@ async fn ask(
     let listeners = join_all(listeners).await.into_iter().map(|listener| listener.unwrap());
     let listeners: Vec<_> = listeners.collect();
     let ports: Vec<_> = listeners.iter().map(|one| one.local_addr().unwrap().port()).collect();
-    let known = Known::new(ports[0].into());
-    let next = Fake { answer: new, knows: known.clone(), last: ports[2], successor: None };
-    let knows = if is_aware { known.clone() } else { Known::new(ports[0].into()) };
-    let replaced = Fake { answer: old, knows, successor: Some((known, ports[1])), ..next.clone() };
+    let shared_owner = OwnerPort::new(ports[0].into());
+    let next = FakeNode {
+        canned_reply: new,
+        owner: shared_owner.clone(),
+        last: ports[2],
+        successor: None,
+    };
+    let owner = if is_aware { shared_owner.clone() } else { OwnerPort::new(ports[0].into()) };
+    let replaced = FakeNode {
+        canned_reply: old,
+        owner,
+        successor: Some((shared_owner, ports[1])),
+        ..next.clone()
+    };
     for (fake, listener) in [replaced, next.clone(), next].into_iter().zip(listeners) {
         tokio::spawn(fake.serve(listener));
     }
@@ -116,62 +127,62 @@ fn acquire() -> Action {
 }
 
 #[tokio::test]
-async fn what_a_node_did_before_it_was_replaced_may_be_known_to_the_next_that_refuses() {
+async fn the_outcome_is_unknown_if_the_old_primary_wrote_and_the_new_one_fails() {
     let refusal = "-CLUSTERDOWN for now\r\n";
     let release = Action::Release { id: "a".into() };
 
-    let granted = ask(acquire(), "$1\r\n7\r\n", refusal, true).await;
-    let released = ask(release, ":1\r\n", refusal, true).await;
+    let granted = send_during_failover(acquire(), "$1\r\n7\r\n", refusal, true).await;
+    let released = send_during_failover(release, ":1\r\n", refusal, true).await;
 
     assert!(matches!(granted, Err(Error::Unknown(_))), "{granted:?}");
     assert!(matches!(released, Err(Error::Unknown(_))), "{released:?}");
 }
 
 #[tokio::test]
-async fn a_refusal_is_told_though_a_node_that_was_replaced_had_answered_and_done_nothing() {
+async fn the_error_of_the_new_primary_is_returned_if_the_old_one_wrote_nothing() {
     let refusal = "-NOPERM no\r\n";
-    let nobody = "*1\r\n*2\r\n$-1\r\n$-1\r\n";
-    let taken = "*1\r\n*5\r\n:1\r\n:1000\r\n$1\r\nb\r\n$1\r\n7\r\n:1000\r\n";
+    let free = "*1\r\n*2\r\n$-1\r\n$-1\r\n";
+    let busy = "*1\r\n*5\r\n:1\r\n:1000\r\n$1\r\nb\r\n$1\r\n7\r\n:1000\r\n";
 
-    for (action, answer) in [(Action::Read, nobody), (acquire(), taken), (acquire(), ":0\r\n")] {
-        let refused = ask(action, answer, refusal, true).await;
-        assert_eq!(refused.unwrap_err().redis_code(), Some("NOPERM"), "{answer}");
+    for (action, canned_reply) in [(Action::Read, free), (acquire(), busy), (acquire(), ":0\r\n")] {
+        let refused = send_during_failover(action, canned_reply, refusal, true).await;
+        assert_eq!(refused.unwrap_err().redis_code(), Some("NOPERM"), "{canned_reply}");
     }
 }
 
 #[tokio::test]
-async fn a_node_that_always_takes_long_is_not_suspected_each_time() {
+async fn a_consistently_slow_node_does_not_trigger_a_refresh_per_reply() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let known = Known::new(port.into());
-    // It takes over from itself, which takes a while.
-    let successor = Some((known.clone(), port));
-    let fake = Fake { answer: ":1\r\n", knows: known, last: port, successor };
+    let shared_owner = OwnerPort::new(port.into());
+    // The node is its own successor, which only delays each reply.
+    let successor = Some((shared_owner.clone(), port));
+    let fake = FakeNode { canned_reply: ":1\r\n", owner: shared_owner, last: port, successor };
     let connections = Arc::new(AtomicUsize::new(0));
     let count = connections.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             count.fetch_add(1, Ordering::SeqCst);
-            tokio::spawn(fake.clone().speak(stream));
+            tokio::spawn(fake.clone().handle(stream));
         }
     });
     let cluster = Cluster::new(id::process(), settings(port)).unwrap();
 
-    let steps = 10;
-    for _ in 0..steps {
+    let operations = 10;
+    for _ in 0..operations {
         assert_eq!(
             Router::send(&cluster, Operation::new("k".into(), acquire())).await,
             Ok(Value::Int(1))
         );
     }
 
-    // Each look at the map takes a new connection.
+    // Each refresh of the slot map opens a new connection.
     let connections = connections.load(Ordering::SeqCst);
-    assert!(connections < steps, "{connections} connections for {steps} steps");
+    assert!(connections < operations, "{connections} connections for {operations} operations");
 }
 
 #[tokio::test]
-async fn those_who_ask_one_after_the_other_are_refused_together() {
+async fn consecutive_operations_share_a_permanent_discovery_error() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let cluster =
         Cluster::new(id::process(), settings(listener.local_addr().unwrap().port())).unwrap();
@@ -188,37 +199,37 @@ async fn those_who_ask_one_after_the_other_are_refused_together() {
         }
     });
 
-    let steps = 10;
-    for _ in 0..steps {
+    let operations = 10;
+    for _ in 0..operations {
         let refused = Router::send(&cluster, Operation::new("k".into(), acquire())).await;
         assert_eq!(refused.unwrap_err().redis_code(), Some("NOPERM"));
     }
 
     let connections = connections.load(Ordering::SeqCst);
-    assert!(connections < steps, "{connections} connections for {steps} steps");
+    assert!(connections < operations, "{connections} connections for {operations} operations");
 }
 
 #[tokio::test]
-async fn a_node_that_was_slow_is_not_asked_whether_it_was_replaced() {
-    // Nodes are asked in random order.
-    let tries = (0..8).map(|_| ask(acquire(), "$1\r\n7\r\n", ":0\r\n", false));
+async fn the_slot_map_is_not_fetched_from_a_suspected_stale_primary() {
+    // Repeated, because nodes are queried in random order.
+    let tries = (0..8).map(|_| send_during_failover(acquire(), "$1\r\n7\r\n", ":0\r\n", false));
 
-    for answer in join_all(tries).await {
-        assert_eq!(answer, Ok(Value::Int(0)), "what the old node granted does not count");
+    for canned_reply in join_all(tries).await {
+        assert_eq!(canned_reply, Ok(Value::Int(0)), "the grant of the old primary is discarded");
     }
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_does_not_keep_another_from_saying_what_it_is() {
-    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
+async fn a_hanging_seed_does_not_block_describe() {
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let [mut all, seed] = [&hangs, &other].map(|one| settings(one.local_addr().unwrap().port()));
+    let [mut all, seed] = [&hanging, &other].map(|one| settings(one.local_addr().unwrap().port()));
     all.seeds.extend(seed.seeds);
     all.node.connect_timeout = 10 * LIMIT;
-    let (knows, successor) = (Known::default(), None);
+    let (owner, successor) = (OwnerPort::default(), None);
     let last = other.local_addr().unwrap().port();
-    knows.store(last, Ordering::SeqCst);
-    let fake = Fake { answer: "$4\r\ntext\r\n", knows, last, successor };
+    owner.store(last, Ordering::SeqCst);
+    let fake = FakeNode { canned_reply: "$4\r\ntext\r\n", owner, last, successor };
     tokio::spawn(fake.serve(other));
 
     let described = timeout(LIMIT, Cluster::new(id::process(), all).unwrap().describe()).await;
@@ -226,24 +237,24 @@ async fn a_node_that_hangs_does_not_keep_another_from_saying_what_it_is() {
     assert!(described.expect("in time").unwrap().contains("text"));
 }
 
-/// A Cluster that knows one node only, which hangs and has been replaced since.
-async fn with_a_replaced_node(hangs: &TcpListener) -> Cluster {
+/// A Cluster whose slot map has a single node, which hangs and has since been replaced.
+async fn with_a_replaced_node(hanging: &TcpListener) -> Cluster {
     let successor = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let [old, new] = [hangs, &successor].map(|one| one.local_addr().unwrap().port());
-    let (mut settings, knows) = (settings(new), Known::new(old.into()));
+    let [old, new] = [hanging, &successor].map(|one| one.local_addr().unwrap().port());
+    let (mut settings, owner) = (settings(new), OwnerPort::new(old.into()));
     settings.node.connect_timeout = 10 * LIMIT;
     let cluster = Cluster::new(id::process(), settings).unwrap();
-    let fake = Fake { answer: ":0\r\n", knows: knows.clone(), last: 0, successor: None };
+    let fake = FakeNode { canned_reply: ":0\r\n", owner: owner.clone(), last: 0, successor: None };
     tokio::spawn(fake.serve(successor));
     cluster.topology.discover().await.unwrap();
-    knows.store(new, Ordering::SeqCst);
+    owner.store(new, Ordering::SeqCst);
     cluster
 }
 
 #[tokio::test]
-async fn no_kind_of_question_waits_for_a_node_that_hangs_once_it_is_replaced() {
-    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let cluster = with_a_replaced_node(&hangs).await;
+async fn no_request_waits_for_a_hanging_node_after_a_failover() {
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = with_a_replaced_node(&hanging).await;
     let read = Router::send(&cluster, Operation::new("k".into(), Action::Read));
 
     let all =
@@ -257,9 +268,9 @@ async fn no_kind_of_question_waits_for_a_node_that_hangs_once_it_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_back() {
-    let [hangs, other] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-    let [mut all, seed] = [&other, &hangs].map(|one| settings(one.local_addr().unwrap().port()));
+async fn a_hanging_seed_hides_neither_the_error_nor_the_recovery_of_another() {
+    let [hanging, other] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [mut all, seed] = [&other, &hanging].map(|one| settings(one.local_addr().unwrap().port()));
     all.seeds.extend(seed.seeds);
     all.node.connect_timeout = LIMIT / 2;
     other.set_nonblocking(true).unwrap();
@@ -275,9 +286,14 @@ async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_b
     assert_eq!(refused.unwrap_err().redis_code(), Some("NOAUTH"));
 
     let port = other.local_addr().unwrap().port();
-    let fake = Fake { answer: ":0\r\n", knows: Known::new(port.into()), last: 0, successor: None };
+    let fake = FakeNode {
+        canned_reply: ":0\r\n",
+        owner: OwnerPort::new(port.into()),
+        last: 0,
+        successor: None,
+    };
     tokio::spawn(async move {
-        // It hangs up on all that have come so far, and on the next.
+        // Close all pending connections and the next one.
         while timeout(Duration::ZERO, other.accept()).await.is_ok() {}
         drop(other.accept().await);
         fake.serve(other).await
@@ -287,47 +303,45 @@ async fn a_node_that_hangs_hides_neither_the_refusal_of_another_nor_that_it_is_b
 }
 
 #[tokio::test]
-async fn a_seed_that_is_gone_does_not_hide_that_the_others_are_silent() {
-    let hangs = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut all = settings(hangs.local_addr().unwrap().port());
+async fn a_discovery_error_reports_both_a_timeout_and_an_unreachable_seed() {
+    let hanging = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut all = settings(hanging.local_addr().unwrap().port());
     all.seeds.insert(0, Endpoint::Unix("/nowhere".into()));
     all.node.connect_timeout = Duration::from_millis(500);
 
     let error =
         Topology::new(id::process(), all).unwrap().discover().await.unwrap_err().to_string();
 
-    assert!(
-        error.contains("no Cluster node replied") && error.contains("/nowhere"),
-        "{error}"
-    );
+    assert!(error.contains("no Cluster node replied") && error.contains("/nowhere"), "{error}");
 }
 
-/// The address of a node that serves no slot for now.
-async fn down() -> Endpoint {
+/// Starts a node that replies `CLUSTERDOWN`, and returns its address.
+async fn start_down_node() -> Endpoint {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let answer = "-CLUSTERDOWN for now\r\n";
-    let fake = Fake { answer, knows: Known::default(), last: port, successor: None };
+    let canned_reply = "-CLUSTERDOWN for now\r\n";
+    let fake = FakeNode { canned_reply, owner: OwnerPort::default(), last: port, successor: None };
     tokio::spawn(fake.serve(listener));
     settings(port).seeds.remove(0)
 }
 
 #[tokio::test]
-async fn locks_are_looked_for_on_all_nodes_that_have_slots_by_now() {
+async fn scan_covers_all_current_primaries() {
     let listeners =
         [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
             .map(|listener| listener.unwrap());
     let ports = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
-    let known = Known::new(ports[0].into());
-    let answers = ["*2\r\n$1\r\n0\r\n*1\r\n$1\r\na\r\n", "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nb\r\n"];
-    for (answer, listener) in answers.into_iter().zip(listeners) {
-        let fake = Fake { answer, knows: known.clone(), last: ports[0], successor: None };
+    let shared_owner = OwnerPort::new(ports[0].into());
+    let replies = ["*2\r\n$1\r\n0\r\n*1\r\n$1\r\na\r\n", "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nb\r\n"];
+    for (canned_reply, listener) in replies.into_iter().zip(listeners) {
+        let fake =
+            FakeNode { canned_reply, owner: shared_owner.clone(), last: ports[0], successor: None };
         tokio::spawn(fake.serve(listener));
     }
     let cluster = Cluster::new(id::process(), settings(ports[0])).unwrap();
     assert_eq!(cluster.scan("").await.unwrap().concat(), "a");
 
-    known.store(ports[1], Ordering::SeqCst);
+    shared_owner.store(ports[1], Ordering::SeqCst);
     sleep(2 * topology::REFRESH_INTERVAL).await;
 
     let mut found = cluster.scan("").await.unwrap();
@@ -336,9 +350,10 @@ async fn locks_are_looked_for_on_all_nodes_that_have_slots_by_now() {
 }
 
 #[tokio::test]
-async fn the_nodes_of_the_settings_are_asked_in_time_though_all_that_are_known_are_silent() {
+async fn seeds_are_queried_in_time_when_all_known_nodes_hang() {
     let mut settings = settings(0);
-    (settings.seeds, settings.node.connect_timeout) = (vec![down().await], Duration::from_secs(3));
+    (settings.seeds, settings.node.connect_timeout) =
+        (vec![start_down_node().await], Duration::from_secs(3));
     let topology = Arc::new(Topology::new(id::process(), settings).unwrap());
     let mut silent = Vec::new();
     for slot in 0..20 {
@@ -351,18 +366,18 @@ async fn the_nodes_of_the_settings_are_asked_in_time_though_all_that_are_known_a
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_node_is_asked_however_short_the_time_to_connect_is() {
+async fn the_next_node_is_queried_even_with_a_short_connect_timeout() {
     let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let [first, next] = listeners.each_ref().map(|one| settings(one.local_addr().unwrap().port()));
     let short = redis::Settings { connect_timeout: Duration::from_millis(200), ..first.node };
 
-    let asked = discovery::discover_slots(
+    let discovered = discovery::discover_slots(
         [first.seeds, next.seeds].concat(),
         &Connector::new(short).unwrap(),
     )
     .await;
 
-    assert!(asked.is_err(), "both are silent");
+    assert!(discovered.is_err(), "neither node replies");
     listeners[1].set_nonblocking(true).unwrap();
     assert!(listeners[1].accept().is_ok());
 }

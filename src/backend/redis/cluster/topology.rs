@@ -1,4 +1,4 @@
-//! Which node has which slot, as far as is known, and how to find out.
+//! Cluster topology: the cached slot map, and when and how it is refreshed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::discovery::discover_slots;
 use super::node::Node;
 use super::settings::{Address, Settings};
-use super::slot_map::Map;
+use super::slot_map::SlotMap;
 use super::slots::Range;
 use super::subscriber::ClusterSubscriber;
 use crate::backend::SharedStr;
@@ -24,65 +24,65 @@ use crate::error::{Cause, Error, Result};
 use crate::key::Slot;
 use crate::task::lock;
 
-/// The shortest time between two looks at the whole map, however many steps went astray.
+/// The minimum time between two refreshes of the slot map, however many operations were redirected.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 
-/// An answer that is suspect waits no longer than this for a look at the map.
-const BRIEFLY: Duration = Duration::from_secs(2);
+/// The maximum time that a suspect reply waits for a refresh.
+const MAX_REFRESH_WAIT: Duration = Duration::from_secs(2);
 
-/// So many nodes that are known are asked before those of the settings. If all have new addresses, a look would
-/// otherwise be over before it comes to these.
-const BEFORE_SEEDS: usize = 2;
+/// How many known nodes are queried before the seeds. If all nodes have new addresses, a refresh
+/// would otherwise time out before it reaches the seeds.
+const NODES_BEFORE_SEEDS: usize = 2;
 
-/// Which node has which slot, as far as is known.
+/// The cached slot map of a Cluster.
 #[derive(Debug)]
 pub struct Topology {
     settings: Settings,
-    /// What the openers of all nodes are made from.
+    /// The template for the connectors of all nodes.
     pub connector: Connector,
-    map: Mutex<Map>,
-    looking: tokio::sync::Mutex<Looked>,
-    /// How often the nodes were asked for the map.
-    looks: watch::Sender<u64>,
-    /// Whether the map is about to be looked at in the background.
-    is_due: AtomicBool,
+    map: Mutex<SlotMap>,
+    last_refresh: tokio::sync::Mutex<LastRefresh>,
+    /// The number of completed refreshes.
+    refreshes: watch::Sender<u64>,
+    /// Whether a background refresh is pending.
+    is_refresh_scheduled: AtomicBool,
 }
 
-/// What came of the last look at the map.
+/// The outcome of the last refresh, and the earliest time for the next.
 #[derive(Debug)]
-struct Looked {
+struct LastRefresh {
     not_before: Instant,
     outcome: Result<()>,
 }
 
 impl Topology {
-    /// The Cluster that `settings` name; an error names what cannot be used in them.
+    /// Creates an empty topology for the Cluster in `settings`. An error names the invalid setting.
     pub fn new(process: SharedStr, settings: Settings) -> Result<Self> {
         Ok(Topology {
             connector: Connector::for_process(process, settings.node.clone())?,
             settings,
             map: Mutex::default(),
-            looking: tokio::sync::Mutex::new(Looked {
+            last_refresh: tokio::sync::Mutex::new(LastRefresh {
                 not_before: Instant::now(),
                 outcome: Ok(()),
             }),
-            looks: watch::Sender::new(0),
-            is_due: AtomicBool::new(false),
+            refreshes: watch::Sender::new(0),
+            is_refresh_scheduled: AtomicBool::new(false),
         })
     }
 
-    /// The node that has `slot`; looks for it where that is not known.
+    /// The node that owns `slot`. Refreshes the slot map if the owner is unknown.
     pub async fn owner(&self, slot: Slot) -> Result<Arc<Node>> {
         if let Some(node) = self.map().owner(slot) {
             return Ok(node);
         }
         self.discover().await?;
-        let nobody =
+        let unassigned =
             || Error::Redis { code: "CLUSTERDOWN".into(), message: "Hash slot not served".into() };
-        self.map().owner(slot).ok_or_else(nobody)
+        self.map().owner(slot).ok_or_else(unassigned)
     }
 
-    /// All nodes that have slots; looks for them where none is known.
+    /// All nodes that own slots. Fetches the slot map if it is empty.
     pub async fn primaries(&self) -> Result<Vec<Arc<Node>>> {
         if self.map().is_empty() {
             self.discover().await?;
@@ -90,95 +90,99 @@ impl Topology {
         Ok(self.map().primaries())
     }
 
-    /// The nodes that have slots, or had them last: nobody may have them for a moment.
-    pub fn responsible(&self) -> Vec<Arc<Node>> {
-        self.map().responsible()
+    /// The current or last known owners of all slots, including slots that are briefly unassigned.
+    pub fn last_known_owners(&self) -> Vec<Arc<Node>> {
+        self.map().last_known_owners()
     }
 
-    /// Whether another node has taken over from `node`, which had `slot`. That one may not know it
-    /// yet, if it hung meanwhile.
+    /// Whether `node`, the former owner of `slot`, was replaced in a failover. A node that hung may
+    /// not know that yet.
     pub fn is_replaced(&self, slot: Slot, node: &Arc<Node>) -> bool {
         self.map().is_replaced(slot, node)
     }
 
-    /// The answer of `node` to `question`, or an error once another node [has taken over](Self::is_replaced) the
-    /// `slot` that it had: it may never answer.
+    /// Awaits a `request` to `node`. Fails once the node [is replaced](Self::is_replaced) as the
+    /// owner of `slot`, because it may never reply.
     pub async fn unless_replaced<T>(
         &self,
         slot: Option<Slot>,
         node: &Arc<Node>,
-        question: impl Future<Output = Result<T>>,
+        request: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         let is_replaced = |_: &u64| slot.is_some_and(|slot| self.is_replaced(slot, node));
-        let replaced = async { drop(self.looks.subscribe().wait_for(is_replaced).await) };
+        let replaced = async { drop(self.refreshes.subscribe().wait_for(is_replaced).await) };
         select! {
             biased;
-            answer = question => answer,
+            result = request => result,
             () = replaced => Err(Error::Unknown(Cause::new("the node was replaced in a failover"))),
         }
     }
 
-    /// The node at `address`, which has some keys of `slot` at least.
+    /// The node at `address`, which has at least some keys of `slot`.
     pub fn node(&self, slot: Slot, address: Address) -> Arc<Node> {
-        let node = self.map().node(self.settings.reached(address), &self.connector);
+        let node = self.map().node(self.settings.endpoint_for(address), &self.connector);
         node.connector().server().slot = Some(slot);
         node
     }
 
-    /// Notes that a node said that `slot` is at `address` now.
+    /// Records a `MOVED` redirection of `slot` to `address`.
     pub async fn moved(self: &Arc<Self>, slot: Slot, address: Address) {
-        let looks_first = !self.settings.node.grace_period.is_zero();
-        if looks_first {
-            // Only the whole map tells whether that node has taken over, and nothing may be granted there.
+        let refreshes_first = !self.settings.node.grace_period.is_zero();
+        if refreshes_first {
+            // Only the full slot map shows whether this is a failover, after which the grace period
+            // forbids grants.
             self.refresh_briefly().await;
         }
         let node = self.node(slot, address);
-        let took_over = self.map().assign(slot, &node);
-        if took_over {
-            self.took_over(&node);
+        let is_failover = self.map().assign(slot, &node);
+        if is_failover {
+            self.record_failover(&node);
         }
-        // A slot seldom moves alone: others mostly moved with it, or all that a node had.
-        if !looks_first || took_over {
+        // A slot rarely moves alone: resharding moves many, and a failover moves all slots of a
+        // node.
+        if !refreshes_first || is_failover {
             self.schedule_refresh();
         }
     }
 
-    /// Looks at the map in the background.
+    /// Refreshes the slot map in the background.
     pub fn schedule_refresh(self: &Arc<Self>) {
-        if self.is_due.swap(true, Ordering::SeqCst) {
+        if self.is_refresh_scheduled.swap(true, Ordering::SeqCst) {
             return;
         }
         let topology = self.clone();
         tokio::spawn(async move {
-            // Steps that need the outcome see it for themselves.
+            // Operations that depend on the refresh get its error from their own call to
+            // `discover`.
             let _ = topology.discover().await;
-            topology.is_due.store(false, Ordering::SeqCst);
+            topology.is_refresh_scheduled.store(false, Ordering::SeqCst);
         });
     }
 
-    /// Looks at the map, but does not wait long for that.
+    /// Refreshes the slot map, but waits at most [`MAX_REFRESH_WAIT`] for the result.
     pub async fn refresh_briefly(self: &Arc<Self>) {
         let topology = self.clone();
-        let looks = tokio::spawn(async move { topology.discover().await });
-        let _ = timeout(BRIEFLY, looks).await;
+        let refresh = tokio::spawn(async move { topology.discover().await });
+        let _ = timeout(MAX_REFRESH_WAIT, refresh).await;
     }
 
-    /// Passes the messages of all nodes, including those that are found later, to `ear`.
-    pub fn listen(&self, ear: Arc<ClusterSubscriber>) {
-        self.map().listen(ear);
+    /// Forwards the Pub/Sub messages of all current and future nodes to `subscriber`.
+    pub fn listen(&self, subscriber: Arc<ClusterSubscriber>) {
+        self.map().listen(subscriber);
     }
 
-    /// Until when at least one node grants nothing.
+    /// The latest end of a failover grace period on any node.
     pub fn grace_period_end(&self) -> Option<BootInstant> {
         let map = self.map();
-        let settles = |node: &Arc<Node>| node.connector().server().identity.grace_period_end();
-        map.nodes().filter_map(settles).max()
+        let grace_period_end =
+            |node: &Arc<Node>| node.connector().server().identity.grace_period_end();
+        map.nodes().filter_map(grace_period_end).max()
     }
 
-    /// What each primary says of itself, below a line `# Primary host:port`. Of one that says nothing,
-    /// the field `refusal` or `silence` tells why.
+    /// The `INFO` of each primary, below a line `# Primary host:port`. If a node returns none, the
+    /// field `refusal` (an error reply) or `silence` (no reply) gives the reason.
     pub async fn describe(&self) -> Result<String> {
-        let ask = |node: Arc<Node>| async move {
+        let describe_node = |node: Arc<Node>| async move {
             let text = match self.connector.for_endpoint(node.endpoint().clone()).describe().await {
                 Ok(text) => text,
                 Err(error) if error.redis_code().is_some() => format!("refusal:{error}"),
@@ -186,54 +190,57 @@ impl Topology {
             };
             format!("# Primary {}\n{text}\n", node.endpoint())
         };
-        Ok(join_all(self.primaries().await?.into_iter().map(ask)).await.concat())
+        Ok(join_all(self.primaries().await?.into_iter().map(describe_node)).await.concat())
     }
 
-    /// Whether there is a connection to any node now.
+    /// Whether any node has an open command connection.
     pub fn is_connected(&self) -> bool {
         self.map().nodes().any(|node| node.is_connected())
     }
 
-    /// Looks at the map, unless somebody has just done so.
+    /// Refreshes the slot map, unless it has just been refreshed.
     pub async fn refresh(&self) -> Result<()> {
-        let is_fresh = Instant::now() < self.looking.lock().await.not_before;
+        let is_fresh = Instant::now() < self.last_refresh.lock().await.not_before;
         if is_fresh { Ok(()) } else { self.discover().await }
     }
 
-    /// Asks the nodes which of them has which slot. Callers that come while somebody asks share the
-    /// answer.
+    /// Fetches the slot map. Concurrent callers share one result.
     pub async fn discover(&self) -> Result<()> {
-        let before = *self.looks.borrow();
-        let mut looking = self.looking.lock().await;
-        if *self.looks.borrow() != before {
-            return looking.outcome.clone();
+        let before = *self.refreshes.borrow();
+        let mut last_refresh = self.last_refresh.lock().await;
+        if *self.refreshes.borrow() != before {
+            return last_refresh.outcome.clone();
         }
-        if let Err(refusal) = &looking.outcome
+        if let Err(refusal) = &last_refresh.outcome
             && !refusal.is_transient()
-            && Instant::now() < looking.not_before
+            && Instant::now() < last_refresh.not_before
         {
-            // Thousands may stand in line, and would be refused one after the other.
+            // Reuse the permanent error. Otherwise thousands of queued callers would each wait for
+            // their own refresh.
             return Err(refusal.clone());
         }
-        sleep_until(looking.not_before).await;
-        let answer = discover_slots(self.candidates(), &self.connector).await;
-        // Jitter keeps many processes from asking in the same instant.
-        looking.not_before =
+        sleep_until(last_refresh.not_before).await;
+        let result = discover_slots(self.candidates(), &self.connector).await;
+        // Jitter keeps many processes from refreshing at the same time.
+        last_refresh.not_before =
             Instant::now() + REFRESH_INTERVAL.mul_f64(rand::random_range(1.0..1.5));
-        looking.outcome = answer.map(|ranges| self.learn(ranges));
-        self.looks.send_modify(|looks| *looks += 1);
-        looking.outcome.clone()
+        last_refresh.outcome = result.map(|ranges| self.apply(ranges));
+        self.refreshes.send_modify(|refreshes| *refreshes += 1);
+        last_refresh.outcome.clone()
     }
 
-    /// Which nodes to ask: those that are known, in random order, as one may know less than others;
-    /// after the first few of them, those of the settings, in their order; and last those that
-    /// [may not know](Node::may_be_behind) that they were replaced.
+    /// The nodes to query, in this order:
+    ///
+    /// 1. A few known nodes, shuffled because any one of them may have an incomplete view.
+    /// 2. The seeds, in their configured order.
+    /// 3. The other known nodes.
+    /// 4. Nodes that [may be stale](Node::may_be_stale).
     fn candidates(&self) -> Vec<Endpoint> {
         let mut nodes: Vec<Arc<Node>> = self.map().nodes().cloned().collect();
         nodes.shuffle(&mut rand::rng());
         let mut candidates: Vec<Endpoint> =
             nodes.iter().map(|node| node.endpoint().clone()).collect();
-        let mut at = candidates.len().min(BEFORE_SEEDS);
+        let mut at = candidates.len().min(NODES_BEFORE_SEEDS);
         for seed in &self.settings.seeds {
             if !candidates.contains(seed) {
                 candidates.insert(at, seed.clone());
@@ -245,23 +252,23 @@ impl Topology {
         candidates
     }
 
-    fn learn(&self, ranges: Vec<Range>) {
+    fn apply(&self, ranges: Vec<Range>) {
         let mut map = self.map();
-        let owned = ranges
-            .into_iter()
-            .map(|Range { first, last, primary }| (first..=last, self.settings.reached(primary)));
+        let owned = ranges.into_iter().map(|Range { first, last, primary }| {
+            (first..=last, self.settings.endpoint_for(primary))
+        });
         for node in map.replace(owned, &self.connector) {
-            self.took_over(&node);
+            self.record_failover(&node);
         }
     }
 
-    /// Notes that this node may have taken over from one that failed, and not know all locks.
-    fn took_over(&self, node: &Node) {
-        node.connector().server().identity.succeeds();
+    /// Records that `node` may have been promoted in a failover, and so may be missing locks.
+    fn record_failover(&self, node: &Node) {
+        node.connector().server().identity.record_failover();
         self.connector.failed_over.notify_one();
     }
 
-    fn map(&self) -> MutexGuard<'_, Map> {
+    fn map(&self) -> MutexGuard<'_, SlotMap> {
         lock(&self.map)
     }
 }

@@ -1,10 +1,13 @@
-//! Steps that leave in one command, and what its reply means for each.
+//! Batching: combines operations into one script call, and distributes its reply.
 //!
-//! **Steps that are ready together are one script**, because a script's own cost in Redis is larger
-//! than its work. Each step succeeds or fails by itself; if the whole script is refused (for one
-//! key that the user must not touch), it is asked again step by step. The limit of 64 keeps other
-//! clients from waiting for more than about 0.1 ms. Large operations get a smaller batch, and a script that
-//! has scanned many holders of shared locks defers its remaining reads to another one.
+//! Operations that are ready together share a script, because the overhead of a script call in
+//! Redis exceeds the work of one operation. Each operation succeeds or fails independently. If
+//! Redis rejects the whole script, for example because the ACL denies one key, the operations are
+//! re-sent one by one.
+//!
+//! The limit of 64 operations keeps a script from blocking other clients for more than about 0.1
+//! ms. Large operations get a smaller batch, and a script that has scanned many holders of shared
+//! locks defers its remaining reads to another call.
 
 use redis::{Cmd, Value};
 
@@ -17,63 +20,64 @@ use super::script::ScriptOptions;
 use crate::backend::SharedStr;
 use crate::error::{Cause, Error, Result};
 
-/// The most steps one script carries out: bounds how long other clients wait for it, at about a
-/// microsecond a step.
-const MOST_IN_A_SCRIPT: usize = 64;
+/// The maximum number of operations in one script call. At about 1 µs each, this bounds how long
+/// other clients are blocked.
+const MAX_BATCH_SIZE: usize = 64;
 
 /// The most bytes of names, ids and owners in one script, unless it has only one operation.
 const MAX_BATCH_BYTES: usize = 256 * 1024;
 
-/// The steps of one command.
+/// The operations that are sent in one command.
 #[derive(Debug)]
 pub struct Batch {
-    steps: Vec<Pending>,
-    /// The command is no script, so its reply is the one answer.
-    is_plain: bool,
+    operations: Vec<Pending>,
+    /// Whether the command is not a script, so that its reply is the result of the only operation.
+    is_plain_command: bool,
     /// The sum of the [sizes](Operation::size) of its operations.
     bytes: usize,
 }
 
-/// Who sends the replies.
+/// What is known about the role of the server that sent a reply.
 #[derive(Debug, Clone, Copy)]
-pub struct Sender {
-    /// Whether it was a replica when it was last connected to, over any connection.
+pub struct ServerRole {
+    /// Whether the server was a replica in the latest handshake on any connection.
     pub is_replica: bool,
-    /// Whether it is final if it refuses to write: it did so before, and this connection was opened to try again.
+    /// Whether a rejected write is final, because this connection was opened to retry an earlier
+    /// rejection.
     pub is_final: bool,
 }
 
-/// What a reply to a batch means besides the answers in it.
+/// The follow-up work after the reply to a batch.
 #[derive(Debug, Default)]
 pub struct BatchOutcome {
-    /// What must be sent again, with the text of the script.
+    /// The batches to re-send with `EVAL`.
     pub resend: Vec<Batch>,
-    /// The server does not let this user run scripts by their name.
+    /// Whether the server or its ACL rejects `EVALSHA`.
     pub needs_eval: bool,
-    /// What was granted, and has to be proven before its callers may know.
+    /// Grants that need replica acknowledgement before they are reported.
     pub unacknowledged: Vec<(Pending, Value)>,
-    /// The connection is of no more use: the server is a replica, so the next step should look for
-    /// the primary again, or it has a new password.
+    /// Whether the connection must be replaced: the server is a replica, so the primary has to be
+    /// found again, or its password has changed.
     pub is_rejected: bool,
 }
 
 impl Batch {
-    /// Splits `steps` into as many batches as it takes.
-    pub fn split(mut steps: Vec<Pending>) -> Vec<Self> {
+    /// Splits `operations` into as few batches as the limits allow.
+    pub fn split(mut operations: Vec<Pending>) -> Vec<Self> {
         let route = |pending: &Pending| pending.operation.route;
-        let is_in_cluster = steps.first().is_some_and(|first| route(first).is_some());
+        let is_in_cluster = operations.first().is_some_and(|first| route(first).is_some());
         if is_in_cluster {
-            // The sort is stable, so steps of the same key stay in order.
-            steps.sort_by_key(route);
-        } else if steps.len() == 1 {
-            return vec![Batch::from(steps)];
+            // The sort is stable, so operations on the same key stay in order.
+            operations.sort_by_key(route);
+        } else if operations.len() == 1 {
+            return vec![Batch::from(operations)];
         }
-        let mut batches: Vec<Batch> = Vec::with_capacity(steps.len().div_ceil(MOST_IN_A_SCRIPT));
-        for pending in steps {
+        let mut batches: Vec<Batch> = Vec::with_capacity(operations.len().div_ceil(MAX_BATCH_SIZE));
+        for pending in operations {
             match batches.last_mut() {
-                Some(last) if last.takes(&pending) => {
+                Some(last) if last.accepts(&pending) => {
                     last.bytes += pending.operation.size();
-                    last.steps.push(pending);
+                    last.operations.push(pending);
                 }
                 _ => batches.push(Batch::from(vec![pending])),
             }
@@ -81,25 +85,25 @@ impl Batch {
         batches
     }
 
-    fn from(steps: Vec<Pending>) -> Self {
-        let bytes = steps.iter().map(|pending| pending.operation.size()).sum();
-        Batch { steps, is_plain: false, bytes }
+    fn from(operations: Vec<Pending>) -> Self {
+        let bytes = operations.iter().map(|pending| pending.operation.size()).sum();
+        Batch { operations, is_plain_command: false, bytes }
     }
 
-    /// Whether there is room for the step, and it takes the same route.
-    fn takes(&self, pending: &Pending) -> bool {
-        // Checking the first is enough: a step that goes by itself is alone in its batch.
-        let goes_by_itself =
-            pending.is_unbatched() || self.steps.first().is_some_and(Pending::is_unbatched);
-        self.steps.len() < MOST_IN_A_SCRIPT
+    /// Whether `pending` fits into this batch and has the same route.
+    fn accepts(&self, pending: &Pending) -> bool {
+        // Checking the first is enough: an unbatched operation is alone in its batch.
+        let is_unbatched =
+            pending.is_unbatched() || self.operations.first().is_some_and(Pending::is_unbatched);
+        self.operations.len() < MAX_BATCH_SIZE
             && self.bytes + pending.operation.size() <= MAX_BATCH_BYTES
-            && !goes_by_itself
+            && !is_unbatched
             && self.route() == pending.operation.route
     }
 
-    /// How it gets to its keys in a Cluster.
+    /// The Cluster route that all operations of the batch share.
     pub fn route(&self) -> Option<Route> {
-        self.steps.first().and_then(|pending| pending.operation.route)
+        self.operations.first().and_then(|pending| pending.operation.route)
     }
 
     /// Whether the command must follow an `ASKING`.
@@ -107,168 +111,179 @@ impl Batch {
         self.route().is_some_and(|route| route.asking)
     }
 
-    /// The command that carries out the batch, in this `dialect`.
-    pub fn command(&mut self, dialect: ScriptOptions<'_>) -> Cmd {
-        self.is_plain = true;
-        match &*self.steps {
+    /// Builds the command that executes the batch.
+    pub fn command(&mut self, options: ScriptOptions<'_>) -> Cmd {
+        self.is_plain_command = true;
+        match &*self.operations {
             [Pending { operation: Operation { action: Action::Command(command), .. }, .. }] => {
                 command.clone()
             }
-            // This takes no more rights than version 2 needed to ask who holds a lock.
+            // This needs no more ACL permissions than version 2 needed to read a lock's holder.
             [Pending { operation: Operation { key, action: Action::Read, .. }, .. }]
-                if !dialect.has_full_script =>
+                if !options.has_full_script =>
             {
                 script::read_holder(key)
             }
-            steps => {
-                self.is_plain = false;
-                script::command(steps.iter().map(|one| &one.operation), dialect)
+            operations => {
+                self.is_plain_command = false;
+                script::command(operations.iter().map(|one| &one.operation), options)
             }
         }
     }
 
-    /// Hands out the answers in `reply`, the reply to the command that went `in_full` or not.
-    /// `needs_proof`: whether what is granted does not count yet.
-    /// `resent`: the locks that earlier steps may free only after these, because they had to be sent again.
+    /// Delivers the results in `reply` to the callers.
+    ///
+    /// - `uses_eval`: the script was sent with `EVAL` rather than `EVALSHA`.
+    /// - `needs_ack`: grants are held back until replicas acknowledge them.
+    /// - `resent`: the keys that earlier operations may release only after this batch, because they
+    ///   were re-sent.
     pub fn complete(
         self,
         reply: Value,
-        in_full: bool,
-        sender: Sender,
-        needs_proof: bool,
+        uses_eval: bool,
+        role: ServerRole,
+        needs_ack: bool,
         resent: &[SharedStr],
     ) -> BatchOutcome {
-        let mut replied = BatchOutcome::default();
-        if self.is_plain {
-            let answer = reply::or_unknown(reply).map_err(unsupported);
-            self.hand_out(vec![answer], sender, needs_proof, &mut replied);
-            return replied;
+        let mut outcome = BatchOutcome::default();
+        if self.is_plain_command {
+            let result = reply::or_unknown(reply).map_err(unsupported);
+            self.deliver(vec![result], role, needs_ack, &mut outcome);
+            return outcome;
         }
-        match reply::batch_results(reply, self.steps.len()) {
-            Ok(mut answers) => {
-                self.void_refusals(&mut answers, resent);
-                self.hand_out(answers, sender, needs_proof, &mut replied);
+        match reply::batch_results(reply, self.operations.len()) {
+            Ok(mut results) => {
+                self.invalidate_busy_replies(&mut results, resent);
+                self.deliver(results, role, needs_ack, &mut outcome);
             }
-            // The whole script is refused as each step would be.
+            // This error would be the same for each single operation.
             Err(error) if ends_connection(&error) => {
-                let answers = vec![Err(error); self.steps.len()];
-                self.hand_out(answers, sender, needs_proof, &mut replied);
+                let results = vec![Err(error); self.operations.len()];
+                self.deliver(results, role, needs_ack, &mut outcome);
             }
-            // After this, the server knows the script.
-            Err(Error::Redis { code, .. }) if code == "NOSCRIPT" && !in_full => {
-                replied.resend.push(self);
+            // `EVAL` also adds the script to the server's cache.
+            Err(Error::Redis { code, .. }) if code == "NOSCRIPT" && !uses_eval => {
+                outcome.resend.push(self);
             }
-            // A user with only the rights that version 2 needed may have to send scripts in full.
-            Err(Error::Redis { code, message }) if !in_full && refuses_evalsha(&code, &message) => {
-                replied.needs_eval = true;
-                replied.resend.push(self);
+            // A user with only the ACL permissions of version 2 may be allowed `EVAL` but not
+            // `EVALSHA`.
+            Err(Error::Redis { code, message })
+                if !uses_eval && refuses_evalsha(&code, &message) =>
+            {
+                outcome.needs_eval = true;
+                outcome.resend.push(self);
             }
             Err(error) if error.affects_whole_slot() || is_not_ready(&error) => self.fail(&error),
-            // One key that the user must not touch, or that is missing while its slot is being
-            // moved, is no reason to refuse the other steps.
+            // One key that the ACL denies, or that is missing during a slot migration, must not
+            // fail the other operations.
             Err(Error::Redis { message, .. })
-                if self.steps.len() > 1 && !is_unknown_command(&message) =>
+                if self.operations.len() > 1 && !is_unknown_command(&message) =>
             {
-                let one_by_one = self.steps.into_iter().map(|one| Batch::from(vec![one]));
-                replied.resend.extend(one_by_one);
+                let one_by_one = self.operations.into_iter().map(|one| Batch::from(vec![one]));
+                outcome.resend.extend(one_by_one);
             }
             Err(error) => self.fail(&unsupported(error)),
         }
-        // A caller that gave up meanwhile has undone its step already: it must not be carried out
-        // now.
-        for batch in &mut replied.resend {
-            batch.steps.retain(|pending| !pending.reply.is_closed());
+        // A caller that has given up has already rolled back its operation, so it must not be
+        // executed now.
+        for batch in &mut outcome.resend {
+            batch.operations.retain(|pending| !pending.reply.is_closed());
         }
-        replied.resend.retain(|batch| !batch.steps.is_empty());
-        replied
+        outcome.resend.retain(|batch| !batch.operations.is_empty());
+        outcome
     }
 
-    /// Refuses all steps as a replica does; see [`Sender::is_only`].
-    pub fn reject_as_replica(self, is_only: bool) {
-        let answers = vec![Err(read_only()); self.steps.len()];
-        self.hand_out(
-            answers,
-            Sender { is_replica: true, is_final: is_only },
+    /// Fails all operations with `READONLY`, as a replica would. See [`ServerRole::is_final`].
+    pub fn reject_as_replica(self, is_final: bool) {
+        let results = vec![Err(read_only()); self.operations.len()];
+        self.deliver(
+            results,
+            ServerRole { is_replica: true, is_final },
             false,
             &mut BatchOutcome::default(),
         );
     }
 
-    /// Whether a step may change something.
+    /// Whether any operation may write.
     pub fn writes(&self) -> bool {
-        self.steps.iter().any(|pending| pending.operation.writes())
+        self.operations.iter().any(|pending| pending.operation.writes())
     }
 
-    /// The locks that these steps may free.
+    /// The keys of the locks that these operations may release.
     pub fn released_keys(&self) -> impl Iterator<Item = SharedStr> + '_ {
-        self.steps
+        self.operations
             .iter()
             .filter(|one| one.operation.may_release())
             .map(|one| one.operation.key.clone())
     }
 
-    /// Makes callers ask again that were told that a lock is taken though its release is under way.
-    fn void_refusals(&self, answers: &mut [Result<Value>], resent: &[SharedStr]) {
-        for (Pending { operation: step, .. }, answer) in self.steps.iter().zip(answers) {
-            let is_meant = || step.acquires() && step.keys().any(|key| resent.contains(key));
-            if matches!(answer, Ok(Value::Int(..=0))) && is_meant() {
-                *answer = Err(Error::Unreachable(Cause::new("an earlier operation on this lock had to be re-sent")));
+    /// Turns a "busy" reply into a transient error if an earlier release of that lock is being
+    /// re-sent, so that the caller retries.
+    fn invalidate_busy_replies(&self, results: &mut [Result<Value>], resent: &[SharedStr]) {
+        for (Pending { operation, .. }, result) in self.operations.iter().zip(results) {
+            let is_affected =
+                || operation.acquires() && operation.keys().any(|key| resent.contains(key));
+            if matches!(result, Ok(Value::Int(..=0))) && is_affected() {
+                *result = Err(Error::Unreachable(Cause::new(
+                    "an earlier operation on this lock had to be re-sent",
+                )));
             }
         }
     }
 
-    /// Tells all callers the same error.
+    /// Fails all operations with `error`.
     pub fn fail(self, error: &Error) {
-        fail(self.steps, error);
+        fail(self.operations, error);
     }
 
-    /// Whether a step may let its caller believe in a lock.
+    /// Whether any operation may start or extend a lease.
     pub fn grants(&self) -> bool {
-        self.steps.iter().any(|pending| pending.operation.grants())
+        self.operations.iter().any(|pending| pending.operation.grants())
     }
 
-    fn hand_out(
+    fn deliver(
         self,
-        answers: Vec<Result<Value>>,
-        sender: Sender,
-        needs_proof: bool,
-        replied: &mut BatchOutcome,
+        results: Vec<Result<Value>>,
+        role: ServerRole,
+        needs_ack: bool,
+        outcome: &mut BatchOutcome,
     ) {
         let mut deferred = Vec::new();
-        for (pending, mut answer) in self.steps.into_iter().zip(answers) {
-            match answer {
+        for (pending, mut result) in self.operations.into_iter().zip(results) {
+            match result {
                 Err(error) if error.redis_code() == Some(script::DEFERRED) => {
                     deferred.push(pending);
                     continue;
                 }
-                Ok(value) if needs_proof && pending.operation.has_granted(&value) => {
-                    replied.unacknowledged.push((pending, value));
+                Ok(value) if needs_ack && pending.operation.has_granted(&value) => {
+                    outcome.unacknowledged.push((pending, value));
                     continue;
                 }
                 _ => {}
             }
-            // It was asked to change something, and found no reason to. But it may be behind.
-            if sender.is_replica && matches!(answer, Ok(Value::Int(..=0))) {
-                answer = Err(read_only());
+            // A replica's data may be stale, so its negative reply to a write cannot be trusted.
+            if role.is_replica && matches!(result, Ok(Value::Int(..=0))) {
+                result = Err(read_only());
             }
-            if let Err(error) = &mut answer
+            if let Err(error) = &mut result
                 && ends_connection(error)
             {
-                replied.is_rejected = true;
-                if !sender.is_final || error.redis_code() == Some("NOAUTH") {
-                    // Nothing was done, and the next try may go to another server, or logs in.
+                outcome.is_rejected = true;
+                if !role.is_final || error.redis_code() == Some("NOAUTH") {
+                    // Nothing was executed. A retry may reach another server, or authenticate
+                    // again.
                     *error = Error::Unreachable(Cause::new(error.to_string()));
                 }
             }
-            // A caller that is gone needs no answer.
-            let _ = pending.reply.send(answer);
+            // The caller may have given up.
+            let _ = pending.reply.send(result);
         }
-        replied.resend.extend(Batch::split(deferred));
+        outcome.resend.extend(Batch::split(deferred));
     }
 }
 
-/// [`Error::Unsupported`], if the server lacks a command that every lock needs, rather than forbids
-/// it to this user.
+/// Maps "unknown command" to [`Error::Unsupported`]: the server lacks a command that every lock
+/// needs. ACL errors are returned unchanged.
 fn unsupported(error: Error) -> Error {
     match error {
         Error::Redis { message, .. } if is_unknown_command(&message) => {
@@ -278,20 +293,20 @@ fn unsupported(error: Error) -> Error {
     }
 }
 
-/// Whether a server or gateway says that it does not know `EVALSHA`, or does not allow it.
+/// Whether the error says that a server or proxy does not know or does not allow `EVALSHA`.
 fn refuses_evalsha(code: &str, message: &str) -> bool {
-    let said = format!("{code} {message}").to_ascii_lowercase();
-    let is_refusal = ["noperm", "allowed", "supported"].iter().any(|word| said.contains(word));
-    is_unknown_command(message) || is_refusal && said.contains("evalsha")
+    let text = format!("{code} {message}").to_ascii_lowercase();
+    let is_refusal = ["noperm", "allowed", "supported"].iter().any(|word| text.contains(word));
+    is_unknown_command(message) || is_refusal && text.contains("evalsha")
 }
 
-/// How a replica refuses a step.
+/// The error with which a replica rejects a write.
 fn read_only() -> Error {
     let message = "You can't write against a read only replica.".into();
     Error::Redis { code: "READONLY".into(), message }
 }
 
-/// Whether this is how a replica refuses a step, or a server that wants us to log in (again).
+/// Whether `error` comes from a replica, or from a server that requires (re-)authentication.
 fn ends_connection(error: &Error) -> bool {
     matches!(error.redis_code(), Some("READONLY" | "MASTERDOWN" | "NOAUTH"))
 }
@@ -306,7 +321,7 @@ mod tests {
         let sizes = |count, key_length| {
             let operation = |_| Pending::new(release(&"k".repeat(key_length))).0;
             let batches = Batch::split((0..count).map(operation).collect());
-            batches.iter().map(|batch| batch.steps.len()).collect::<Vec<_>>()
+            batches.iter().map(|batch| batch.operations.len()).collect::<Vec<_>>()
         };
 
         assert_eq!(sizes(65, 10), [64, 1]);
@@ -315,29 +330,29 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_refuses_to_everybody_is_not_sent_again_one_by_one() {
+    fn a_server_wide_error_does_not_split_the_batch() {
         let release = |id: &str| {
-            let step = Operation::new("k".into(), Action::Release { id: id.into() });
-            Pending::new(step)
+            let operation = Operation::new("k".into(), Action::Release { id: id.into() });
+            Pending::new(operation)
         };
-        for (refusal, again) in [
+        for (refusal, resent) in [
             ("LOADING Redis is loading the dataset in memory", 0),
             ("BUSY Redis is busy running a script.", 0),
             ("NOPERM No permissions to access a key", 2),
         ] {
-            let ((one, _answered), (other, _answered_too)) = (release("a"), release("b"));
+            let ((one, _first_reply), (other, _second_reply)) = (release("a"), release("b"));
             let mut batches = Batch::split(vec![one, other]);
             let reply = redis::parse_redis_value(format!("-{refusal}\r\n").as_bytes()).unwrap();
 
-            let replied = batches.remove(0).complete(
+            let outcome = batches.remove(0).complete(
                 reply,
                 true,
-                Sender { is_replica: false, is_final: false },
+                ServerRole { is_replica: false, is_final: false },
                 false,
                 &[],
             );
 
-            assert_eq!(replied.resend.len(), again, "{refusal}");
+            assert_eq!(outcome.resend.len(), resent, "{refusal}");
         }
     }
 }

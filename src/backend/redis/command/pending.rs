@@ -1,4 +1,4 @@
-//! Steps whose callers wait for an answer.
+//! Pending operations: submitted by a caller and not yet completed.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,63 +10,63 @@ use tokio::time::Instant;
 use super::operation::{Operation, Route};
 use crate::error::{Error, Result};
 
-/// A step whose caller waits for its answer.
+/// An operation whose caller is waiting for the reply.
 #[derive(Debug)]
 pub struct Pending {
-    /// The step.
+    /// The operation to execute.
     pub operation: Operation,
-    /// Where its answer goes.
+    /// Delivers the result to the caller.
     pub reply: oneshot::Sender<Result<Value>>,
-    /// When it was asked.
+    /// When the caller submitted the operation.
     pub submitted_at: Instant,
 }
 
 impl Pending {
-    /// A step that is asked now, and what brings its answer.
-    pub fn new(step: Operation) -> (Self, oneshot::Receiver<Result<Value>>) {
-        let (answer, answered) = oneshot::channel();
-        (Pending { operation: step, reply: answer, submitted_at: Instant::now() }, answered)
+    /// Wraps `operation`, and returns the receiver for its result.
+    pub fn new(operation: Operation) -> (Self, oneshot::Receiver<Result<Value>>) {
+        let (sender, receiver) = oneshot::channel();
+        (Pending { operation, reply: sender, submitted_at: Instant::now() }, receiver)
     }
 
-    /// [`Operation::goes_by_itself`].
+    /// See [`Operation::is_unbatched`].
     pub fn is_unbatched(&self) -> bool {
         self.operation.is_unbatched()
     }
 }
 
-/// Sends each step to the slot of its key, for a server that [is divided](super::server::Server). One
-/// that needs several slots is refused.
-pub fn route_by_slot(steps: &mut Vec<Pending>) {
-    let all = std::mem::take(steps);
+/// Routes each operation by the hash slot of its key, for a Cluster behind one address
+/// (`Server::is_sharded`). An operation that spans several slots fails with [`Error::CrossSlot`].
+pub fn route_by_slot(operations: &mut Vec<Pending>) {
+    let all = std::mem::take(operations);
     for mut pending in all {
         match pending.operation.slot() {
             Some(slot) => {
                 pending.operation.route = Some(Route { slot, asking: false, is_migrating: false });
-                steps.push(pending);
+                operations.push(pending);
             }
             None => fail([pending], &Error::CrossSlot),
         }
     }
 }
 
-/// Takes the steps that were asked at least so long ago, and those behind them that ask for the same locks:
-/// they must not pass the next try.
-pub fn older_than(age: Duration, steps: &mut Vec<Pending>) -> Vec<Pending> {
+/// Removes and returns the operations that have waited for at least `age`. Later acquires of the
+/// same locks are removed too, so that they cannot overtake the retry.
+pub fn older_than(age: Duration, operations: &mut Vec<Pending>) -> Vec<Pending> {
     let mut keys = HashSet::new();
-    let is_meant = |Pending { operation: step, submitted_at: asked, .. }: &mut Pending| {
-        let is_behind = || step.acquires() && step.keys().any(|key| keys.contains(key));
-        let is_meant = asked.elapsed() >= age || is_behind();
-        if is_meant {
-            keys.extend(step.keys().cloned());
+    let is_selected = |Pending { operation, submitted_at, .. }: &mut Pending| {
+        let is_behind = || operation.acquires() && operation.keys().any(|key| keys.contains(key));
+        let is_selected = submitted_at.elapsed() >= age || is_behind();
+        if is_selected {
+            keys.extend(operation.keys().cloned());
         }
-        is_meant
+        is_selected
     };
-    steps.extract_if(.., is_meant).collect()
+    operations.extract_if(.., is_selected).collect()
 }
 
-/// Tells the callers of `steps` the same error.
-pub fn fail(steps: impl IntoIterator<Item = Pending>, error: &Error) {
-    for pending in steps {
+/// Fails all `operations` with `error`.
+pub fn fail(operations: impl IntoIterator<Item = Pending>, error: &Error) {
+    for pending in operations {
         let _ = pending.reply.send(Err(error.clone()));
     }
 }

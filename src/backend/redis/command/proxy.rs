@@ -1,11 +1,11 @@
-//! What a gateway says in place of a reply from Redis.
+//! Errors that a proxy sends in place of a reply from Redis.
 
 use redis::Value;
 
 use crate::error::Cause;
 
-/// What a gateway says if it has no reply from Redis: Envoy's "upstream failure" and "no upstream host". Redis's own
-/// errors begin with a code in capitals.
+/// Recognises a proxy's report that Redis did not reply, such as Envoy's "upstream failure" and "no
+/// upstream host". Redis's own errors start with an uppercase code.
 pub fn failure(reply: &Value) -> Option<Cause> {
     let Value::ServerError(error) = reply else { return None };
     let text = format!("{} {}", error.code(), error.details().unwrap_or_default());

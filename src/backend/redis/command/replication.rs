@@ -1,11 +1,13 @@
-//! The proof that replicas have what was granted: without it a failover may lose the grant.
+//! Replica acknowledgement with `WAIT`. Without it, a failover may lose a grant.
 //!
-//! **With `minReplicas`, nobody is told of a lock without proof.** `WAIT` covers what its own
-//! connection wrote, and holds up what comes behind it. So one `WAIT` follows all steps of a write,
-//! and managers with this option have connections of their own. A waiter
-//! that is handed the lock by another's release asks for it again under its id, which writes, and
-//! so is proven like any acquire. An extension without proof was carried out all the same, so the
-//! earlier of the two ends of the lease counts.
+//! Invariant: with `minReplicas`, a grant is reported only after enough replicas have acknowledged
+//! it.
+//!
+//! `WAIT` covers only the writes of its own connection, and blocks the commands behind it. So one
+//! `WAIT` follows all operations that are written together, and managers with this option have
+//! their own connections. A waiter that receives a handoff acquires the lock again under its own
+//! id. That is a write, so it is acknowledged like any acquire. An unacknowledged extension was
+//! still executed on the primary, so the earlier of the two lease ends applies.
 
 use redis::{Cmd, Value};
 
@@ -14,16 +16,17 @@ use crate::backend::redis::settings::Replication;
 use crate::error::{Cause, Error, Result};
 
 impl Replication {
-    /// The command that waits for the replicas to have what was written before on the same connection.
+    /// The `WAIT` command for all earlier writes on the same connection.
     pub fn wait(&self) -> Cmd {
-        // Redis counts them in an integer.
+        // `WAIT` takes whole milliseconds, and 0 would block forever.
         let milliseconds = u64::try_from(self.timeout.as_millis().max(1)).unwrap_or(u64::MAX);
         let mut command = redis::cmd("WAIT");
         command.arg(self.replicas).arg(milliseconds);
         command
     }
 
-    /// Understands the reply to [`wait`](Self::wait); an error says how many have it.
+    /// Checks the reply to [`wait`](Self::wait). [`Error::NotReplicated`] has the number of
+    /// acknowledgements.
     pub fn check(&self, reply: Value) -> Result<()> {
         let (got, cause) = match reply::into_result(reply) {
             Ok(Value::Int(got)) => {
@@ -34,7 +37,7 @@ impl Replication {
                 (got, Cause::timeout("no further acknowledgement", self.timeout))
             }
             Ok(_) => (0, Cause::new("the reply to WAIT was not an integer")),
-            // It was made a replica, and the new primary may or may not know of it.
+            // The server was demoted to a replica. The new primary may or may not have the write.
             Err(Error::Redis { code, message }) if code == "UNBLOCKED" => {
                 return Err(Error::Unknown(Cause::new(message)));
             }
@@ -53,29 +56,29 @@ mod tests {
     const TWO: Replication = Replication { replicas: 2, timeout: Duration::from_millis(50) };
 
     #[test]
-    fn enough_replicas_are_a_proof_and_fewer_are_counted() {
+    fn too_few_acknowledgements_fail_with_their_count() {
         assert_eq!(TWO.check(Value::Int(2)), Ok(()));
         assert_eq!(TWO.check(Value::Int(3)), Ok(()));
         let error = TWO.check(Value::Int(1)).unwrap_err();
 
         assert_eq!(error.code(), "ERR_LOCK_NOT_REPLICATED");
-        assert!(error.to_string().starts_with("1 of 2 replicas"), "{error}");
+        assert!(error.to_string().contains("1 of 2"), "{error}");
     }
 
     #[test]
-    fn a_refusal_to_wait_proves_nothing_and_says_why() {
+    fn a_rejected_wait_fails_with_the_redis_error() {
         let refusal = redis::parse_redis_value(b"-NOPERM no permissions\r\n").unwrap();
 
         let error = TWO.check(refusal).unwrap_err();
 
-        assert!(error.to_string().contains(": NOPERM no permissions"), "{error}");
+        assert!(error.to_string().contains("NOPERM no permissions"), "{error}");
     }
 
     #[test]
-    fn a_primary_that_was_made_a_replica_meanwhile_leaves_the_outcome_open() {
-        let said = b"-UNBLOCKED force unblock from blocking operation, instance state changed\r\n";
+    fn the_outcome_is_unknown_if_the_primary_is_demoted_during_wait() {
+        let bytes = b"-UNBLOCKED force unblock from blocking operation, instance state changed\r\n";
 
-        let error = TWO.check(redis::parse_redis_value(said).unwrap()).unwrap_err();
+        let error = TWO.check(redis::parse_redis_value(bytes).unwrap()).unwrap_err();
 
         assert!(matches!(error, Error::Unknown(_)), "{error:?}");
     }

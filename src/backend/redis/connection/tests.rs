@@ -24,7 +24,7 @@ use crate::backend::{Messages, Waiter};
 /// and the query for the run id.
 const HANDSHAKE: usize = 6;
 
-/// A listener, and an opener for connections to it.
+/// A listener, and a connector for its address.
 async fn listen() -> (TcpListener, Arc<Connector>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -71,16 +71,17 @@ async fn serve_as(run_id: u16, error: Option<&str>, stream: &mut TcpStream, coun
 }
 
 /// A subscription, and the server's end of its connection.
-async fn subscribe(opener: &Arc<Connector>, listener: &TcpListener) -> (Messages, TcpStream) {
+async fn subscribe(connector: &Arc<Connector>, listener: &TcpListener) -> (Messages, TcpStream) {
     // `CLIENT SETNAME` and `SUBSCRIBE`.
-    let (messages, server) = tokio::join!(pubsub::subscribe(opener.clone()), accept(listener, 2));
+    let (messages, server) =
+        tokio::join!(pubsub::subscribe(connector.clone()), accept(listener, 2));
     (messages.unwrap(), server)
 }
 
 #[tokio::test]
 async fn unsent_commands_are_discarded_when_a_connection_fails() {
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
 
     // More than the kernel buffers for a server that does not read.
     let reply = connection.send(release(&"k".repeat(32 << 20)));
@@ -93,8 +94,8 @@ async fn unsent_commands_are_discarded_when_a_connection_fails() {
 
 #[tokio::test]
 async fn a_dropped_connection_closes_after_the_last_reply() {
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
     let reply = connection.send(release("k"));
     let mut server = accept(&listener, HANDSHAKE).await;
 
@@ -109,8 +110,8 @@ async fn a_dropped_connection_closes_after_the_last_reply() {
 #[tokio::test]
 async fn operations_reach_the_server_in_order_under_load() {
     const COUNT: usize = 3 * MAX_PER_WRITE;
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
     // Each of these is a command of its own.
     let echo = |number| {
         Operation::new("k".into(), Action::Command(redis::cmd("ECHO").arg(number).clone()))
@@ -137,14 +138,15 @@ async fn operations_reach_the_server_in_order_under_load() {
 
 #[tokio::test]
 async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
-    let (listener, opener) = listen().await;
-    let (mut messages, _server) = subscribe(&opener, &listener).await;
+    let (listener, connector) = listen().await;
+    let (mut messages, _server) = subscribe(&connector, &listener).await;
     // Another connection has found a Cluster behind the address.
-    opener.server().is_sharded = true;
+    connector.server().is_sharded = true;
 
     let heartbeat = Action::Beat { first: Waiter::with_id("a".into(), LIMIT), delay: LIMIT };
-    for (topic, _) in opener.due_checks(&[Pending::new(Operation::new("k".into(), heartbeat)).0]) {
-        opener.record_check(topic, Value::Int(0));
+    for (topic, _) in connector.due_checks(&[Pending::new(Operation::new("k".into(), heartbeat)).0])
+    {
+        connector.record_check(topic, Value::Int(0));
     }
 
     assert_eq!(timeout(LIMIT, messages.recv()).await, Ok(None));
@@ -152,20 +154,20 @@ async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
 
 #[tokio::test]
 async fn a_subscriber_count_for_an_earlier_subscription_ends_no_connection() {
-    let (_listener, opener) = listen().await;
-    let earlier = opener.server().subscribed().unwrap();
-    let _later = opener.server().subscribed().unwrap();
-    let mut failover = opener.primary.find().await.unwrap().confirm();
+    let (_listener, connector) = listen().await;
+    let earlier = connector.server().subscribed().unwrap();
+    let _later = connector.server().subscribed().unwrap();
+    let mut failover = connector.primary.find().await.unwrap().confirm();
 
-    opener.record_check(Topic::Subscribers(earlier), Value::Int(0));
+    connector.record_check(Topic::Subscribers(earlier), Value::Int(0));
 
     assert!(timeout(Duration::ZERO, failover.wait()).await.is_err());
 }
 
 #[tokio::test]
 async fn a_subscription_detects_a_silent_server_within_seconds() {
-    let (listener, opener) = listen().await;
-    let (mut messages, _server) = subscribe(&opener, &listener).await;
+    let (listener, connector) = listen().await;
+    let (mut messages, _server) = subscribe(&connector, &listener).await;
     tokio::time::pause();
 
     assert_eq!(timeout(Duration::from_secs(10), messages.recv()).await, Ok(None));
@@ -173,8 +175,8 @@ async fn a_subscription_detects_a_silent_server_within_seconds() {
 
 #[tokio::test]
 async fn a_probe_that_started_for_an_earlier_command_does_not_fail_a_slow_connection() {
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
     let slow_server = async {
         let mut server = accept(&listener, HANDSHAKE).await;
         let replies = async {

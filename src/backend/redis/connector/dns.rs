@@ -1,8 +1,9 @@
-//! The addresses of a host.
+//! DNS resolution, with a short-lived cache as a fallback for slow lookups.
 //!
-//! **Each connection looks the name up anew**: after a failover, it may lead to another server at once. But where the
-//! first name server is down, that takes five seconds, which is longer than an attempt to connect may take. So after
-//! a second, a connection takes what another look-up has found lately, or finds from then on. That may be out of date.
+//! Every connection resolves the name again, because it may point to another server right after a
+//! failover. But if the first name server is down, a lookup takes five seconds, which exceeds the
+//! timeout of a connection attempt. So after one second, a connection uses the result of any recent
+//! or concurrent lookup. That result may be stale.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,72 +17,72 @@ use tokio::time::sleep;
 
 use crate::task;
 
-/// A look-up that takes this long is slow. By then another attempt has asked again, in case one question was lost; and the
-/// first still has time to connect.
-const SLOW: Duration = Duration::from_secs(1);
+/// How long a lookup may take before the cache is used. By then a second attempt has repeated the
+/// query, in case a packet was lost, and the first attempt still has time to connect.
+const SLOW_LOOKUP: Duration = Duration::from_secs(1);
 
-/// For how long what one has found counts: longer than any pause between two attempts.
-const KEPT: Duration = Duration::from_secs(10);
+/// How long a result is cached. This is longer than any backoff between two attempts.
+const CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// A host, and a port there.
+/// A host name and a port.
 type Name = (String, u16);
 
-/// What a look-up has found.
-struct Found {
+/// The result of a lookup.
+struct Lookup {
     addresses: Vec<SocketAddr>,
-    began: Instant,
+    started: Instant,
     ended: Instant,
 }
 
-/// For each name, of the look-up that began last.
-type Latest = HashMap<Name, Found>;
+/// For each name, the result of the most recently started lookup.
+type Cache = HashMap<Name, Lookup>;
 
-static LATEST: LazyLock<watch::Sender<Latest>> = LazyLock::new(watch::Sender::default);
+static CACHE: LazyLock<watch::Sender<Cache>> = LazyLock::new(watch::Sender::default);
 
-/// The addresses of `host`.
+/// Resolves `host`, which may also be an IP address.
 pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     match host.parse::<IpAddr>() {
         Ok(address) => Ok(vec![SocketAddr::new(address, port)]),
         Err(_) => {
-            look_up_by((host.into(), port), |name| Ok(name.to_socket_addrs()?.collect())).await
+            resolve_with((host.into(), port), |name| Ok(name.to_socket_addrs()?.collect())).await
         }
     }
 }
 
-async fn look_up_by(
+async fn resolve_with(
     name: Name,
     resolve: impl FnOnce(&Name) -> io::Result<Vec<SocketAddr>> + Send + 'static,
 ) -> io::Result<Vec<SocketAddr>> {
-    let (asked, began) = (name.clone(), Instant::now());
+    let (query, started) = (name.clone(), Instant::now());
     let own = task::on_thread("names", move || {
-        let addresses = resolve(&asked)?;
-        note(asked, Found { addresses: addresses.clone(), began, ended: Instant::now() });
+        let addresses = resolve(&query)?;
+        store(query, Lookup { addresses: addresses.clone(), started, ended: Instant::now() });
         Ok(addresses)
     });
-    let has_it = |latest: &Latest| latest.get(&name).is_some_and(Found::counts);
-    let of_another = async {
-        sleep(SLOW).await;
-        LATEST.subscribe().wait_for(has_it).await.map(|latest| latest[&name].addresses.clone())
+    let is_cached = |cache: &Cache| cache.get(&name).is_some_and(Lookup::is_fresh);
+    let cached = async {
+        sleep(SLOW_LOOKUP).await;
+        CACHE.subscribe().wait_for(is_cached).await.map(|cache| cache[&name].addresses.clone())
     };
     select! {
         biased;
         own = own => own?,
-        Ok(addresses) = of_another => Ok(addresses),
+        Ok(addresses) = cached => Ok(addresses),
     }
 }
 
-fn note(name: Name, found: Found) {
-    LATEST.send_modify(|latest| {
-        latest.retain(|_, other| other.counts());
-        if latest.get(&name).is_none_or(|other| other.began < found.began) {
-            latest.insert(name, found);
+fn store(name: Name, lookup: Lookup) {
+    CACHE.send_modify(|cache| {
+        cache.retain(|_, other| other.is_fresh());
+        if cache.get(&name).is_none_or(|other| other.started < lookup.started) {
+            cache.insert(name, lookup);
         }
     });
 }
 
-impl Found {
-    fn counts(&self) -> bool {
-        self.ended.elapsed() < KEPT
+impl Lookup {
+    fn is_fresh(&self) -> bool {
+        self.ended.elapsed() < CACHE_TTL
     }
 }
 
@@ -93,38 +94,39 @@ mod tests {
 
     use super::*;
 
-    /// A look-up of `host` that takes so long, and finds the address with this port.
-    async fn finds(host: &str, takes: Duration, port: u16) -> u16 {
+    /// Resolves `host` with a fake resolver that returns `port` after `delay`. Returns the port of
+    /// the result.
+    async fn resolve_slowly(host: &str, delay: Duration, port: u16) -> u16 {
         let resolve = move |_: &Name| {
-            thread::sleep(takes);
+            thread::sleep(delay);
             Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))])
         };
-        look_up_by((host.into(), 0), resolve).await.unwrap()[0].port()
+        resolve_with((host.into(), 0), resolve).await.unwrap()[0].port()
     }
 
     #[tokio::test]
-    async fn what_is_found_for_an_attempt_that_has_given_up_serves_the_next_ones_for_that_host() {
-        assert_eq!(finds("slow", SLOW + SLOW / 2, 1).now_or_never(), None);
-        assert_eq!(finds("other", Duration::ZERO, 2).await, 2);
+    async fn the_result_of_an_abandoned_lookup_serves_later_attempts() {
+        assert_eq!(resolve_slowly("slow", SLOW_LOOKUP + SLOW_LOOKUP / 2, 1).now_or_never(), None);
+        assert_eq!(resolve_slowly("other", Duration::ZERO, 2).await, 2);
 
-        assert_eq!(finds("slow", KEPT, 3).await, 1);
-        assert_eq!(finds("slow", KEPT, 4).await, 1);
+        assert_eq!(resolve_slowly("slow", CACHE_TTL, 3).await, 1);
+        assert_eq!(resolve_slowly("slow", CACHE_TTL, 4).await, 1);
     }
 
     #[tokio::test]
-    async fn nothing_that_is_remembered_goes_before_a_look_up_that_is_quick() {
-        finds("moves", SLOW + SLOW / 2, 1).await;
+    async fn a_fast_lookup_takes_precedence_over_the_cache() {
+        resolve_slowly("moves", SLOW_LOOKUP + SLOW_LOOKUP / 2, 1).await;
 
-        assert_eq!(finds("moves", Duration::ZERO, 2).await, 2);
+        assert_eq!(resolve_slowly("moves", Duration::ZERO, 2).await, 2);
     }
 
     #[tokio::test]
-    async fn a_look_up_that_ends_late_does_not_lead_back_to_where_the_host_was() {
-        let (began, addresses) = (Instant::now(), vec![SocketAddr::from(([127, 0, 0, 1], 1))]);
-        finds("moved", Duration::ZERO, 2).await;
+    async fn a_delayed_lookup_does_not_overwrite_a_newer_result() {
+        let (started, addresses) = (Instant::now(), vec![SocketAddr::from(([127, 0, 0, 1], 1))]);
+        resolve_slowly("moved", Duration::ZERO, 2).await;
 
-        note(("moved".into(), 0), Found { addresses, began, ended: Instant::now() });
+        store(("moved".into(), 0), Lookup { addresses, started, ended: Instant::now() });
 
-        assert_eq!(finds("moved", KEPT, 3).await, 2);
+        assert_eq!(resolve_slowly("moved", CACHE_TTL, 3).await, 2);
     }
 }

@@ -1,17 +1,16 @@
-//! How connections to one server are made, and how often to try.
+//! Opens connections to one server: timeouts, hedged attempts and rate limiting.
 //!
-//! **Nothing is queued while there is no connection.** A step that cannot be sent fails, and the
-//! call decides whether to try again. Attempts to connect are at least 50 ms apart, however many
-//! callers wait. One may take a quarter of `connectTimeout`, but at least 2 seconds, and so long each step waits
-//! for a connection, whenever the attempt began. While a server is silent, steps hear that sooner, so that each call
-//! ends in its own time.
-//!
-//! **Nobody waits for what the network has lost.** If a connection takes long, another one is begun beside it,
-//! and the first that is ready is used.
-//!
-//! **A server that has accepted a connection has more time**, up to `connectTimeout`. With TLS, no other is begun beside
-//! it for a while, either: when all processes come back after a failover, each has keys to exchange, and those who begin anew
-//! would make the server busier, until nobody gets in.
+//! - There is no offline queue. An operation that cannot be sent fails, and its caller decides
+//!   whether to retry.
+//! - Attempts are at least 50 ms apart, however many callers are waiting.
+//! - An attempt may take a quarter of `connectTimeout`, but at least 2 seconds. Each operation
+//!   waits that long for a connection, regardless of when the attempt started. After a timeout,
+//!   operations fail sooner, so that each call meets its own deadline.
+//! - Attempts are hedged against packet loss. If one is slow, another starts in parallel and the
+//!   first to finish is used.
+//! - A server that has accepted the TCP connection gets more time, up to `connectTimeout`. With
+//!   TLS, hedging is also delayed. When all processes reconnect after a failover, each needs a key
+//!   exchange, and extra attempts would overload the server until none succeeds.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,7 +26,7 @@ use super::command::pending::Pending;
 use super::command::script::ScriptOptions;
 use super::handshake::eviction;
 use super::handshake::server::{Server, Topic};
-use super::handshake::{Handshake, Met};
+use super::handshake::{Handshake, HandshakeInfo};
 use super::sentinel::primary::{Candidate, FailoverSignal, Primary};
 use super::settings::{Endpoint, Login, Settings, Target};
 use crate::backend::SharedStr;
@@ -35,7 +34,7 @@ use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::task::lock;
 use reachability::Reachability;
-use socket::Plain;
+use socket::Socket;
 use transport::Transport;
 
 pub mod dns;
@@ -47,64 +46,65 @@ pub mod stream;
 pub mod tls_detection;
 pub mod transport;
 
-/// The shortest time between two tries to connect, so that a server that is down is not
-/// hammered, however many callers wait for it.
-const BETWEEN_TRIES: Duration = Duration::from_millis(50);
+/// The minimum time between two connection attempts, so that a server that is down is not flooded,
+/// however many callers are waiting.
+const MIN_RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// If no connection is accepted after this long, another one is begun: the network may have lost what was sent over
-/// the first, and be well again.
-const ALONE: Duration = Duration::from_millis(500);
+/// How long an attempt runs before a parallel one starts. The network may have dropped the packets
+/// of the first attempt and then recovered.
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
 
-/// A server that has refused to write so lately does so still, if a new connection leads to it.
-const LATELY: Duration = Duration::from_secs(10);
+/// If a server rejected a write within this time, a rejection on a new connection to it is final.
+const REJECTION_WINDOW: Duration = Duration::from_secs(10);
 
-/// A connection that was silent for this long is replaced: load balancers forget it after four minutes.
-/// Keepalive prevents that, but not while a machine sleeps or a host freezes its programs.
-const FORGOTTEN: Duration = Duration::from_secs(200);
+/// A connection that has been idle for this long is replaced, because load balancers drop it after
+/// four minutes. TCP keepalive prevents that, but not while the machine is suspended or the process
+/// is frozen.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(200);
 
-/// Makes connections with the same settings.
+/// Opens connections that share the same settings.
 #[derive(Debug)]
 pub struct Connector {
-    /// How to connect.
+    /// The connection settings.
     pub settings: Settings,
-    /// Which server to use.
+    /// Locates the server to connect to.
     pub primary: Primary,
-    /// Notified when another server has taken over, which may not know all locks that are held; the same for all
-    /// servers of a store.
+    /// Notified after a failover, when the new primary may be missing held locks. All connectors of
+    /// a backend share it.
     pub failed_over: Arc<Notify>,
-    /// The name under which our waiters queue.
+    /// The process id under which this process's waiters are queued.
     pub process: SharedStr,
-    /// Tells listeners whether the server is reached.
+    /// Publishes diagnostics events when the server becomes reachable or unreachable.
     pub reachability: Reachability,
     transport: Transport,
     server: Mutex<Server>,
-    /// When the last connection failed, open or not, and why: a server that one cannot reach, others cannot reach
-    /// either.
-    failed: Mutex<Option<(Instant, Error)>>,
-    /// Locked while somebody finds out whether the server answers.
+    /// The time and error of the last failed connection or attempt. It is shared, because other
+    /// callers would fail in the same way.
+    last_failure: Mutex<Option<(Instant, Error)>>,
+    /// Held during a liveness probe.
     probing: tokio::sync::Mutex<()>,
-    /// How far it has come since somebody last began to open a connection.
+    /// The phase of the latest connection attempt.
     progress: Mutex<Progress>,
 }
 
-/// What an attempt to connect waits for.
+/// What a connection attempt is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// The program's function for credentials.
+    /// The application's credentials provider.
     Credentials,
-    /// That the server accepts a connection.
+    /// The server to accept the connection.
     Connection,
-    /// Its answer over a connection that it has accepted.
-    Answer,
+    /// The server's reply on an accepted connection.
+    Reply,
 }
 
-/// A connection for steps.
-pub struct Opened {
-    /// The connection itself.
+/// A command connection that has completed its handshake.
+pub struct OpenConnection {
+    /// The connection.
     pub client: Client,
-    /// Whether the server was a replica at the greeting.
+    /// Whether the server was a replica during the handshake.
     pub is_replica: bool,
-    /// Until when it is of use.
+    /// Fires when the server is no longer the primary.
     pub failover: FailoverSignal,
 }
 
@@ -114,29 +114,30 @@ impl Connector {
         Connector::for_process(crate::id::process(), settings)
     }
 
-    /// Makes connections with `settings` for the process with this name; an error names the setting that cannot be used.
+    /// Creates a connector for the process with this id. An error names the invalid setting.
     pub fn for_process(process: SharedStr, settings: Settings) -> Result<Self> {
         let transport = Transport::new(settings.tls.as_ref(), "tls")?;
-        let (answer, attempt) = (settings.command_timeout, settings.attempt_timeout());
-        let moved = Arc::<Notify>::default();
-        let primary = Primary::new(&settings.target, answer, attempt, moved.clone())?;
-        Ok(Connector::with(settings, transport, primary, moved, process))
+        let (reply_timeout, attempt) = (settings.command_timeout, settings.attempt_timeout());
+        let failed_over = Arc::<Notify>::default();
+        let primary = Primary::new(&settings.target, reply_timeout, attempt, failed_over.clone())?;
+        Ok(Connector::with(settings, transport, primary, failed_over, process))
     }
 
-    /// Makes connections to another server, for the same process and with otherwise equal settings.
+    /// Creates a connector for another server, with the same process id and otherwise equal
+    /// settings.
     pub fn for_endpoint(&self, endpoint: Endpoint) -> Self {
         let target = Target::Server(endpoint.clone());
         let settings = Settings { target, ..self.settings.clone() };
         let primary = Primary::fixed(endpoint);
-        let (transport, moved) = (self.transport.clone(), self.failed_over.clone());
-        Connector::with(settings, transport, primary, moved, self.process.clone())
+        let (transport, failed_over) = (self.transport.clone(), self.failed_over.clone());
+        Connector::with(settings, transport, primary, failed_over, self.process.clone())
     }
 
     fn with(
         settings: Settings,
         transport: Transport,
         primary: Primary,
-        moved: Arc<Notify>,
+        failed_over: Arc<Notify>,
         process: SharedStr,
     ) -> Self {
         Connector {
@@ -145,50 +146,46 @@ impl Connector {
             settings,
             transport,
             primary,
-            failed_over: moved,
+            failed_over,
             process,
-            failed: Mutex::default(),
+            last_failure: Mutex::default(),
             probing: tokio::sync::Mutex::default(),
             progress: Mutex::new(Progress::Connection),
         }
     }
 
-    /// What is known of the server.
+    /// The state that all connections to the server share.
     pub fn server(&self) -> MutexGuard<'_, Server> {
         lock(&self.server)
     }
 
-    /// How scripts are sent.
-    pub fn dialect(&self) -> ScriptOptions<'_> {
+    /// The options for building script commands for this server.
+    pub fn script_options(&self) -> ScriptOptions<'_> {
         let server = self.server();
-        let (queue, met_version_2) = (server.capabilities.has_full_script(), server.has_version_2);
-        ScriptOptions {
-            has_full_script: queue,
-            has_version_2: met_version_2,
-            uses_eval: false,
-            process: &self.process,
-        }
+        let (has_full_script, has_version_2) =
+            (server.capabilities.has_full_script(), server.has_version_2);
+        ScriptOptions { has_full_script, has_version_2, uses_eval: false, process: &self.process }
     }
 
     /// When the server last rejected a write, if that was recent and Sentinel cannot name another server.
     pub fn rejected_at(&self) -> Option<BootInstant> {
-        self.server()
-            .rejected_at
-            .filter(|at| !self.primary.uses_sentinel() && BootInstant::now() - *at < LATELY)
+        self.server().rejected_at.filter(|at| {
+            !self.primary.uses_sentinel() && BootInstant::now() - *at < REJECTION_WINDOW
+        })
     }
 
     /// Whether a connection that has been `idle` for so long is replaced. It is kept if reconnecting needs a
     /// JavaScript callback, because a renewal could not reconnect while the event loop is blocked.
     pub fn is_idle_too_long(&self, idle: Duration) -> bool {
-        idle >= FORGOTTEN && !self.settings.calls_javascript()
+        idle >= MAX_IDLE_TIME && !self.settings.calls_javascript()
     }
 
-    /// What to ask the server together with `steps`.
-    pub fn due_checks(&self, steps: &[Pending]) -> Vec<(Topic, Cmd)> {
-        self.server().due_checks(&self.process, steps)
+    /// The server checks that are due and must be sent together with `operations`.
+    pub fn due_checks(&self, operations: &[Pending]) -> Vec<(Topic, Cmd)> {
+        self.server().due_checks(&self.process, operations)
     }
 
-    /// Understands the replies to such questions.
+    /// Records the reply to one of the [`due_checks`](Self::due_checks).
     pub fn record_check(&self, topic: Topic, reply: Value) {
         match topic {
             Topic::Info => eviction::check_policy(&reply, &self.settings.target),
@@ -202,154 +199,169 @@ impl Connector {
         }
     }
 
-    /// Opens a connection for steps, which is of use until its server is no longer the primary. `fail` tells those who
-    /// have asked at least so long ago why there is none.
-    pub async fn open(&self, mut fail: impl FnMut(&Error, Duration)) -> Result<Opened> {
-        let mut opening = pin!(self.paced(self.attempt(|login| self.open_as(login))));
-        let limit = match &*lock(&self.failed) {
-            // It was waited for already, by callers whose time may be over soon.
+    /// Opens a command connection, which is valid until its server is no longer the primary.
+    ///
+    /// While there is no connection, `fail(error, age)` is called repeatedly. It must fail the
+    /// operations that have waited for at least `age`.
+    pub async fn open(&self, mut fail: impl FnMut(&Error, Duration)) -> Result<OpenConnection> {
+        let mut opening = pin!(self.rate_limited(self.attempt(|login| self.open_as(login))));
+        let limit = match &*lock(&self.last_failure) {
+            // Callers have already waited through one timeout, and may be close to their deadline.
             Some((_, error)) if error.is_timeout() => self.settings.connect_timeout / 20,
             _ => self.settings.attempt_timeout(),
         };
         loop {
-            match timeout(BETWEEN_TRIES, &mut opening).await {
+            match timeout(MIN_RECONNECT_INTERVAL, &mut opening).await {
                 Ok(Ok(opened)) => return Ok(opened),
                 Ok(Err(error)) => {
-                    // Who came meanwhile has not waited for that long.
+                    // Operations that arrived during the attempt have not used up their time yet.
                     fail(&error, if error.is_timeout() { limit } else { Duration::ZERO });
                     return Err(error);
                 }
-                Err(_) => fail(&self.trouble(), limit),
+                Err(_) => fail(&self.current_error(), limit),
             }
         }
     }
 
-    async fn open_as(&self, login: Option<Login>) -> Result<Opened> {
+    async fn open_as(&self, login: Option<Login>) -> Result<OpenConnection> {
         loop {
-            let mut found = self.primary.find().await?;
-            let greet = || self.greeted(&found, login.as_ref());
-            let Some(greeted) = self.unless_replaced(&found, greet).await else { continue };
-            let (client, Met { is_replica, is_new_server: is_another }) = greeted?;
-            if let Some(is_another) = is_another {
-                self.primary.record_handshake(&mut found, is_another);
+            let mut candidate = self.primary.find().await?;
+            let connect = || self.connect_and_handshake(&candidate, login.as_ref());
+            let Some(connected) = self.unless_replaced(&candidate, connect).await else { continue };
+            let (client, HandshakeInfo { is_replica, is_new_server }) = connected?;
+            if let Some(is_new_server) = is_new_server {
+                self.primary.record_handshake(&mut candidate, is_new_server);
             }
-            if is_another == Some(true) {
+            if is_new_server == Some(true) {
                 self.failed_over.notify_one();
             }
-            // What is sent over a connection that is to end would be lost with it.
-            if !found.is_suspected() {
-                return Ok(Opened { client, is_replica, failover: self.stays_with(found) });
+            // After a suspected failover this connection would be closed, and the commands sent on
+            // it would be lost.
+            if !candidate.is_suspected() {
+                return Ok(OpenConnection {
+                    client,
+                    is_replica,
+                    failover: self.confirm_primary(candidate),
+                });
             }
         }
     }
 
-    /// The first outcome of such attempts. `None`: another server was named, and this one may never answer.
+    /// Runs hedged attempts and returns the first outcome. Returns `None` if Sentinel names another
+    /// primary first, because `candidate` may never reply.
     async fn unless_replaced<F: Future>(
         &self,
-        found: &Candidate,
+        candidate: &Candidate,
         attempt: impl FnMut() -> F,
     ) -> Option<F::Output> {
         select! {
-            outcome = race::hedged(attempt, ALONE, || self.is_busy()) => Some(outcome),
-            () = found.replaced() => None,
+            outcome = race::hedged(attempt, HEDGE_DELAY, || self.is_busy()) => Some(outcome),
+            () = candidate.replaced() => None,
         }
     }
 
-    /// Notes that the server that was found has said that it is the primary.
-    fn stays_with(&self, found: Candidate) -> FailoverSignal {
+    /// Records that `candidate` has confirmed its role as the primary, and starts watching for
+    /// failovers.
+    fn confirm_primary(&self, candidate: Candidate) -> FailoverSignal {
         self.primary.follow(|| {
-            let opener = self.for_endpoint(found.endpoint.clone());
+            let connector = self.for_endpoint(candidate.endpoint.clone());
             Arc::new(move |endpoint| {
-                let opener = opener.for_endpoint(endpoint);
-                Box::pin(async move { opener.query(redis::cmd("ROLE")).await })
+                let connector = connector.for_endpoint(endpoint);
+                Box::pin(async move { connector.query(redis::cmd("ROLE")).await })
             })
         });
-        found.confirm()
+        candidate.confirm()
     }
 
-    /// Connects to the server that was found, and greets it.
-    async fn greeted(&self, found: &Candidate, login: Option<&Login>) -> Result<(Client, Met)> {
-        let mut client = self.connect(&found.endpoint).await?;
-        let greeting = Handshake {
+    /// Connects to `candidate` and performs the handshake.
+    async fn connect_and_handshake(
+        &self,
+        candidate: &Candidate,
+        login: Option<&Login>,
+    ) -> Result<(Client, HandshakeInfo)> {
+        let mut client = self.connect(&candidate.endpoint).await?;
+        let handshake = Handshake {
             login,
             database: self.settings.database,
             process: &self.process,
             server: &self.server,
-            candidate: found,
+            candidate,
             must_be_primary: self.primary.uses_sentinel(),
         };
-        let met = self.transport.handshake(&found.endpoint, greeting.perform(&mut client)).await?;
-        Ok((client, met))
+        let info =
+            self.transport.handshake(&candidate.endpoint, handshake.perform(&mut client)).await?;
+        Ok((client, info))
     }
 
     /// Connects to the server at `endpoint`.
     async fn connect(&self, endpoint: &Endpoint) -> Result<Client> {
-        let plain = Plain::open(endpoint).await?;
-        *lock(&self.progress) = Progress::Answer;
-        Client::new(self.transport.encrypt(endpoint, plain).await?).await
+        let socket = Socket::open(endpoint).await?;
+        *lock(&self.progress) = Progress::Reply;
+        Client::new(self.transport.encrypt(endpoint, socket).await?).await
     }
 
-    /// Why there is no connection, as far as is known while one is being opened.
-    fn trouble(&self) -> Error {
+    /// The best known reason why there is no connection, while an attempt is in progress.
+    fn current_error(&self) -> Error {
         let is_recent = |at: &Instant| at.elapsed() < self.settings.attempt_timeout();
-        match &*lock(&self.failed) {
+        match &*lock(&self.last_failure) {
             Some((at, error)) if error.is_transient() && is_recent(at) => error.clone(),
-            _ => self.no_connection(),
+            _ => self.timeout_error(),
         }
     }
 
-    /// Whether the server may have much to do for the connection that it has accepted.
+    /// Whether the server may be busy with the TLS handshake of a connection that it has accepted.
     fn is_busy(&self) -> bool {
         self.settings.tls.is_some() && self.has_accepted()
     }
 
     fn has_accepted(&self) -> bool {
-        *lock(&self.progress) == Progress::Answer
+        *lock(&self.progress) == Progress::Reply
     }
 
-    /// The error for an attempt that took too long.
-    fn no_connection(&self) -> Error {
+    /// The error for an attempt that timed out.
+    fn timeout_error(&self) -> Error {
         Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message: self.describe_progress() })
     }
 
-    /// What the latest attempt to connect lacks, for people.
+    /// Describes what the latest attempt is waiting for, for an error message.
     pub fn describe_progress(&self) -> String {
-        let what = match *lock(&self.progress) {
+        let status = match *lock(&self.progress) {
             Progress::Credentials => "the credentials provider has not returned",
             Progress::Connection => "no connection",
-            Progress::Answer if self.settings.tls.is_some() => {
+            Progress::Reply if self.settings.tls.is_some() => {
                 "it accepts connections, but does not answer over TLS"
             }
-            Progress::Answer => "it accepts connections, but does not answer",
+            Progress::Reply => "it accepts connections, but does not answer",
         };
-        format!("{}: {what}", self.settings.target)
+        format!("{}: {status}", self.settings.target)
     }
 
-    /// Whether the latest connection has failed with this `error`, and none was opened since.
+    /// Whether the latest connection failed with `error`, and none has been opened since.
     pub fn has_failed_with(&self, error: &Error) -> bool {
-        lock(&self.failed).as_ref().is_some_and(|(_, failure)| failure == error)
+        lock(&self.last_failure).as_ref().is_some_and(|(_, failure)| failure == error)
     }
 
-    /// Notes that an open connection has failed.
+    /// Records that an open connection has failed.
     pub fn record_failure(&self, cause: &Cause) {
         self.reachability.set_unreachable(cause);
-        *lock(&self.failed) = Some((Instant::now(), Error::Unreachable(cause.clone())));
+        *lock(&self.last_failure) = Some((Instant::now(), Error::Unreachable(cause.clone())));
     }
 
-    async fn paced<T>(&self, open: impl Future<Output = Result<T>>) -> Result<T> {
-        let failed = lock(&self.failed).as_ref().map(|(at, _)| *at);
-        if let Some(at) = failed {
-            sleep_until(at + BETWEEN_TRIES).await;
+    async fn rate_limited<T>(&self, open: impl Future<Output = Result<T>>) -> Result<T> {
+        let last_failure = lock(&self.last_failure).as_ref().map(|(at, _)| *at);
+        if let Some(at) = last_failure {
+            sleep_until(at + MIN_RECONNECT_INTERVAL).await;
         }
         let opened = open.await;
-        self.note(&opened);
+        self.record_reachability(&opened);
         let failure = opened.as_ref().err();
-        *lock(&self.failed) = failure.map(|error| (Instant::now(), error.clone()));
+        *lock(&self.last_failure) = failure.map(|error| (Instant::now(), error.clone()));
         opened
     }
 
-    /// A server that refuses us something has been reached all the same.
-    fn note<T>(&self, opened: &Result<T>) {
+    /// Updates the reachability after an attempt. An error reply does not make the server
+    /// unreachable.
+    fn record_reachability<T>(&self, opened: &Result<T>) {
         match opened {
             Ok(_) => self.reachability.set_reachable(),
             Err(Error::Redis { .. } | Error::Credentials { .. }) => {}
@@ -357,8 +369,8 @@ impl Connector {
         }
     }
 
-    /// Gives up once an attempt has taken too long, or a call would not wait any longer: a function for credentials
-    /// may never return any.
+    /// Fetches the credentials and runs `open` with the attempt timeout. `connectTimeout` bounds
+    /// the total, because a credentials provider may never return.
     async fn attempt<T, F: Future<Output = Result<T>>>(
         &self,
         open: impl FnOnce(Option<Login>) -> F,
@@ -373,12 +385,12 @@ impl Connector {
                 match timeout(self.settings.attempt_timeout(), &mut opens).await {
                     Ok(opened) => return opened,
                     Err(_) if self.has_accepted() => {}
-                    Err(_) => return Err(self.no_connection()),
+                    Err(_) => return Err(self.timeout_error()),
                 }
             }
         });
-        let opened = opened.await.unwrap_or_else(|_| Err(self.no_connection()));
-        opened.map_err(|error| credentials.refused(error))
+        let opened = opened.await.unwrap_or_else(|_| Err(self.timeout_error()));
+        opened.map_err(|error| credentials.map_auth_error(error))
     }
 }
 

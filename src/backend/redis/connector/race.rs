@@ -1,4 +1,5 @@
-//! Trying one after the other without waiting long for any: some may be gone, or cut off from us.
+//! Staggered and hedged attempts, so that a server that is down or partitioned does not delay the
+//! others.
 
 use std::time::Duration;
 
@@ -8,58 +9,61 @@ use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::sleep;
 
-/// The most attempts at one server that go on side by side.
-const MOST_AT_ONCE: usize = 4;
+/// The maximum number of parallel attempts to one server.
+const MAX_CONCURRENT_ATTEMPTS: usize = 4;
 
-/// How long one of `count` servers is left to answer before the next is asked as well, if all of that may take `limit`.
+/// The delay between the attempts to `count` servers, so that all of them start within `limit`.
 pub fn head_start(limit: Duration, count: usize) -> Duration {
     Duration::from_millis(250).min(limit.div_f64(count.max(3) as f64 + 1.0))
 }
 
-/// The first success. Another attempt begins when one has failed, or when the latest has taken `alone`. Fails
-/// with all failures, in the order they came.
+/// Runs staggered `attempts` and returns the first success. The next attempt starts when one fails,
+/// or after `delay`. `Err` has all failures in the order in which they occurred.
 pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
     attempts: impl IntoIterator<Item = F>,
-    alone: Duration,
+    delay: Duration,
 ) -> Result<T, Vec<E>> {
     let mut waiting = attempts.into_iter().peekable();
-    let (mut tried, mut failures) = (FuturesUnordered::new(), Vec::new());
+    let (mut running, mut failures) = (FuturesUnordered::new(), Vec::new());
     loop {
-        tried.extend(waiting.next());
+        running.extend(waiting.next());
         select! {
-            tried = tried.next() => match tried {
+            result = running.next() => match result {
                 Some(Ok(success)) => return Ok(success),
                 Some(Err(failure)) => failures.push(failure),
                 None => return Err(failures),
             },
-            () = sleep(alone), if waiting.peek().is_some() => {}
+            () = sleep(delay), if waiting.peek().is_some() => {}
         }
     }
 }
 
-/// The first outcome, be it a failure. Another attempt begins when the first has taken `alone`, and then after pauses that
-/// double twice: the network may have lost what was sent, and be well again. The first and the latest ones go on.
+/// Runs hedged attempts and returns the first outcome, even a failure.
 ///
-/// A server that `is_busy` has seven times as long for the first, and then pauses twice as long as others.
+/// The second attempt starts after `delay`, and the interval then doubles twice. The network may
+/// have dropped packets and since recovered. The first and the most recent attempts keep running.
+///
+/// While the server `is_busy`, the second attempt starts after seven times `delay`, and the maximum
+/// interval is twice as long.
 pub async fn hedged<F: Future>(
     mut attempt: impl FnMut() -> F,
-    alone: Duration,
+    delay: Duration,
     is_busy: impl Fn() -> bool,
 ) -> F::Output {
-    let mut pause = alone;
-    let mut tried = Vec::new();
+    let mut interval = delay;
+    let mut running = Vec::new();
     loop {
-        if tried.is_empty() || pause > 4 * alone || !is_busy() {
-            tried.push(Box::pin(attempt()));
+        if running.is_empty() || interval > 4 * delay || !is_busy() {
+            running.push(Box::pin(attempt()));
         }
-        if tried.len() > MOST_AT_ONCE {
-            tried.remove(1);
+        if running.len() > MAX_CONCURRENT_ATTEMPTS {
+            running.remove(1);
         }
         select! {
-            (outcome, ..) = select_all(&mut tried) => return outcome,
-            () = sleep(pause) => pause *= 2,
+            (outcome, ..) = select_all(&mut running) => return outcome,
+            () = sleep(interval) => interval *= 2,
         }
-        pause = pause.min(if is_busy() { 8 } else { 4 } * alone);
+        interval = interval.min(if is_busy() { 8 } else { 4 } * delay);
     }
 }
 
@@ -73,47 +77,47 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_server_is_asked_again_at_steady_times_and_a_busy_one_seldom() {
-        let alone = Duration::from_secs(1);
+    async fn hedged_attempts_back_off_and_are_rarer_for_a_busy_server() {
+        let delay = Duration::from_secs(1);
         for (is_busy, expected) in
             [(false, &[0, 1, 3, 7, 11, 15, 19, 23][..]), (true, &[0, 7, 15, 23])]
         {
-            let (began, mut times) = (Instant::now(), Vec::new());
+            let (started, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
-                times.push(began.elapsed().as_secs());
+                times.push(started.elapsed().as_secs());
                 pending::<()>()
             };
 
-            assert!(timeout(24 * alone, hedged(attempt, alone, || is_busy)).await.is_err());
+            assert!(timeout(24 * delay, hedged(attempt, delay, || is_busy)).await.is_err());
 
             assert_eq!(times, expected);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_last_of_many_servers_is_asked_in_time_though_all_others_are_silent() {
+    async fn the_last_server_is_tried_in_time_when_all_others_hang() {
         let (limit, count) = (Duration::from_secs(1), 9);
-        let ask = async |number| if number == count { Ok::<_, ()>(()) } else { pending().await };
+        let query = async |number| if number == count { Ok::<_, ()>(()) } else { pending().await };
 
-        let answer =
-            timeout(limit, first_success((1..=count).map(ask), head_start(limit, count))).await;
+        let result =
+            timeout(limit, first_success((1..=count).map(query), head_start(limit, count))).await;
 
-        assert_eq!(answer, Ok(Ok(())));
+        assert_eq!(result, Ok(Ok(())));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_attempt_may_take_any_time_and_the_others_do_not_pile_up() {
-        let (alone, open) = (Duration::from_secs(1), Arc::new(()));
+    async fn the_first_attempt_is_never_cancelled_and_concurrency_is_bounded() {
+        let (delay, open) = (Duration::from_secs(1), Arc::new(()));
         let attempt = || {
             let socket = open.clone();
             async move {
-                sleep(100 * alone).await;
+                sleep(100 * delay).await;
                 Arc::strong_count(&socket) - 1
             }
         };
 
-        let at_once = timeout(101 * alone, hedged(attempt, alone, || false)).await;
+        let concurrent = timeout(101 * delay, hedged(attempt, delay, || false)).await;
 
-        assert_eq!(at_once, Ok(MOST_AT_ONCE));
+        assert_eq!(concurrent, Ok(MAX_CONCURRENT_ATTEMPTS));
     }
 }

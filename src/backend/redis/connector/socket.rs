@@ -1,4 +1,4 @@
-//! A stream to a server, over TCP or a unix socket, that nothing encrypts.
+//! Unencrypted TCP and unix sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,30 +11,30 @@ use super::{dns, race};
 use crate::backend::redis::settings::{Endpoint, Family};
 use crate::error::{Cause, Error, Result};
 
-/// If an address has not answered for this long, the next one is tried as well, as Node does: a
-/// host may have addresses that cannot be reached from here.
-const ALONE: Duration = Duration::from_millis(250);
+/// How long to wait for one address before also trying the next, as Node does ("Happy Eyeballs").
+/// Some addresses of a host may be unreachable from here.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
-/// Firewalls and load balancers forget connections on which nothing happens, some after a minute, and
-/// then swallow what is sent. This keeps them awake, and ends a connection whose server is gone
-/// before the next caller has to find out.
+/// Firewalls and load balancers drop idle connections, some after a minute, and then discard
+/// packets silently. Keepalive prevents that, and detects a dead server before the next operation
+/// does.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
-/// A stream that is not encrypted.
+/// An unencrypted socket.
 #[derive(Debug)]
-pub enum Plain {
-    /// Over the network.
+pub enum Socket {
+    /// A TCP socket.
     Tcp(TcpStream),
-    /// Within this machine.
+    /// A unix domain socket.
     #[cfg(unix)]
     Unix(tokio::net::UnixStream),
 }
 
-impl Plain {
-    /// Opens the stream to `endpoint`.
+impl Socket {
+    /// Connects to `endpoint`.
     pub async fn open(endpoint: &Endpoint) -> Result<Self> {
         let opened = match endpoint {
             Endpoint::Tcp { host, port, family } => open_tcp(host, *port, *family).await,
@@ -44,55 +44,58 @@ impl Plain {
     }
 }
 
-async fn open_tcp(host: &str, port: u16, family: Option<Family>) -> io::Result<Plain> {
+async fn open_tcp(host: &str, port: u16, family: Option<Family>) -> io::Result<Socket> {
     let mut addresses = dns::resolve(host, port).await?;
-    addresses.retain(|address| is_of(family, address));
+    addresses.retain(|address| matches_family(family, address));
     let stream = connect(addresses).await?;
     stream.set_nodelay(true)?;
-    // A system that knows no such thing is no reason to do without the connection.
+    // The connection is still usable on a platform without these keepalive options.
     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
-    Ok(Plain::Tcp(stream))
+    Ok(Socket::Tcp(stream))
 }
 
-/// Connects to the first of `addresses` that lets us.
+/// Connects to the first of `addresses` that accepts.
 async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let connected = race::first_success(addresses.into_iter().map(connect_to), ALONE).await;
-    connected.map_err(most_telling)
+    let connected =
+        race::first_success(addresses.into_iter().map(connect_to), NEXT_ADDRESS_DELAY).await;
+    connected.map_err(most_relevant)
 }
 
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
-    unless_itself(TcpStream::connect(address).await?)
+    reject_self_connection(TcpStream::connect(address).await?)
 }
 
-/// Where nobody listens on a port of this host, the system may give a socket just that port. It would then answer itself,
-/// and keep the server from starting.
-fn unless_itself(stream: TcpStream) -> io::Result<TcpStream> {
+/// Rejects a TCP self-connection. If nothing listens on a local port, the kernel may pick that port
+/// as the source port. The socket would then receive its own commands, and keep the server from
+/// binding the port.
+fn reject_self_connection(stream: TcpStream) -> io::Result<TcpStream> {
     if stream.local_addr().ok().is_none_or(|own| stream.peer_addr().ok() != Some(own)) {
         return Ok(stream);
     }
-    // Or the port would stay taken for a minute.
+    // Without a reset, the port would stay in `TIME_WAIT` for a minute.
     SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
     Err(io::ErrorKind::ConnectionRefused.into())
 }
 
-/// A refusal shows that the host was reached. Another of its addresses may be of a family that cannot be used here.
-fn most_telling(failures: Vec<io::Error>) -> io::Error {
+/// Prefers "connection refused", which shows that the host was reached. Its other addresses may
+/// belong to an IP family that is unavailable here.
+fn most_relevant(failures: Vec<io::Error>) -> io::Error {
     let is_other = |failure: &io::Error| failure.kind() != io::ErrorKind::ConnectionRefused;
-    let nowhere = || io::Error::new(io::ErrorKind::NotFound, "the host has no usable address");
-    failures.into_iter().min_by_key(is_other).unwrap_or_else(nowhere)
+    let no_address = || io::Error::new(io::ErrorKind::NotFound, "the host has no usable address");
+    failures.into_iter().min_by_key(is_other).unwrap_or_else(no_address)
 }
 
 #[cfg(unix)]
-async fn open_unix(path: &std::path::Path) -> io::Result<Plain> {
-    Ok(Plain::Unix(tokio::net::UnixStream::connect(path).await?))
+async fn open_unix(path: &std::path::Path) -> io::Result<Socket> {
+    Ok(Socket::Unix(tokio::net::UnixStream::connect(path).await?))
 }
 
 #[cfg(not(unix))]
-async fn open_unix(_: &std::path::Path) -> io::Result<Plain> {
+async fn open_unix(_: &std::path::Path) -> io::Result<Socket> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "there are no unix sockets on this platform"))
 }
 
-fn is_of(family: Option<Family>, address: &SocketAddr) -> bool {
+fn matches_family(family: Option<Family>, address: &SocketAddr) -> bool {
     match family {
         None => true,
         Some(Family::V4) => address.is_ipv4(),
@@ -100,7 +103,7 @@ fn is_of(family: Option<Family>, address: &SocketAddr) -> bool {
     }
 }
 
-/// The error when `endpoint` could not be reached.
+/// Converts an I/O error into [`Error::Unreachable`] with the address of `endpoint`.
 pub fn unreachable(endpoint: &Endpoint) -> impl Fn(io::Error) -> Error + '_ {
     move |error| {
         let cause = Cause::from(&error);
@@ -117,39 +120,41 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_host_is_reached_though_its_first_address_does_not_answer() {
-        // Linux ignores whoever connects to a listener that has enough waiting.
+    async fn the_next_address_is_tried_if_the_first_one_hangs() {
+        // Linux drops connection requests to a listener whose backlog is full.
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let full = socket.listen(1).unwrap();
         let (silent, mut waiting) = (full.local_addr().unwrap(), Vec::new());
-        while let Ok(stream) = timeout(ALONE, TcpStream::connect(silent)).await {
+        while let Ok(stream) = timeout(NEXT_ADDRESS_DELAY, TcpStream::connect(silent)).await {
             waiting.push(stream.unwrap());
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
 
-        let connected = timeout(20 * ALONE, connect(vec![silent, address])).await;
+        let connected = timeout(20 * NEXT_ADDRESS_DELAY, connect(vec![silent, address])).await;
 
         assert_eq!(connected.unwrap().unwrap().peer_addr().unwrap(), address);
     }
 
     #[test]
-    fn a_refusal_is_told_rather_than_that_another_address_cannot_be_used() {
+    fn connection_refused_is_preferred_to_other_errors() {
         use io::ErrorKind::{AddrNotAvailable, ConnectionRefused};
 
         for kinds in [[ConnectionRefused, AddrNotAvailable], [AddrNotAvailable, ConnectionRefused]]
         {
-            assert_eq!(most_telling(kinds.map(io::Error::from).into()).kind(), ConnectionRefused);
+            assert_eq!(most_relevant(kinds.map(io::Error::from).into()).kind(), ConnectionRefused);
         }
     }
 
     #[tokio::test]
-    async fn a_connection_is_kept_awake_while_nothing_happens_on_it() {
+    async fn tcp_keepalive_is_enabled() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
 
-        let Plain::Tcp(stream) = open_tcp("127.0.0.1", port, None).await.unwrap() else { panic!() };
+        let Socket::Tcp(stream) = open_tcp("127.0.0.1", port, None).await.unwrap() else {
+            panic!()
+        };
 
         let socket = SockRef::from(&stream);
         assert!(socket.keepalive().unwrap());
@@ -157,12 +162,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_that_has_reached_itself_is_refused_and_leaves_the_port_to_the_server() {
+    async fn a_self_connection_is_rejected_and_frees_the_port() {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
 
-        let connected = unless_itself(socket.connect(address).await.unwrap());
+        let connected = reject_self_connection(socket.connect(address).await.unwrap());
 
         assert_eq!(connected.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         assert!(TcpListener::bind(address).await.is_ok());

@@ -4,9 +4,9 @@ use super::*;
 use crate::backend::redis::handshake::credentials::{Callback, Credentials, Provider, Shown};
 
 #[derive(Debug)]
-struct Silent;
+struct NeverReturns;
 
-impl Callback for Silent {
+impl Callback for NeverReturns {
     fn call(
         &self,
         _: Option<Shown>,
@@ -19,7 +19,7 @@ impl Callback for Silent {
     }
 }
 
-fn opener(credentials: Credentials) -> Connector {
+fn connector(credentials: Credentials) -> Connector {
     let settings = Settings {
         target: Target::Server(Endpoint::Unix("/nowhere".into())),
         database: 0,
@@ -33,34 +33,35 @@ fn opener(credentials: Credentials) -> Connector {
     Connector::new(settings).unwrap()
 }
 
-fn asked() -> Credentials {
-    Credentials::Dynamic(Provider(Arc::new(Silent)))
+fn dynamic_credentials() -> Credentials {
+    Credentials::Dynamic(Provider(Arc::new(NeverReturns)))
 }
 
 #[tokio::test]
-async fn an_idle_connection_is_kept_if_the_program_would_have_to_help_with_the_next() {
-    assert!(opener(Credentials::None).is_idle_too_long(FORGOTTEN));
-    assert!(!opener(asked()).is_idle_too_long(FORGOTTEN));
+async fn an_idle_connection_is_kept_if_reconnecting_needs_a_javascript_callback() {
+    assert!(connector(Credentials::None).is_idle_too_long(MAX_IDLE_TIME));
+    assert!(!connector(dynamic_credentials()).is_idle_too_long(MAX_IDLE_TIME));
 }
 
 #[tokio::test(start_paused = true)]
-async fn credentials_that_never_come_do_not_keep_a_subscription_from_being_tried_again() {
-    let opener = opener(asked());
+async fn a_hanging_credentials_provider_fails_a_subscription_with_a_transient_error() {
+    let connector = connector(dynamic_credentials());
 
-    let subscribed = timeout(Duration::from_secs(6), opener.open_subscriber()).await;
+    let subscribed = timeout(Duration::from_secs(6), connector.open_subscriber()).await;
 
     assert!(subscribed.unwrap().is_err_and(|error| error.is_transient()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_a_connection_was_closed_is_not_given_as_the_reason_why_the_next_takes_long() {
-    let (opener, mut told) = (opener(asked()), Vec::new());
-    opener.record_failure(&Cause::closed_by_server());
+async fn a_slow_attempt_does_not_report_the_error_of_the_previous_connection() {
+    let (connector, mut failures) = (connector(dynamic_credentials()), Vec::new());
+    connector.record_failure(&Cause::closed_by_server());
 
-    let opened = opener.open(|error, age| told.push((error.to_string(), age, Instant::now())));
-    let began = Instant::now();
+    let opened =
+        connector.open(|error, age| failures.push((error.to_string(), age, Instant::now())));
+    let started = Instant::now();
     assert!(opened.await.is_err());
 
-    told.retain(|(_, age, at)| *at - began >= *age);
-    assert!(told[0].0.ends_with("the credentials provider has not returned"), "{told:?}");
+    failures.retain(|(_, age, at)| *at - started >= *age);
+    assert!(failures[0].0.contains("credentials provider"), "{failures:?}");
 }

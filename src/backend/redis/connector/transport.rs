@@ -1,4 +1,4 @@
-//! How a server is reached: over TCP, a unix socket, or TLS over TCP.
+//! The transport to a server: TCP, a unix socket, or TLS over TCP.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{Connect, TlsConnector};
 
-use super::socket::{Plain, unreachable};
+use super::socket::{Socket, unreachable};
 use super::stream::Stream;
 use super::tls_detection;
 use crate::backend::redis::handshake::credentials::{Provider, Shown};
@@ -24,148 +24,151 @@ use crate::error::{Cause, Error, Result};
 use crate::task;
 use crate::task::lock;
 
-/// How often a server that hangs up on us is asked whether it speaks TLS.
-const BETWEEN_QUESTIONS: Duration = Duration::from_secs(1);
+/// The minimum time between two probes for a TLS mismatch on one server.
+const TLS_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How we speak to servers: encrypted or not.
+/// Opens plaintext or TLS streams, and diagnoses a mismatch between the two.
 #[derive(Debug, Clone)]
 pub struct Transport {
-    encryption: Option<Encryption>,
-    /// The name of the option that decides it.
+    encryption: Option<TlsContext>,
+    /// The name of the option that enables TLS, for error messages.
     option: &'static str,
-    /// Who has understood us. With anybody else, the settings may be wrong.
-    met: Arc<Mutex<HashMap<Endpoint, Met>>>,
+    /// The protocol state of each server. Until it is confirmed, the TLS setting may be wrong.
+    protocols: Arc<Mutex<HashMap<Endpoint, ProtocolState>>>,
 }
 
-/// What is known of a server's way to speak.
+/// Whether a server is known to use the configured protocol, TLS or plaintext.
 #[derive(Debug)]
-enum Met {
-    /// It has understood us.
-    Understands,
-    /// It was asked then whether it speaks TLS.
-    Asked(Instant),
+enum ProtocolState {
+    /// A handshake has received a Redis reply.
+    Confirmed,
+    /// The server was last probed for a TLS mismatch at this time.
+    Probed(Instant),
 }
 
-/// What encrypts a stream.
+/// The TLS configuration of a transport.
 #[derive(Debug, Clone)]
-struct Encryption {
+struct TlsContext {
     config: Arc<ClientConfig>,
     identity: Arc<Identity>,
     servername: Option<String>,
-    judge: Option<Provider>,
+    identity_check: Option<Provider>,
 }
 
 impl Transport {
-    /// As `settings` ask for, which come from this option; an error names the part that cannot be
-    /// used.
+    /// Creates a transport that uses TLS if there are `settings`, which come from `option`. An
+    /// error names the invalid setting.
     pub fn new(settings: Option<&TlsSettings>, option: &'static str) -> Result<Self> {
         let encryption = settings.map(|settings| {
             let (config, identity) = settings.client_config()?;
             let servername = settings.servername.clone();
-            let judge = settings.judge.clone();
-            Ok(Encryption { config: Arc::new(config), identity, servername, judge })
+            let identity_check = settings.judge.clone();
+            Ok(TlsContext { config: Arc::new(config), identity, servername, identity_check })
         });
-        Ok(Transport { encryption: encryption.transpose()?, option, met: Arc::default() })
+        Ok(Transport { encryption: encryption.transpose()?, option, protocols: Arc::default() })
     }
 
-    /// Opens the stream to `endpoint`.
+    /// Opens a stream to `endpoint`.
     pub async fn open(&self, endpoint: &Endpoint) -> Result<Box<dyn Stream>> {
-        self.encrypt(endpoint, Plain::open(endpoint).await?).await
+        self.encrypt(endpoint, Socket::open(endpoint).await?).await
     }
 
-    /// Encrypts the stream to `endpoint`, if it has to be encrypted.
-    pub async fn encrypt(&self, endpoint: &Endpoint, plain: Plain) -> Result<Box<dyn Stream>> {
-        let (stream, encryption) = match (plain, &self.encryption) {
-            (Plain::Tcp(stream), Some(encryption)) => (stream, encryption),
-            (Plain::Tcp(stream), None) => return Ok(Box::new(stream)),
+    /// Performs the TLS handshake on `socket` if TLS is enabled.
+    pub async fn encrypt(&self, endpoint: &Endpoint, socket: Socket) -> Result<Box<dyn Stream>> {
+        let (stream, encryption) = match (socket, &self.encryption) {
+            (Socket::Tcp(stream), Some(encryption)) => (stream, encryption),
+            (Socket::Tcp(stream), None) => return Ok(Box::new(stream)),
             #[cfg(unix)]
-            (Plain::Unix(stream), _) => return Ok(Box::new(stream)),
+            (Socket::Unix(stream), _) => return Ok(Box::new(stream)),
         };
-        let shaken = encryption.shake(endpoint, stream)?;
-        let is_understood = self.is_understood_by(endpoint);
+        let handshake = encryption.connect(endpoint, stream)?;
+        let is_confirmed = self.is_protocol_confirmed(endpoint);
         let opened = select! {
-            opened = shaken => opened,
-            // A Redis that expects no encryption takes the first message for half a command, and
-            // waits.
-            () = tls_detection::detect_plaintext(endpoint), if !is_understood => {
-                return Err(self.not_encrypted(endpoint));
+            opened = handshake => opened,
+            // A plaintext Redis takes the ClientHello for an incomplete command, and waits.
+            () = tls_detection::detect_plaintext(endpoint), if !is_confirmed => {
+                return Err(self.tls_not_supported(endpoint));
             }
         };
         let error = match opened {
             Ok(stream) => {
-                encryption.judge(endpoint, &stream).await?;
+                encryption.check_server_identity(endpoint, &stream).await?;
                 return Ok(Box::new(stream));
             }
             Err(error) => error,
         };
-        // What TLS itself refused is final; what the network broke is not.
-        Err(match refusal(&error) {
-            // It has spoken TLS before. It may say in plain text that it is full, or be a proxy that lacks a route just now.
+        // A TLS error is permanent, whereas a network error is transient.
+        Err(match tls_error(&error) {
+            // This server has used TLS before. It may be reporting `maxclients` in plaintext, or be
+            // a proxy that temporarily has no route.
             Some(
                 rustls::Error::InvalidMessage(_)
                 | rustls::Error::AlertReceived(AlertDescription::UnrecognisedName),
-            ) if is_understood => unreachable(endpoint)(error),
-            Some(rustls::Error::InvalidMessage(_)) => self.not_encrypted(endpoint),
-            Some(refusal) if tls::is_premature(refusal) => {
+            ) if is_confirmed => unreachable(endpoint)(error),
+            Some(rustls::Error::InvalidMessage(_)) => self.tls_not_supported(endpoint),
+            Some(tls_error) if tls::needs_platform_store(tls_error) => {
                 task::on_thread("authorities", authorities::read_platform)
                     .await
                     .map_err(unreachable(endpoint))?;
                 return Box::pin(self.open(endpoint)).await;
             }
-            Some(refusal) => {
-                let reason = tls::reason(refusal, encryption.identity.is_missing());
-                refused(format!("{endpoint}: {reason}"), refusal)
+            Some(tls_error) => {
+                let reason = tls::reason(tls_error, encryption.identity.is_missing());
+                from_tls_error(format!("{endpoint}: {reason}"), tls_error)
             }
-            None if self.is_worth_a_question(endpoint)
+            None if self.take_due_probe(endpoint)
                 && tls_detection::is_plaintext_only(endpoint).await =>
             {
-                self.not_encrypted(endpoint)
+                self.tls_not_supported(endpoint)
             }
             None => unreachable(endpoint)(io::Error::new(error.kind(), error.to_string())),
         })
     }
 
-    fn is_understood_by(&self, endpoint: &Endpoint) -> bool {
-        matches!(lock(&self.met).get(endpoint), Some(Met::Understands))
+    fn is_protocol_confirmed(&self, endpoint: &Endpoint) -> bool {
+        matches!(lock(&self.protocols).get(endpoint), Some(ProtocolState::Confirmed))
     }
 
-    fn not_encrypted(&self, endpoint: &Endpoint) -> Error {
+    fn tls_not_supported(&self, endpoint: &Endpoint) -> Error {
         Error::TlsRejected(Cause::new(format!(
             "{endpoint} does not use TLS: use redis:// instead of rediss://, or remove the option `{}`",
             self.option
         )))
     }
 
-    /// Whether a server that hung up never understood us, and was not asked lately whether it speaks TLS. Each
-    /// question takes a connection, and the server may be down for long.
-    fn is_worth_a_question(&self, endpoint: &Endpoint) -> bool {
-        let mut met = lock(&self.met);
-        let is_due = match met.get(endpoint) {
-            Some(Met::Understands) => false,
-            Some(Met::Asked(at)) => at.elapsed() >= BETWEEN_QUESTIONS,
+    /// Whether to probe a server that closed the connection for a TLS mismatch: its protocol is
+    /// unconfirmed, and it was not probed recently. Each probe costs a connection, and the server
+    /// may be down for a long time.
+    fn take_due_probe(&self, endpoint: &Endpoint) -> bool {
+        let mut protocols = lock(&self.protocols);
+        let is_due = match protocols.get(endpoint) {
+            Some(ProtocolState::Confirmed) => false,
+            Some(ProtocolState::Probed(at)) => at.elapsed() >= TLS_PROBE_INTERVAL,
             None => true,
         };
         if is_due {
-            met.insert(endpoint.clone(), Met::Asked(Instant::now()));
+            protocols.insert(endpoint.clone(), ProtocolState::Probed(Instant::now()));
         }
         is_due
     }
 
-    /// Waits for `greeting`, the first that is said to `endpoint`. If the server hangs up on that because it
-    /// expects encryption, the error says so.
+    /// Awaits `exchange`, the first commands on a connection to `endpoint`. If the server closes
+    /// the connection because it requires TLS, the error says so.
     pub async fn handshake<T>(
         &self,
         endpoint: &Endpoint,
-        greeting: impl Future<Output = Result<T>>,
+        exchange: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let greeted = greeting.await;
-        if matches!(greeted, Ok(_) | Err(Error::Redis { .. })) && !self.is_understood_by(endpoint) {
-            lock(&self.met).insert(endpoint.clone(), Met::Understands);
+        let result = exchange.await;
+        if matches!(result, Ok(_) | Err(Error::Redis { .. }))
+            && !self.is_protocol_confirmed(endpoint)
+        {
+            lock(&self.protocols).insert(endpoint.clone(), ProtocolState::Confirmed);
         }
-        match greeted {
+        match result {
             Err(Error::Unreachable(_))
                 if self.encryption.is_none()
-                    && self.is_worth_a_question(endpoint)
+                    && self.take_due_probe(endpoint)
                     && tls_detection::is_tls_only(endpoint).await =>
             {
                 Err(Error::TlsRequired(Cause::new(format!(
@@ -173,33 +176,33 @@ impl Transport {
                     self.option
                 ))))
             }
-            // A proxy may lose its route for a moment, and answer by itself.
-            Err(Error::NotRedis(cause)) if self.is_understood_by(endpoint) => {
-                Err(of_server(endpoint, Error::Unreachable(cause)))
+            // A proxy that briefly loses its route may send an error in its own protocol.
+            Err(Error::NotRedis(cause)) if self.is_protocol_confirmed(endpoint) => {
+                Err(with_address(endpoint, Error::Unreachable(cause)))
             }
-            greeted => greeted.map_err(|error| of_server(endpoint, error)),
+            result => result.map_err(|error| with_address(endpoint, error)),
         }
     }
 }
 
-/// The same error, which names the server.
-fn of_server(endpoint: &Endpoint, error: Error) -> Error {
+/// Adds the server's address to the message of `error`.
+fn with_address(endpoint: &Endpoint, error: Error) -> Error {
     let name = endpoint.to_string();
-    let named = |cause: Cause| match cause.message.starts_with(&name) {
+    let prefixed = |cause: Cause| match cause.message.starts_with(&name) {
         true => cause,
         false => Cause { message: format!("{name}: {}", cause.message), ..cause },
     };
     match error {
-        Error::Unreachable(cause) => Error::Unreachable(named(cause)),
-        // With TLS 1.3, a server says only now that it does not accept our certificate.
-        Error::TlsRejected(cause) => Error::TlsRejected(named(cause)),
-        Error::NotRedis(cause) => Error::NotRedis(named(cause)),
+        Error::Unreachable(cause) => Error::Unreachable(prefixed(cause)),
+        // With TLS 1.3, a server rejects the client certificate only after the TLS handshake.
+        Error::TlsRejected(cause) => Error::TlsRejected(prefixed(cause)),
+        Error::NotRedis(cause) => Error::NotRedis(prefixed(cause)),
         error => error,
     }
 }
 
-impl Encryption {
-    /// The name that the server has to prove.
+impl TlsContext {
+    /// The name that the server's certificate must match.
     fn name<'n>(&'n self, endpoint: &'n Endpoint) -> &'n str {
         let host = match endpoint {
             Endpoint::Tcp { host, .. } => host,
@@ -208,14 +211,21 @@ impl Encryption {
         self.servername.as_deref().unwrap_or(host)
     }
 
-    /// Asks the program, if it wants to be asked, whether the certificate is that of the server.
-    async fn judge(&self, endpoint: &Endpoint, stream: &TlsStream<TcpStream>) -> Result<()> {
-        let shown = stream.get_ref().1.peer_certificates();
-        let (Some(judge), Some(certificates)) = (&self.judge, shown) else { return Ok(()) };
+    /// Calls the application's `checkServerIdentity`, if there is one, with the server's
+    /// certificate chain.
+    async fn check_server_identity(
+        &self,
+        endpoint: &Endpoint,
+        stream: &TlsStream<TcpStream>,
+    ) -> Result<()> {
+        let chain = stream.get_ref().1.peer_certificates();
+        let (Some(check), Some(certificates)) = (&self.identity_check, chain) else {
+            return Ok(());
+        };
         let host = self.name(endpoint).to_owned();
         let certificates = certificates.iter().flat_map(|one| one.to_vec()).collect();
-        let judged = judge.0.call(Some(Shown { host, certificates })).await;
-        judged.map(drop).map_err(|error| match error {
+        let verdict = check.0.call(Some(Shown { host, certificates })).await;
+        verdict.map(drop).map_err(|error| match error {
             Error::Unreachable(cause) => {
                 Error::Untrusted(Cause::new(format!("{endpoint}: {}", cause.message)))
             }
@@ -223,9 +233,9 @@ impl Encryption {
         })
     }
 
-    fn shake(&self, endpoint: &Endpoint, stream: TcpStream) -> Result<Connect<TcpStream>> {
+    fn connect(&self, endpoint: &Endpoint, stream: TcpStream) -> Result<Connect<TcpStream>> {
         let name = self.name(endpoint);
-        // Not quoted: whoever mixes up options may have a secret there.
+        // The error omits the value, which could be a secret passed in the wrong option.
         let name = ServerName::try_from(name.to_owned()).map_err(|_| {
             let expected =
                 "the name of one host, without a wildcard, a port, or a last label of digits";
@@ -237,23 +247,23 @@ impl Encryption {
     }
 }
 
-/// The error when an open stream fails. With TLS 1.3, a server says only at that point that it does
-/// not accept our certificate.
+/// Converts an I/O error on an open stream. With TLS 1.3, this is when a server rejects the client
+/// certificate.
 pub fn io_error(error: &io::Error) -> Error {
-    match refusal(error) {
-        Some(refusal) => refused(tls::reason(refusal, false), refusal),
+    match tls_error(error) {
+        Some(tls_error) => from_tls_error(tls::reason(tls_error, false), tls_error),
         None => Error::Unreachable(Cause::from(error)),
     }
 }
 
-fn refusal(error: &io::Error) -> Option<&rustls::Error> {
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref().and_then(|inner| inner.downcast_ref())
 }
 
-fn refused(message: String, refusal: &rustls::Error) -> Error {
+fn from_tls_error(message: String, tls_error: &rustls::Error) -> Error {
     let cause = Cause::new(message);
-    match refusal {
-        // This says nothing of us, and may have passed a moment later.
+    match tls_error {
+        // An internal error of the server is unrelated to this client, and may be transient.
         rustls::Error::AlertReceived(AlertDescription::InternalError) => Error::Unreachable(cause),
         rustls::Error::AlertReceived(_) => Error::TlsRejected(cause),
         _ => Error::Untrusted(cause),

@@ -1,4 +1,5 @@
-//! How a server lets us in: what is said first on any connection, and what it means if that is refused.
+//! Authentication: the first commands on every connection, and the errors with which a server
+//! rejects it.
 
 use redis::Pipeline;
 
@@ -7,41 +8,41 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::settings::{Endpoint, Login};
 use crate::error::{Cause, Error, Result};
 
-/// The name our connections show in `CLIENT LIST`.
-const NAME: &str = "dist-lock";
+/// The connection name in `CLIENT LIST`.
+const CLIENT_NAME: &str = "dist-lock";
 
-/// How a server without a password refuses one (Redis 6 and newer, then older ones). The Node
-/// clients carry on without it, and so do we.
+/// The `AUTH` errors of a server that has no password: Redis 6 and later, then older versions. They
+/// are ignored, as in the Node clients.
 const NO_PASSWORD_SET: [&str; 2] = ["without any password configured", "no password is set"];
 
-/// What a server with too many clients says to each new one before it hangs up.
-const FULL: &str = "max number of clients";
+/// The error that a server at its `maxclients` limit sends before it closes a new connection.
+const MAX_CLIENTS: &str = "max number of clients";
 
-/// Logs in, and only then sends the commands of `then`, whose replies it returns: a server hangs up
-/// on a long command from a client that has not logged in.
+/// Authenticates, then sends `commands` and returns their replies. The commands wait for `AUTH`,
+/// because Redis disconnects an unauthenticated client that sends a long command.
 pub async fn authenticate(
     client: &mut Client,
     login: Option<&Login>,
-    then: Pipeline,
+    commands: Pipeline,
 ) -> Result<Vec<redis::Value>> {
-    let mut greeting = Pipeline::new();
+    let mut handshake = Pipeline::new();
     if let Some(Login { username, password }) = login {
-        greeting.cmd("AUTH").arg(username).arg(password);
+        handshake.cmd("AUTH").arg(username).arg(password);
     }
-    // Only a help for people, so a refusal does not matter.
-    greeting.cmd("CLIENT").arg("SETNAME").arg(NAME);
+    // The name is only a debugging aid, so it does not matter if the command is denied.
+    handshake.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME);
 
-    let mut replies = exchange(client, &greeting).await?.into_iter();
+    let mut replies = exchange(client, &handshake).await?.into_iter();
     if let Some(login) = login
         && let Some(reply) = replies.next()
     {
-        authenticated(login, reply::into_result(reply))?;
+        check_auth_reply(login, reply::into_result(reply))?;
     }
-    if let Some(named) = replies.next() {
-        must_be_let_in(&named)?;
+    if let Some(reply) = replies.next() {
+        check_access(&reply)?;
     }
-    let replies = exchange(client, &then).await?;
-    replies.iter().try_for_each(must_be_let_in)?;
+    let replies = exchange(client, &commands).await?;
+    replies.iter().try_for_each(check_access)?;
     Ok(replies)
 }
 
@@ -58,9 +59,9 @@ pub async fn exchange(client: &mut Client, pipeline: &Pipeline) -> Result<Vec<re
                 // The crate drops such a reply.
                 let first_bytes = client.stream().first_bytes();
                 replies.extend(redis::parse_redis_value(&first_bytes));
-                replies.iter().try_for_each(must_be_let_in)?;
+                replies.iter().try_for_each(check_access)?;
                 return Err(match error {
-                    Error::NotRedis(cause) => nonsense(&first_bytes, cause),
+                    Error::NotRedis(cause) => not_redis(&first_bytes, cause),
                     error => error,
                 });
             }
@@ -69,11 +70,12 @@ pub async fn exchange(client: &mut Client, pipeline: &Pipeline) -> Result<Vec<re
     Ok(replies)
 }
 
-/// The error for a server that answers with what is no reply, which begins like this.
-fn nonsense(said: &[u8], cause: Cause) -> Error {
-    let begins_with = |start: &str| said.starts_with(start.as_bytes());
-    let like = match said {
-        // An alert of TLS: the transport finds out more.
+/// The error for a server that does not use the Redis protocol. `first_bytes` hint at which service
+/// it is.
+fn not_redis(first_bytes: &[u8], cause: Cause) -> Error {
+    let begins_with = |start: &str| first_bytes.starts_with(start.as_bytes());
+    let like = match first_bytes {
+        // A TLS record. The transport diagnoses the mismatch.
         [20..=23, 3, ..] | [20..=23] => return Error::Unreachable(cause),
         _ if begins_with("HTTP/") || begins_with("<") => "like a web server",
         _ if begins_with("SSH-") => "like an SSH server",
@@ -84,12 +86,12 @@ fn nonsense(said: &[u8], cause: Cause) -> Error {
     Error::NotRedis(Cause::new(format!("it answers {like}; check the host and the port")))
 }
 
-/// Fails if the server refuses everything: we did not log in, protected mode forbids our host, or
-/// there are too many clients. Only the last of these passes by itself.
-fn must_be_let_in(reply: &redis::Value) -> Result<()> {
+/// Fails if `reply` shows that the server rejects all commands: authentication is missing,
+/// protected mode blocks this host, or `maxclients` is reached. Only the last is transient.
+fn check_access(reply: &redis::Value) -> Result<()> {
     let redis::Value::ServerError(_) = reply else { return Ok(()) };
     match reply::into_result(reply.clone()) {
-        Err(Error::Redis { message, .. }) if message.contains(FULL) => {
+        Err(Error::Redis { message, .. }) if message.contains(MAX_CLIENTS) => {
             Err(Error::Unreachable(Cause::new(message)))
         }
         Err(error) if error.is_auth_failure() => Err(error),
@@ -97,8 +99,8 @@ fn must_be_let_in(reply: &redis::Value) -> Result<()> {
     }
 }
 
-/// Understands the reply to `AUTH`.
-fn authenticated(login: &Login, reply: Result<redis::Value>) -> Result<()> {
+/// Checks the reply to `AUTH`.
+fn check_auth_reply(login: &Login, reply: Result<redis::Value>) -> Result<()> {
     match reply {
         Err(Error::Redis { message, .. })
             if login.username.is_none()
@@ -106,7 +108,8 @@ fn authenticated(login: &Login, reply: Result<redis::Value>) -> Result<()> {
         {
             Ok(())
         }
-        // A server that does not know `AUTH` repeats its arguments, or the beginning of them.
+        // A server that does not know `AUTH` echoes all or part of the arguments, which contain the
+        // password.
         Err(Error::Redis { code, message })
             if reply::is_unknown_command(&message)
                 || !login.password.is_empty() && message.contains(&login.password) =>
@@ -117,8 +120,8 @@ fn authenticated(login: &Login, reply: Result<redis::Value>) -> Result<()> {
     }
 }
 
-/// Understands the reply to `ROLE` of the server at `endpoint`. A server that does not say is taken
-/// for a primary.
+/// Fails if the `ROLE` reply shows that `endpoint` is not a primary. A server that does not report
+/// its role is assumed to be one.
 pub fn check_primary(endpoint: &Endpoint, role: Option<redis::Value>) -> Result<()> {
     let Some(redis::Value::Array(role)) = role else { return Ok(()) };
     match role.first() {
@@ -129,7 +132,7 @@ pub fn check_primary(endpoint: &Endpoint, role: Option<redis::Value>) -> Result<
     }
 }
 
-/// The error for a server that has this `role`, as Redis calls it.
+/// The error for a server that is not a primary. `role` is Redis's name for its role.
 pub fn not_primary(endpoint: &Endpoint, role: &str) -> Error {
     Error::Unreachable(Cause::new(format!("{endpoint}: not a primary, its role is {role}")))
 }

@@ -7,7 +7,7 @@
 //!
 //! - Any refusal that is not known to be transient selects a mode that works.
 //! - An unrecognised refusal never downgrades a server that has passed the probe: it may come from a proxy
-//!   that is having trouble, and a downgrade would break the shared locks that are held.
+//!   that is failing temporarily, and a downgrade would break the shared locks that are held.
 //! - Until the server passes completely, it is probed again with exponential backoff.
 
 use std::time::Duration;

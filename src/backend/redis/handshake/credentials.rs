@@ -1,4 +1,5 @@
-//! Who we are to a server, and the functions of the program that say so, or who the server is.
+//! Credentials, and the application callbacks that supply credentials or verify a server's
+//! certificate.
 
 use std::fmt;
 use std::future::Future;
@@ -8,19 +9,19 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result, is_wrong_password};
 
-/// Who we are to the server.
+/// How to authenticate to a server.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Credentials {
     /// No authentication.
     None,
-    /// The same for each connection.
+    /// The same credentials for every connection.
     Fixed(Login),
-    /// Asked for before each connection.
+    /// Credentials that a provider returns before each connection.
     Dynamic(Provider),
 }
 
 impl Credentials {
-    /// Who we are on the next connection.
+    /// The credentials for the next connection.
     pub async fn login(&self) -> Result<Option<Login>> {
         match self {
             Credentials::None => Ok(None),
@@ -29,9 +30,10 @@ impl Credentials {
         }
     }
 
-    /// What it means that Redis has refused them with `error`. Those that a function gave may have been replaced
-    /// just now. [`Error::Credentials`] is transient, so the function is asked again.
-    pub fn refused(&self, error: Error) -> Error {
+    /// Maps an authentication failure with dynamic credentials to [`Error::Credentials`]. That
+    /// error is transient, so the provider is called again: the credentials may just have been
+    /// rotated.
+    pub fn map_auth_error(&self, error: Error) -> Error {
         match (self, error) {
             (Credentials::Dynamic(_), Error::Redis { code, message })
                 if code == "NOAUTH" || is_wrong_password(&code, &message) =>
@@ -43,7 +45,7 @@ impl Credentials {
     }
 }
 
-/// A user's password; without a user, the password of the server.
+/// The arguments of `AUTH`. Without a username, the password is the server's `requirepass`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Login {
     /// The ACL user.
@@ -57,7 +59,7 @@ impl fmt::Debug for Credentials {
         f.write_str(match self {
             Credentials::None => "None",
             Credentials::Fixed(_) => "Fixed(…)",
-            Credentials::Dynamic(_) => "Asked(…)",
+            Credentials::Dynamic(_) => "Dynamic(…)",
         })
     }
 }
@@ -68,30 +70,30 @@ impl fmt::Debug for Login {
     }
 }
 
-/// A function of the program that is asked when a connection is made: for credentials, or whether a
-/// certificate is that of the server. Equal only to itself and its clones.
+/// An application callback that runs for each new connection: a credentials provider or
+/// `checkServerIdentity`. Providers are compared by [identity](Callback::identity).
 #[derive(Clone)]
 pub struct Provider(pub Arc<dyn Callback>);
 
-/// What a server has shown to prove who it is.
+/// The certificate chain that a server presented.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
-    /// Its name, as the settings have it.
+    /// The expected host name, from the settings.
     pub host: String,
-    /// Its certificate and those that it shows with it, in DER, one after the other.
+    /// The server's certificate and its intermediates, as concatenated DER.
     pub certificates: Vec<u8>,
 }
 
-/// What a [`Provider`] does.
+/// The implementation of a [`Provider`].
 pub trait Callback: Send + Sync {
-    /// The credentials to use now; `None` for no authentication. With a certificate, an error says why it
-    /// is not that of the server.
+    /// Without an argument, returns the current credentials, or `None` for no authentication. With
+    /// a certificate chain, verifies it and returns an error if it does not belong to the server.
     fn call(
         &self,
         shown: Option<Shown>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>>;
 
-    /// Providers with the same identity give the same answers.
+    /// Identifies the callback. Providers with the same identity are interchangeable.
     fn identity(&self) -> (usize, u32);
 }
 

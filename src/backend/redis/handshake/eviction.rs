@@ -1,9 +1,9 @@
-//! Whether a server drops keys when its memory is full. Every lock has an expiry, so it may be
-//! dropped under any policy but `noeviction`.
+//! Warns if a server may evict locks. Every lock has a TTL, so any policy except `noeviction` can
+//! evict it.
 //!
-//! **A question that only serves a warning delays nobody.** Whether a server may evict locks is
-//! asked behind the very first steps, and nothing waits for the answer. Only once: a gateway may hang up on that. `CONFIG GET`
-//! would say it in fewer words than `INFO`, but is refused more often.
+//! The check only serves a warning, so it must not delay anything. `INFO` is sent after the first
+//! operations, and nothing waits for its reply. It is sent only once, because a proxy may close the
+//! connection on it. `CONFIG GET` has a shorter reply, but is denied more often.
 
 use redis::Value;
 
@@ -11,7 +11,7 @@ use crate::backend::redis::settings::Target;
 use crate::diagnostics;
 use crate::diagnostics::Warning;
 
-/// Understands the reply to `INFO`, and warns if locks may be dropped.
+/// Checks the reply to `INFO`, and warns if locks may be evicted.
 pub fn check_policy(reply: &Value, server: &Target) {
     let Value::BulkString(text) = reply else { return };
     if let Some(policy) = policy(&String::from_utf8_lossy(text)) {
@@ -19,13 +19,13 @@ pub fn check_policy(reply: &Value, server: &Target) {
     }
 }
 
-/// The policy under which locks may be dropped, if they may.
+/// The eviction policy, if it allows locks to be evicted.
 fn policy(info: &str) -> Option<String> {
     let field = |name: &str| {
         let mut fields = info.lines().filter_map(|line| line.split_once(':'));
         fields.find(|(field, _)| *field == name).map(|(_, value)| value)
     };
-    // Zero is no limit: nothing is ever dropped.
+    // Zero means no limit, so nothing is evicted.
     let is_limited = field("maxmemory")? != "0";
     let policy = field("maxmemory_policy")?;
     (is_limited && policy != "noeviction").then(|| policy.to_owned())
@@ -41,10 +41,10 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_may_drop_locks_is_told_from_one_that_never_does() {
+    fn eviction_needs_a_memory_limit_and_an_evicting_policy() {
         assert_eq!(policy(&info("1048576", "volatile-ttl")), Some("volatile-ttl".to_owned()));
         assert_eq!(policy(&info("1048576", "noeviction")), None);
         assert_eq!(policy(&info("0", "allkeys-lru")), None, "it has no limit");
-        assert_eq!(policy("# Memory\r\nused_memory:7\r\n"), None, "it does not say");
+        assert_eq!(policy("# Memory\r\nused_memory:7\r\n"), None, "the fields are missing");
     }
 }

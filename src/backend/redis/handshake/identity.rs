@@ -1,4 +1,5 @@
-//! Whether a server is still the same one, and how long nothing is granted if it is not.
+//! Failover detection by server identity, and the grace period during which no lock is granted
+//! afterwards.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
@@ -10,121 +11,135 @@ use crate::backend::redis::settings::{Endpoint, Target};
 use crate::clock::BootInstant;
 use crate::task::lock;
 
-/// For each target and time to settle. They outlive all connections, since a program may make a manager for each job.
-static SETTLINGS: LazyLock<Mutex<HashMap<(Target, Duration), Shared>>> =
+/// The grace periods by target and duration. They outlive all connections, because an application
+/// may create a manager for each job.
+static GRACE_PERIODS: LazyLock<Mutex<HashMap<(Target, Duration), SharedGracePeriod>>> =
     LazyLock::new(Mutex::default);
 
-type Shared = Arc<Mutex<Settling>>;
+type SharedGracePeriod = Arc<Mutex<GracePeriod>>;
 
-/// Which server we were connected to last. Another one may not know all locks that are held, nor
-/// may the same after a restart, or after it was a replica.
+/// Tracks the server of the last connection. Held locks may be missing on a different server, and
+/// on the same server after a restart or after it was a replica.
 #[derive(Debug, Default)]
 pub struct ServerIdentity {
-    last: Last,
-    /// `None` if a server that takes over need not settle.
-    settling: Option<Shared>,
+    last: LastServer,
+    /// `None` if no grace period is configured.
+    grace_period: Option<SharedGracePeriod>,
 }
 
-/// What all connections of the process to one target have noticed, whatever their other options.
+/// The failover state that all connections of this process to one target share, whatever their
+/// other options.
 #[derive(Debug, Default)]
-struct Settling {
-    time: Duration,
-    last: Last,
+struct GracePeriod {
+    duration: Duration,
+    last: LastServer,
     until: Option<BootInstant>,
 }
 
-/// The server that was met last.
+/// The server of the most recent handshake.
 #[derive(Debug, Default)]
-struct Last(Option<Known>);
+struct LastServer(Option<Instance>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Known {
+struct Instance {
     endpoint: Endpoint,
-    /// The random id of its run, if the server tells it.
-    run: Option<String>,
-    /// The history from which it last took over. A server forgets that when it has no replicas for long.
-    took_over: Option<String>,
+    /// The `run_id` from `INFO`, if the server reports it.
+    run_id: Option<String>,
+    /// `master_replid2`: the replication id from before the last promotion. Redis clears it after a
+    /// long time without replicas.
+    previous_replid: Option<String>,
 }
 
-impl Known {
+impl Instance {
     fn of(endpoint: &Endpoint, info: &Value) -> Self {
-        let took_over =
+        let previous_replid =
             field(info, "master_replid2:").filter(|id| id.bytes().any(|digit| digit != b'0'));
-        Known { endpoint: endpoint.clone(), run: field(info, "run_id:"), took_over }
+        Instance { endpoint: endpoint.clone(), run_id: field(info, "run_id:"), previous_replid }
     }
 
-    /// Whether the one that was met `later` has the memory of this one.
-    fn is(&self, later: &Known) -> bool {
-        match (&self.run, &later.run) {
-            (Some(run), Some(other)) => {
-                run == other && (later.took_over.is_none() || later.took_over == self.took_over)
+    /// Whether `later` is the same server, with the same data.
+    fn is_same(&self, later: &Instance) -> bool {
+        match (&self.run_id, &later.run_id) {
+            (Some(run_id), Some(other)) => {
+                run_id == other
+                    && (later.previous_replid.is_none()
+                        || later.previous_replid == self.previous_replid)
             }
             _ => self.endpoint == later.endpoint,
         }
     }
 }
 
-impl Last {
-    fn is_not(&self, met: &Known) -> bool {
-        self.0.as_ref().is_some_and(|last| !last.is(met))
+impl LastServer {
+    fn differs_from(&self, instance: &Instance) -> bool {
+        self.0.as_ref().is_some_and(|last| !last.is_same(instance))
     }
 
-    /// Returns whether this is another one.
-    fn meets(&mut self, met: &Known) -> bool {
-        let is_another = self.is_not(met);
-        // One that does not tell makes us forget nothing.
-        if met.run.is_some() || is_another || self.0.is_none() {
-            self.0 = Some(met.clone());
+    /// Records `instance`, and returns whether it differs from the previous server.
+    fn update(&mut self, instance: &Instance) -> bool {
+        let is_new_server = self.differs_from(instance);
+        // A handshake without a run id does not erase the known one.
+        if instance.run_id.is_some() || is_new_server || self.0.is_none() {
+            self.0 = Some(instance.clone());
         }
-        is_another
+        is_new_server
     }
 }
 
-impl Settling {
+impl GracePeriod {
     fn begin(&mut self) {
-        self.until = Some(BootInstant::now() + self.time);
+        self.until = Some(BootInstant::now() + self.duration);
     }
 }
 
 impl ServerIdentity {
-    /// That of the servers at `target`, each of which settles for this `time` when it has taken over.
-    pub fn at(target: &Target, time: Duration) -> Self {
-        let new = || Arc::new(Mutex::new(Settling { time, ..Settling::default() }));
-        let shared = || lock(&SETTLINGS).entry((target.clone(), time)).or_insert_with(new).clone();
-        ServerIdentity { last: Last::default(), settling: (!time.is_zero()).then(shared) }
+    /// Creates the tracker for `target`, with a grace period of `duration` after each failover.
+    pub fn at(target: &Target, duration: Duration) -> Self {
+        let new = || Arc::new(Mutex::new(GracePeriod { duration, ..GracePeriod::default() }));
+        let shared =
+            || lock(&GRACE_PERIODS).entry((target.clone(), duration)).or_insert_with(new).clone();
+        ServerIdentity {
+            last: LastServer::default(),
+            grace_period: (!duration.is_zero()).then(shared),
+        }
     }
 
-    /// Notes a connection to the server at `endpoint`, which answered the question for its run with `info`. If
-    /// that is another server than the process has met before, it settles. `is_doubted`: another one may have
-    /// taken over since the connection was begun, so only the server that we know counts.
+    /// Records a handshake with `endpoint`, where `info` contains the run id. Starts the grace
+    /// period if this process last saw a different server. `is_suspected` means that a failover may
+    /// have happened since the connection attempt started, so a different server is ignored.
     ///
-    /// Returns whether it has taken over from the one before; `None` if that cannot be told.
-    pub fn record(&mut self, endpoint: &Endpoint, info: &Value, is_doubted: bool) -> Option<bool> {
-        let met = Known::of(endpoint, info);
-        if is_doubted && self.last.is_not(&met) {
+    /// Returns whether the server has changed, or `None` if that is unknown.
+    pub fn record(
+        &mut self,
+        endpoint: &Endpoint,
+        info: &Value,
+        is_suspected: bool,
+    ) -> Option<bool> {
+        let instance = Instance::of(endpoint, info);
+        if is_suspected && self.last.differs_from(&instance) {
             return None;
         }
-        if let Some(mut settling) = self.settling()
-            && settling.last.meets(&met)
+        if let Some(mut grace_period) = self.grace_period()
+            && grace_period.last.update(&instance)
         {
-            settling.begin();
+            grace_period.begin();
         }
-        let is_another = self.last.meets(&met);
-        met.run.map(|_| is_another)
+        let is_new_server = self.last.update(&instance);
+        instance.run_id.map(|_| is_new_server)
     }
 
-    /// Notes that the server took over from another one, and settles.
-    pub fn succeeds(&self) {
-        self.settling().iter_mut().for_each(|settling| settling.begin());
+    /// Records a failover that was detected elsewhere, and starts the grace period.
+    pub fn record_failover(&self) {
+        self.grace_period().iter_mut().for_each(|grace_period| grace_period.begin());
     }
 
-    /// Until when nothing may be granted.
+    /// The end of the current grace period, before which no lock may be granted.
     pub fn grace_period_end(&self) -> Option<BootInstant> {
-        self.settling()?.until.filter(|until| !until.has_passed())
+        self.grace_period()?.until.filter(|until| !until.has_passed())
     }
 
-    fn settling(&self) -> Option<MutexGuard<'_, Settling>> {
-        self.settling.as_deref().map(lock)
+    fn grace_period(&self) -> Option<MutexGuard<'_, GracePeriod>> {
+        self.grace_period.as_deref().map(lock)
     }
 }
 
@@ -138,86 +153,86 @@ fn field(info: &Value, name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    const TIME: Duration = Duration::from_secs(30);
+    const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
     fn at(host: &str) -> Endpoint {
         Endpoint::Tcp { host: host.into(), port: 6379, family: None }
     }
 
     fn new() -> ServerIdentity {
-        ServerIdentity::at(&Target::Server(at(&crate::id::process())), TIME)
+        ServerIdentity::at(&Target::Server(at(&crate::id::process())), GRACE_PERIOD)
     }
 
-    fn run(id: &str) -> Value {
+    fn server_info(id: &str) -> Value {
         Value::BulkString(format!("# Server\r\nrun_id:{id}\r\n").into_bytes())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_first_server_need_not_settle_and_another_does_for_its_time() {
-        let mut succession = new();
-        succession.record(&at("a"), &run("1"), false);
-        succession.record(&at("a"), &run("1"), false);
-        assert_eq!(succession.grace_period_end(), None);
+    async fn only_a_change_of_server_starts_the_grace_period() {
+        let mut identity = new();
+        identity.record(&at("a"), &server_info("1"), false);
+        identity.record(&at("a"), &server_info("1"), false);
+        assert_eq!(identity.grace_period_end(), None);
 
-        succession.record(&at("b"), &run("2"), false);
-        assert_eq!(succession.grace_period_end(), Some(BootInstant::now() + TIME));
-        tokio::time::advance(TIME).await;
+        identity.record(&at("b"), &server_info("2"), false);
+        assert_eq!(identity.grace_period_end(), Some(BootInstant::now() + GRACE_PERIOD));
+        tokio::time::advance(GRACE_PERIOD).await;
 
-        assert_eq!(succession.grace_period_end(), None);
+        assert_eq!(identity.grace_period_end(), None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_that_was_started_again_is_another_and_one_under_another_name_is_not() {
-        let settles = |before: (&str, Value), then: (&str, Value)| {
-            let mut succession = new();
-            succession.record(&at(before.0), &before.1, false);
-            succession.record(&at(then.0), &then.1, false);
-            succession.grace_period_end().is_some()
+    async fn a_restart_is_a_failover_but_a_new_address_is_not() {
+        let starts_grace_period = |before: (&str, Value), then: (&str, Value)| {
+            let mut identity = new();
+            identity.record(&at(before.0), &before.1, false);
+            identity.record(&at(then.0), &then.1, false);
+            identity.grace_period_end().is_some()
         };
 
-        assert!(settles(("a", run("1")), ("a", run("2"))));
-        assert!(!settles(("a", run("1")), ("b", run("1"))));
-        // Without the id of a run, the address decides.
-        assert!(settles(("a", Value::Nil), ("b", run("1"))));
-        assert!(!settles(("a", Value::Nil), ("a", Value::Nil)));
+        assert!(starts_grace_period(("a", server_info("1")), ("a", server_info("2"))));
+        assert!(!starts_grace_period(("a", server_info("1")), ("b", server_info("1"))));
+        // Without a run id, the address decides.
+        assert!(starts_grace_period(("a", Value::Nil), ("b", server_info("1"))));
+        assert!(!starts_grace_period(("a", Value::Nil), ("a", Value::Nil)));
     }
 
     #[test]
-    fn a_server_that_was_a_replica_meanwhile_is_another_and_one_that_forgets_this_is_not() {
-        let mut succession = new();
-        let took_over = |from: &str| {
+    fn a_new_replid2_is_a_failover_but_a_cleared_one_is_not() {
+        let mut identity = new();
+        let is_failover = |from: &str| {
             let info = format!("run_id:1\nmaster_replid2:{from}").into_bytes();
-            succession.record(&at("a"), &Value::BulkString(info), false) == Some(true)
+            identity.record(&at("a"), &Value::BulkString(info), false) == Some(true)
         };
 
         assert_eq!(
-            ["00", "0a", "0a", "b0", "00"].map(took_over),
+            ["00", "0a", "0a", "b0", "00"].map(is_failover),
             [false, true, false, true, false]
         );
     }
 
     #[test]
-    fn each_run_takes_over_from_another_and_one_that_does_not_tell_changes_nothing() {
-        let mut succession = new();
-        let mut took_over = |info: Value| succession.record(&at("a"), &info, false);
+    fn each_new_run_id_is_a_failover_and_a_missing_one_is_ignored() {
+        let mut identity = new();
+        let mut is_failover = |info: Value| identity.record(&at("a"), &info, false);
 
-        assert_eq!(took_over(run("1")), Some(false));
-        assert_eq!(took_over(run("2")), Some(true));
-        assert_eq!(took_over(Value::Nil), None);
-        assert_eq!(took_over(run("2")), Some(false));
-        assert_eq!(took_over(run("1")), Some(true), "it is back");
+        assert_eq!(is_failover(server_info("1")), Some(false));
+        assert_eq!(is_failover(server_info("2")), Some(true));
+        assert_eq!(is_failover(Value::Nil), None);
+        assert_eq!(is_failover(server_info("2")), Some(false));
+        assert_eq!(is_failover(server_info("1")), Some(true), "a failback");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_met_and_noticed_at_a_target_is_known_to_all_connections_there() {
-        let there = || ServerIdentity::at(&Target::Server(at("shared")), TIME);
-        let earlier = there();
-        there().record(&at("a"), &run("1"), false);
+    async fn all_connections_to_a_target_share_the_grace_period() {
+        let shared_identity = || ServerIdentity::at(&Target::Server(at("shared")), GRACE_PERIOD);
+        let earlier = shared_identity();
+        shared_identity().record(&at("a"), &server_info("1"), false);
 
-        there().record(&at("a"), &run("2"), false);
+        shared_identity().record(&at("a"), &server_info("2"), false);
 
-        for one in [earlier, there()] {
-            assert_eq!(one.grace_period_end(), Some(BootInstant::now() + TIME));
+        for one in [earlier, shared_identity()] {
+            assert_eq!(one.grace_period_end(), Some(BootInstant::now() + GRACE_PERIOD));
         }
         assert_eq!(new().grace_period_end(), None);
     }

@@ -1,5 +1,5 @@
-//! What is said on a new connection for steps before the first of them: the database, the scripts, and what we have to know
-//! of the server.
+//! The handshake of a command connection: authenticates, selects the database, loads the scripts,
+//! and detects the server's role, identity and capabilities.
 
 use std::sync::Mutex;
 
@@ -22,67 +22,68 @@ pub mod eviction;
 pub mod identity;
 pub mod server;
 
-/// What is said to a server before anything else.
+/// The parameters of a handshake.
 #[derive(Debug)]
 pub struct Handshake<'g> {
-    /// Who we are.
+    /// The credentials, if any.
     pub login: Option<&'g Login>,
-    /// The number of the database.
+    /// The database number.
     pub database: u32,
-    /// The name under which our waiters queue.
+    /// The process id under which this process's waiters are queued.
     pub process: &'g str,
-    /// Where to note what the server says about itself.
+    /// The shared server state, which the handshake updates.
     pub server: &'g Mutex<Server>,
-    /// Why it is asked.
+    /// The server that is expected to be the primary.
     pub candidate: &'g Candidate,
-    /// Whether a replica will not do.
+    /// Whether the handshake fails on a replica.
     pub must_be_primary: bool,
 }
 
-/// What a server turned out to be when it was greeted.
+/// What a handshake found out about the server.
 #[derive(Debug)]
-pub struct Met {
-    /// Whether it refuses to write.
+pub struct HandshakeInfo {
+    /// Whether the server is a read-only replica.
     pub is_replica: bool,
-    /// Whether it has taken over from the server before; `None` if that is not known, as with a replica.
+    /// Whether the server differs from the previous one. `None` if that is unknown, as it is for a
+    /// replica.
     pub is_new_server: Option<bool>,
 }
 
 impl Handshake<'_> {
-    /// Logs in, selects the database, loads the scripts, and finds out what the server is and can
-    /// do.
-    pub async fn perform(&self, client: &mut Client) -> Result<Met> {
+    /// Authenticates, selects the database, loads the scripts, and detects the server's role and
+    /// capabilities.
+    pub async fn perform(&self, client: &mut Client) -> Result<HandshakeInfo> {
         let slot = lock(self.server).slot;
-        let mut greeting = Pipeline::new();
+        let mut commands = Pipeline::new();
         if self.must_be_primary {
-            greeting.cmd("ROLE");
+            commands.cmd("ROLE");
         }
         if self.database != 0 {
-            greeting.cmd("SELECT").arg(self.database);
+            commands.cmd("SELECT").arg(self.database);
         }
         for load in script::load() {
-            greeting.add_command(load);
+            commands.add_command(load);
         }
         if slot.is_some() {
-            greeting.cmd("CLUSTER").arg("SLOTS");
+            commands.cmd("CLUSTER").arg("SLOTS");
         }
-        greeting
+        commands
             .add_command(script::detect_version_2())
             .add_command(script::probe(self.process, slot))
             .add_command(script::server_id(self.process, slot));
 
-        let mut replies = authenticate(client, self.login, greeting).await?;
-        let (mut run, mut probed, found) = (replies.pop(), replies.pop(), replies.pop());
-        if let Some(cause) = probed.iter().chain(&run).find_map(proxy::failure) {
+        let mut replies = authenticate(client, self.login, commands).await?;
+        let (mut server_id, mut probed, version_2) = (replies.pop(), replies.pop(), replies.pop());
+        if let Some(cause) = probed.iter().chain(&server_id).find_map(proxy::failure) {
             return Err(Error::Unreachable(cause));
         }
         if slot.is_some()
             && let Some(Err(error)) = replies.pop().map(reply::into_result)
             && reply::is_cluster_disabled(&error)
         {
-            // It would grant any lock.
-            let other = format!("{}: no longer a Cluster node", self.candidate.endpoint);
-            return Err(Error::Unreachable(Cause::new(other)));
+            // A standalone server at a former node's address would grant any lock.
+            let message = format!("{}: no longer a Cluster node", self.candidate.endpoint);
+            return Err(Error::Unreachable(Cause::new(message)));
         }
         let mut replies = replies.into_iter();
         if self.must_be_primary {
@@ -95,53 +96,55 @@ impl Handshake<'_> {
         }
         if slot.is_none() {
             let refusal = probed.clone().map(reply::into_result).and_then(Result::err);
-            let is_divided = match refusal {
+            let is_sharded = match refusal {
                 _ if probed.as_ref().is_some_and(reply::is_cross_slot) => true,
-                // Such a refusal may come before that for the slots.
+                // These errors may take precedence over `CROSSSLOT`, and hide it.
                 Some(error) if matches!(error.redis_code(), Some("CLUSTERDOWN" | "TRYAGAIN")) => {
                     return Err(error);
                 }
-                // Any other refusal says nothing about them, such as the timeout of a gateway.
+                // Other errors, such as a proxy timeout, say nothing about sharding.
                 Some(_) => lock(self.server).is_sharded,
                 None => false,
             };
-            lock(self.server).is_sharded = is_divided;
-            if is_divided {
+            lock(self.server).is_sharded = is_sharded;
+            if is_sharded {
                 probed = Some(self.probe_slots(client).await?);
             }
         }
-        let refusal = run.clone().map(reply::into_result).and_then(Result::err);
+        let refusal = server_id.clone().map(reply::into_result).and_then(Result::err);
         let refusal = refusal.as_ref().and_then(Error::redis_code);
         let mut is_replica = refusal == Some("READONLY");
         if matches!(refusal, Some("NOPERM" | "CLUSTERDOWN" | "MOVED" | "ASK")) {
-            let info = ask_without_key(client).await?;
+            let info = fetch_info(client).await?;
             let is_in_cluster = info.contains("_mode:cluster");
-            // There, a replica sends steps on to its primary.
+            // In a Cluster, a replica redirects operations to its primary.
             is_replica = !is_in_cluster && info.contains("slave_read_only:1");
-            // Without a slot, it is not known to be always the same node.
-            run = (!is_in_cluster || slot.is_some()).then(|| redis::Value::BulkString(info.into()));
+            // Without a slot, connections may reach different nodes, so the run id is meaningless.
+            server_id =
+                (!is_in_cluster || slot.is_some()).then(|| redis::Value::BulkString(info.into()));
         }
-        // The user may have no right to ask for its role.
+        // The ACL may have denied `ROLE`, so the check above is not enough.
         if is_replica && self.must_be_primary {
             return Err(not_primary(&self.candidate.endpoint, "slave"));
         }
         let mut server = lock(self.server);
-        if let Some(found) = found {
-            server.record_version_2(&found);
+        if let Some(version_2) = version_2 {
+            server.record_version_2(&version_2);
         }
         if let Some(probed) = probed {
             server.probed(probed)?;
         }
         server.is_replica = is_replica;
-        // Behind one address for several nodes, each connection may hear of another one.
-        let run = run.filter(|_| !server.is_sharded && !is_replica);
-        let (endpoint, is_doubted) = (&self.candidate.endpoint, self.candidate.is_suspected());
-        let is_another = run.and_then(|run| server.identity.record(endpoint, &run, is_doubted));
-        Ok(Met { is_replica, is_new_server: is_another })
+        // If several nodes share one address, each connection may see a different run id.
+        let server_id = server_id.filter(|_| !server.is_sharded && !is_replica);
+        let (endpoint, is_suspected) = (&self.candidate.endpoint, self.candidate.is_suspected());
+        let is_new_server = server_id
+            .and_then(|server_id| server.identity.record(endpoint, &server_id, is_suspected));
+        Ok(HandshakeInfo { is_replica, is_new_server })
     }
 
-    /// Finds out whether there can be a queue in each slot. A single node of a Cluster, unlike one
-    /// address for all of them, mostly refuses the first slot or the last.
+    /// Probes whether the queue works in all hash slots. A single Cluster node, unlike a proxy for
+    /// the whole Cluster, usually rejects the first or the last slot.
     async fn probe_slots(&self, client: &mut Client) -> Result<redis::Value> {
         let mut probes = Pipeline::new();
         for slot in [0, LAST_SLOT] {
@@ -152,12 +155,13 @@ impl Handshake<'_> {
     }
 }
 
-/// Asks a server what it is where it refuses the key that [`script::find_run`] takes: the user may not touch it, or a node
-/// of a Cluster does not serve its slot, as in the first seconds after it was started. Empty if it does not say.
-async fn ask_without_key(client: &mut Client) -> Result<String> {
-    let mut question = Pipeline::new();
-    // The user may have the right to only one of them.
-    question.cmd("INFO").arg("server").cmd("INFO").arg("replication");
-    let replies = exchange(client, &question).await?;
+/// Fetches `INFO` when the server rejects the key of [`script::server_id`]. The ACL may deny that
+/// key, or a Cluster node may not serve its slot, as in the first seconds after a start. Empty if
+/// `INFO` is denied too.
+async fn fetch_info(client: &mut Client) -> Result<String> {
+    let mut commands = Pipeline::new();
+    // Two commands, because the ACL may allow only one of the sections.
+    commands.cmd("INFO").arg("server").cmd("INFO").arg("replication");
+    let replies = exchange(client, &commands).await?;
     Ok(replies.into_iter().filter_map(reply::info).collect::<Vec<_>>().join("\n"))
 }

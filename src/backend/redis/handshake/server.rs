@@ -1,11 +1,13 @@
-//! What is known of a server, for all connections to it.
+//! The state that all connections to one server share, and the periodic checks that update it.
 //!
-//! **One address may stand for a whole Cluster.** It refuses the first trial, whose keys lie in
-//! different slots. Then the trial is repeated with keys of the first and the last slot, and steps
-//! use the same keys as in a Cluster (`by_slot` in `pending.rs`), so that processes share a queue
-//! whichever way they connect. We cannot subscribe to the nodes behind the address. So a message
-//! only makes a waiter ask, and scripts count now and then whether their node's messages reach us;
-//! if not, this process polls.
+//! One address may be a proxy for a whole Cluster. It rejects the first probe, whose keys are in
+//! different hash slots. The probe is then repeated for the first and the last slot, and operations
+//! use the same keys as in a Cluster (`route_by_slot` in `command/pending.rs`). So processes share
+//! a queue however they connect.
+//!
+//! The nodes behind such an address cannot be subscribed to individually. So a message only prompts
+//! a waiter to check the lock, and a script periodically counts this process's subscribers on its
+//! node. If there are none, the process falls back to polling.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,49 +27,50 @@ use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::key::{LAST_SLOT, Slot};
 
-/// How often a server is asked what may change at any time while somebody waits: whether it has met
-/// version 2, and whether its messages reach us.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+/// While an acquire waits, how often to check whether version 2 has used the server, and whether
+/// its Pub/Sub messages reach this process. Both can change at any time.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What is known of a server.
+/// What is known about a server.
 #[derive(Debug, Default)]
 pub struct Server {
-    /// One of its slots, if it is a node of a Cluster; the probe needs a key that the node has.
+    /// One of its hash slots, if it is a Cluster node. The probe needs a key that the node serves.
     pub slot: Option<Slot>,
     /// Whether processes of version 2 have used it.
     pub has_version_2: bool,
-    /// Whether it was a replica when a connection was last opened.
+    /// Whether it was a replica in the latest handshake.
     pub is_replica: bool,
-    /// When it last refused to write.
+    /// When it last rejected a write.
     pub rejected_at: Option<BootInstant>,
-    /// Whether it stands for a Cluster behind one address: a script may take keys of one slot only, and
-    /// we do not know which node carries it out.
+    /// Whether it is a Cluster behind one address. A script may then use keys of one slot only, and
+    /// the node that executes it is unknown.
     pub is_sharded: bool,
-    /// Whether it has been seen to publish messages that do not reach us.
+    /// Whether some of its Pub/Sub messages are known not to reach this process.
     pub loses_messages: bool,
     /// Whether scripts are always sent with `EVAL`, because the server's refusal of `EVALSHA` cannot be parsed.
     pub needs_eval: bool,
     /// Whether the command connection is open.
     pub is_connected: bool,
-    /// Keeps track of whether it is still the same server.
+    /// Detects failovers and restarts.
     pub identity: ServerIdentity,
     /// What its scripts can do.
     pub capabilities: Capabilities,
     /// The reply to the first of two repeated probes.
     first_probe: Option<Value>,
     subscription: Weak<Notify>,
-    asked: Option<Instant>,
-    was_asked_for_info: bool,
+    checked_at: Option<Instant>,
+    has_requested_info: bool,
 }
 
-/// What a server is asked behind steps, which do not wait for the reply.
+/// A server check. It is sent after the operations, which do not wait for its reply.
 #[derive(Debug)]
 pub enum Topic {
-    /// Whether it may drop locks when its memory is full.
+    /// Whether the server may evict locks.
     Info,
-    /// Whether it has met version 2.
+    /// Whether version 2 has used the server.
     Version2,
-    /// How many hear the messages for us, as long as this subscription lasts.
+    /// The number of subscribers to this process's channel. The reply applies only to this
+    /// subscription.
     Subscribers(Arc<Notify>),
     /// What its scripts can do now. A Cluster behind one address takes two probes.
     Capabilities {
@@ -77,26 +80,28 @@ pub enum Topic {
 }
 
 impl Server {
-    /// The one that `settings` name, before it is greeted.
+    /// The initial state for the server in `settings`, before any handshake.
     pub fn at(settings: &Settings) -> Self {
-        let succession = ServerIdentity::at(&settings.target, settings.grace_period);
-        Server { identity: succession, ..Server::default() }
+        let identity = ServerIdentity::at(&settings.target, settings.grace_period);
+        Server { identity, ..Server::default() }
     }
 
-    /// What to ask it together with `steps` of `process`. The caller has to ask.
-    pub fn due_checks(&mut self, process: &str, steps: &[Pending]) -> Vec<(Topic, Cmd)> {
-        let mut questions = Vec::new();
-        let waiting = steps.iter().map(|pending| &pending.operation).find(|step| step.waits());
+    /// The checks that are due together with `operations`. They are marked as sent, so the caller
+    /// must send them.
+    pub fn due_checks(&mut self, process: &str, operations: &[Pending]) -> Vec<(Topic, Cmd)> {
+        let mut checks = Vec::new();
+        let waiting =
+            operations.iter().map(|pending| &pending.operation).find(|operation| operation.waits());
         if let Some(waiting) = waiting
-            && self.asked.is_none_or(|asked| asked.elapsed() >= ASK_AGAIN)
+            && self.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= CHECK_INTERVAL)
         {
-            self.asked = Some(Instant::now());
-            questions.push((Topic::Version2, script::detect_version_2()));
+            self.checked_at = Some(Instant::now());
+            checks.push((Topic::Version2, script::detect_version_2()));
             if let Some(subscription) = self.subscription.upgrade() {
                 let is_by_slot = waiting.route.is_some() || self.is_sharded;
                 let slot = waiting.slot().filter(|_| is_by_slot);
                 let count = script::count_subscribers(process, slot);
-                questions.push((Topic::Subscribers(subscription), count));
+                checks.push((Topic::Subscribers(subscription), count));
             }
         }
         if self.capabilities.take_due_probe() {
@@ -104,23 +109,23 @@ impl Server {
                 if self.is_sharded { &[Some(0), Some(LAST_SLOT)][..] } else { &[self.slot] };
             for (index, slot) in slots.iter().enumerate() {
                 let topic = Topic::Capabilities { is_last: index + 1 == slots.len() };
-                questions.push((topic, script::probe(process, *slot)));
+                checks.push((topic, script::probe(process, *slot)));
             }
         }
-        if !std::mem::replace(&mut self.was_asked_for_info, true) {
-            questions.push((Topic::Info, redis::cmd("INFO")));
+        if !std::mem::replace(&mut self.has_requested_info, true) {
+            checks.push((Topic::Info, redis::cmd("INFO")));
         }
-        questions
+        checks
     }
 
-    /// Understands the reply to [`script::find_version_2`]; a refusal counts as "no".
+    /// Records the reply to [`script::detect_version_2`]. An error reply counts as "no".
     pub fn record_version_2(&mut self, reply: &Value) {
         self.has_version_2 =
             matches!(reply, Value::Array(known) if known.first() == Some(&Value::Int(1)));
     }
 
-    /// Notes that a subscription is open for as long as this is kept. It is notified if the
-    /// subscription is of no use.
+    /// Registers a subscription, which counts as open until the returned handle is dropped. The
+    /// handle is notified if the subscription turns out to be useless.
     pub fn subscribed(&mut self) -> Result<Arc<Notify>> {
         self.check_publish()?;
         let subscription = Arc::default();
@@ -136,8 +141,9 @@ impl Server {
         }
     }
 
-    /// Notes that a message for us did not reach the `subscription`. Returns whether another server may have
-    /// taken over since: not if there are several, nor if we have subscribed again since that was asked.
+    /// Records that the server counted no subscriber for `subscription`. Returns whether that
+    /// suggests a failover. It does not for a sharded server, or if the process has resubscribed
+    /// since the check was sent.
     pub fn record_no_subscriber(&mut self, subscription: &Arc<Notify>) -> bool {
         let last = self.subscription.upgrade();
         if !last.is_some_and(|last| Arc::ptr_eq(&last, subscription)) {
@@ -150,8 +156,8 @@ impl Server {
 
     /// Records the reply to the [`script::probe`] of a handshake. Fails if the server is not ready to run scripts.
     pub fn probed(&mut self, reply: Value) -> Result<()> {
-        // It may be another server than before.
-        (self.asked, self.loses_messages, self.first_probe) = (None, false, None);
+        // The new connection may have reached a different server.
+        (self.checked_at, self.loses_messages, self.first_probe) = (None, false, None);
         self.record_probe(reply)
     }
 

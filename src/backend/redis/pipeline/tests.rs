@@ -33,18 +33,18 @@ impl Fixture {
     fn with(replication: Option<Replication>, is_replica: bool, capacity: usize) -> Self {
         let defaults = settings(Endpoint::Unix("/nowhere".into()));
         let settings = Settings { replication, command_timeout: LIMIT, ..defaults };
-        let opener = Arc::new(Connector::new(settings).unwrap());
+        let connector = Arc::new(Connector::new(settings).unwrap());
         // Skips the `INFO` that follows the first operations.
-        opener.due_checks(&[]);
+        connector.due_checks(&[]);
         let (stream, server) = duplex(capacity);
         let client = Client::new(Box::new(stream)).now_or_never().unwrap().unwrap();
-        Fixture { pipeline: Pipeline::new(client, opener, is_replica), server }
+        Fixture { pipeline: Pipeline::new(client, connector, is_replica), server }
     }
 
     /// Makes the next write include an `INFO`.
     fn make_server_check_due(&self) {
-        let opener = &self.pipeline.opener;
-        *opener.server() = super::super::handshake::server::Server::at(&opener.settings);
+        let connector = &self.pipeline.connector;
+        *connector.server() = super::super::handshake::server::Server::at(&connector.settings);
     }
 
     /// Performs all I/O that is possible now.
@@ -55,8 +55,8 @@ impl Fixture {
         Ok(())
     }
 
-    fn send(&mut self, step: Operation) -> Reply {
-        let (pending, reply) = Pending::new(step);
+    fn send(&mut self, operation: Operation) -> Reply {
+        let (pending, reply) = Pending::new(operation);
         self.pipeline.send(vec![pending]);
         self.run().unwrap();
         reply
@@ -160,11 +160,11 @@ async fn only_the_first_rejection_ends_other_connections() {
     let mut fixture = Fixture::new();
     let _replies = ["a", "b"].map(|key| fixture.send(release(key)));
     let readonly = "-READONLY You can't write against a read only replica.\r\n";
-    let opener = fixture.pipeline.opener.clone();
-    let mut older = opener.primary.find().await.unwrap().confirm();
+    let connector = fixture.pipeline.connector.clone();
+    let mut older = connector.primary.find().await.unwrap().confirm();
 
     fixture.reply(readonly).unwrap();
-    let mut newer = opener.primary.find().await.unwrap().confirm();
+    let mut newer = connector.primary.find().await.unwrap().confirm();
     assert!(fixture.reply(readonly).is_err());
 
     assert!(older.wait().now_or_never().is_some());
@@ -191,7 +191,7 @@ async fn a_server_that_was_a_replica_in_the_handshake_receives_only_reads() {
 async fn a_connection_to_a_replica_is_replaced_once_another_has_found_the_primary() {
     let needs_replacement = |was_replica, is_replica| {
         let Fixture { pipeline, .. } = Fixture::with(None, was_replica, 1);
-        pipeline.opener.server().is_replica = is_replica;
+        pipeline.connector.server().is_replica = is_replica;
         pipeline.needs_replacement()
     };
 
@@ -222,7 +222,7 @@ async fn a_negative_reply_is_not_trusted_once_another_connection_has_found_a_rep
     for (bytes, is_trusted) in [(":1\r\n", true), (":0\r\n", false)] {
         let mut fixture = Fixture::new();
         let mut released = fixture.send(release("k"));
-        fixture.pipeline.opener.server().is_replica = true;
+        fixture.pipeline.connector.server().is_replica = true;
 
         assert_eq!(fixture.reply(bytes).is_ok(), is_trusted);
 

@@ -1,12 +1,13 @@
-//! Asks sentinels where a primary is, and listens to them for a new one.
+//! Sentinel client: queries the sentinels for the primary, and subscribes to their failover
+//! announcements.
 //!
-//! **A sentinel may be out of date, and an announcement is not.** So what a sentinel says when
-//! asked moves nothing before the server itself has said that it is the primary, and one that was
-//! wrong is asked last from then on. If none of them answers, or knows a primary, the last known one is tried:
-//! it may be fine, and its role is checked as always.
-//!
-//! **One of them may be cut off together with the old primary**, which goes on granting locks. So we
-//! listen to all, and one of them does not outvote the others.
+//! - A query reply may be stale, whereas an announcement is current. So a reply takes effect only
+//!   after the server itself confirms that it is the primary, and a sentinel that was wrong is
+//!   queried last from then on.
+//! - If no sentinel replies or knows a primary, the last known primary is tried. It may still be
+//!   healthy, and its role is checked as usual.
+//! - A sentinel may be partitioned together with the old primary, which keeps granting locks. So
+//!   the client subscribes to all sentinels, and one sentinel cannot outvote the others.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -27,45 +28,46 @@ use crate::task::lock;
 
 pub mod primary;
 
-/// For how long after a new primary was announced no sentinel is believed that still names the one
-/// before. Most hear of it within 2 seconds, and make the old one a replica 8 seconds later.
-const NOT_HEARD: Duration = Duration::from_secs(30);
+/// How long after a failover announcement reports of the old primary are ignored. Most sentinels
+/// learn of a failover within 2 seconds, and demote the old primary 8 seconds later.
+const STALE_REPORT_WINDOW: Duration = Duration::from_secs(30);
 
-/// The channels on which sentinels tell of a new primary. The one that leads a failover uses the
-/// first only when the other replicas follow the new primary, while the old one goes on granting
-/// locks; on the second, it tells at once.
-const SWITCHES: &str = "+switch-master";
-const PROMOTIONS: &str = "+promoted-slave";
+/// The channels on which sentinels announce a new primary. The failover leader publishes
+/// `+switch-master` only after the other replicas are reconfigured, while the old primary keeps
+/// granting locks. It publishes `+promoted-slave` immediately.
+const SWITCH_CHANNEL: &str = "+switch-master";
+const PROMOTION_CHANNEL: &str = "+promoted-slave";
 
 /// The sentinels of one primary.
 #[derive(Debug)]
 pub struct Sentinel {
     settings: Sentinels,
     transport: Transport,
-    /// How long a sentinel that we listen to may take to answer.
+    /// The reply timeout on a subscription to a sentinel.
     limit: Duration,
-    /// How long it may take to connect to one, log in and ask it.
+    /// The timeout for connecting to a sentinel, authenticating and querying it.
     attempt: Duration,
-    /// Where they listen, in the order they are asked: one that was right comes first.
+    /// The sentinels' addresses in query order. The last one that was right comes first.
     order: Mutex<Vec<Endpoint>>,
-    /// Which primary each sentinel said was replaced, and when we heard of it.
+    /// For each sentinel, the old primary of its last announcement, and when that was received.
     replaced: Mutex<HashMap<Endpoint, (Endpoint, Instant)>>,
-    /// Which primary each sentinel named last, unless it could not be listened to since, or has named none.
-    named: Mutex<HashMap<Endpoint, Endpoint>>,
+    /// The primary that each sentinel last reported. The entry is removed if the sentinel cannot be
+    /// subscribed to, or reports no primary.
+    reported: Mutex<HashMap<Endpoint, Endpoint>>,
 }
 
-/// The server that a sentinel names as the primary. The sentinel may be out of date.
+/// The primary according to one sentinel, whose view may be stale.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReportedPrimary {
-    /// Where the server listens.
+    /// The primary's address.
     pub endpoint: Endpoint,
-    /// Who says so.
-    pub by: Endpoint,
+    /// The sentinel that reported it.
+    pub source: Endpoint,
 }
 
 impl Sentinel {
-    /// The sentinels that `settings` name, for attempts to connect that may take `attempt`; an error names what cannot be
-    /// used in them.
+    /// Creates a client for the sentinels in `settings`. `limit` is the reply timeout and `attempt`
+    /// the timeout of a connection attempt. An error names the invalid setting.
     pub fn new(settings: &Sentinels, limit: Duration, attempt: Duration) -> Result<Self> {
         Ok(Sentinel {
             settings: settings.clone(),
@@ -74,31 +76,31 @@ impl Sentinel {
             attempt,
             order: Mutex::new(settings.endpoints.clone()),
             replaced: Mutex::default(),
-            named: Mutex::default(),
+            reported: Mutex::default(),
         })
     }
 
-    /// Where the primary is. Sentinels are asked one after the other, without waiting long for any of
-    /// them, and without believing one that is outvoted by those who name the primary that we know to be `at`.
+    /// Finds the primary with staggered queries to the sentinels. A report is ignored if more
+    /// sentinels report the currently known primary, `at`.
     pub async fn find(&self, at: Option<&Endpoint>) -> Result<ReportedPrimary> {
         let order = lock(&self.order).clone();
-        let answers = order.into_iter().map(|sentinel| async move {
-            let nominee = self.query(sentinel, None).await?;
-            let is_outvoted = at.is_some_and(|at| self.is_preferred(at, &nominee.endpoint));
-            if is_outvoted { Err(self.unknown()) } else { Ok(nominee) }
+        let queries = order.into_iter().map(|sentinel| async move {
+            let report = self.query(sentinel, None).await?;
+            let is_outvoted = at.is_some_and(|at| self.is_preferred(at, &report.endpoint));
+            if is_outvoted { Err(self.unknown_primary()) } else { Ok(report) }
         });
-        let alone = race::head_start(self.attempt, answers.len());
-        race::first_success(answers, alone).await.map_err(|failures| {
-            // A refusal tells more than that none knows it, and that more than the news that another one is
-            // down.
+        let delay = race::head_start(self.attempt, queries.len());
+        race::first_success(queries, delay).await.map_err(|failures| {
+            // Prefer a permanent error, then "unknown primary", then the error of a sentinel that
+            // is down.
             let refusal = failures.iter().find(|error| !error.is_transient());
-            let unknown = self.unknown();
-            let is_unknown = failures.is_empty() || failures.contains(&unknown);
-            refusal.or(failures.last().filter(|_| !is_unknown)).cloned().unwrap_or(unknown)
+            let unknown_primary = self.unknown_primary();
+            let is_unknown = failures.is_empty() || failures.contains(&unknown_primary);
+            refusal.or(failures.last().filter(|_| !is_unknown)).cloned().unwrap_or(unknown_primary)
         })
     }
 
-    /// The sentinels.
+    /// The addresses of all sentinels.
     pub fn all(&self) -> &[Endpoint] {
         &self.settings.endpoints
     }
@@ -117,28 +119,28 @@ impl Sentinel {
         };
         // There are two connections: one in subscriber mode accepts no query.
         let limit = 2 * self.limit.max(self.attempt);
-        let silence = |_| Err(Error::Unreachable(Cause::timeout("no answer", limit)));
-        let answer = timeout(limit, subscribe_and_query).await.unwrap_or_else(silence);
-        if answer.is_err() {
-            lock(&self.named).remove(sentinel);
+        let timed_out = |_| Err(Error::Unreachable(Cause::timeout("no answer", limit)));
+        let result = timeout(limit, subscribe_and_query).await.unwrap_or_else(timed_out);
+        if result.is_err() {
+            lock(&self.reported).remove(sentinel);
         }
-        answer
+        result
     }
 
-    /// Notes which primary a sentinel names.
-    fn names(&self, sentinel: &Endpoint, primary: &Endpoint) {
-        lock(&self.named).insert(sentinel.clone(), primary.clone());
+    /// Records that `sentinel` reports `primary`.
+    fn record_report(&self, sentinel: &Endpoint, primary: &Endpoint) {
+        lock(&self.reported).insert(sentinel.clone(), primary.clone());
     }
 
-    /// Whether more of the sentinels that answer name `one` than `other`.
+    /// Whether more of the reachable sentinels report `one` than `other`.
     pub fn is_preferred(&self, one: &Endpoint, other: &Endpoint) -> bool {
-        let named = lock(&self.named);
-        let votes = |primary| named.values().filter(|named| *named == primary).count();
+        let reported = lock(&self.reported);
+        let votes = |primary| reported.values().filter(|reported| *reported == primary).count();
         votes(one) > votes(other)
     }
 
-    /// Where the primary is according to an announcement of this sentinel, if that is about ours. From
-    /// then on, no sentinel is believed that still names the one before.
+    /// Parses an announcement from `sentinel`, and returns the new primary if the announcement is
+    /// about ours. From then on, reports of the old primary are ignored.
     pub fn announced(&self, sentinel: &Endpoint, payload: &[u8]) -> Option<Endpoint> {
         let text = String::from_utf8_lossy(payload);
         let words: Vec<&str> = text.split(' ').collect();
@@ -151,26 +153,28 @@ impl Sentinel {
                 let old = self.endpoint(old_host, old_port);
                 lock(&self.replaced)
                     .extend(old.map(|old| (sentinel.clone(), (old, Instant::now()))));
-                self.is_back(&primary);
-                self.names(sentinel, &primary);
+                self.clear_replaced(&primary);
+                self.record_report(sentinel, &primary);
                 Some(primary)
             }
             _ => None,
         }
     }
 
-    /// Whether this was the primary until a moment ago.
+    /// Whether `endpoint` was recently announced as the old primary of a failover.
     fn is_replaced(&self, endpoint: &Endpoint) -> bool {
         let replaced = lock(&self.replaced);
-        replaced.values().any(|(old, heard)| old == endpoint && heard.elapsed() < NOT_HEARD)
+        replaced.values().any(|(old, announced_at)| {
+            old == endpoint && announced_at.elapsed() < STALE_REPORT_WINDOW
+        })
     }
 
-    /// Notes that this is the primary, even if it was replaced before.
-    fn is_back(&self, primary: &Endpoint) {
+    /// Records that `primary` is the primary again, even if it was replaced earlier.
+    fn clear_replaced(&self, primary: &Endpoint) {
         lock(&self.replaced).retain(|_, (old, _)| old != primary);
     }
 
-    fn unknown(&self) -> Error {
+    fn unknown_primary(&self) -> Error {
         let name = &self.settings.name;
         Error::Unreachable(Cause::new(format!("no sentinel knows a primary called {name:?}")))
     }
@@ -191,11 +195,11 @@ impl Sentinel {
     async fn subscribe(&self, sentinel: &Endpoint) -> Result<Option<Subscriber>> {
         let (client, _) = self.connect(sentinel, Pipeline::new()).await?;
         let mut subscriber = Subscriber::new(client, self.limit).await?;
-        if subscriber.subscribe(SWITCHES).await.is_err() {
+        if subscriber.subscribe(SWITCH_CHANNEL).await.is_err() {
             return Ok(None);
         }
         // Without permission for this channel, a failover is only noticed later.
-        let _ = subscriber.subscribe(PROMOTIONS).await;
+        let _ = subscriber.subscribe(PROMOTION_CHANNEL).await;
         Ok(Some(subscriber))
     }
 
@@ -223,19 +227,21 @@ impl Sentinel {
                 _ => None,
             };
         match &primary {
-            None => drop(lock(&self.named).remove(&sentinel)),
-            // It cannot be behind what it has announced itself, so we have missed the failover back.
-            Some(back) if replaced.as_ref() == Some(back) => self.is_back(back),
+            None => drop(lock(&self.reported).remove(&sentinel)),
+            // A sentinel's view cannot be older than its own announcement, so we missed a failback.
+            Some(back) if replaced.as_ref() == Some(back) => self.clear_replaced(back),
             Some(_) => {}
         }
         let primary = primary.filter(|primary| !self.is_replaced(primary));
-        let nominee =
-            ReportedPrimary { endpoint: primary.ok_or_else(|| self.unknown())?, by: sentinel };
-        self.names(&nominee.by, &nominee.endpoint);
-        Ok(nominee)
+        let report = ReportedPrimary {
+            endpoint: primary.ok_or_else(|| self.unknown_primary())?,
+            source: sentinel,
+        };
+        self.record_report(&report.source, &report.endpoint);
+        Ok(report)
     }
 
-    /// Where we reach the server that sentinels say is at `host:port`.
+    /// Translates an address that a sentinel reports into the endpoint to connect to.
     fn endpoint(&self, host: &str, port: &str) -> Option<Endpoint> {
         let (host, port) = match self.settings.nat_map.get(&format!("{host}:{port}")) {
             Some((host, port)) => (host.clone(), *port),
@@ -244,22 +250,24 @@ impl Sentinel {
         Some(Endpoint::Tcp { host, port, family: None })
     }
 
-    /// Notes that the server that this sentinel named is the primary: it is asked first from now on.
-    pub fn was_right(&self, by: &Endpoint) {
+    /// Queries the sentinel `source` first from now on, because the server that it reported is the
+    /// primary.
+    pub fn prioritize(&self, source: &Endpoint) {
         let mut order = lock(&self.order);
-        order.retain(|other| other != by);
-        order.insert(0, by.clone());
+        order.retain(|other| other != source);
+        order.insert(0, source.clone());
     }
 
-    /// Notes that the server that this sentinel named cannot be reached, or is no primary: the others
-    /// may know more.
-    pub fn was_wrong(&self, by: &Endpoint) {
+    /// Queries the sentinel `source` last from now on, because the server that it reported is
+    /// unreachable or not the primary.
+    pub fn deprioritize(&self, source: &Endpoint) {
         let mut order = lock(&self.order);
-        order.retain(|other| other != by);
-        order.push(by.clone());
+        order.retain(|other| other != source);
+        order.push(source.clone());
     }
 
-    /// Trusts sentinels again that name the previous primary: the announced one does not work either.
+    /// Accepts reports of the previous primary again, because the announced one does not work
+    /// either.
     pub fn forget_announced(&self) {
         lock(&self.replaced).clear();
     }
@@ -296,15 +304,15 @@ mod tests {
     }
 
     /// The address of a sentinel.
-    fn one_of_them(number: u16) -> Endpoint {
+    fn sentinel_at(number: u16) -> Endpoint {
         tcp("127.0.0.1", number).unwrap()
     }
 
     #[test]
-    fn a_switch_of_ours_is_understood_and_all_else_ignored() {
+    fn only_a_valid_switch_master_for_our_primary_is_accepted() {
         let sentinel = sentinel();
 
-        let announced = |payload| sentinel.announced(&one_of_them(1), payload);
+        let announced = |payload| sentinel.announced(&sentinel_at(1), payload);
         assert_eq!(announced(b"mine 10.0.0.1 6379 10.0.0.3 6380"), tcp("10.0.0.3", 6380));
         for other in [&b"another 10.0.0.1 6379 10.0.0.3 6380"[..], b"mine 1 2 3 x", b"mine", b""] {
             assert_eq!(announced(other), None);
@@ -312,25 +320,25 @@ mod tests {
     }
 
     #[test]
-    fn a_new_primary_is_heard_of_before_the_other_replicas_follow_it() {
+    fn promoted_slave_announces_the_new_primary() {
         let promoted = b"slave 10.0.0.3:6380 10.0.0.3 6380 @ mine 10.0.0.1 6379";
         let another = b"slave 10.0.0.3:6380 10.0.0.3 6380 @ another 10.0.0.1 6379";
         let sentinel = sentinel();
 
-        assert_eq!(sentinel.announced(&one_of_them(1), another), None);
-        assert_eq!(sentinel.announced(&one_of_them(1), promoted), tcp("10.0.0.3", 6380));
+        assert_eq!(sentinel.announced(&sentinel_at(1), another), None);
+        assert_eq!(sentinel.announced(&sentinel_at(1), promoted), tcp("10.0.0.3", 6380));
         assert!(sentinel.is_replaced(&tcp("10.0.0.1", 6379).unwrap()));
     }
 
     #[test]
-    fn a_server_behind_another_address_is_looked_for_there() {
-        let announced = sentinel().announced(&one_of_them(1), b"mine 10.0.0.1 6379 10.0.0.2 6379");
+    fn an_announced_address_is_translated_by_the_nat_map() {
+        let announced = sentinel().announced(&sentinel_at(1), b"mine 10.0.0.1 6379 10.0.0.2 6379");
 
         assert_eq!(announced, tcp("example.org", 7000));
     }
 
     #[tokio::test]
-    async fn where_no_sentinel_answers_the_reason_of_one_is_told() {
+    async fn the_error_names_a_sentinel_if_none_is_reachable() {
         let mut sentinel = sentinel();
         sentinel.order = Mutex::new(vec![Endpoint::Unix("/nowhere".into()); 3]);
 

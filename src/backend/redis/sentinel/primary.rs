@@ -1,12 +1,14 @@
-//! Which server to use: the one at a fixed address, or the primary that sentinels name.
+//! Locating the primary, at a fixed address or through Sentinel, and signalling failovers to
+//! connections.
 //!
-//! **Another server is another memory.** With sentinels, every connection knows which server it was
-//! opened to, and ends when another is announced as the primary: two connections of a process must
-//! not speak to two primaries, and the old one still answers for seconds. Behind a fixed address, that
-//! happens once a connection meets another server than before (`succession.rs`). Held locks are then
-//! looked up, because a holder that learns of its loss at once does less harm than one that learns
-//! of it at its next renewal. Nothing else in a failover has a rule of its own: steps fail and are
-//! tried again, waiters ask anew.
+//! Invariant: the connections of a process never keep using two primaries. After a failover, recent
+//! writes may be missing, and the old primary still replies for seconds.
+//!
+//! With Sentinel, each connection closes when a different server is announced as the primary. At a
+//! fixed address, connections close when a handshake finds a different server
+//! (`handshake/identity.rs`). Held locks are then checked, because a holder that learns of a loss
+//! immediately does less harm than one that learns of it at its next renewal. A failover needs no
+//! other special handling: operations fail and are retried, and waiters send their requests again.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,338 +28,354 @@ use crate::error::{Cause, Error, Result};
 use crate::retry::Backoff;
 use crate::task::Task;
 
-/// The pause before listening to a sentinel again. Each time in vain doubles it: one may be gone for good. But
-/// if we were cut off from all of them together with the old primary, that one grants locks until they make it
-/// a replica, 8 seconds after they reach it again. We should know before.
-const BEFORE_LISTENING: Duration = Duration::from_secs(1);
-const BACKOFF: Backoff = Backoff::new(BEFORE_LISTENING, Duration::from_secs(4));
+/// The backoff before resubscribing to a sentinel, which may be down permanently.
+///
+/// The maximum is low on purpose. If this process was partitioned together with the old primary,
+/// that server grants locks until the sentinels demote it, 8 seconds after the partition heals. The
+/// process should learn of the failover before then.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(4));
 
-/// If no sentinel has answered for this long, or for half an attempt to connect, the last known
+/// If no sentinel replies within this time, or within half the attempt timeout, the last known
 /// primary is tried.
-const SILENCE: Duration = Duration::from_millis(1500);
+const FALLBACK_DELAY: Duration = Duration::from_millis(1500);
 
-/// The server to use.
+/// How the primary is located.
 #[derive(Debug)]
 pub enum Primary {
-    /// The one that listens there, and what tells connections that it may be another one now.
+    /// At a fixed address. The channel signals a suspected failover to the connections.
     Fixed(Endpoint, watch::Sender<()>),
-    /// The one that sentinels name, and what listens to each of them.
-    Sentinel(Arc<Named>, OnceLock<Vec<Task>>),
+    /// Through Sentinel, with one subscription task per sentinel.
+    Sentinel(Arc<MonitoredPrimary>, OnceLock<Vec<Task>>),
 }
 
-/// A primary that sentinels name.
+/// The state of a primary that is monitored by Sentinel.
 #[derive(Debug)]
-pub struct Named {
+pub struct MonitoredPrimary {
     sentinel: Sentinel,
-    /// How long sentinels may be silent before the last known primary is tried.
-    silence: Duration,
-    /// Where it was last: a sentinel has announced it, or the server there has said that it is one.
-    at: watch::Sender<Option<Endpoint>>,
-    /// Whether it could not be used there when it was tried without a sentinel.
-    is_doubted: AtomicBool,
+    /// How long to wait for the sentinels before the last known primary is tried.
+    fallback_delay: Duration,
+    /// The last known address, either announced by a sentinel or confirmed by the server itself.
+    address: watch::Sender<Option<Endpoint>>,
+    /// Whether the last known primary was unusable when it was tried without a sentinel's report.
+    has_fallback_failed: AtomicBool,
     /// Notified when another server becomes the primary.
-    moved: Arc<Notify>,
-    /// Whether somebody listens to what the sentinels announce.
-    is_followed: AtomicBool,
+    failed_over: Arc<Notify>,
+    /// Whether the subscriptions to the sentinels have been started.
+    is_subscribed: AtomicBool,
 }
 
-/// A server that should be the primary.
+/// A server that is expected to be the primary.
 #[derive(Debug)]
 pub struct Candidate {
-    /// Where it listens.
+    /// The server's address.
     pub endpoint: Endpoint,
-    why: Why,
+    origin: Source,
 }
 
-/// Why a server should be the primary.
+/// Where a candidate's address came from.
 #[derive(Debug)]
-enum Why {
-    /// It listens at the fixed address, and was not doubted since.
+enum Source {
+    /// The fixed address. The receiver sees a change if a failover has been suspected since.
     Fixed(watch::Receiver<()>),
-    Named(Nomination),
+    Sentinel(SentinelCandidate),
 }
 
-/// Why a server is taken for the primary. Unless it is [confirmed](Candidate::confirm), dropping this
-/// sees to it that somebody else is asked next.
+/// A candidate from Sentinel. Dropping it without [confirmation](Candidate::confirm) makes the next
+/// attempt prefer another source.
 #[derive(Debug)]
-struct Nomination {
-    named: Arc<Named>,
-    /// `None`: no sentinel has answered, but it was the primary before.
-    by: Option<Endpoint>,
-    /// Where the primary was when we asked.
+struct SentinelCandidate {
+    monitored: Arc<MonitoredPrimary>,
+    /// The sentinel that reported it. `None` if no sentinel replied and this is the last known
+    /// primary.
+    source: Option<Endpoint>,
+    /// The known address of the primary when the query started.
     before: Option<Endpoint>,
-    is_right: bool,
+    is_confirmed: bool,
 }
 
-/// Asks the server at an address for its `ROLE`.
+/// Sends `ROLE` to the server at an address.
 pub type RoleQuery = Arc<dyn Fn(Endpoint) -> Role + Send + Sync>;
 
 type Role = Pin<Box<dyn Future<Output = Result<Value>> + Send>>;
 
-/// Tells a connection when its server is no longer the primary.
+/// Signals a connection that its server is no longer the primary.
 #[derive(Debug)]
 pub enum FailoverSignal {
-    /// Another one may be behind the address of this one.
+    /// Fires when a different server may be behind the fixed address.
     Suspected(watch::Receiver<()>),
-    /// Another address than this one was announced.
+    /// Fires when an address other than this endpoint is announced.
     Announced(watch::Receiver<Option<Endpoint>>, Endpoint),
 }
 
 impl Primary {
-    /// What `target` names; a sentinel may take `limit` to answer, and an attempt to connect may take
-    /// `attempt`. `moved` is notified when sentinels name another one. An error names the setting that cannot be
-    /// used.
+    /// Creates the locator for `target`. `limit` is the reply timeout for sentinels, and `attempt`
+    /// the timeout of a connection attempt. `failed_over` is notified when the sentinels report a
+    /// new primary. An error names the invalid setting.
     pub fn new(
         target: &Target,
         limit: Duration,
         attempt: Duration,
-        moved: Arc<Notify>,
+        failed_over: Arc<Notify>,
     ) -> Result<Self> {
         Ok(match target {
             Target::Server(endpoint) => Primary::fixed(endpoint.clone()),
             Target::Primary(sentinels) => {
-                let named = Named {
+                let monitored = MonitoredPrimary {
                     sentinel: Sentinel::new(sentinels, limit, attempt)?,
-                    silence: SILENCE.min(attempt / 2),
-                    at: watch::Sender::new(None),
-                    is_doubted: AtomicBool::new(false),
-                    moved,
-                    is_followed: AtomicBool::new(false),
+                    fallback_delay: FALLBACK_DELAY.min(attempt / 2),
+                    address: watch::Sender::new(None),
+                    has_fallback_failed: AtomicBool::new(false),
+                    failed_over,
+                    is_subscribed: AtomicBool::new(false),
                 };
-                Primary::Sentinel(Arc::new(named), OnceLock::new())
+                Primary::Sentinel(Arc::new(monitored), OnceLock::new())
             }
         })
     }
 
-    /// The server that listens there.
+    /// The primary at a fixed address.
     pub fn fixed(endpoint: Endpoint) -> Self {
         Primary::Fixed(endpoint, watch::Sender::new(()))
     }
 
-    /// Notes that a server has turned out to be no primary. Behind a fixed address there may be another one by
-    /// now, so all connections end that were opened until now: steps over two of them might reach two servers.
+    /// Records that a server turned out not to be the primary. A fixed address may now lead to a
+    /// different server, so all existing connections are closed. Otherwise two connections could
+    /// reach two servers.
     pub fn suspect_failover(&self) {
-        if let Primary::Fixed(_, doubted) = self {
-            doubted.send_replace(());
+        if let Primary::Fixed(_, suspected) = self {
+            suspected.send_replace(());
         }
     }
 
-    /// Notes that `found` is the server that we use, whatever was doubted while we connected to it. If it
-    /// `is_another` than before, the connections to that one end, which may still be a primary.
-    pub fn record_handshake(&self, found: &mut Candidate, is_another: bool) {
-        if is_another {
+    /// Records that `candidate` is the current server, which clears any suspicion raised while
+    /// connecting. If it `is_different` from the previous server, the connections to that server
+    /// are closed, because it may still act as a primary.
+    pub fn record_handshake(&self, candidate: &mut Candidate, is_different: bool) {
+        if is_different {
             self.suspect_failover();
         }
-        if let Why::Fixed(doubted) = &mut found.why {
-            doubted.mark_unchanged();
+        if let Source::Fixed(suspected) = &mut candidate.origin {
+            suspected.mark_unchanged();
         }
     }
 
-    /// Whether another server may become the primary.
+    /// Whether the primary is located through Sentinel.
     pub fn uses_sentinel(&self) -> bool {
         matches!(self, Primary::Sentinel(..))
     }
 
-    /// Where it should listen now.
+    /// Returns the server that is currently expected to be the primary.
     pub async fn find(&self) -> Result<Candidate> {
         match self {
-            Primary::Fixed(endpoint, doubted) => {
-                Ok(Candidate { endpoint: endpoint.clone(), why: Why::Fixed(doubted.subscribe()) })
-            }
-            Primary::Sentinel(named, _) => named.find().await,
+            Primary::Fixed(endpoint, suspected) => Ok(Candidate {
+                endpoint: endpoint.clone(),
+                origin: Source::Fixed(suspected.subscribe()),
+            }),
+            Primary::Sentinel(monitored, _) => monitored.find().await,
         }
     }
 
-    /// Hears from now on of a new primary, whose role can be asked for with what `make` returns.
+    /// Subscribes to the sentinels' announcements, unless that has already happened. `make` creates
+    /// the query that verifies the role of a reported primary.
     pub fn follow(&self, make: impl FnOnce() -> RoleQuery) {
-        if let Primary::Sentinel(named, listening) = self {
+        if let Primary::Sentinel(monitored, listening) = self {
             listening.get_or_init(|| {
-                named.is_followed.store(true, Ordering::Relaxed);
-                let ask_role = make();
+                monitored.is_subscribed.store(true, Ordering::Relaxed);
+                let query_role = make();
                 let listen = |sentinel: &Endpoint| {
-                    Task::start(listen(named.clone(), sentinel.clone(), ask_role.clone()))
+                    Task::start(listen(monitored.clone(), sentinel.clone(), query_role.clone()))
                 };
-                named.sentinel.all().iter().map(listen).collect()
+                monitored.sentinel.all().iter().map(listen).collect()
             });
         }
     }
 }
 
-impl Named {
+impl MonitoredPrimary {
     async fn find(self: &Arc<Self>) -> Result<Candidate> {
-        let before = self.at.borrow().clone();
-        // Only those whom we listen to would have told us if they had named another one since.
-        let is_followed = self.is_followed.load(Ordering::Relaxed);
-        let found = self.sentinel.find(before.as_ref().filter(|_| is_followed));
-        // One that could not be reached is tried every other time.
-        let asked = if before.is_some() && !self.is_doubted.swap(false, Ordering::Relaxed) {
-            timeout(self.silence, found).await.unwrap_or_else(|_| {
-                Err(Error::Unreachable(Cause::timeout("no sentinel answered", self.silence)))
+        let before = self.address.borrow().clone();
+        // Votes are current only while subscribed. Otherwise a sentinel may have changed its view
+        // unnoticed.
+        let is_subscribed = self.is_subscribed.load(Ordering::Relaxed);
+        let query = self.sentinel.find(before.as_ref().filter(|_| is_subscribed));
+        // If the last known primary was unreachable, only every other attempt falls back to it
+        // early.
+        let result = if before.is_some() && !self.has_fallback_failed.swap(false, Ordering::Relaxed)
+        {
+            timeout(self.fallback_delay, query).await.unwrap_or_else(|_| {
+                Err(Error::Unreachable(Cause::timeout("no sentinel answered", self.fallback_delay)))
             })
         } else {
-            found.await
+            query.await
         };
-        let (endpoint, by) = match (asked, &before) {
-            (Ok(ReportedPrimary { endpoint, by }), _) => (endpoint, Some(by)),
+        let (endpoint, source) = match (result, &before) {
+            (Ok(ReportedPrimary { endpoint, source }), _) => (endpoint, Some(source)),
             (Err(error), Some(last)) if error.is_transient() => (last.clone(), None),
             (Err(error), _) => return Err(error),
         };
-        let nomination = Nomination { named: self.clone(), by, before, is_right: false };
-        Ok(Candidate { endpoint, why: Why::Named(nomination) })
+        let reported =
+            SentinelCandidate { monitored: self.clone(), source, before, is_confirmed: false };
+        Ok(Candidate { endpoint, origin: Source::Sentinel(reported) })
     }
 
-    /// Asks the sentinels now and then, until they name another server. That counts as an announcement, unless there
-    /// was one since the primary was where it was `before`.
-    async fn names_another_than(&self, endpoint: &Endpoint, before: &Option<Endpoint>) {
+    /// Polls the sentinels until they report a server other than `endpoint`. That counts as an
+    /// announcement, unless the known address has changed from `before` in the meantime.
+    async fn poll_for_failover(&self, endpoint: &Endpoint, before: &Option<Endpoint>) {
         loop {
-            sleep(self.silence).await;
-            if let Ok(named) = self.sentinel.find(None).await
-                && named.endpoint != *endpoint
+            sleep(self.fallback_delay).await;
+            if let Ok(report) = self.sentinel.find(None).await
+                && report.endpoint != *endpoint
             {
-                return self.is_at(&named.endpoint, |at| at == before);
+                return self.set_address(&report.endpoint, |at| at == before);
             }
         }
     }
 
-    /// What this sentinel announces from now on, if it can be believed and we may hear it. Otherwise it is asked again.
-    async fn hears(&self, sentinel: &Endpoint, ask_role: &RoleQuery) -> Option<Subscriber> {
-        let (nominee, announcements) = self.sentinel.listen(sentinel).await.ok()?;
-        self.believes(&nominee, ask_role).await.then_some(announcements)?
+    /// Subscribes to the announcements of `sentinel`. Returns `None` if its report cannot be
+    /// verified or it denies the subscription. The caller then retries later.
+    async fn subscribe(&self, sentinel: &Endpoint, query_role: &RoleQuery) -> Option<Subscriber> {
+        let (report, announcements) = self.sentinel.listen(sentinel).await.ok()?;
+        self.verify(&report, query_role).await.then_some(announcements)?
     }
 
-    /// Whether this can be believed: unlike an announcement, it may be old.
-    async fn believes(
+    /// Verifies a sentinel's report, which may be stale, and adopts it if the server confirms its
+    /// role.
+    async fn verify(
         &self,
-        ReportedPrimary { endpoint, by }: &ReportedPrimary,
-        ask_role: &RoleQuery,
+        ReportedPrimary { endpoint, source }: &ReportedPrimary,
+        query_role: &RoleQuery,
     ) -> bool {
-        let at = self.at.borrow().clone();
+        let at = self.address.borrow().clone();
         match &at {
             Some(at) if at == endpoint => return true,
             Some(at) if !self.sentinel.is_preferred(endpoint, at) => return false,
             _ => {}
         }
-        let is_primary = match ask_role(endpoint.clone()).await {
+        let is_primary = match query_role(endpoint.clone()).await {
             Ok(role) => auth::check_primary(endpoint, Some(role)).is_ok(),
-            // It does not say.
+            // A server that denies or lacks `ROLE` is assumed to be the primary.
             Err(Error::Redis { code, message }) => {
                 code == "NOPERM" || reply::is_unknown_command(&message)
             }
             Err(_) => false,
         };
         if is_primary {
-            self.is_at(endpoint, |_| true)
+            self.set_address(endpoint, |_| true)
         } else {
-            self.sentinel.was_wrong(by)
+            self.sentinel.deprioritize(source)
         }
         is_primary
     }
 
-    /// Records where the primary is, if `provided` accepts the previous address. A change ends
+    /// Records the primary's address if `condition` accepts the previous one. A change closes the
     /// connections to other servers.
-    fn is_at(&self, endpoint: &Endpoint, provided: impl FnOnce(&Option<Endpoint>) -> bool) {
-        let has_moved = self.at.send_if_modified(|at| {
-            if !provided(at) {
+    fn set_address(&self, endpoint: &Endpoint, condition: impl FnOnce(&Option<Endpoint>) -> bool) {
+        let has_moved = self.address.send_if_modified(|at| {
+            if !condition(at) {
                 return false;
             }
             let before = at.replace(endpoint.clone());
             before.as_ref().is_some_and(|before| before != endpoint)
         });
-        // Only now, so that nothing is asked on those connections any more when held locks are looked up.
+        // Notify after the update, so that held locks are not checked over connections to the old
+        // primary.
         if has_moved {
-            self.moved.notify_one();
+            self.failed_over.notify_one();
         }
     }
 }
 
 impl Candidate {
-    /// Whether another one may listen there since it was found.
+    /// Whether a failover behind the fixed address has been suspected since this candidate was
+    /// found.
     pub fn is_suspected(&self) -> bool {
-        matches!(&self.why, Why::Fixed(doubted) if doubted.has_changed().unwrap_or(false))
+        matches!(&self.origin, Source::Fixed(suspected) if suspected.has_changed().unwrap_or(false))
     }
 
-    /// Waits until another one was named since it was found.
+    /// Waits until Sentinel reports a different primary than this candidate.
     pub async fn replaced(&self) {
-        if let Why::Named(Nomination { named, before, .. }) = &self.why {
-            // Announcements are heard only once a primary has been reached.
-            if !named.is_followed.load(Ordering::Relaxed) {
-                return named.names_another_than(&self.endpoint, before).await;
+        if let Source::Sentinel(SentinelCandidate { monitored, before, .. }) = &self.origin {
+            // The subscriptions start only after a primary has been reached, so poll until then.
+            if !monitored.is_subscribed.load(Ordering::Relaxed) {
+                return monitored.poll_for_failover(&self.endpoint, before).await;
             }
-            let is_another = |at: &Option<Endpoint>| {
+            let is_different = |at: &Option<Endpoint>| {
                 at != before && at.as_ref().is_some_and(|at| *at != self.endpoint)
             };
-            if named.at.subscribe().wait_for(is_another).await.is_ok() {
+            if monitored.address.subscribe().wait_for(is_different).await.is_ok() {
                 return;
             }
         }
         std::future::pending().await
     }
 
-    /// Notes that it has said that it is the primary.
+    /// Records that the server has confirmed its role as the primary.
     pub fn confirm(self) -> FailoverSignal {
-        let Candidate { endpoint, why } = self;
-        let mut nomination = match why {
-            Why::Fixed(doubted) => return FailoverSignal::Suspected(doubted),
-            Why::Named(nomination) => nomination,
+        let Candidate { endpoint, origin } = self;
+        let mut reported = match origin {
+            Source::Fixed(suspected) => return FailoverSignal::Suspected(suspected),
+            Source::Sentinel(reported) => reported,
         };
-        nomination.is_right = true;
-        let Nomination { named, by, before, .. } = &nomination;
-        named.is_doubted.store(false, Ordering::Relaxed);
-        if let Some(by) = by {
-            named.sentinel.was_right(by);
+        reported.is_confirmed = true;
+        let SentinelCandidate { monitored, source, before, .. } = &reported;
+        monitored.has_fallback_failed.store(false, Ordering::Relaxed);
+        if let Some(source) = source {
+            monitored.sentinel.prioritize(source);
         }
-        // Otherwise another one was announced meanwhile, and the connection ends at once.
-        named.is_at(&endpoint, |at| at == before);
-        FailoverSignal::Announced(named.at.subscribe(), endpoint)
+        // If another primary was announced in the meantime, it is kept and the signal fires
+        // immediately.
+        monitored.set_address(&endpoint, |at| at == before);
+        FailoverSignal::Announced(monitored.address.subscribe(), endpoint)
     }
 }
 
-impl Drop for Nomination {
+impl Drop for SentinelCandidate {
     fn drop(&mut self) {
-        match &self.by {
-            _ if self.is_right => {}
-            // What was announced since says more.
-            _ if *self.named.at.borrow() != self.before => {}
-            Some(by) => self.named.sentinel.was_wrong(by),
+        match &self.source {
+            _ if self.is_confirmed => {}
+            // A newer announcement takes precedence.
+            _ if *self.monitored.address.borrow() != self.before => {}
+            Some(source) => self.monitored.sentinel.deprioritize(source),
             None => {
-                self.named.is_doubted.store(true, Ordering::Relaxed);
-                self.named.sentinel.forget_announced();
+                self.monitored.has_fallback_failed.store(true, Ordering::Relaxed);
+                self.monitored.sentinel.forget_announced();
             }
         }
     }
 }
 
-/// Hears of a new primary as soon as this sentinel does. The old one may go on answering until it is
-/// made a replica, and what it grants in that time is lost.
-async fn listen(named: Arc<Named>, sentinel: Endpoint, ask_role: RoleQuery) {
-    let mut pause = BACKOFF.initial;
+/// Follows the announcements of one sentinel, so that a failover is noticed immediately. The old
+/// primary may keep replying until it is demoted, and the locks that it grants in that time are
+/// lost.
+async fn listen(monitored: Arc<MonitoredPrimary>, sentinel: Endpoint, query_role: RoleQuery) {
+    let mut delay = BACKOFF.initial;
     loop {
-        if let Some(mut announcements) = named.hears(&sentinel, &ask_role).await {
-            pause = BACKOFF.initial;
+        if let Some(mut announcements) = monitored.subscribe(&sentinel, &query_role).await {
+            delay = BACKOFF.initial;
             while let Some(payload) = announcements.next().await {
-                if let Some(endpoint) = named.sentinel.announced(&sentinel, &payload) {
-                    named.is_at(&endpoint, |_| true);
+                if let Some(endpoint) = monitored.sentinel.announced(&sentinel, &payload) {
+                    monitored.set_address(&endpoint, |_| true);
                 }
             }
         }
-        sleep(pause).await;
-        pause = BACKOFF.next(pause);
+        sleep(delay).await;
+        delay = BACKOFF.next(delay);
     }
 }
 
 impl FailoverSignal {
     /// Waits until the server is no longer the primary.
     pub async fn wait(&mut self) {
-        let told = match self {
-            FailoverSignal::Suspected(doubted) => doubted.changed().await.is_ok(),
+        let is_signalled = match self {
+            FailoverSignal::Suspected(suspected) => suspected.changed().await.is_ok(),
             FailoverSignal::Announced(primary, endpoint) => {
-                let is_another =
+                let is_different =
                     |at: &Option<Endpoint>| at.as_ref().is_some_and(|at| at != endpoint);
-                primary.wait_for(is_another).await.is_ok()
+                primary.wait_for(is_different).await.is_ok()
             }
         };
-        if !told {
-            // Nobody will tell us any more.
+        if !is_signalled {
+            // The sender was dropped, so no signal will ever come.
             std::future::pending().await
         }
     }

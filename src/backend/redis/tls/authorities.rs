@@ -1,4 +1,4 @@
-//! Whom we trust to vouch for servers.
+//! Trust stores: lists of CA certificates, and chain verification against them.
 
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
@@ -11,75 +11,75 @@ use webpki::{EndEntityCert, Error, KeyUsage, RawPublicKeyEntity, VerifiedPath};
 use super::certificate::{Certificate, Date};
 use crate::task::lock;
 
-/// A list of authorities, which is read when first needed: that takes milliseconds, and some programs pass a
-/// list of all, and never use it.
+/// A list of CA certificates. It is parsed lazily, because that takes milliseconds and some
+/// applications pass a full CA bundle that is never used.
 #[derive(Debug)]
 pub struct Authorities {
-    ends_anywhere: bool,
+    allows_partial_chain: bool,
     list: LazyLock<List, Box<dyn FnOnce() -> List + Send + Sync>>,
 }
 
 #[derive(Debug, Default)]
 struct List {
     certificates: Vec<CertificateDer<'static>>,
-    /// Those at which a chain may end, and their places in the list.
+    /// The trust anchors, and their indices in `certificates`.
     anchors: Vec<TrustAnchor<'static>>,
-    numbers: Vec<usize>,
-    /// Those that did not sign themselves.
-    between: Vec<CertificateDer<'static>>,
+    anchor_indices: Vec<usize>,
+    /// The certificates that are not self-signed.
+    intermediates: Vec<CertificateDer<'static>>,
 }
 
-static OF_PLATFORM: OnceLock<Authorities> = OnceLock::new();
+static PLATFORM: OnceLock<Authorities> = OnceLock::new();
 
-/// The authorities that the platform trusts, once they have been [read](read_platform).
-pub fn of_platform() -> Option<&'static Authorities> {
-    OF_PLATFORM.get()
+/// The platform's trust store, once it has been [loaded](read_platform).
+pub fn platform() -> Option<&'static Authorities> {
+    PLATFORM.get()
 }
 
-/// Reads the authorities that the platform trusts, which takes many files and so a while. Any of them will
-/// do, and not only roots.
+/// Loads the platform's trust store, which reads many files and is slow. Every certificate in it is
+/// a trust anchor, not only the roots.
 pub fn read_platform() {
-    OF_PLATFORM.get_or_init(|| {
+    PLATFORM.get_or_init(|| {
         let authorities = Authorities::new(|| rustls_native_certs::load_native_certs().certs, true);
         LazyLock::force(&authorities.list);
         authorities
     });
 }
 
-/// The lists that programs trust by default, each with a digest: one, and seldom more, for all
-/// their threads and connections.
-static KNOWN: Mutex<Vec<(Digest, Arc<Authorities>)>> = Mutex::new(Vec::new());
+/// The default CA lists of Node, with their digests. There is usually only one, which all threads
+/// and connections share.
+static REGISTERED: Mutex<Vec<(Digest, Arc<Authorities>)>> = Mutex::new(Vec::new());
 
-/// Returns the number by which settings may name this list of PEM texts.
+/// Registers a list of PEM certificates, and returns the index by which settings refer to it.
 pub fn remember(pems: String) -> usize {
     let digest = Sha1::from(&pems).digest();
-    let mut known = lock(&KNOWN);
-    let same = known.iter().position(|(other, _)| *other == digest);
+    let mut registered = lock(&REGISTERED);
+    let same = registered.iter().position(|(other, _)| *other == digest);
     same.unwrap_or_else(|| {
         let read = move || CertificateDer::pem_slice_iter(pems.as_bytes()).flatten().collect();
-        known.push((digest, Arc::new(Authorities::new(read, false))));
-        known.len() - 1
+        registered.push((digest, Arc::new(Authorities::new(read, false))));
+        registered.len() - 1
     })
 }
 
-/// The list with this number.
-pub fn known(number: usize) -> Option<Arc<Authorities>> {
-    lock(&KNOWN).get(number).map(|(_, list)| list.clone())
+/// The list that was registered with this index.
+pub fn registered(index: usize) -> Option<Arc<Authorities>> {
+    lock(&REGISTERED).get(index).map(|(_, list)| list.clone())
 }
 
 impl List {
-    fn of(certificates: Vec<CertificateDer<'static>>, ends_anywhere: bool) -> Self {
+    fn of(certificates: Vec<CertificateDer<'static>>, allows_partial_chain: bool) -> Self {
         let mut list = List::default();
-        for (number, der) in certificates.iter().enumerate() {
-            let is_end = Certificate::read(der).is_some_and(|one| one.is_self_issued());
-            if !is_end {
-                list.between.push(der.clone());
+        for (index, der) in certificates.iter().enumerate() {
+            let is_root = Certificate::read(der).is_some_and(|one| one.is_self_issued());
+            if !is_root {
+                list.intermediates.push(der.clone());
             }
             if let Ok(anchor) = webpki::anchor_from_trusted_cert(der)
-                && (is_end || ends_anywhere)
+                && (is_root || allows_partial_chain)
             {
                 list.anchors.push(anchor.to_owned());
-                list.numbers.push(number);
+                list.anchor_indices.push(index);
             }
         }
         List { certificates, ..list }
@@ -87,67 +87,76 @@ impl List {
 }
 
 impl Authorities {
-    /// Trusts those certificates that end a chain, or any of them if a chain `ends_anywhere`.
+    /// Creates a trust store. Its anchors are the self-signed certificates, or all certificates if
+    /// it `allows_partial_chain`.
     pub fn new(
         read: impl FnOnce() -> Vec<CertificateDer<'static>> + Send + Sync + 'static,
-        ends_anywhere: bool,
+        allows_partial_chain: bool,
     ) -> Self {
-        let list = LazyLock::new(Box::new(move || List::of(read(), ends_anywhere)) as _);
-        Authorities { ends_anywhere, list }
+        let list = LazyLock::new(Box::new(move || List::of(read(), allows_partial_chain)) as _);
+        Authorities { allows_partial_chain, list }
     }
 
-    /// The certificates in the list that did not sign themselves, and so may lead to one that did,
-    /// in whatever list.
-    pub fn between(&self) -> &[CertificateDer<'static>] {
-        &self.list.between
+    /// The certificates that are not self-signed. They may complete a chain to a root in any trust
+    /// store.
+    pub fn intermediates(&self) -> &[CertificateDer<'static>] {
+        &self.list.intermediates
     }
 
-    /// Whether one of them vouches for the server that shows `shown`, be it through `others`.
-    pub fn vouch(
+    /// Verifies that `end_entity` chains to an anchor in this store, possibly through
+    /// `intermediates`.
+    pub fn verify(
         &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
-        if self.ends_anywhere && self.list.certificates.contains(shown) {
-            return is_fit(shown, shown, &Date::at(now));
+        if self.allows_partial_chain && self.list.certificates.contains(end_entity) {
+            return check_anchor(end_entity, end_entity, &Date::at(now));
         }
-        let List { certificates, anchors, numbers, .. } = &*self.list;
-        // webpki looks at neither the dates nor the purpose of whom it is told to trust.
-        let is_fit = |path: &VerifiedPath<'_>| {
-            // One that was renewed equals the one before, except for the dates.
+        let List { certificates, anchors, anchor_indices, .. } = &*self.list;
+        // webpki checks neither the validity period nor the key usage of a trust anchor.
+        let check_anchor = |path: &VerifiedPath<'_>| {
+            // Compare by address: the anchor of a renewed certificate equals that of the old one.
             let at = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
-            let root = &certificates[numbers[at.ok_or(Error::UnknownIssuer)?]];
-            is_fit(root, shown, &Date::at(now))
+            let root = &certificates[anchor_indices[at.ok_or(Error::UnknownIssuer)?]];
+            check_anchor(root, end_entity, &Date::at(now))
         };
         let (all, usage) = (algorithms.all, KeyUsage::server_auth());
-        let judged = EndEntityCert::try_from(shown).and_then(|server| {
-            let path =
-                server.verify_for_usage(all, anchors, others, now, usage, None, Some(&is_fit));
+        let result = EndEntityCert::try_from(end_entity).and_then(|server| {
+            let path = server.verify_for_usage(
+                all,
+                anchors,
+                intermediates,
+                now,
+                usage,
+                None,
+                Some(&check_anchor),
+            );
             path.map(drop)
         });
-        match judged {
-            // It reads neither version 1, which `openssl x509 -req` makes, nor the certificate of
-            // an authority as that of a server, which `openssl req -x509` makes.
+        match result {
+            // webpki rejects X.509 v1 certificates, which `openssl x509 -req` creates, and CA
+            // certificates used by a server, which `openssl req -x509` creates.
             Err(Error::CaUsedAsEndEntity | Error::UnsupportedCertVersion) => {
-                self.signed(shown, &Date::at(now), algorithms)
+                self.verify_directly(end_entity, &Date::at(now), algorithms)
             }
-            judged => judged,
+            result => result,
         }
     }
 
-    /// Whether one of them has signed this very certificate.
-    fn signed(
+    /// Verifies that an anchor has signed `end_entity` directly, without intermediates.
+    fn verify_directly(
         &self,
-        shown: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         now: &Date,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
-        let server = Certificate::read(shown).ok_or(Error::BadDer)?;
+        let server = Certificate::read(end_entity).ok_or(Error::BadDer)?;
         let mut failure = Error::UnknownIssuer;
-        for number in &self.list.numbers {
-            let der = &self.list.certificates[*number];
+        for index in &self.list.anchor_indices {
+            let der = &self.list.certificates[*index];
             let Some(root) = Certificate::read(der) else { continue };
             if root.subject != server.issuer {
                 continue;
@@ -157,7 +166,7 @@ impl Authorities {
             let has_signed = algorithms.all.iter().any(|algorithm| {
                 key.verify_signature(*algorithm, server.signed, server.signature).is_ok()
             });
-            failure = match is_fit(der, shown, now) {
+            failure = match check_anchor(der, end_entity, now) {
                 _ if !has_signed => Error::InvalidSignatureForPublicKey,
                 Ok(()) if server.is_valid_at(now) => return Ok(()),
                 Ok(()) => Error::InvalidCertValidity,
@@ -168,8 +177,9 @@ impl Authorities {
     }
 }
 
-/// Whether `root` may vouch for `server`, which may be the same certificate.
-fn is_fit(root: &[u8], server: &[u8], now: &Date) -> Result<(), Error> {
+/// Checks that `root` is valid now and may act as the CA of `server`, which may be the same
+/// certificate.
+fn check_anchor(root: &[u8], server: &[u8], now: &Date) -> Result<(), Error> {
     let read = Certificate::read(root).ok_or(Error::BadDer)?;
     if !read.is_valid_at(now) {
         Err(Error::InvalidCertValidity)

@@ -1,8 +1,8 @@
-//! What a certificate says. webpki, which judges whom to trust, tells nobody, and reads neither a
-//! common name nor version 1 of X.509, which `openssl x509 -req` makes by default.
+//! A minimal X.509 parser. webpki verifies chains but does not expose a certificate's fields. It
+//! also supports neither common names nor X.509 v1, which `openssl x509 -req` creates by default.
 //!
-//! No crate reads it for us: `x509-parser` would save half of the lines here, and bring twenty crates and half a
-//! minute of building; `x509-cert` refuses certificates that Node takes.
+//! No crate fits: `x509-parser` would save half of this file, but add twenty crates and half a
+//! minute of build time. `x509-cert` rejects certificates that Node accepts.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,30 +11,30 @@ use rustls::pki_types::{SubjectPublicKeyInfoDer, UnixTime};
 
 use super::der::{Element, Elements, SEQUENCE};
 
-/// A certificate, read but not judged.
+/// A parsed certificate that has not been verified.
 #[derive(Debug)]
 pub struct Certificate<'c> {
-    /// What its issuer signed.
+    /// The signed part (`tbsCertificate`).
     pub signed: &'c [u8],
-    /// The signature of its issuer.
+    /// The issuer's signature.
     pub signature: &'c [u8],
-    /// Who signed it.
+    /// The issuer's name.
     pub issuer: Name<'c>,
-    /// Whose it is.
+    /// The subject's name.
     pub subject: Name<'c>,
-    /// From when on it is valid.
+    /// The start of the validity period.
     pub not_before: Date,
-    /// Until when it is valid.
+    /// The end of the validity period.
     pub not_after: Date,
     public_key: &'c [u8],
     extensions: Option<Elements<'c>>,
 }
 
-/// The name of an authority, or of the owner of a certificate.
+/// The distinguished name of an issuer or subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Name<'c>(&'c [u8]);
 
-/// A second, as certificates write it: `YYYYMMDDhhmmss`.
+/// A UTC time in the format `YYYYMMDDhhmmss`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Date(String);
 
@@ -44,18 +44,18 @@ const KEY_USAGE: &[u8] = &[0x55, 0x1d, 15];
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
-const SERVER: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 
-/// The kinds of alternative names that count.
+/// The tags of the supported `subjectAltName` types.
 const DNS: u8 = 0x82;
 const ADDRESS: u8 = 0x87;
 
-/// Digital signature, key encipherment, key agreement: one of them is what a server does.
-const USAGES_OF_A_SERVER: u8 = 0x80 | 0x20 | 0x08;
-const SIGNS_CERTIFICATES: u8 = 0x04;
+/// Digital signature, key encipherment and key agreement. A server certificate needs one of them.
+const SERVER_KEY_USAGES: u8 = 0x80 | 0x20 | 0x08;
+const KEY_CERT_SIGN: u8 = 0x04;
 
 impl<'c> Certificate<'c> {
-    /// Reads the DER of a certificate; `None` if it is none.
+    /// Parses a DER certificate. Returns `None` if it is malformed.
     pub fn read(der: &'c [u8]) -> Option<Self> {
         let mut outer = Elements(Elements(der).next_of(SEQUENCE)?.content);
         let signed = outer.next_of(SEQUENCE)?;
@@ -65,7 +65,7 @@ impl<'c> Certificate<'c> {
         let mut fields = Elements(signed.content);
         fields.next_of(0xa0); // the version
         fields.next_of(2)?; // the serial number
-        fields.next_of(SEQUENCE)?; // the kind of signature
+        fields.next_of(SEQUENCE)?; // the signature algorithm
         let issuer = Name(fields.next_of(SEQUENCE)?.content);
         let mut dates = Elements(fields.next_of(SEQUENCE)?.content);
         let subject = Name(fields.next_of(SEQUENCE)?.content);
@@ -84,27 +84,27 @@ impl<'c> Certificate<'c> {
         })
     }
 
-    /// Its public key.
+    /// The subject's public key.
     pub fn public_key(&self) -> SubjectPublicKeyInfoDer<'c> {
         SubjectPublicKeyInfoDer::from(self.public_key)
     }
 
-    /// Whether it names itself as its issuer, as the certificate at the end of a chain does.
+    /// Whether the issuer equals the subject, as in a root certificate.
     pub fn is_self_issued(&self) -> bool {
         self.issuer == self.subject
     }
 
-    /// Whether its dates allow it.
+    /// Whether `now` is within the validity period.
     pub fn is_valid_at(&self, now: &Date) -> bool {
         self.not_before <= *now && *now <= self.not_after
     }
 
-    /// The DNS names it is for.
+    /// The DNS names in `subjectAltName`.
     pub fn dns_names(&self) -> Vec<String> {
         self.alternative_names(DNS).map(text).collect()
     }
 
-    /// The addresses it is for.
+    /// The IP addresses in `subjectAltName`.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let address = |content: &[u8]| {
             let v4 = <[u8; 4]>::try_from(content).map(IpAddr::from);
@@ -113,17 +113,17 @@ impl<'c> Certificate<'c> {
         self.alternative_names(ADDRESS).filter_map(address).collect()
     }
 
-    /// Whether it may be used by a server: it is, unless it has a list of uses without that.
+    /// Whether the key usage extensions allow server authentication. A missing extension allows it.
     pub fn is_for_servers(&self) -> bool {
         let uses = self.extension(EXTENDED_KEY_USAGE).and_then(|mut uses| uses.next_of(SEQUENCE));
-        uses.is_none_or(|uses| Elements(uses.content).any(|one| one.content == SERVER))
-            && self.usage().is_none_or(|usage| usage & USAGES_OF_A_SERVER != 0)
+        uses.is_none_or(|uses| Elements(uses.content).any(|one| one.content == SERVER_AUTH))
+            && self.usage().is_none_or(|usage| usage & SERVER_KEY_USAGES != 0)
     }
 
-    /// Whether it may sign others. Version 1 does not say, so whoever trusts such a certificate
-    /// decides.
+    /// Whether this is a CA certificate. X.509 v1 has no such flag, so a trusted v1 certificate
+    /// counts as one.
     pub fn is_authority(&self) -> bool {
-        let signs = self.usage().map(|usage| usage & SIGNS_CERTIFICATES != 0);
+        let signs = self.usage().map(|usage| usage & KEY_CERT_SIGN != 0);
         let constraints = self.extension(BASIC_CONSTRAINTS);
         let is_marked = constraints.and_then(|mut constraints| {
             Some(Elements(constraints.next_of(SEQUENCE)?.content).next_of(BOOLEAN).is_some())
@@ -157,7 +157,7 @@ const BIT_STRING: u8 = 3;
 const OBJECT: u8 = 6;
 
 impl<'c> Name<'c> {
-    /// The common names in it.
+    /// The common name (CN) attributes.
     pub fn common(self) -> Vec<String> {
         self.parts(COMMON_NAME)
     }
@@ -173,7 +173,8 @@ impl<'c> Name<'c> {
     }
 }
 
-/// For people: a server may claim any name, so it is quoted and cannot hide what follows.
+/// Formats the name for error messages. The server controls it, so it is quoted and truncated and
+/// cannot hide the rest of the message.
 impl fmt::Display for Name<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.common().pop().or_else(|| self.parts(ORGANISATION).pop()) {
@@ -198,19 +199,19 @@ fn text(bytes: &[u8]) -> String {
 
 impl Date {
     fn read(time: Element<'_>) -> Option<Self> {
-        const OF_TWO_DIGITS: u8 = 23;
+        const UTC_TIME: u8 = 23;
         let digits = std::str::from_utf8(time.content).ok()?.trim_end_matches('Z');
         let century = match (time.tag, digits.get(..2)?) {
-            (OF_TWO_DIGITS, year) if year >= "50" => "19",
-            (OF_TWO_DIGITS, _) => "20",
+            (UTC_TIME, year) if year >= "50" => "19",
+            (UTC_TIME, _) => "20",
             _ => "",
         };
         Some(Date(format!("{century}{digits}")))
     }
 
-    /// That second in the calendar.
+    /// Converts a Unix time to a calendar date.
     pub fn at(time: UnixTime) -> Self {
-        // The calendar begins in March, so that the day that some years lack is the last one.
+        // Years start in March here, so that the leap day is the last day of the year.
         let (days, second) = (time.as_secs() / 86_400 + 719_468, time.as_secs() % 86_400);
         let (era, day) = (days / 146_097, days % 146_097);
         let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
@@ -224,7 +225,7 @@ impl Date {
     }
 }
 
-/// The day, which is all that people need.
+/// Formats only the day, which is enough for error messages.
 impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.0.get(..4), self.0.get(4..6), self.0.get(6..8)) {
@@ -241,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_found_in_the_calendar() {
+    fn unix_time_is_converted_to_a_calendar_date() {
         let at = |seconds| Date::at(UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
 
         assert_eq!(at(0).0, "19700101000000");
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_is_not_read() {
+    fn invalid_der_is_not_parsed_as_a_certificate() {
         for length in 0..8 {
             assert!(Certificate::read(&[SEQUENCE, 6, SEQUENCE, 4, 2, 2, 1, 1][..length]).is_none());
         }

@@ -1,13 +1,13 @@
-//! The little of DER that reading a certificate takes.
+//! The subset of DER that is needed to parse a certificate.
 
-/// Elements that follow one another.
+/// An iterator over consecutive DER elements.
 #[derive(Debug, Clone, Copy)]
 pub struct Elements<'d>(pub &'d [u8]);
 
 /// A value with its tag.
 #[derive(Debug, Clone, Copy)]
 pub struct Element<'d> {
-    /// What kind of value it is.
+    /// The ASN.1 tag.
     pub tag: u8,
     /// The value.
     pub content: &'d [u8],
@@ -15,7 +15,7 @@ pub struct Element<'d> {
     pub whole: &'d [u8],
 }
 
-/// The tag of a list of different things.
+/// The tag of an ASN.1 `SEQUENCE`.
 pub const SEQUENCE: u8 = 0x30;
 
 impl<'d> Elements<'d> {
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_cut_off_or_has_no_end_is_no_element() {
+    fn truncated_and_indefinite_length_elements_are_rejected() {
         for broken in [&[][..], &[0x30], &[0x30, 2, 1], &[0x30, 0x80, 0, 0], &[0x30, 0x82, 1]] {
             assert!(Elements(broken).next().is_none(), "{broken:?}");
         }

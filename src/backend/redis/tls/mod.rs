@@ -1,20 +1,19 @@
-//! Encryption: Node's `tls` options turned into rustls's configuration.
+//! TLS: converts Node's `tls` options into a rustls configuration.
 //!
-//! **Node reads what is said in Node's words, and Rust connects.** A renewal must not wait for the
-//! event loop, so the connection is Rust's. But certificates and keys come in more forms than one
-//! would write a reader for, and programs rely on all of them. So `lib/tls/` lets Node read them,
-//! and passes on plain PEM. It also says what is wrong in words of its own, because errors of
-//! OpenSSL and rustls may hold a part of the key.
+//! **Node parses the options, and Rust connects.** A renewal must not wait for the event loop, so
+//! Rust owns the connection. But applications rely on more certificate and key formats than are
+//! worth reimplementing. So `lib/config/tls/` has Node parse them and passes on plain PEM. It also
+//! writes its own error messages, because those of OpenSSL and rustls may contain part of the key.
 //!
-//! **A server is trusted by Node's rules.** webpki builds and checks the chain. It refuses
-//! certificates that Node takes and that many instructions for Redis lead to: of version 1 of
-//! X.509, without alternative names, or marked as an authority's. So `src/backend/redis/tls/` reads
-//! names, dates and uses itself, and checks such a certificate only against its direct issuer.
-//! Tests connect with Node and with dist-lock, and compare.
+//! **Servers are verified by Node's rules.** webpki builds and checks the chain, but rejects
+//! certificates that Node accepts and that many Redis tutorials produce: X.509 v1, no
+//! `subjectAltName`, or marked as a CA. So this module parses names, dates and key usages itself,
+//! and verifies such a certificate only against its direct issuer. The tests connect with both Node
+//! and dist-lock, and compare the results.
 //!
-//! **The platform's authorities count, too, but last.** Node has a list of its own, and slim images
-//! have nothing else. The platform's list may have a private authority, and takes many files to
-//! read: only a server for which nobody else vouches is worth that.
+//! **The platform's trust store is used last.** Node has its own CA list, and slim images have no
+//! other. The platform's store may contain a private CA, but loading it reads many files. So it is
+//! loaded only for a server that no other list trusts.
 
 use std::fmt;
 use std::sync::Arc;
@@ -41,33 +40,32 @@ mod refusal;
 mod verifier;
 
 pub use identity::Identity;
-pub use refusal::{is_premature, reason};
+pub use refusal::{needs_platform_store, reason};
 
-/// The options of Node's `tls.connect` that are honoured; the facade refuses the others.
+/// The supported options of Node's `tls.connect`. The JavaScript layer rejects the others.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct TlsSettings {
-    /// PEM texts of the authorities to trust.
+    /// The trusted CA certificates, as PEM.
     pub ca: Vec<String>,
-    /// The [number](authorities::remember) of the list of those that Node trusts by default, if it
-    /// counts.
+    /// The [index](authorities::remember) of Node's default CA list, if that is trusted.
     pub default_ca: Option<usize>,
-    /// Whether to trust those of the platform, too.
+    /// Whether the platform's trust store is trusted too.
     pub platform_ca: bool,
-    /// Whether a chain may end at any authority in `ca`, and not only at one that signed itself.
+    /// Whether a chain may end at any certificate in `ca`, not only at a self-signed one.
     pub partial_chain: bool,
-    /// PEM text of our certificate and those that lead to its authority.
+    /// The client certificate and its intermediates, as PEM.
     pub cert: Option<String>,
-    /// PEM text of the private key of `cert`.
+    /// The private key of `cert`, as PEM.
     pub key: Option<String>,
-    /// The name the server must prove, if it is not the host's.
+    /// The name that the server's certificate must match, if it differs from the host.
     pub servername: Option<String>,
-    /// Says whether a certificate is that of the server, in place of the rules for its name.
+    /// The application's `checkServerIdentity`, which replaces host name verification.
     pub judge: Option<Provider>,
-    /// Accept whatever the server shows.
+    /// Whether to accept any server certificate (`rejectUnauthorized: false`).
     pub accept_any: bool,
-    /// The lowest version of TLS to speak.
+    /// The minimum TLS version.
     pub min_version: Option<Version>,
-    /// The highest version of TLS to speak.
+    /// The maximum TLS version.
     pub max_version: Option<Version>,
 }
 
@@ -87,13 +85,12 @@ impl fmt::Debug for TlsSettings {
 }
 
 impl TlsSettings {
-    /// The configuration of a client, and who it says we are; an error names the option that cannot
-    /// be used.
+    /// Builds the rustls configuration and the client identity. An error names the invalid option.
     pub fn client_config(&self) -> Result<(ClientConfig, Arc<Identity>)> {
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
-        let is_judged = self.judge.is_some();
-        let verifier = Verifier { algorithms, trust: self.trust()?, is_judged };
+        let has_identity_check = self.judge.is_some();
+        let verifier = Verifier { algorithms, trust: self.trust()?, has_identity_check };
         let identity = Arc::new(Identity::new(self.identity(&provider)?));
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.versions()?)
@@ -101,8 +98,8 @@ impl TlsSettings {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(identity.clone());
-        // Like Node: a server that keeps no sessions may refuse one that is resumed, and who resumes one looks at no
-        // certificate.
+        // As in Node, sessions are not resumed. A server without a session cache may reject a
+        // resumption, and a resumed session skips certificate verification.
         config.resumption = Resumption::disabled();
         Ok((config, identity))
     }
@@ -125,16 +122,16 @@ impl TlsSettings {
 
     fn trust(&self) -> Result<Trust> {
         if self.accept_any {
-            return Ok(Trust::Anybody);
+            return Ok(Trust::AcceptAny);
         }
-        let mut given = Vec::new();
+        let mut configured = Vec::new();
         for ca in &self.ca {
-            given.extend(certificates("ca", ca)?);
+            configured.extend(certificates("ca", ca)?);
         }
         Ok(Trust::Authorities {
-            given: Authorities::new(move || given, self.partial_chain),
-            default: self.default_ca.and_then(authorities::known),
-            of_platform: self.platform_ca,
+            configured: Authorities::new(move || configured, self.partial_chain),
+            default: self.default_ca.and_then(authorities::registered),
+            uses_platform: self.platform_ca,
         })
     }
 
@@ -148,7 +145,7 @@ impl TlsSettings {
             }
         };
         let chain = certificates("cert", cert)?;
-        // The errors of what reads PEM repeat the line at fault, which may be the key.
+        // The PEM parser's errors quote the offending line, which may be part of the key.
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| invalid("key", "it is not a PEM private key"))?;
         let key = provider.key_provider.load_private_key(key).map_err(|_| {
@@ -157,8 +154,8 @@ impl TlsSettings {
                 "its key type is not supported: use RSA with 2048, 3072 or 4096 bits and the exponent 65537, ECDSA with P-256 or P-384, or Ed25519",
             )
         })?;
-        let ours = Certificate::read(&chain[0]).ok_or_else(|| invalid("cert", "it is damaged"))?;
-        if key.public_key().is_some_and(|key| key != ours.public_key()) {
+        let leaf = Certificate::read(&chain[0]).ok_or_else(|| invalid("cert", "it is damaged"))?;
+        if key.public_key().is_some_and(|key| key != leaf.public_key()) {
             return Err(invalid("key", "it does not match the certificate in `cert`"));
         }
         Ok(Some(CertifiedKey::new(chain, key)))
@@ -183,12 +180,12 @@ fn invalid(option: &str, reason: impl fmt::Display) -> Error {
 mod tests {
     use super::*;
 
-    fn refusal(settings: TlsSettings) -> String {
+    fn error_of(settings: TlsSettings) -> String {
         settings.client_config().expect_err("it was accepted").to_string()
     }
 
     #[test]
-    fn an_option_that_cannot_be_used_is_named() {
+    fn an_error_names_the_invalid_option() {
         let ca = TlsSettings { ca: vec!["no certificate".into()], ..Default::default() };
         let cert = TlsSettings { cert: Some(String::new()), ..Default::default() };
         let versions = TlsSettings {
@@ -198,7 +195,7 @@ mod tests {
         };
 
         assert_eq!(
-            [refusal(ca), refusal(cert), refusal(versions)],
+            [error_of(ca), error_of(cert), error_of(versions)],
             [
                 "the TLS option `ca` cannot be used: it holds no PEM certificate",
                 "the TLS option `cert` cannot be used: `cert` and `key` belong together, one of them is missing",

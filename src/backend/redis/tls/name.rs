@@ -1,4 +1,4 @@
-//! Whether a certificate is for a host, by the rules of Node's `tls.checkServerIdentity`.
+//! Host name verification, by the rules of Node's `tls.checkServerIdentity`.
 
 use std::net::IpAddr;
 
@@ -6,27 +6,27 @@ use rustls::pki_types::ServerName;
 
 use super::certificate::Certificate;
 
-/// All that a certificate is for, as text.
+/// All names and IP addresses that a certificate is valid for.
 pub fn all(certificate: &Certificate<'_>) -> Vec<String> {
     let addresses = certificate.addresses();
     dns(certificate).into_iter().chain(addresses.iter().map(IpAddr::to_string)).collect()
 }
 
-/// Whether a certificate is for `host`.
-pub fn fits(certificate: &Certificate<'_>, host: &ServerName<'_>) -> bool {
+/// Whether a certificate is valid for `host`.
+pub fn matches_host(certificate: &Certificate<'_>, host: &ServerName<'_>) -> bool {
     match host {
         ServerName::IpAddress(address) => certificate.addresses().contains(&(*address).into()),
-        _ => dns(certificate).iter().any(|name| is_for(name, &host.to_str())),
+        _ => dns(certificate).iter().any(|name| matches_pattern(name, &host.to_str())),
     }
 }
 
-/// The common name counts only where there is no other.
+/// The DNS names of a certificate. The common name is used only if `subjectAltName` has none.
 fn dns(certificate: &Certificate<'_>) -> Vec<String> {
     let names = certificate.dns_names();
     if names.is_empty() { certificate.subject.common() } else { names }
 }
 
-fn is_for(name: &str, host: &str) -> bool {
+fn matches_pattern(name: &str, host: &str) -> bool {
     let [name, host] = [name, host].map(|text| text.trim_end_matches('.').to_ascii_lowercase());
     let (name, host): (Vec<_>, Vec<_>) = (name.split('.').collect(), host.split('.').collect());
     let is_readable = name
@@ -36,7 +36,8 @@ fn is_for(name: &str, host: &str) -> bool {
         return false;
     }
     match name[0].split_once('*') {
-        // An encoded label says something else than its letters do.
+        // A wildcard is not expanded in a Punycode label, whose characters do not correspond to the
+        // real name.
         None => name[0] == host[0],
         Some(_) if name[0].contains("xn--") => name[0] == host[0],
         Some((before, after)) => {
@@ -54,8 +55,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_a_part_of_the_first_label() {
-        let known = [
+    fn a_wildcard_matches_only_within_the_first_label() {
+        let cases = [
             ("redis.example.com", "Redis.example.com.", true),
             ("*.example.com", "redis.example.com", true),
             ("r*s.example.com", "redis.example.com", true),
@@ -68,8 +69,8 @@ mod tests {
             ("xn--*.example.com", "xn--a.example.com", false),
             ("", "", false),
         ];
-        for (name, host, expected) in known {
-            assert_eq!(is_for(name, host), expected, "{name} for {host}");
+        for (name, host, expected) in cases {
+            assert_eq!(matches_pattern(name, host), expected, "{name} for {host}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Why a server is not trusted, in words that name the cause and the remedy.
+//! Error messages for TLS failures, each with the cause and the remedy.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,14 +8,15 @@ use rustls::{AlertDescription, CertificateError, OtherError};
 
 use super::certificate::{Certificate, Date};
 
-/// More names would hide the rest of the message.
-const NAMES_SHOWN: usize = 5;
+/// The maximum number of certificate names in a message. More would bury the rest of it.
+const MAX_NAMES_IN_ERROR: usize = 5;
 
-/// Where to name a certificate. With a URL alone, and on the command line, there is only the
-/// variable.
-const TO_TRUST: &str = "as `ca`, one of the TLS options, or name its file in NODE_EXTRA_CA_CERTS";
+/// How to trust a certificate. With only a URL, and on the command line, the environment variable
+/// is the only way.
+const HOW_TO_TRUST: &str =
+    "as `ca`, one of the TLS options, or name its file in NODE_EXTRA_CA_CERTS";
 
-/// A reason not to trust a server.
+/// The reason why a server's certificate was rejected.
 #[derive(Debug)]
 struct Refusal(String);
 
@@ -31,48 +32,51 @@ fn refusal(reason: String) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(Refusal(reason)))).into()
 }
 
-/// Nobody vouches for the server, but the authorities that the platform trusts were not read yet.
+/// No loaded trust store accepts the server, and the platform's store has not been loaded yet.
 #[derive(Debug)]
-struct Premature;
+struct PlatformStoreNotLoaded;
 
-impl fmt::Display for Premature {
+impl fmt::Display for PlatformStoreNotLoaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the platform's CA certificates have not been loaded yet")
     }
 }
 
-impl std::error::Error for Premature {}
+impl std::error::Error for PlatformStoreNotLoaded {}
 
-/// It is too early to judge: see [`super::authorities::read_platform`].
-pub fn premature() -> rustls::Error {
-    CertificateError::Other(OtherError(Arc::new(Premature))).into()
+/// The error that makes the transport call [`super::authorities::read_platform`] and reconnect.
+pub fn platform_store_not_loaded() -> rustls::Error {
+    CertificateError::Other(OtherError(Arc::new(PlatformStoreNotLoaded))).into()
 }
 
-/// Whether this is [`premature`].
-pub fn is_premature(error: &rustls::Error) -> bool {
-    matches!(error, rustls::Error::InvalidCertificate(CertificateError::Other(other)) if other.0.is::<Premature>())
+/// Whether `error` is [`platform_store_not_loaded`].
+pub fn needs_platform_store(error: &rustls::Error) -> bool {
+    matches!(error, rustls::Error::InvalidCertificate(CertificateError::Other(other)) if other.0.is::<PlatformStoreNotLoaded>())
 }
 
-/// The server's certificate cannot be read at all.
+/// The server's certificate cannot be parsed.
 pub fn unreadable() -> rustls::Error {
     refusal("its certificate cannot be parsed".into())
 }
 
-/// The server's certificate is for clients, or for signing others.
-pub fn of_another_use() -> rustls::Error {
-    refusal("its certificate is not for servers: its key usage does not allow server authentication".into())
+/// The server's certificate is only for client authentication or for signing certificates.
+pub fn wrong_key_usage() -> rustls::Error {
+    refusal(
+        "its certificate is not for servers: its key usage does not allow server authentication"
+            .into(),
+    )
 }
 
-/// The server's signature does not fit its certificate, as far as we can check.
-pub fn unproven() -> rustls::Error {
+/// The server's handshake signature cannot be verified with its certificate.
+pub fn bad_handshake_signature() -> rustls::Error {
     refusal(
         "its handshake signature could not be verified with its certificate; an RSA key needs at least 2048 bits"
             .into(),
     )
 }
 
-/// The server's certificate is for other hosts.
-pub fn of_another_host(names: &[String], host: &ServerName<'_>) -> rustls::Error {
+/// The server's certificate is not valid for `host`.
+pub fn host_mismatch(names: &[String], host: &ServerName<'_>) -> rustls::Error {
     let host = host.to_str();
     if names.is_empty() {
         return refusal(format!("its certificate names no host, so it is not valid for {host}"));
@@ -82,8 +86,9 @@ pub fn of_another_host(names: &[String], host: &ServerName<'_>) -> rustls::Error
             "its certificate has {host} only as a DNS name: an IP address must be in its subjectAltName, as IP:{host}"
         ));
     }
-    let more = if names.len() > NAMES_SHOWN { ", …" } else { "" };
-    let names: Vec<_> = names.iter().take(NAMES_SHOWN).map(|name| format!("{name:?}")).collect();
+    let more = if names.len() > MAX_NAMES_IN_ERROR { ", …" } else { "" };
+    let names: Vec<_> =
+        names.iter().take(MAX_NAMES_IN_ERROR).map(|name| format!("{name:?}")).collect();
     refusal(format!(
         "its certificate is for {}{more}, not for {host}: connect to a name it is for, or pass one as \
          `servername`, one of the TLS options",
@@ -91,11 +96,11 @@ pub fn of_another_host(names: &[String], host: &ServerName<'_>) -> rustls::Error
     ))
 }
 
-/// Nobody whom we trust vouches for the server, for this reason.
-pub fn of_issuer(
+/// The server's certificate does not chain to a trusted CA, for this `reason`.
+pub fn untrusted_chain(
     reason: &webpki::Error,
-    shown: &CertificateDer<'_>,
-    others: &[CertificateDer<'_>],
+    end_entity: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> rustls::Error {
     use webpki::Error::{
@@ -103,7 +108,7 @@ pub fn of_issuer(
         UnknownIssuer, UnsupportedSignatureAlgorithmContext,
         UnsupportedSignatureAlgorithmForPublicKeyContext,
     };
-    let Some(server) = Certificate::read(shown) else { return unreadable() };
+    let Some(server) = Certificate::read(end_entity) else { return unreadable() };
     let now = Date::at(now);
     refusal(match reason {
         _ if server.not_after < now => format!(
@@ -119,12 +124,12 @@ pub fn of_issuer(
             server.issuer
         ),
         UnknownIssuer | InvalidSignatureForPublicKey if server.is_self_issued() => {
-            format!("its certificate is self-signed and not trusted: pass it {TO_TRUST}")
+            format!("its certificate is self-signed and not trusted: pass it {HOW_TO_TRUST}")
         }
         UnknownIssuer => format!(
             "its certificate is signed by {}, which is not trusted: pass the certificate of that \
-             CA {TO_TRUST}",
-            missing(server, others)
+             CA {HOW_TO_TRUST}",
+            missing_issuer(server, intermediates)
         ),
         InvalidSignatureForPublicKey => {
             "its certificate, or a CA certificate in its chain, is not signed by the CA that is \
@@ -137,16 +142,17 @@ pub fn of_issuer(
              more, ECDSA with P-256 or P-384, or Ed25519, and SHA-256 or SHA-384"
                 .into()
         }
-        other => format!("its certificate is invalid: {}", in_words(other)),
+        other => format!("its certificate is invalid: {}", humanize(other)),
     })
 }
 
-/// The issuer at which the chain that a server shows breaks off.
-fn missing(server: Certificate<'_>, others: &[CertificateDer<'_>]) -> String {
-    let others: Vec<_> = others.iter().filter_map(|other| Certificate::read(other)).collect();
+/// The name of the first issuer that is missing from the server's chain.
+fn missing_issuer(server: Certificate<'_>, intermediates: &[CertificateDer<'_>]) -> String {
+    let intermediates: Vec<_> =
+        intermediates.iter().filter_map(|other| Certificate::read(other)).collect();
     let mut last = &server;
-    for _ in &others {
-        match others.iter().find(|other| other.subject == last.issuer) {
+    for _ in &intermediates {
+        match intermediates.iter().find(|other| other.subject == last.issuer) {
             Some(next) => last = next,
             None => break,
         }
@@ -154,8 +160,9 @@ fn missing(server: Certificate<'_>, others: &[CertificateDer<'_>]) -> String {
     last.issuer.to_string()
 }
 
-/// `UnsupportedCriticalExtension`: unsupported critical extension.
-fn in_words(error: &webpki::Error) -> String {
+/// Turns an error name such as `UnsupportedCriticalExtension` into "unsupported critical
+/// extension".
+fn humanize(error: &webpki::Error) -> String {
     let name = format!("{error:?}");
     let letters = name.chars().take_while(char::is_ascii_alphanumeric);
     let spaced = letters.flat_map(|letter| {
@@ -165,7 +172,8 @@ fn in_words(error: &webpki::Error) -> String {
     spaced.collect::<String>().trim().to_owned()
 }
 
-/// Why TLS ended, in words; `wants_certificate`: the server asked for one, and we have none.
+/// Describes a TLS error. `wants_certificate` means that the server requested a client certificate
+/// and none is configured.
 pub fn reason(error: &rustls::Error, wants_certificate: bool) -> String {
     use AlertDescription::{
         BadCertificate, CertificateExpired, CertificateRequired, CertificateRevoked,
@@ -204,11 +212,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_asked_for_a_certificate_may_have_another_reason_to_refuse_us() {
-        let said = |alert| reason(&rustls::Error::AlertReceived(alert), true);
+    fn a_missing_client_certificate_is_not_blamed_for_unrelated_alerts() {
+        let message = |alert| reason(&rustls::Error::AlertReceived(alert), true);
 
-        assert!(said(AlertDescription::HandshakeFailure).contains("wants a client certificate"));
-        assert!(said(AlertDescription::ProtocolVersion).contains("versions of TLS"));
-        assert!(said(AlertDescription::InternalError).contains("InternalError"));
+        assert!(message(AlertDescription::HandshakeFailure).contains("wants a client certificate"));
+        assert!(message(AlertDescription::ProtocolVersion).contains("versions of TLS"));
+        assert!(message(AlertDescription::InternalError).contains("InternalError"));
     }
 }

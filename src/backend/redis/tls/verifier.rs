@@ -1,4 +1,4 @@
-//! Checks whether a server is the one it should be.
+//! Server certificate verification.
 
 use std::sync::Arc;
 
@@ -15,54 +15,54 @@ use super::{name, refusal};
 
 type Checked<T> = Result<T, Error>;
 
-/// Checks the certificate of a server, as Node's TLS does with the same options.
+/// Verifies a server's certificate as Node does with the same options.
 #[derive(Debug)]
 pub struct Verifier {
-    /// Which signatures can be checked.
+    /// The supported signature algorithms.
     pub algorithms: WebPkiSupportedAlgorithms,
-    /// Who is believed.
+    /// Which certificates are trusted.
     pub trust: Trust,
-    /// The program itself says whether a certificate is for the host.
-    pub is_judged: bool,
+    /// Whether the application's `checkServerIdentity` replaces host name verification.
+    pub has_identity_check: bool,
 }
 
-/// Who is believed.
+/// Which server certificates are trusted.
 #[derive(Debug)]
 pub enum Trust {
-    /// `rejectUnauthorized: false`: encryption without proof of who answers. Not even the signature
-    /// is checked, since that takes a certificate that can be read.
-    Anybody,
-    /// Whoever an authority vouches for.
+    /// `rejectUnauthorized: false`: encryption without authentication. Even the handshake signature
+    /// is not checked, because that needs a certificate that can be parsed.
+    AcceptAny,
+    /// Certificates that chain to a trusted CA.
     Authorities {
-        /// Those that the caller named.
-        given: Authorities,
-        /// Those that Node trusts by default, if they count.
+        /// The CAs from the `ca` option.
+        configured: Authorities,
+        /// Node's default CAs, if they are trusted.
         default: Option<Arc<Authorities>>,
-        /// Whether those of the platform count, too.
-        of_platform: bool,
+        /// Whether the platform's trust store is trusted too.
+        uses_platform: bool,
     },
 }
 
 impl Verifier {
-    /// Whether an authority vouches for the server that shows `shown`.
-    fn vouch(
+    /// Verifies that `end_entity` chains to a CA in any of the trust stores.
+    fn verify(
         &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let Trust::Authorities { given, default, of_platform } = &self.trust else {
+        let Trust::Authorities { configured, default, uses_platform } = &self.trust else {
             return Ok(());
         };
-        let between = given.between().iter();
-        let between = between.chain(default.iter().flat_map(|list| list.between()));
-        let others: Vec<_> = others.iter().chain(between).cloned().collect();
-        let platform = of_platform.then(authorities::of_platform).flatten();
+        let from_stores = configured.intermediates().iter();
+        let from_stores = from_stores.chain(default.iter().flat_map(|list| list.intermediates()));
+        let intermediates: Vec<_> = intermediates.iter().chain(from_stores).cloned().collect();
+        let platform = uses_platform.then(authorities::platform).flatten();
         let mut failure = webpki::Error::UnknownIssuer;
-        for list in [Some(given), default.as_deref(), platform].into_iter().flatten() {
-            match list.vouch(shown, &others, now, &self.algorithms) {
+        for list in [Some(configured), default.as_deref(), platform].into_iter().flatten() {
+            match list.verify(end_entity, &intermediates, now, &self.algorithms) {
                 Ok(()) => return Ok(()),
-                // A list that knows the issuer tells more than one that does not.
+                // The error from a store that knows the issuer is more informative.
                 Err(webpki::Error::UnknownIssuer) => {}
                 Err(reason) => failure = reason,
             }
@@ -74,29 +74,27 @@ impl Verifier {
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Checked<ServerCertVerified> {
-        if matches!(self.trust, Trust::Anybody) {
+        if matches!(self.trust, Trust::AcceptAny) {
             return Ok(ServerCertVerified::assertion());
         }
-        let server = Certificate::read(shown).ok_or_else(refusal::unreadable)?;
+        let server = Certificate::read(end_entity).ok_or_else(refusal::unreadable)?;
         if !server.is_for_servers() {
-            return Err(refusal::of_another_use());
+            return Err(refusal::wrong_key_usage());
         }
-        self.vouch(shown, others, now).map_err(|reason| match &self.trust {
-            Trust::Authorities { of_platform: true, .. }
-                if authorities::of_platform().is_none() =>
-            {
-                refusal::premature()
+        self.verify(end_entity, intermediates, now).map_err(|reason| match &self.trust {
+            Trust::Authorities { uses_platform: true, .. } if authorities::platform().is_none() => {
+                refusal::platform_store_not_loaded()
             }
-            _ => refusal::of_issuer(&reason, shown, others, now),
+            _ => refusal::untrusted_chain(&reason, end_entity, intermediates, now),
         })?;
-        if !self.is_judged && !name::fits(&server, host) {
-            return Err(refusal::of_another_host(&name::all(&server), host));
+        if !self.has_identity_check && !name::matches_host(&server, host) {
+            return Err(refusal::host_mismatch(&name::all(&server), host));
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -104,36 +102,41 @@ impl ServerCertVerifier for Verifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Checked<HandshakeSignatureValid> {
-        if matches!(self.trust, Trust::Anybody) {
+        if matches!(self.trust, Trust::AcceptAny) {
             return Ok(HandshakeSignatureValid::assertion());
         }
-        let server = Certificate::read(shown).ok_or_else(refusal::unreadable)?;
+        let server = Certificate::read(end_entity).ok_or_else(refusal::unreadable)?;
         let key = server.public_key();
         let key = RawPublicKeyEntity::try_from(&key).map_err(|_| refusal::unreadable())?;
-        // Its schemes do not name the curve, so there may be several algorithms.
-        let mut fitting = self.algorithms.mapping.iter().filter(|(name, _)| *name == signed.scheme);
-        let is_signed = fitting.any(|(_, algorithms)| {
-            let fits = |algorithm: &&_| {
+        // TLS 1.2 signature schemes do not name the curve, so several algorithms may match.
+        let mut candidates =
+            self.algorithms.mapping.iter().filter(|(name, _)| *name == signed.scheme);
+        let is_signed = candidates.any(|(_, algorithms)| {
+            let verifies = |algorithm: &&_| {
                 key.verify_signature(*algorithm, message, signed.signature()).is_ok()
             };
-            algorithms.iter().any(fits)
+            algorithms.iter().any(verifies)
         });
-        if is_signed { Ok(HandshakeSignatureValid::assertion()) } else { Err(refusal::unproven()) }
+        if is_signed {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(refusal::bad_handshake_signature())
+        }
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Checked<HandshakeSignatureValid> {
-        if matches!(self.trust, Trust::Anybody) {
+        if matches!(self.trust, Trust::AcceptAny) {
             return Ok(HandshakeSignatureValid::assertion());
         }
-        let server = Certificate::read(shown).ok_or_else(refusal::unreadable)?;
+        let server = Certificate::read(end_entity).ok_or_else(refusal::unreadable)?;
         verify_tls13_signature_with_raw_key(message, &server.public_key(), signed, &self.algorithms)
     }
 

@@ -4,10 +4,10 @@ use super::*;
 
 #[tokio::test]
 async fn a_second_connection_attempt_starts_while_the_first_is_silent() {
-    let (listener, opener) = listen().await;
+    let (listener, connector) = listen().await;
     let server = async { (accept(&listener, 0).await, accept(&listener, HANDSHAKE).await) };
 
-    let both = async { tokio::join!(opener.open(|_, _| {}), server) };
+    let both = async { tokio::join!(connector.open(|_, _| {}), server) };
     let (opened, _streams) = timeout(LIMIT, both).await.unwrap();
 
     assert!(opened.is_ok(), "{:?}", opened.err());
@@ -15,23 +15,23 @@ async fn a_second_connection_attempt_starts_while_the_first_is_silent() {
 
 #[tokio::test]
 async fn a_server_that_has_accepted_a_connection_may_exceed_the_attempt_timeout() {
-    let (listener, opener) = listen().await;
+    let (listener, connector) = listen().await;
     let server = async {
         let mut server = accept(&listener, 0).await;
-        sleep(opener.settings.attempt_timeout() + Duration::from_millis(100)).await;
+        sleep(connector.settings.attempt_timeout() + Duration::from_millis(100)).await;
         serve(&mut server, HANDSHAKE).await;
         server
     };
 
-    let (opened, _server) = tokio::join!(opener.open(|_, _| {}), server);
+    let (opened, _server) = tokio::join!(connector.open(|_, _| {}), server);
 
     assert!(opened.is_ok(), "{:?}", opened.err());
 }
 
 #[tokio::test]
 async fn an_operation_that_arrives_during_a_connection_attempt_gets_its_full_time() {
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
     let first = connection.send(release("k"));
     let _silent = accept(&listener, 0).await;
     sleep(Duration::from_secs(1)).await;
@@ -48,8 +48,8 @@ async fn an_operation_that_arrives_during_a_connection_attempt_gets_its_full_tim
 
 #[tokio::test]
 async fn probes_are_rate_limited_if_the_server_closes_each_new_connection() {
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
     let mut probes = 0;
     let server = async {
         let _silent = accept(&listener, HANDSHAKE).await;
@@ -70,8 +70,8 @@ async fn probes_are_rate_limited_if_the_server_closes_each_new_connection() {
 
 #[tokio::test]
 async fn an_acquire_fails_with_the_release_before_it_so_that_it_cannot_overtake_the_retry() {
-    let (listener, opener) = listen().await;
-    let connection = Connection::new(opener);
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
     let released = connection.send(release("k"));
     let _silent = accept(&listener, 0).await;
     sleep(Duration::from_secs(1)).await;

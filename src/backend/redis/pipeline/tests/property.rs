@@ -94,8 +94,8 @@ fn operation(number: usize, in_cluster: bool) -> Operation {
     let key = format!("k{number}");
     let route =
         Route { slot: (number % 3) as u16, asking: needs_asking(number), is_migrating: false };
-    let step = if is_acquire(number) { acquire(&key) } else { release(&key) };
-    Operation { route: in_cluster.then_some(route), ..step }
+    let operation = if is_acquire(number) { acquire(&key) } else { release(&key) };
+    Operation { route: in_cluster.then_some(route), ..operation }
 }
 
 /// A server that records the operations it executes, and replies to each with its number.
@@ -178,8 +178,8 @@ impl Run {
             Event::Submit { count, cancelled, check } if self.fixture.pipeline.accepts_more() => {
                 let mut operations = Vec::new();
                 for index in 0..count {
-                    let step = operation(self.replies.len(), self.scenario.in_cluster);
-                    let (pending, reply) = Pending::new(step);
+                    let operation = operation(self.replies.len(), self.scenario.in_cluster);
+                    let (pending, reply) = Pending::new(operation);
                     operations.push(pending);
                     self.replies.push(Some(reply).filter(|_| cancelled != Some(index)));
                 }

@@ -12,19 +12,19 @@ const LIMIT: Duration = Duration::from_secs(5);
 const OLD: u16 = 1000;
 const NEW: u16 = 2000;
 
-/// A sentinel that may be told to announce the new primary.
+/// A fake sentinel that announces the new primary on request.
 #[derive(Default)]
-struct Fake {
-    /// Whether it has heard of that one.
-    knows: bool,
-    /// The port of one that it has heard of since, or 0.
-    knows_later: AtomicU16,
-    /// Whether it was told to forget the primary.
+struct FakeSentinel {
+    /// Whether it reports the new primary rather than the old one.
+    knows_new: bool,
+    /// The port of a primary that overrides both, or 0.
+    later_port: AtomicU16,
+    /// Whether it reports no primary at all.
     has_forgotten: AtomicBool,
-    /// Announces it in the same packet as the reply to `SUBSCRIBE`.
-    at_once: bool,
-    /// Whether nobody may listen to it.
-    refuses: bool,
+    /// Whether it sends the announcement in the same packet as the reply to `SUBSCRIBE`.
+    announces_on_subscribe: bool,
+    /// Whether it rejects `SUBSCRIBE`.
+    denies_subscribe: bool,
     /// Whether it fails over right after it has replied to a query.
     fails_over_after_query: AtomicBool,
     announce: Notify,
@@ -34,7 +34,7 @@ struct Fake {
     subscribed: Notify,
 }
 
-impl Fake {
+impl FakeSentinel {
     async fn start(self: &Arc<Self>) -> Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -48,49 +48,49 @@ impl Fake {
     }
 
     async fn serve(self: Arc<Self>, mut stream: TcpStream) {
-        let news = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
-        let news = reply(&["message", "+switch-master", &news]);
-        let mut room = [0; 4096];
-        while let Ok(count @ 1..) = stream.read(&mut room).await {
-            let said = String::from_utf8_lossy(&room[..count]).into_owned();
+        let announcement = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
+        let announcement = reply(&["message", "+switch-master", &announcement]);
+        let mut buffer = [0; 4096];
+        while let Ok(count @ 1..) = stream.read(&mut buffer).await {
+            let request = String::from_utf8_lossy(&buffer[..count]).into_owned();
             let mut replies = String::new();
-            if said.contains("SETNAME") {
+            if request.contains("SETNAME") {
                 replies += "+OK\r\n";
             }
-            if said.contains("GET-MASTER") && self.has_forgotten.load(Ordering::SeqCst) {
+            if request.contains("GET-MASTER") && self.has_forgotten.load(Ordering::SeqCst) {
                 replies += "*-1\r\n";
-            } else if said.contains("GET-MASTER") {
-                let port = match self.knows_later.load(Ordering::SeqCst) {
-                    0 if self.knows => NEW,
+            } else if request.contains("GET-MASTER") {
+                let port = match self.later_port.load(Ordering::SeqCst) {
+                    0 if self.knows_new => NEW,
                     0 => OLD,
                     later => later,
                 };
                 replies += &reply(&["127.0.0.1", &port.to_string()]);
             }
-            let subscribes = said.contains("+promoted-slave");
-            if said.contains("+switch-master") && self.refuses {
+            let subscribes = request.contains("+promoted-slave");
+            if request.contains("+switch-master") && self.denies_subscribe {
                 replies += "-NOPERM this user may not subscribe\r\n";
-            } else if said.contains("+switch-master") {
+            } else if request.contains("+switch-master") {
                 replies += "*3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n";
-                replies += if self.at_once { &news } else { "" };
+                replies += if self.announces_on_subscribe { &announcement } else { "" };
             } else if subscribes {
                 replies += "-NOPERM this user may not listen to +promoted-slave\r\n";
                 self.new_subscriptions.fetch_add(1, Ordering::SeqCst);
             }
             stream.write_all(replies.as_bytes()).await.unwrap();
-            if said.contains("GET-MASTER") {
+            if request.contains("GET-MASTER") {
                 self.was_queried();
             }
             if subscribes {
                 self.announce.notified().await;
-                stream.write_all(news.as_bytes()).await.unwrap();
+                stream.write_all(announcement.as_bytes()).await.unwrap();
             }
         }
     }
 
     fn was_queried(&self) {
         if self.fails_over_after_query.load(Ordering::SeqCst) {
-            // As in Redis, only those who have already subscribed receive the message.
+            // As in Redis, only existing subscribers receive the message.
             self.announce.notify_waiters();
         }
         if self.new_subscriptions.swap(0, Ordering::SeqCst) > 0 {
@@ -118,19 +118,19 @@ fn primary(endpoints: Vec<Endpoint>) -> Primary {
         .unwrap()
 }
 
-/// As if it had said that it is the primary.
-fn use_it(primary: &Primary, found: Candidate) -> FailoverSignal {
-    primary.follow(says_it_is);
-    found.confirm()
+/// Confirms `candidate` as a successful handshake would.
+fn confirm(primary: &Primary, candidate: Candidate) -> FailoverSignal {
+    primary.follow(always_primary);
+    candidate.confirm()
 }
 
-/// Any server says that it is the primary.
-fn says_it_is() -> RoleQuery {
+/// A role query for which every server is a primary.
+fn always_primary() -> RoleQuery {
     Arc::new(|_| Box::pin(async { Ok(Value::Nil) }))
 }
 
 #[tokio::test]
-async fn connections_that_are_opened_together_to_a_new_server_end_only_those_to_the_old_one() {
+async fn concurrent_handshakes_with_a_new_server_close_only_the_old_connections() {
     let primary = Primary::fixed(at(OLD));
     let mut old = primary.find().await.unwrap().confirm();
     let [mut first, mut second] = [primary.find().await.unwrap(), primary.find().await.unwrap()];
@@ -145,40 +145,46 @@ async fn connections_that_are_opened_together_to_a_new_server_end_only_those_to_
 }
 
 #[tokio::test]
-async fn a_sentinel_that_has_not_heard_yet_does_not_lead_back_to_the_old_primary() {
-    let [first, late] = [(); 2].map(|()| Arc::<Fake>::default());
-    let primary = primary(vec![first.start().await, late.start().await]);
-    let found = primary.find().await.unwrap();
-    assert_eq!(found.endpoint, at(OLD));
-    let mut left = use_it(&primary, found);
+async fn a_lagging_sentinel_does_not_revert_an_announced_failover() {
+    let [first, lagging] = [(); 2].map(|()| Arc::<FakeSentinel>::default());
+    let primary = primary(vec![first.start().await, lagging.start().await]);
+    let candidate = primary.find().await.unwrap();
+    assert_eq!(candidate.endpoint, at(OLD));
+    let mut failover = confirm(&primary, candidate);
     first.subscribed.notified().await;
 
     first.announce.notify_one();
-    timeout(LIMIT, left.wait()).await.unwrap();
+    timeout(LIMIT, failover.wait()).await.unwrap();
 
-    // Neither has heard of it in this test, as if others answered at their addresses.
-    let found = primary.find().await.unwrap();
-    assert_eq!(found.endpoint, at(NEW));
-    drop(found);
-    let found = primary.find().await.unwrap();
-    assert_eq!(found.endpoint, at(OLD), "it was no primary any more");
+    // Both fakes still report the old primary, as if other sentinels were replying at their
+    // addresses.
+    let candidate = primary.find().await.unwrap();
+    assert_eq!(candidate.endpoint, at(NEW));
+    drop(candidate);
+    let candidate = primary.find().await.unwrap();
+    assert_eq!(candidate.endpoint, at(OLD), "the announced primary was unusable");
 }
 
 #[tokio::test]
-async fn a_failover_back_that_was_missed_is_believed_of_a_sentinel_that_announced_the_first() {
-    let [one, other] = [(); 2].map(|()| Arc::<Fake>::default());
+async fn a_missed_failback_is_accepted_from_the_sentinel_that_announced_the_failover() {
+    let [one, other] = [(); 2].map(|()| Arc::<FakeSentinel>::default());
     let [one, other] = [one.start().await, other.start().await];
-    let Primary::Sentinel(named, _) = primary(vec![one.clone(), other.clone()]) else { panic!() };
-    let news = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
-    named.sentinel.announced(&one, news.as_bytes());
+    let Primary::Sentinel(monitored, _) = primary(vec![one.clone(), other.clone()]) else {
+        panic!()
+    };
+    let announcement = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
+    monitored.sentinel.announced(&one, announcement.as_bytes());
 
-    assert!(named.sentinel.listen(&other).await.is_err(), "it may not have heard of the first");
-    assert_eq!(named.sentinel.listen(&one).await.unwrap().0.endpoint, at(OLD));
+    assert!(
+        monitored.sentinel.listen(&other).await.is_err(),
+        "it may have missed the first failover"
+    );
+    assert_eq!(monitored.sentinel.listen(&one).await.unwrap().0.endpoint, at(OLD));
 }
 
 #[tokio::test]
-async fn a_sentinel_is_listened_to_though_connecting_takes_longer_than_one_command_may() {
-    let endpoint = Arc::<Fake>::default().start().await;
+async fn subscribing_may_take_longer_than_the_command_timeout() {
+    let endpoint = Arc::<FakeSentinel>::default().start().await;
     let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let far = at(slow.local_addr().unwrap().port());
     tokio::spawn(async move {
@@ -196,87 +202,89 @@ async fn a_sentinel_is_listened_to_though_connecting_takes_longer_than_one_comma
 }
 
 #[tokio::test]
-async fn a_sentinel_that_nobody_may_listen_to_is_asked_for_a_new_primary() {
-    let fake = Arc::new(Fake { refuses: true, ..Fake::default() });
+async fn a_sentinel_that_denies_subscribe_is_polled() {
+    let fake = Arc::new(FakeSentinel { denies_subscribe: true, ..FakeSentinel::default() });
     let primary = primary(vec![fake.start().await]);
-    let mut left = use_it(&primary, primary.find().await.unwrap());
+    let mut failover = confirm(&primary, primary.find().await.unwrap());
 
-    fake.knows_later.store(NEW, Ordering::SeqCst);
+    fake.later_port.store(NEW, Ordering::SeqCst);
 
-    assert!(timeout(2 * LIMIT, left.wait()).await.is_ok());
+    assert!(timeout(2 * LIMIT, failover.wait()).await.is_ok());
 }
 
 #[tokio::test]
-async fn a_new_primary_that_is_announced_together_with_the_reply_to_subscribe_is_heard_of() {
-    let fake = Arc::new(Fake { at_once: true, ..Fake::default() });
+async fn an_announcement_in_the_same_packet_as_the_subscribe_reply_is_received() {
+    let fake = Arc::new(FakeSentinel { announces_on_subscribe: true, ..FakeSentinel::default() });
     let primary = primary(vec![fake.start().await]);
-    let mut left = use_it(&primary, primary.find().await.unwrap());
-
-    assert!(timeout(LIMIT, left.wait()).await.is_ok());
-}
-
-#[tokio::test]
-async fn a_failover_right_after_the_query_is_not_missed() {
-    let fake = Arc::<Fake>::default();
-    let primary = primary(vec![fake.start().await]);
-    let found = primary.find().await.unwrap();
-    fake.fails_over_after_query.store(true, Ordering::SeqCst);
-
-    let mut failover = use_it(&primary, found);
+    let mut failover = confirm(&primary, primary.find().await.unwrap());
 
     assert!(timeout(LIMIT, failover.wait()).await.is_ok());
 }
 
 #[tokio::test]
-async fn a_new_primary_is_heard_of_though_one_sentinel_is_cut_off_from_the_others() {
-    let [cut_off, other] = [(); 2].map(|()| Arc::<Fake>::default());
-    let primary = primary(vec![cut_off.start().await, other.start().await]);
-    let mut left = use_it(&primary, primary.find().await.unwrap());
-    cut_off.subscribed.notified().await;
+async fn a_failover_right_after_the_query_is_not_missed() {
+    let fake = Arc::<FakeSentinel>::default();
+    let primary = primary(vec![fake.start().await]);
+    let candidate = primary.find().await.unwrap();
+    fake.fails_over_after_query.store(true, Ordering::SeqCst);
+
+    let mut failover = confirm(&primary, candidate);
+
+    assert!(timeout(LIMIT, failover.wait()).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_failover_is_detected_although_one_sentinel_is_partitioned() {
+    let [partitioned, other] = [(); 2].map(|()| Arc::<FakeSentinel>::default());
+    let primary = primary(vec![partitioned.start().await, other.start().await]);
+    let mut failover = confirm(&primary, primary.find().await.unwrap());
+    partitioned.subscribed.notified().await;
 
     other.announce.notify_one();
 
-    assert!(timeout(LIMIT, left.wait()).await.is_ok());
+    assert!(timeout(LIMIT, failover.wait()).await.is_ok());
 }
 
 #[tokio::test]
-async fn a_sentinel_that_is_cut_off_does_not_outvote_the_one_that_was_right() {
-    let knows = Arc::new(Fake { knows: true, ..Fake::default() });
-    let cut_off = Arc::<Fake>::default();
-    let primary = primary(vec![knows.start().await, cut_off.start().await]);
-    let mut left = use_it(&primary, primary.find().await.unwrap());
+async fn a_partitioned_sentinel_does_not_outvote_a_confirmed_report() {
+    let knows_new = Arc::new(FakeSentinel { knows_new: true, ..FakeSentinel::default() });
+    let partitioned = Arc::<FakeSentinel>::default();
+    let primary = primary(vec![knows_new.start().await, partitioned.start().await]);
+    let mut failover = confirm(&primary, primary.find().await.unwrap());
 
-    cut_off.subscribed.notified().await;
-    // It was not believed, and is asked again.
-    cut_off.subscribed.notified().await;
+    partitioned.subscribed.notified().await;
+    // Its report was rejected, so it is queried again.
+    partitioned.subscribed.notified().await;
 
-    assert!(timeout(Duration::ZERO, left.wait()).await.is_err());
+    assert!(timeout(Duration::ZERO, failover.wait()).await.is_err());
 }
 
 #[tokio::test]
-async fn a_sentinel_that_is_cut_off_does_not_lead_back_once_most_have_named_the_new_primary() {
+async fn a_partitioned_sentinel_does_not_override_the_majority() {
     let mut sentinels = Vec::new();
-    for knows in [false, true, true] {
-        sentinels.push(Arc::new(Fake { knows, ..Fake::default() }).start().await);
+    for knows_new in [false, true, true] {
+        sentinels
+            .push(Arc::new(FakeSentinel { knows_new, ..FakeSentinel::default() }).start().await);
     }
     let primary = primary(sentinels);
-    let found = primary.find().await.unwrap();
-    assert_eq!(found.endpoint, at(OLD));
-    timeout(LIMIT, use_it(&primary, found).wait()).await.unwrap();
+    let candidate = primary.find().await.unwrap();
+    assert_eq!(candidate.endpoint, at(OLD));
+    timeout(LIMIT, confirm(&primary, candidate).wait()).await.unwrap();
 
     assert_eq!(primary.find().await.unwrap().endpoint, at(NEW));
 }
 
 #[tokio::test]
-async fn sentinels_that_name_no_primary_any_more_outvote_nobody() {
-    let fakes = [false, false, true].map(|knows| Arc::new(Fake { knows, ..Fake::default() }));
-    let primary = primary(join_all(fakes.iter().map(Fake::start)).await);
-    let _left = use_it(&primary, primary.find().await.unwrap());
+async fn a_sentinel_that_reports_no_primary_loses_its_vote() {
+    let fakes = [false, false, true]
+        .map(|knows_new| Arc::new(FakeSentinel { knows_new, ..FakeSentinel::default() }));
+    let primary = primary(join_all(fakes.iter().map(FakeSentinel::start)).await);
+    let _failover = confirm(&primary, primary.find().await.unwrap());
     for fake in &fakes[..2] {
         fake.subscribed.notified().await;
         fake.has_forgotten.store(true, Ordering::SeqCst);
     }
-    // What they said has arrived once the other is asked again.
+    // Their replies have been processed by the time the third sentinel is queried again.
     fakes[2].subscribed.notified().await;
     fakes[2].subscribed.notified().await;
 
@@ -284,40 +292,45 @@ async fn sentinels_that_name_no_primary_any_more_outvote_nobody() {
 }
 
 #[tokio::test]
-async fn a_sentinel_that_names_the_new_primary_when_asked_no_longer_stands_for_the_old_one() {
-    let [knows, cut_off] = [true, false].map(|knows| Arc::new(Fake { knows, ..Fake::default() }));
-    let [knows, cut_off] = [knows.start().await, cut_off.start().await];
-    let Primary::Sentinel(named, _) = primary(vec![knows.clone(), cut_off.clone()]) else {
+async fn a_query_reply_replaces_the_earlier_vote_of_a_sentinel() {
+    let [knows_new, partitioned] = [true, false]
+        .map(|knows_new| Arc::new(FakeSentinel { knows_new, ..FakeSentinel::default() }));
+    let [knows_new, partitioned] = [knows_new.start().await, partitioned.start().await];
+    let Primary::Sentinel(monitored, _) = primary(vec![knows_new.clone(), partitioned.clone()])
+    else {
         panic!()
     };
-    let news = format!("mine 127.0.0.1 {NEW} 127.0.0.1 {OLD}");
-    named.sentinel.announced(&knows, news.as_bytes());
-    named.sentinel.forget_announced();
+    let announcement = format!("mine 127.0.0.1 {NEW} 127.0.0.1 {OLD}");
+    monitored.sentinel.announced(&knows_new, announcement.as_bytes());
+    monitored.sentinel.forget_announced();
 
-    // A failover was announced while the connection to the first was broken.
-    named.find().await.unwrap().confirm();
+    // A failover was announced while the connection to the first sentinel was down.
+    monitored.find().await.unwrap().confirm();
 
-    assert!(named.hears(&cut_off, &says_it_is()).await.is_none(), "it led back to the old one");
+    assert!(
+        monitored.subscribe(&partitioned, &always_primary()).await.is_none(),
+        "the stale report was accepted"
+    );
 }
 
 #[tokio::test]
-async fn a_process_that_has_reached_no_primary_yet_follows_each_that_is_named() {
-    let fake = Arc::<Fake>::default();
+async fn failovers_are_followed_before_any_primary_has_been_reached() {
+    let fake = Arc::<FakeSentinel>::default();
     let primary = primary(vec![fake.start().await]);
 
     for next in [NEW, NEW + 1] {
         let silent = primary.find().await.unwrap();
-        fake.knows_later.store(next, Ordering::SeqCst);
+        fake.later_port.store(next, Ordering::SeqCst);
 
         assert!(timeout(2 * LIMIT, silent.replaced()).await.is_ok(), "{next}");
     }
 }
 
 #[tokio::test]
-async fn nobody_listens_to_sentinels_any_more_though_they_were_silent_at_the_end() {
+async fn dropping_the_primary_closes_the_connection_to_a_hanging_sentinel() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let primary = primary(vec![at(silent.local_addr().unwrap().port())]);
-    primary.follow(says_it_is);
+    primary.follow(always_primary);
     let (mut stream, _) = silent.accept().await.unwrap();
 
     drop(primary);
@@ -325,14 +338,14 @@ async fn nobody_listens_to_sentinels_any_more_though_they_were_silent_at_the_end
     assert!(timeout(LIMIT / 2, stream.read_to_end(&mut Vec::new())).await.is_ok());
 }
 
-/// Sentinels make it a replica 8 seconds after they reach it again.
+/// Sentinels demote the old primary 8 seconds after they can reach it again.
 #[cfg(unix)]
 #[tokio::test(start_paused = true)]
-async fn a_sentinel_that_is_back_is_asked_before_the_old_primary_is_made_a_replica() {
+async fn a_recovered_sentinel_is_queried_before_the_old_primary_is_demoted() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("sentinel");
     let primary = primary(vec![Endpoint::Unix(path.clone())]);
-    primary.follow(says_it_is);
+    primary.follow(always_primary);
     sleep(Duration::from_secs(50)).await;
 
     let listener = tokio::net::UnixListener::bind(path).unwrap();
