@@ -41,8 +41,8 @@ class LockLostError extends LockError {
    * @param {'gone' | 'over'} reason   Redis says that it is not ours, or its lease is over
    */
   constructor(resource, reason) {
-    const why = reason === 'gone' ? 'Redis does not know it any more' : 'its lease is over'
-    super(`the lock is lost: ${why}`, { code: 'ERR_LOCK_LOST', resource })
+    const why = reason === 'gone' ? 'it was released by someone else, or its key was deleted' : 'its lease expired'
+    super(`lock '${sanitize(resource)}' was lost: ${why}`, { code: 'ERR_LOCK_LOST', resource })
   }
 }
 
@@ -77,7 +77,7 @@ const MAYBE_SENTINEL =
 
 /** For calls after the program closed the manager, or the client it was made from. */
 function closed(resource, what) {
-  const message = `${what ?? 'the client that dist-lock was made from'} was closed`
+  const message = `${what ?? 'the client passed to dist-lock'} was closed`
   return new LockError(message, { code: 'ERR_LOCK_CLOSED', resource })
 }
 
@@ -86,7 +86,7 @@ function messageOf(thrown) {
   try {
     return String(thrown?.message ?? thrown)
   } catch {
-    return 'something was thrown that has no message'
+    return 'a value without a message was thrown'
   }
 }
 

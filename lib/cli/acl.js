@@ -17,7 +17,7 @@ function aclRulesFor(version) {
  * @param {string} prefix   of the keys of the locks
  */
 function aclHint(prefix) {
-  return `Its user needs ~${prefix}* ${ACL_RULES}, and for ls and watch +scan. A database other than 0 takes +select, a Cluster +cluster|slots +asking. Redis 6.0 knows no &dist-lock:*.`
+  return `The Redis user needs ~${prefix}* ${ACL_RULES}, plus +scan for ls and watch. Add +select for a database other than 0, and +cluster|slots +asking for a Cluster. On Redis 6.0, omit &dist-lock:*.`
 }
 
 module.exports = { ACL_RULES, aclHint, aclRulesFor }

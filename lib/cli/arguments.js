@@ -93,13 +93,13 @@ function unknown(written, command) {
   const option = describeName(written.startsWith('--') ? written : written.slice(0, 2))
   const rest = command === 'run' ? ' -- COMMAND…' : ''
   return new UsageError(
-    `there is no option ${option} of ${command}; a name that begins with a dash goes behind --: dist-lock ${command} -- -NAME${rest}`,
+    `unknown option ${option} for ${command}; put a name that starts with a dash after --: dist-lock ${command} -- -NAME${rest}`,
   )
 }
 
 function withoutValue(written) {
   return new UsageError(
-    `Expected a value behind ${written}; one that begins with a dash is written ${written}=-…`,
+    `Expected a value after ${written}; if it starts with a dash, write ${written}=-…`,
   )
 }
 

@@ -64,7 +64,7 @@ const BETWEEN_URLS = /["']?[\s,;]+["']?(?=[a-z+]+:\/\/|memory:)/i
 function urlsOf({ url }) {
   const name = url ? '--url' : ['DIST_LOCK_URL', 'REDIS_URL'].find(variable)
   const texts = url?.map(trimAndUnquote) ?? [name ? variable(name) : DEFAULT_URL]
-  if (texts.includes('')) throw new UsageError('Expected --url to be a URL; got an empty text')
+  if (texts.includes('')) throw new UsageError('Expected --url to be a URL; got an empty string')
   return { name, urls: texts.flatMap((text) => text.split(BETWEEN_URLS)) }
 }
 
@@ -92,7 +92,7 @@ function readFile(name, file) {
     if (!files.has(file)) files.set(file, fs.readFileSync(file))
     return files.get(file)
   } catch ({ code }) {
-    throw new UsageError(`Expected --${name} to be a file that can be read (${code})`)
+    throw new UsageError(`Expected --${name} to be a readable file (${code})`)
   }
 }
 
@@ -119,7 +119,7 @@ function understand(name = 'the default URL', read) {
     const message = error.message
       .replace(/(?:the URL )?`source(?:\[\d+\])?`/, name)
       .replace('`minReplicas`', '--min-replicas')
-      .replace(/^Expected (?=`)/, `Expected in ${name} `)
+      .replace(/^Expected (`[^`]*`)/, `Expected $1 in ${name}`)
     throw new UsageError(message)
   }
 }

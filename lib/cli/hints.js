@@ -24,7 +24,7 @@ function hintFor({ code, redisCode, message }, values) {
 /** cron, sudo and services start with few variables. */
 function aboutServer(values) {
   if (urlsOf(values).name !== undefined) return
-  return 'This is the default, as there is no --url, and neither DIST_LOCK_URL nor REDIS_URL is set here.'
+  return 'This is the default address: --url was not given, and neither DIST_LOCK_URL nor REDIS_URL is set.'
 }
 
 function aboutPassword(values) {
@@ -33,10 +33,10 @@ function aboutPassword(values) {
   const { name, urls } = urlsOf(values)
   const username = variable('DIST_LOCK_USERNAME')
   if (name === '--url' && urls.some((url) => isDifferentUser(readUrl(url), username))) {
-    return `${from} The variable does not count: it belongs to DIST_LOCK_USERNAME, and --url names another user.`
+    return `${from} The variable was ignored: it belongs to DIST_LOCK_USERNAME, and --url names a different user.`
   }
   const isWrapped = /^(["']).*\1$|^\s|\s$/s.test(secretVariable('DIST_LOCK_PASSWORD') ?? '')
-  return isWrapped ? `${from} The variable has quotes or blanks around it, which are sent.` : from
+  return isWrapped ? `${from} The variable has surrounding quotes or whitespace, which are sent as part of the password.` : from
 }
 
 module.exports = { hintFor }

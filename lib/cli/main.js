@@ -77,9 +77,9 @@ function find(name) {
   if (Object.hasOwn(commands, name ?? '')) return commands[name]
   const names = Object.keys(commands).join(', ')
   if (name === undefined) throw new UsageError(`Expected a command: ${names}`)
-  if (name.includes('://')) throw new UsageError('Expected a command; a URL goes behind --url')
-  const which = describeName(name).startsWith('`') ? `"${name}"` : 'of that name'
-  throw new UsageError(`there is no command ${which}, only ${names}`)
+  if (name.includes('://')) throw new UsageError('Expected a command; pass a URL with --url')
+  const which = describeName(name).startsWith('`') ? ` "${name}"` : ''
+  throw new UsageError(`unknown command${which}; expected one of ${names}`)
 }
 
 function print(text) {
@@ -99,7 +99,7 @@ function fail(error, isJson, name, values) {
 function whatToDo(error, name, values) {
   if (error instanceof LockError) return hintFor(error, values)
   if (!(error instanceof UsageError)) return
-  return `dist-lock help${Object.hasOwn(commands, name ?? '') ? ` ${name}` : ''} explains it.`
+  return `For usage, run: dist-lock help${Object.hasOwn(commands, name ?? '') ? ` ${name}` : ''}`
 }
 
 module.exports = { commands, main }

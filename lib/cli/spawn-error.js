@@ -11,8 +11,8 @@ const CAUSES = {
   ENOENT: missing,
   EACCES: forbidden,
   ENOEXEC: () =>
-    'a script must name its interpreter in its first line, such as #!/bin/sh, and a program be for this system',
-  E2BIG: () => 'pass its arguments in a file, or some at a time, as xargs does',
+    'a script must name its interpreter in its first line, such as #!/bin/sh, and a binary must be built for this system',
+  E2BIG: () => 'pass its arguments in a file, or in batches, as xargs does',
 }
 
 /**
@@ -27,20 +27,20 @@ function explainSpawnError(file, { code, errno, message }) {
   const [exitCode, what] =
     code === 'ENOENT' ? [exitCodes.NOT_FOUND, 'command not found'] : [exitCodes.CANNOT_RUN, words]
   const isWindows = process.platform === 'win32'
-  const cause = isWindows ? 'batch files, such as npm, run by cmd /c' : CAUSES[code]?.(file)
+  const cause = isWindows ? 'run batch files, such as npm, with cmd /c' : CAUSES[code]?.(file)
   return { exitCode, why: cause ? `${what}: ${cause}` : what }
 }
 
 function missing(file) {
   const found = find(file)
   if (found === undefined) {
-    const advice = /[\s=]/.test(file) ? '; sh -c runs a whole line, and env sets variables' : ''
+    const advice = /[\s=]/.test(file) ? '; use sh -c to run a whole command line, and env to set variables' : ''
     return (file.includes('/') ? 'there is no such file' : 'it is not in the PATH') + advice
   }
   const interpreter = interpreterOf(found)
-  if (interpreter === undefined) return 'it is for a system with another C library'
+  if (interpreter === undefined) return 'it was built for a different C library'
   return interpreter.endsWith('\r')
-    ? 'the lines of this script end as on Windows, with a \\r that must go'
+    ? 'the script has Windows line endings; remove the \\r'
     : `its first line (#!) names ${sanitize(interpreter)}, which is missing or cannot run`
 }
 
@@ -53,12 +53,12 @@ function forbidden(file) {
   try {
     fs.accessSync(found, fs.constants.X_OK)
   } catch {
-    return 'this user may not execute it, which chmod +x changes'
+    return 'this user may not execute it; run chmod +x'
   }
   const interpreter = interpreterOf(found)
   return interpreter === undefined
     ? 'its file system is mounted with noexec'
-    : `this user may not execute ${sanitize(interpreter)}, which its first line (#!) names`
+    : `this user may not execute ${sanitize(interpreter)}, the interpreter in its first line (#!)`
 }
 
 /** The file that the system has tried to run: for a name without a slash, in the PATH. */

@@ -54,7 +54,7 @@ function warnOf(name) {
   const quoted = describeName(name)
   if (unknown.has(quoted)) return
   unknown.add(quoted)
-  const advice = `They are ${Object.keys(DEFAULTS).join(', ')}. Others may belong to acquire.`
+  const advice = `The manager options are ${Object.keys(DEFAULTS).join(', ')}. Others may be options of acquire.`
   warn('DIST_LOCK_UNKNOWN_OPTION', `unknown manager option ${quoted} is ignored`, advice)
 }
 

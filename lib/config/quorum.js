@@ -66,7 +66,7 @@ class QuorumSource {
     if (other === 0) return first
     throw new TypeError(
       'Expected the servers in `source` to have the same key prefix, since a lock has one key; ' +
-        `\`source[${other}]\` has another than \`source[0]\``,
+        `\`source[${other}]\` differs from \`source[0]\``,
     )
   }
 

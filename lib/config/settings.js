@@ -80,7 +80,7 @@ function server(read) {
 function socketPath(path) {
   mustBeGiven('path', path)
   if (!/:\/\/|\?\w+=/.test(path)) return path
-  throw new TypeError('Expected `path` to be that of a unix socket; got a URL: pass it as `url`')
+  throw new TypeError('Expected `path` to be the path of a unix socket; got a URL: pass it as `url`')
 }
 
 /** @returns {Address} */
@@ -111,7 +111,7 @@ const HOST = 'Expected `host` to be the name or address of a server'
 function insteadOfHost(text) {
   if (text.includes('://')) return 'a URL: pass it as `url`'
   if (text.startsWith('/')) return 'a path: pass it as `path`'
-  if (/^[^:]+:\d+$/.test(text)) return 'a port with it: pass that as `port`'
+  if (/^[^:]+:\d+$/.test(text)) return 'a host with a port: pass the port as `port`'
   return describeValue(text)
 }
 
@@ -129,9 +129,9 @@ function sentinels(read) {
   if (!Array.isArray(read.sentinels) || !read.sentinels.every((one) => one?.host)) {
     throw new TypeError('Expected `sentinels` to be a list such as [{ host, port }]')
   }
-  if (read.sentinels.length === 0) throw new TypeError('Expected `sentinels` to name one at least')
+  if (read.sentinels.length === 0) throw new TypeError('Expected `sentinels` to list at least one Sentinel')
   if (typeof name !== 'string' || name === '' || name.includes('://')) {
-    throw new TypeError("Expected `name` to be the sentinels' name of the primary: mymaster")
+    throw new TypeError("Expected `name` to be the Sentinel name of the primary, such as mymaster")
   }
   const user = credentialString('sentinelUsername', sentinelUsername) ?? ''
   const password = credentialString('sentinelPassword', sentinelPassword) ?? ''

@@ -58,7 +58,7 @@ function recognise(input) {
     refusal = (row.copy && clientWithin(subject)) ?? row.refuse?.(subject)
   } catch (cause) {
     const [what, advice] = types.isProxy(input)
-      ? ['a Proxy', ': pass what is behind it']
+      ? ['a Proxy', ': pass its target']
       : ['an object', '']
     throw refused(`got ${what} whose properties cannot be read${advice}`, cause)
   }

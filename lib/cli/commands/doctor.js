@@ -102,7 +102,7 @@ function report({ url, findings, healthy }) {
   const [problems, warnings] = [count('problem'), count('warning')]
   const many = (number, word) => `${number} ${word}${number === 1 ? '' : 's'}`
   const verdict = `${many(problems, 'problem')}, ${many(warnings, 'warning')}`
-  const last = healthy ? (warnings ? yellow(verdict) : green('All is well.')) : red(verdict)
+  const last = healthy ? (warnings ? yellow(verdict) : green('No problems found.')) : red(verdict)
   return [bold(sanitize(url)), '', ...lines, '', last]
 }
 

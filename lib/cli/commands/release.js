@@ -47,10 +47,10 @@ async function execute({ values, positionals }) {
   const { held } = await queryOne(manager, name)
   const refusal = refuse(name, held, token)
   const released = refusal === undefined && (await free(locks, name, token))
-  const whose = held.some(({ owner }) => owner) ? `, which ${inWords(held, 'owner')} held` : ''
+  const whose = held.some(({ owner }) => owner) ? `, held by ${inWords(held, 'owner')}` : ''
   const inLetters = released
     ? `released ${formatName(name)}${whose}`
-    : (refusal ?? `${formatName(name)} has just been released`)
+    : (refusal ?? `${formatName(name)} was already released`)
   stdout.writeLines([values.json ? sanitizedJson({ name, released, held }, 2) : inLetters])
   if (released) await waitForRemainingNodes(manager.source)
   return released ? exitCodes.OK : exitCodes.NO
@@ -61,9 +61,9 @@ function refuse(name, held, token) {
   if (held.length === 0) return `found no holder of ${formatName(name)}`
   if (token === undefined) return
   const tokens = held.map(({ fencingToken }) => fencingToken)
-  if (tokens.every((one) => one === undefined)) return 'held, but no token can be seen'
-  if (!tokens.includes(token)) return `held with another token: ${inWords(held, 'fencingToken')}`
-  if (held.length > 1) return `held by ${held.length}: only all can be released, without --token`
+  if (tokens.every((one) => one === undefined)) return 'not released: the holder has no readable fencing token'
+  if (!tokens.includes(token)) return `not released: held with a different token: ${inWords(held, 'fencingToken')}`
+  if (held.length > 1) return `not released: the lock has ${held.length} holders; omit --token to revoke all of them`
 }
 
 /** The most holders that are named in a line. */

@@ -101,11 +101,11 @@ async function execute({ values, positionals, command }) {
     throw new UsageError('Expected the name of a resource: dist-lock run RESOURCE -- COMMAND…')
   }
   if (!command?.[0]) {
-    throw new UsageError('Expected a command behind --: dist-lock run RESOURCE -- COMMAND…')
+    throw new UsageError('Expected a command after --: dist-lock run RESOURCE -- COMMAND…')
   }
   if (others.length > 0) {
     const advice = positionals.some((word) => word.includes('://'))
-      ? '; a URL goes behind --url'
+      ? '; pass a URL with --url'
       : ''
     const names = positionals.map((name) => describeName(name).replaceAll('`', '')).join(' and ')
     throw new UsageError(`Expected one resource before --; got ${names}${advice}`)
@@ -116,7 +116,7 @@ async function execute({ values, positionals, command }) {
   // Whoever writes --url memory: wants to try something. A variable may be left over from that.
   if (!values.url && source.settings().memory !== undefined) {
     const text =
-      'this lock excludes nobody: the URL in the environment is memory:, which only this process has'
+      'this lock does not exclude other processes: the URL in the environment is memory:, which is local to this process'
     tell('unguarded', {}, text, 'trouble')
   }
 
@@ -136,12 +136,12 @@ async function execute({ values, positionals, command }) {
     }
     if (!lock) {
       const asked = request.timeout === 0
-      const text = asked ? 'taken' : `still taken after ${formatDuration(request.timeout)}`
+      const text = asked ? 'busy' : `still busy after ${formatDuration(request.timeout)}`
       tell('taken', {}, text, asked ? 'detail' : 'trouble')
       await waitForRemainingNodes(source)
       return ending ?? request.conflictExitCode
     }
-    const next = `runs ${formatCommand(command[0])}`
+    const next = `running ${formatCommand(command[0])}`
     tell('acquired', grant(lock), `acquired after ${formatDuration(lock.acquireDelay)}; ${next}`)
     child = new Child(command, { ...process.env, ...environment(lock) })
     return await hold(lock, child, command, request, tell, interrupt.signal)
@@ -226,15 +226,15 @@ async function sayForWhom(locks, resource, waiting, tell) {
     if (holder.id.startsWith(locks.clientId)) return
     const { DIST_LOCK_KEY: outerKey, DIST_LOCK_OWNER: outerOwner } = process.env
     const isInside = key === outerKey && owner === outerOwner
-    const advice = isInside ? ', which waits for this command to end' : ''
-    tell('waiting', { owner }, `waits for ${sanitize(owner || 'its holder')}${advice}`, 'trouble')
+    const advice = isInside ? ', which is waiting for this command to exit' : ''
+    tell('waiting', { owner }, `waiting for ${sanitize(owner || 'the holder')}${advice}`, 'trouble')
   } catch (error) {
     // Otherwise the wait is over, or will fail for the same reason.
     if (error.redisCode === 'WRONGTYPE' && !waiting.aborted) {
       tell(
         'waiting',
         { owner: null },
-        'waits for a key that another program has written',
+        'waiting for a key written by another program',
         'trouble',
       )
     }
@@ -255,15 +255,15 @@ async function hold(lock, child, command, request, tell, signal) {
   let stopped
   const stop = (event, why) => {
     stopped = event
-    const exception = child.stop(killAfter) ? '' : ', but not what runs as another user'
-    tell(event, {}, `${why}; the command is stopped${exception}`, 'trouble')
+    const exception = child.stop(killAfter) ? '' : ', except for processes of other users'
+    tell(event, {}, `${why}; stopping the command${exception}`, 'trouble')
   }
   const lost = () => stop('lost', lock.signal.reason.message)
   if (lock.signal.aborted) lost()
   else lock.signal.addEventListener('abort', lost)
   // The lock itself has no such limit, or the next one would have it while this command still comes to its end.
   const overdue = () => {
-    if (!stopped) stop('overdue', `held for ${formatDuration(maxHold)}`)
+    if (!stopped) stop('overdue', `reached --max-hold (${formatDuration(maxHold)})`)
   }
   const limit = maxHold < Infinity && setTimeout(overdue, maxHold)
 
@@ -272,7 +272,7 @@ async function hold(lock, child, command, request, tell, signal) {
     if (child.pid) tell('started', { pid: child.pid })
     end = await child.ended
     const exitCode = exitCodeOf(end)
-    tell('ended', { exitCode }, `the command ended with ${exitCode}`)
+    tell('ended', { exitCode }, `the command exited with ${exitCode}`)
   } catch (error) {
     const { exitCode, why } = explainSpawnError(command[0], error)
     end = exitCode
@@ -306,7 +306,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
     // Only this first answer tells of the command's time, unless it is so late that the lock may have expired since.
     const isLate = certain > 0 && performance.now() - ended >= certain
     if (!isHeld && !isLate) {
-      tell('lost', {}, 'the lock was gone, perhaps before the command had ended', 'trouble')
+      tell('lost', {}, 'the lock was lost, possibly before the command exited', 'trouble')
       return true
     }
     if (isHeld && isKept) await inTime(lastsUntil(lock, ended + left))
@@ -314,14 +314,14 @@ async function letGo(lock, left, { ttl }, tell, signal) {
       await sleep(Math.max(0, ended + left - performance.now()))
       isHeld = await inTime(lock.release())
     }
-    const message = 'the lock was already gone; since when is not known'
+    const message = 'the lock was no longer held at release; it is unknown when it was lost'
     if (!isHeld) tell('not-released', { message }, message, 'trouble')
     else if (isKept) tell('kept', { remaining: left }, `kept for ${formatDuration(left)}`)
     else tell('released', {}, 'released')
   } catch (error) {
     const { text } = explain(error)
-    const what = isKept ? 'not kept for --min-hold, so it may be' : 'may not be released, but is'
-    const message = `${what} free within ${formatDuration(ttl)}: ${text}`
+    const what = isKept ? 'could not extend the lock for --min-hold, so it may expire' : 'could not confirm the release; the lock expires'
+    const message = `${what} within ${formatDuration(ttl)}: ${text}`
     tell('not-released', { code: error.code, message: text }, message, 'trouble')
   }
   return false
@@ -334,7 +334,7 @@ async function letGo(lock, left, { ttl }, tell, signal) {
 async function lastsUntil(lock, end) {
   while (lock.remaining < 0.95 * (end - performance.now())) {
     if (lock.remaining === 0)
-      throw new LockError('Redis has not confirmed it', { code: 'ERR_LOCK_UNKNOWN' })
+      throw new LockError('Redis did not confirm the extension', { code: 'ERR_LOCK_UNKNOWN' })
     await sleep(10)
   }
 }
@@ -343,7 +343,7 @@ async function lastsUntil(lock, end) {
 async function runsOut(signal) {
   await aborted(signal)
   await sleep(1000)
-  throw new LockError('Redis has not answered', { code: 'ERR_LOCK_UNKNOWN' })
+  throw new LockError('no reply from Redis', { code: 'ERR_LOCK_UNKNOWN' })
 }
 
 function grant({ key, owner, fencingToken, acquireDelay: waited }) {

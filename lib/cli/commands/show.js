@@ -48,8 +48,8 @@ function* draw({ name, held, pending, mode }) {
   else yield* layOut(['HELD BY', 'MODE', 'TOKEN', 'ENDS IN'], held, cellsOfHolder)
   yield ''
   if (pending.length > 0) yield* layOut(['', 'WAITING', 'MODE', 'FOR'], pending, cellsOfWaiter)
-  else if (mode === 'classic') yield 'Who waits for it is not known, as there is no queue.'
-  else yield 'Nobody waits for it.'
+  else if (mode === 'classic') yield 'Waiters are unknown in polling mode.'
+  else yield 'No waiters.'
 }
 
 function cellsOfHolder(lock) {

@@ -20,7 +20,7 @@ const warning = (message, advice) => ({ level: 'warning', message, advice })
 const problem = (message, advice) => ({ level: 'problem', message, advice })
 
 /** Services that manage Redis allow no CONFIG. */
-const set = (setting) => `Set ${setting}, by CONFIG SET or in the settings of your service.`
+const set = (setting) => `Set ${setting} with CONFIG SET or in your provider's settings.`
 
 /** @type {[name: string, check: (facts: import('./facts.js').Facts & import('./facts.js').Server) => Omit<Finding, 'name'> | undefined][]} */
 const CHECKS = [
@@ -60,16 +60,16 @@ function gravity({ level }) {
 
 function server({ info, refusal, silence, connecting }) {
   if (silence !== undefined) return problem(silence)
-  const answered = `answered after ${formatDuration(connecting)}`
+  const answered = `replied in ${formatDuration(connecting)}`
   if (refusal !== undefined) {
     return note(
-      `${answered}; it does not say more: ${refusal}`,
+      `${answered}; INFO is unavailable: ${refusal}`,
       refusal.startsWith('NOPERM')
-        ? 'Allow this user +info (or run doctor as another one) to have memory, persistence and replication checked.'
-        : 'See for yourself whether it may drop locks when its memory is full, or forget them in a restart.',
+        ? 'Grant this user +info, or run doctor as another user, to check memory, persistence and replication.'
+        : 'Check manually whether the server can evict locks when memory is full, or lose them in a restart.',
     )
   }
-  if (info === undefined) return ok('a store in this process')
+  if (info === undefined) return ok('in-memory backend, local to this process')
   const { valkey_version: valkey, redis_version: redis, redis_mode: kind } = info
   const name = valkey ? `Valkey ${valkey}` : redis ? `Redis ${redis}` : 'Redis'
   const uptime = Number(info.uptime_in_seconds) * 1000
@@ -80,20 +80,20 @@ function server({ info, refusal, silence, connecting }) {
 function role({ info = {} }) {
   if (hasSeveralPrimaries(info)) {
     return problem(
-      'this database has several primaries (Active-Active), each of which grants locks by itself: two callers may hold the same one',
+      'this database has several primaries (Active-Active), which grant locks independently: two callers may hold the same lock',
       'Keep locks in a database with one primary.',
     )
   }
   if (info.redis_mode === 'sentinel') {
     const [, name = 'mymaster'] = /^name=([^,]+)/.exec(info.master0) ?? []
     return problem(
-      'this is a Sentinel: it knows where the primary is, and keeps no locks',
+      'this is a Sentinel: it locates the primary and does not store locks',
       `Use redis+sentinel://host:port?name=${name} in the URL.`,
     )
   }
   if (info.role === undefined || info.role === 'master') return
   return problem(
-    `this server is a ${info.role === 'slave' ? 'replica' : info.role}: no lock can be taken here`,
+    `this server is a ${info.role === 'slave' ? 'replica' : info.role}: it cannot grant locks`,
     'Connect to the primary.',
   )
 }
@@ -107,11 +107,11 @@ function hasSeveralPrimaries(info) {
 
 function queue({ mode, info, clock, isOneOfSeveral }) {
   if (mode === undefined) return
-  if (mode.mode === 'queue') return ok('waiters are handed the lock in order of arrival')
+  if (mode.mode === 'queue') return ok('the lock is handed off to waiters in FIFO order')
   // The clock is read from a token. There are some where only messages are refused.
-  const tokens = clock === undefined || isOneOfSeveral ? ', and no fencing tokens' : ''
+  const tokens = clock === undefined || isOneOfSeveral ? ' and no fencing tokens' : ''
   return warning(
-    `no queue${tokens}; waiters try again and again: ${mode.reason}`,
+    `polling mode, with no queue${tokens}: ${mode.reason}`,
     pollingHint(mode.reason, info),
   )
 }
@@ -121,11 +121,11 @@ const SLOW_HANDOFF = 500
 
 function handoff({ handoff, latency }) {
   if (handoff === undefined) return
-  const message = `the next one has the lock ${milliseconds(handoff)} after its release`
+  const message = `the next waiter gets the lock ${milliseconds(handoff)} after a release`
   if (handoff < SLOW_HANDOFF + latency.median) return ok(message)
   return warning(
-    `${message}: messages do not get through`,
-    'See whether a proxy between here and Redis lets SUBSCRIBE and PUBLISH pass.',
+    `${message}: Pub/Sub messages are not being delivered`,
+    'Check that any proxy in front of Redis forwards SUBSCRIBE and PUBLISH.',
   )
 }
 
@@ -134,7 +134,7 @@ const SLOW = 100
 function latency({ latency }) {
   if (latency === undefined) return
   const { median, p99, samples } = latency
-  const message = `acquire and release: median ${milliseconds(median)}, p99 ${milliseconds(p99)} (${samples} times)`
+  const message = `acquire and release: median ${milliseconds(median)}, p99 ${milliseconds(p99)} (${samples} samples)`
   if (p99 < SLOW) return ok(message)
   return warning(message, `Keep every ttl far above that: ${formatDuration(20 * p99)} or more.`)
 }
@@ -143,16 +143,16 @@ function eviction({ info }) {
   if (info?.role === undefined) return
   if (info.maxmemory_policy === undefined) {
     return note(
-      'it does not say whether locks are dropped when memory is full',
-      'Look at maxmemory-policy where its settings are: only noeviction keeps all locks.',
+      'the server does not report whether it evicts locks when memory is full',
+      'Check maxmemory-policy in the server configuration: only noeviction never evicts locks.',
     )
   }
   const { maxmemory, maxmemory_policy: policy } = info
-  if (Number(maxmemory) === 0) return ok('memory is not limited, so no lock is dropped for it')
-  if (policy === 'noeviction') return ok('a full memory refuses commands and drops no lock')
+  if (Number(maxmemory) === 0) return ok('no memory limit, so locks are never evicted')
+  if (policy === 'noeviction') return ok('when memory is full, writes are rejected and locks are not evicted')
   return problem(
-    `when memory is full, locks may be dropped while they are held (maxmemory-policy ${policy})`,
-    `${set('maxmemory-policy noeviction')} Or give the locks a Redis of their own.`,
+    `when memory is full, held locks may be evicted (maxmemory-policy ${policy})`,
+    `${set('maxmemory-policy noeviction')} Or use a dedicated Redis for locks.`,
   )
 }
 
@@ -160,20 +160,20 @@ function memory({ info }) {
   const share = Number(info?.used_memory) / Number(info?.maxmemory)
   if (!(share > 0.9 && share < Infinity)) return
   return warning(
-    `${Math.round(100 * share)} % of the memory that Redis may have is in use`,
-    'Above 100 % no lock can be taken (OOM). Raise maxmemory, or find out what fills it.',
+    `${Math.round(100 * share)} % of maxmemory is in use`,
+    'Above 100 % no lock can be acquired (OOM). Raise maxmemory, or find out what uses the memory.',
   )
 }
 
 function persistence({ info }) {
   if (info?.aof_enabled === undefined) return
   if (info.aof_last_write_status === 'err') {
-    return problem('the append-only file cannot be written', 'Look at the disk of the Redis host.')
+    return problem('the append-only file cannot be written', 'Check the disk of the Redis host.')
   }
   const otherwise = 'Otherwise, protect the work with fencing tokens or lock.signal.'
   if (info.aof_enabled !== '1') {
     return warning(
-      'a restart of Redis frees the locks that were taken since the last snapshot, or all',
+      'a Redis restart loses the locks acquired since the last snapshot, or all locks if there is none',
       `${set('appendonly yes and appendfsync always')} ${otherwise}`,
     )
   }
@@ -193,15 +193,15 @@ function persistence({ info }) {
 function replication({ info, mode }) {
   if (info?.connected_slaves === undefined || info.role !== 'master') return
   const replicas = Number(info.connected_slaves)
-  if (replicas === 0) return note('no replicas: none takes over when this server fails')
+  if (replicas === 0) return note('no replicas: there is no failover if this server fails')
   const count = `${replicas} ${replicas === 1 ? 'replica' : 'replicas'}`
   return warning(
     `${count}: after a failover two processes may hold the same lock`,
     [
       // It takes WAIT, which came with Redis 3.
       !(Number.parseFloat(info.redis_version) < 3) &&
-        '`minReplicas: 1` for those locks (run: --min-replicas 1) narrows that.',
-      mode?.mode === 'queue' && 'Only the fencing token closes it.',
+        '`minReplicas: 1` (for run, --min-replicas 1) reduces the risk.',
+      mode?.mode === 'queue' && 'Only fencing tokens protect against it fully.',
     ]
       .filter(Boolean)
       .join(' '),
@@ -223,10 +223,10 @@ function clock({ clock }) {
   const by = Math.abs(ahead)
   const exact = `±${milliseconds(within)}`
   if (by <= within + 1)
-    return note(`the server's clock agrees with ours (${exact}); no lock depends on it`)
+    return note(`the server's clock matches the local clock (${exact}); no lock depends on it`)
   const direction = ahead > 0 ? 'ahead of' : 'behind'
   return note(
-    `the server's clock is ${formatDuration(by)} ${direction} ours (${exact}); no lock depends on it`,
+    `the server's clock is ${formatDuration(by)} ${direction} the local clock (${exact}); no lock depends on it`,
   )
 }
 

@@ -9,17 +9,17 @@ const { aclRulesFor } = require('../acl.js')
  * @type {[refusal: RegExp, advice: (version?: number) => string][]}
  */
 const ADVICE = [
-  [/^NOPERM/, (version) => `Allow the user what the queue takes: ${aclRulesFor(version)}`],
+  [/^NOPERM/, (version) => `Grant the user the ACL permissions for the queue: ${aclRulesFor(version)}`],
   [
     /Cluster|CROSSSLOT/i,
     () =>
-      'Use redis+cluster:// in the URL, if the addresses that the nodes announce can be reached.',
+      'Use redis+cluster:// in the URL, if the addresses that the nodes announce are reachable.',
   ],
   [/redis\.\w+|script|non deterministic/, aboutScripts],
   [
     /nknown|rong number of arg/,
     () =>
-      'It is the server or a proxy before it that lacks this, not the user: connect to Redis itself, or do without a queue.',
+      'The server or a proxy in front of it lacks this command; it is not an ACL problem. Connect to Redis directly, or stay in polling mode.',
   ],
 ]
 
@@ -28,8 +28,8 @@ function aboutScripts(version) {
   if (version < 5) return 'Use Redis 5 or newer, or Valkey.'
   // Redis 5 knows it in its file only.
   if (version < 7)
-    return 'Set lua-replicate-commands yes in redis.conf and restart it, or use Redis 7 or newer.'
-  return 'Use Redis 7 or newer itself, or Valkey: their scripts can do that.'
+    return 'Set lua-replicate-commands yes in redis.conf and restart Redis, or use Redis 7 or newer.'
+  return 'Use genuine Redis 7 or newer, or Valkey: their Lua scripting supports this.'
 }
 
 /**

@@ -96,7 +96,7 @@ module.exports = {
 
   refuse(input) {
     if (METHODS.some((name) => typeof input[name] === 'function')) {
-      return 'got a client of another kind, or one that is wrapped: pass the client itself, a URL or settings'
+      return 'got an unsupported or wrapped client: pass the client itself, a URL or settings'
     }
     if (typeof input.then === 'function') return 'got a promise, which has to be awaited first'
     return (
@@ -134,11 +134,11 @@ function refuseNames(input) {
     const instead = OTHER_NAMES[name]
     if (instead) return `settings have no \`${name}\`: pass \`${instead}\``
     if (Object.hasOwn(DEFAULTS, name) && !IGNORED.has(name)) {
-      return `\`${name}\` is an option of the manager: pass it in a second object`
+      return `\`${name}\` is a manager option: pass it in a second object`
     }
     // It may be a setting that is misspelt, and the lock would be on another server.
     if (!IGNORED.has(name) && !isCode(value)) {
-      return `got an object with ${describeName(name)}, which is no setting; settings are ${SETTINGS.join(', ')}`
+      return `got an object with ${describeName(name)}, which is not a setting; settings are ${SETTINGS.join(', ')}`
     }
   }
   if (input.role === 'slave') return "`role: 'slave'`: locks are held on the primary"
@@ -167,13 +167,13 @@ function isWithoutHost(node) {
 function refuseAddresses(input) {
   const isNamed = (name) => Boolean(input[name])
   const addresses = ['host', 'path', 'sentinels', 'cluster', 'rootNodes'].filter(isNamed)
-  if (addresses.length > 1) return `settings have either ${addresses.map(quoted).join(' or ')}`
+  if (addresses.length > 1) return `settings must have either ${addresses.map(quoted).join(' or ')}`
   const nodes = Array.isArray(input.cluster) ? input.cluster.filter(isWithoutHost) : []
   if (nodes.some(({ host }) => host === '')) {
     return 'the `host` of a node in `cluster` is empty: is an environment variable missing?'
   }
   if (nodes.some((node) => OTHER_ADDRESSES.some((name) => name in node))) {
-    return 'each node of `cluster` needs a `host`, or is a URL itself'
+    return 'each node of `cluster` must have a `host` or be a URL'
   }
   if (addresses.length === 1 || isNamed('url') || input.socket?.host || input.socket?.path)
     return undefined
@@ -186,9 +186,9 @@ function refuseAddresses(input) {
 function refuseValues({ username, password, credentials, keyPrefix, tls }) {
   if (typeof (keyPrefix ?? '') !== 'string') return '`keyPrefix` must be a string'
   if (isSet(credentials) && [username, password].some((one) => isSet(one) && one !== false)) {
-    return 'settings have either `credentials` or `username` and `password`'
+    return 'settings must have either `credentials` or `username` and `password`'
   }
-  if (tls?.profile) return '`tls.profile` is known to ioredis only: pass the client, or `tls.ca`'
+  if (tls?.profile) return '`tls.profile` is supported only by ioredis: pass the client, or `tls.ca`'
   if (isSet(tls) && typeof tls !== 'boolean' && typeof tls !== 'object') {
     return '`tls` must be true or an object of TLS options'
   }
@@ -199,7 +199,7 @@ function mustAgree(tls, { host, port = 6379, path }) {
   for (const [name, value] of Object.entries(host ? { host, port, path } : { host })) {
     if (!tls?.[name] || `${tls[name]}` === `${value}`) continue
     throw new TypeError(
-      `Expected one address in \`source\`; \`tls\` has another \`${name}\`: remove it, or pass it as \`${name}\``,
+      `Expected one address in \`source\`; \`tls\` has a different \`${name}\`: remove it, or pass it as \`${name}\``,
     )
   }
 }

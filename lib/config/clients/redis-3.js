@@ -16,7 +16,7 @@ module.exports = {
     const { path, port } = address(client)
     const isOwn = client.options.stream !== undefined || !(client.stream instanceof net.Socket)
     if (isOwn || (!path && !port)) {
-      return 'got a client with a stream of its own, which cannot be reproduced: pass a URL or settings'
+      return 'got a client with a custom stream, which cannot be reproduced: pass a URL or settings'
     }
   },
 

@@ -16,7 +16,7 @@ module.exports = {
 
   refuse({ _options: options }) {
     if (!options) {
-      return 'a cluster client of redis 4 or 5.0 keeps its settings to itself: pass { cluster: [{ host, port }], username, password, tls }'
+      return 'a cluster client of redis 4 or 5.0 does not expose its settings: pass { cluster: [{ host, port }], username, password, tls }'
     }
     const sockets = [options.defaults, ...(options.rootNodes ?? [])].map((node) => node?.socket)
     return sockets.map(refuseSocket).find(Boolean)

@@ -19,16 +19,16 @@ module.exports = {
       return '`rootNodes` must be a list such as [{ url }]'
     }
     const misplaced = rootNodes && OF_NODES.find((name) => input[name])
-    if (misplaced) return `\`${misplaced}\` belongs into \`rootNodes\` or \`defaults\``
+    if (misplaced) return `\`${misplaced}\` belongs in \`rootNodes\` or \`defaults\``
     if (rootNodes && Number(database))
       return 'the settings of a Cluster have no `database`: pass `db`'
-    if (defaults && !rootNodes) return '`defaults` is for `rootNodes`'
+    if (defaults && !rootNodes) return '`defaults` requires `rootNodes`'
     if (rootNodes) return redisCluster.refuse({ _options: { rootNodes, defaults } })
     if (socket && typeof socket !== 'object') return '`socket` must be an object'
     // The client would ignore it.
     const beside = socket && OF_SOCKET.find((name) => input[name])
-    if (beside) return `\`${beside}\` belongs into \`socket\``
-    if (socket && db !== undefined) return 'the database beside `socket` is `database`'
+    if (beside) return `\`${beside}\` belongs in \`socket\``
+    if (socket && db !== undefined) return 'with `socket`, pass `database` instead of `db`'
     if (database !== undefined && (db !== undefined || !(address || socket))) {
       return 'settings have no `database`: pass `db`'
     }

@@ -1,7 +1,7 @@
 'use strict'
 
 const SENTINEL =
-  'a Sentinel client of redis keeps its options to itself: pass the settings ' +
+  'a Sentinel client of redis does not expose its options: pass the settings ' +
   '{ sentinels: [{ host, port }], name, username, password, sentinelUsername, sentinelPassword }'
 
 /** Recognised only to say why they cannot be used. */
@@ -11,7 +11,7 @@ module.exports = [
   // Of redis 5 and 6.
   row(['idleClients', 'totalClients'], 'got a pool: pass a client, URL or settings instead'),
   // Of redis 6.4. To follow it from one database to the next would leave the locks behind.
-  row(['_mgr'], 'got a client of several databases: locks need one primary, pass its URL'),
+  row(['_mgr'], 'got a multi-database client: locks need one primary, pass its URL'),
   // Of ioredis and iovalkey.
   row(['_queue', 'redis'], 'got a pipeline: pass the client it was made with'),
 ]

@@ -30,12 +30,12 @@ const SCHEME = /^(?:redis|valkey)(s?)(?:\+(sentinel|cluster))?:$/
 const OTHER_SCHEME = /^(?:https?|tcp|tls|ssl|wss?|sentinel|cluster):$/
 
 function parse(given) {
-  if (typeof given !== 'string') throw problem('it is neither a text nor a URL')
+  if (typeof given !== 'string') throw problem('it is neither a string nor a URL')
   const text = unquoted(given)
   if (/^(?:undefined|null)?$/.test(text)) {
     throw problem(`it is ${text || 'empty'}: is an environment variable missing?`)
   }
-  if (SEVERAL.test(text)) throw problem('it holds several: pass a list of URLs')
+  if (SEVERAL.test(text)) throw problem('it contains several URLs: pass a list of URLs')
   const scheme = /^[a-z+]+:/i.exec(text)?.[0].toLowerCase()
   if (scheme === 'memory:') return { memory: text.slice(scheme.length) }
   if (/^[\w.-]+:\d+$/.test(text)) throw problem('it has no scheme, as in redis://host:6379')
@@ -119,7 +119,7 @@ function tcp(text, tls, more = []) {
 
 function unix(text) {
   if (/^unix:\/\/[^/]*@/i.test(text))
-    throw problem('the login for a unix socket goes behind its path: ?username=…&password=…')
+    throw problem('the credentials for a unix socket go after its path: ?username=…&password=…')
   const { hostname, pathname, searchParams, hash } = url(text)
   if (hash) throw problem(AFTER_HASH)
   if (hostname !== '')
@@ -150,9 +150,9 @@ function url(text) {
   }
 }
 
-const SEVERAL_HOSTS = 'with several hosts, it begins with redis+sentinel: or redis+cluster:'
-const AFTER_HASH = 'it has a part after #, which in a password is written %23'
-const UNENCODED = 'special characters in a password are percent-encoded'
+const SEVERAL_HOSTS = 'with several hosts, it must start with redis+sentinel: or redis+cluster:'
+const AFTER_HASH = 'it has a part after #, which must be written as %23 in a password'
+const UNENCODED = 'special characters in a password must be percent-encoded'
 
 function decode(part) {
   try {

@@ -14,7 +14,7 @@ function parseCa(ca) {
   const texts = (Array.isArray(ca) ? ca : [ca]).map((one) => textOf('ca', one))
   const found = texts.flatMap(certificatesIn)
   if (found.length > 0) return found
-  if (texts.length === 0) throw new TypeError('Expected the TLS option `ca` to name an authority')
+  if (texts.length === 0) throw new TypeError('Expected the TLS option `ca` to contain a CA certificate')
   throw new TypeError(`Expected the TLS option \`ca\` to be PEM text: ${pemErrorReason(texts[0])}`)
 }
 

@@ -50,7 +50,7 @@ function readPem(cert, key, passphrase) {
     if (fitting) return { own, others, key: fitting }
   }
   throw new TypeError(
-    'The TLS options `cert` and `key` do not belong together: the key is that of another certificate than the first in `cert`',
+    'The TLS options `cert` and `key` do not match: the key does not belong to the first certificate in `cert`',
   )
 }
 
@@ -103,7 +103,7 @@ function privateKey(value, passphraseOfAll) {
     }
     const why = /unsupported/i.test(error.code)
       ? 'Node does not support its encryption'
-      : '`passphrase` is not its passphrase'
+      : '`passphrase` is wrong'
     throw new TypeError(`The TLS option \`key\` cannot be decrypted: ${why}`)
   }
 }

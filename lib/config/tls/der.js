@@ -32,7 +32,7 @@ function elementAt(bytes, at) {
   const digits = first > 0x80 ? first & 0x7f : 0
   const start = at + 2 + digits
   const end = start + (digits > 0 ? bytes.readUIntBE(at + 2, digits) : first)
-  if (!(end <= bytes.length)) throw new RangeError('The element has no end')
+  if (!(end <= bytes.length)) throw new RangeError('The element is truncated')
   return { tag, content: bytes.subarray(start, end), end }
 }
 

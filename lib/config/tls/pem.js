@@ -83,10 +83,10 @@ function vouchesForServers(block, { raw }) {
 /** Says why a text that should be PEM is none, without any of it, since it may be a key. */
 function pemErrorReason(text) {
   if (!text.includes('-----BEGIN'))
-    return 'it has no line -----BEGIN …; it is neither the name of a file nor DER'
+    return 'it has no -----BEGIN line; file names and DER are not accepted'
   if (text.includes('\\n'))
-    return 'its line ends are the characters \\n: pass value.replaceAll("\\\\n", "\\n")'
-  if (!text.trim().includes('\n')) return 'it has lost its line ends'
+    return 'its line breaks are the literal characters \\n: pass value.replaceAll("\\\\n", "\\n")'
+  if (!text.trim().includes('\n')) return 'its line breaks are missing'
   if (/^[^\S\n]+-----BEGIN/m.test(text)) return 'its lines are indented'
   return 'it is damaged'
 }

@@ -37,9 +37,9 @@ function whyNot({ message }, passphrase) {
     return 'its encryption is not supported; export it again, with AES'
   }
   if (/mac verify/i.test(message)) {
-    return passphrase ? '`passphrase` is not its passphrase' : 'pass its passphrase as `passphrase`'
+    return passphrase ? '`passphrase` is wrong' : 'pass its passphrase as `passphrase`'
   }
-  return 'it is no PKCS #12 file with a key and its certificate'
+  return 'it is not a PKCS #12 file with a key and its certificate'
 }
 
 function identityIn(pfx, passphrase) {
