@@ -1,10 +1,12 @@
 'use strict'
 
+// The public error classes, and the conversion of core failures into them.
+
 const { sanitize } = require('./format/sanitize.js')
 
 /**
- * Says why a call has no answer. A lock that somebody else holds is an answer, never an error. `code` is
- * stable, the message is not.
+ * A lock operation failed. A busy lock is a result, never an error. `code` is stable; the message
+ * is not.
  */
 class LockError extends Error {
   /**
@@ -12,9 +14,9 @@ class LockError extends Error {
    * @param {object} details
    * @param {string} details.code   `ERR_LOCK_…`
    * @param {string | string[]} [details.resource]   the resource of the call, or its resources
-   * @param {string} [details.redisCode]   the first word of Redis's answer, with `ERR_LOCK_REDIS`
+   * @param {string} [details.redisCode]   the first word of Redis's error reply, with `ERR_LOCK_REDIS`
    * @param {number} [details.wanted]   with `ERR_LOCK_NOT_REPLICATED`, how many replicas were required
-   * @param {number} [details.got]   and how many have it
+   * @param {number} [details.got]   and how many acknowledged the write
    * @param {Error} [details.cause]   the underlying error
    */
   constructor(message, { code, resource, redisCode, wanted, got, cause }) {
@@ -34,14 +36,17 @@ Object.defineProperty(LockError.prototype, 'name', {
   writable: true,
 })
 
-/** The reason of `lock.signal`: the lock is gone, or can no longer be proved to be held. */
+/** The abort reason of `lock.signal`: the lock was revoked, or its lease expired. */
 class LockLostError extends LockError {
   /**
    * @param {string} resource
-   * @param {'gone' | 'over'} reason   Redis says that it is not ours, or its lease is over
+   * @param {'gone' | 'over'} reason   `gone`: revoked or deleted in Redis; `over`: the lease expired
    */
   constructor(resource, reason) {
-    const why = reason === 'gone' ? 'it was released by someone else, or its key was deleted' : 'its lease expired'
+    const why =
+      reason === 'gone'
+        ? 'it was released by someone else, or its key was deleted'
+        : 'its lease expired'
     super(`lock '${sanitize(resource)}' was lost: ${why}`, { code: 'ERR_LOCK_LOST', resource })
   }
 }
@@ -53,8 +58,8 @@ Object.defineProperty(LockLostError.prototype, 'name', {
 })
 
 /**
- * Makes the error for a failure in the core: numbers of replicas, code and message, and the code and message
- * of the underlying error, if there is one.
+ * Creates the error for a failure in the core, from the replica counts, the code and message, and
+ * the code (`detail`) and message (`reason`) of the underlying error, if any.
  */
 function failure(resource, [wanted, got], code, message, detail, reason) {
   const cause = reason === undefined ? undefined : new Error(sanitize(reason))
@@ -75,13 +80,15 @@ const NO_SCRIPTS = /unknown command\W+eval/i
 const MAYBE_SENTINEL =
   '; if this server is a Sentinel, use redis+sentinel://host:port?name=mymaster or { sentinels: [{ host, port }], name }'
 
-/** For calls after the program closed the manager, or the client it was made from. */
+/** The error for a call made after the application closed the manager or its client. */
 function closed(resource, what) {
   const message = `${what ?? 'the client passed to dist-lock'} was closed`
   return new LockError(message, { code: 'ERR_LOCK_CLOSED', resource })
 }
 
-/** What a function of the program has thrown, as a text. It may be anything, even what cannot become one. */
+/**
+ * The message of a value thrown by user code. Handles any value, even one that `String` rejects.
+ */
 function messageOf(thrown) {
   try {
     return String(thrown?.message ?? thrown)

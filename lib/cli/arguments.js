@@ -1,5 +1,7 @@
 'use strict'
 
+// Command-line parsing. Errors never echo an argument that might be a password.
+
 const { describeValue, describeName } = require('../format/redact.js')
 const { UsageError } = require('./errors.js')
 
@@ -7,10 +9,11 @@ const { UsageError } = require('./errors.js')
 const COMMON_OPTIONS = { help: { type: 'boolean', short: 'h' }, json: { type: 'boolean' } }
 
 /**
- * Takes a command line apart, as getopt_long(3) does: words and options in any order, then `--`, behind which nothing
- * is an option. So an option has a value in every command that knows it, or in none.
+ * Tokenizes a command line like getopt_long(3): words and options in any order, and no options
+ * after `--`. This happens before the command is known, so an option must take a value either in
+ * all commands that accept it or in none.
  *
- * @typedef {{ written: string, name?: string, value?: string }} Given   an option; without a name, there is none like it
+ * @typedef {{ written: string, name?: string, value?: string }} Given   an option; `name` is absent if it is unknown
  *
  * @param {string[]} argv
  * @param {Record<string, import('./main.js').Command>} commands
@@ -27,8 +30,8 @@ function readLine(argv, commands) {
       continue
     }
     const option = readOption(argv[at], options)
-    const mayFollow = options[option.name]?.type === 'string' && option.value === undefined
-    if (mayFollow && at + 1 < end && !isOption(argv[at + 1])) option.value = argv[++at]
+    const needsValue = options[option.name]?.type === 'string' && option.value === undefined
+    if (needsValue && at + 1 < end && !isOption(argv[at + 1])) option.value = argv[++at]
     given.push(option)
   }
   return { words, given, rest: end < argv.length ? argv.slice(end + 1) : undefined }
@@ -36,7 +39,7 @@ function readLine(argv, commands) {
 
 const optionsOf = ({ options }) => options
 
-/** A single dash is a name, and so is a negative number: no option is a digit. */
+/** A single dash or a negative number is a positional argument: no option starts with a digit. */
 function isOption(word) {
   return /^-[^\d]/.test(word)
 }
@@ -45,51 +48,52 @@ function isOption(word) {
 function readOption(word, options) {
   const [written] = word.split('=', 1)
   const value = word.length > written.length ? word.slice(written.length + 1) : undefined
-  const isMeant = (name) => written === `--${name}` || written.slice(1) === options[name].short
-  return { written, name: Object.keys(options).find(isMeant), value }
+  const isMatch = (name) => written === `--${name}` || written.slice(1) === options[name].short
+  return { written, name: Object.keys(options).find(isMatch), value }
 }
 
 /**
- * What a command line says to its command. Of an option that is given twice, the last one counts, unless it may have
- * many values.
+ * Validates a tokenized command line against the options of its command. If an option is repeated,
+ * the last value wins, unless it is declared `multiple`.
  *
  * @param {ReturnType<typeof readLine>} line
  * @param {import('./main.js').Command} command
  * @returns {{ values: Record<string, any>, positionals: string[], command?: string[] }}
  */
-function readArguments({ words: [command, ...positionals], given, rest }, described) {
-  const options = { ...COMMON_OPTIONS, ...described.options }
+function readArguments({ words: [command, ...positionals], given, rest }, definition) {
+  const options = { ...COMMON_OPTIONS, ...definition.options }
   const values = {}
   for (const { written, name, value } of given) {
-    if (!Object.hasOwn(options, name ?? '')) throw unknown(written, command)
+    if (!Object.hasOwn(options, name ?? '')) throw unknownOption(written, command)
     const { type, multiple } = options[name]
     if (type === 'boolean' && value !== undefined) {
       throw new UsageError(`${written} takes no value`)
     }
-    if (type === 'string' && value === undefined) throw withoutValue(written)
+    if (type === 'string' && value === undefined) throw missingValue(written)
     if (multiple) (values[name] ??= []).push(value)
     else values[name] = value ?? true
   }
-  if (described.takesCommand) return { values, ...split(positionals, rest) }
+  if (definition.takesCommand) return { values, ...split(positionals, rest) }
   return { values, positionals: [...positionals, ...(rest ?? [])] }
 }
 
 /**
- * `NAME -- COMMAND`, or `-- NAME -- COMMAND`, where the name may begin with a dash. That one may do without the second
- * `--`, as for flock(1), since no command begins with a dash. With any other, the name may have been forgotten.
+ * Splits `NAME -- COMMAND`, or `-- NAME -- COMMAND`, in which the name may start with a dash. After
+ * such a name the second `--` is optional, as in flock(1), because no command starts with a dash.
+ * After any other word it is required, because the user may have forgotten the name.
  *
  * @param {string[]} positionals
- * @param {string[]} [rest]   what is behind the first `--`
+ * @param {string[]} [rest]   the arguments after the first `--`
  */
 function split(positionals, rest) {
   const [name, next] = rest ?? []
-  const isBehind = next === '--' || /^-(?!-$)/.test(name)
-  if (positionals.length > 0 || !isBehind) return { positionals, command: rest }
+  const isNameAfterDashes = next === '--' || /^-(?!-$)/.test(name)
+  if (positionals.length > 0 || !isNameAfterDashes) return { positionals, command: rest }
   return { positionals: [name], command: rest.slice(next === '--' ? 2 : 1) }
 }
 
-function unknown(written, command) {
-  // As getopt(3) reads them, -psecret is the option -p.
+function unknownOption(written, command) {
+  // getopt(3) reads -psecret as the option -p, so show only that part.
   const option = describeName(written.startsWith('--') ? written : written.slice(0, 2))
   const rest = command === 'run' ? ' -- COMMAND…' : ''
   return new UsageError(
@@ -97,24 +101,24 @@ function unknown(written, command) {
   )
 }
 
-function withoutValue(written) {
+function missingValue(written) {
   return new UsageError(
     `Expected a value after ${written}; if it starts with a dash, write ${written}=-…`,
   )
 }
 
 /**
- * Reads the whole number that an option takes.
+ * Parses the integer value of an option.
  *
- * @param {string} name   of the option, for the error
+ * @param {string} name   the option name, for the error message
  * @param {string} text
- * @param {number} least
- * @param {number} [most]
+ * @param {number} min
+ * @param {number} [max]
  */
-function number(name, text, least, most = Number.MAX_SAFE_INTEGER) {
+function number(name, text, min, max = Number.MAX_SAFE_INTEGER) {
   const value = text.trim() === '' ? NaN : Number(text)
-  if (Number.isInteger(value) && value >= least && value <= most) return value
-  const range = most < Number.MAX_SAFE_INTEGER ? `from ${least} to ${most}` : `of ${least} or more`
+  if (Number.isInteger(value) && value >= min && value <= max) return value
+  const range = max < Number.MAX_SAFE_INTEGER ? `from ${min} to ${max}` : `of ${min} or more`
   throw new UsageError(`Expected --${name} to be a number ${range}; got ${describeValue(text)}`)
 }
 

@@ -1,49 +1,59 @@
 'use strict'
 
+// The child process of `dist-lock run`: spawning, signal forwarding, suspension and termination.
+
 const { spawn } = require('node:child_process')
 const { randomUUID } = require('node:crypto')
-const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises')
+const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises')
 const tty = require('node:tty')
 const { ProcessTree } = require('./process-tree.js')
 const { onPause } = require('./signals.js')
 
-/** On a terminal, the command stays in our process group: only the one in front may read the keys. */
+/**
+ * On a terminal, the command stays in our process group: only the foreground group may read input.
+ */
 const hasTerminal = [0, 1, 2].some((fd) => tty.isatty(fd))
-/** Elsewhere it gets a group and a session of its own, so that signals reach what it is just starting, too. */
+/**
+ * Otherwise it gets its own group and session, so that signals also reach processes being forked.
+ */
 const hasGroup = !hasTerminal && process.platform !== 'win32'
 
-/** Ctrl-C and Ctrl-\ reach the command by themselves, unless it has left our process group, as timeout(1) does. */
-const KEYS = ['SIGINT', 'SIGQUIT']
+/**
+ * The terminal sends Ctrl-C and Ctrl-\ to the command, unless it left our group like timeout(1).
+ */
+const KEYBOARD_SIGNALS = ['SIGINT', 'SIGQUIT']
 
-/** The shortest time between two looks at what is left, in milliseconds. */
+/** Minimum interval between checks for surviving processes, in milliseconds. */
 const INTERVAL = 20
 
 /**
- * On a terminal, milliseconds between two looks at what the command has started. When we hear of Ctrl-C, the command
- * may have ended already, and then it is too late to find that out.
+ * Interval between scans of the process tree on a terminal, in milliseconds. By the time our SIGINT
+ * handler runs, the command may have exited, and its descendants can no longer be identified.
  */
-const LOOK_INTERVAL = 2000
+const SCAN_INTERVAL = 2000
 
-/** Milliseconds that a program has after Ctrl-Z to restore the terminal, and stop. */
-const TO_STOP = 2000
+/** Milliseconds that a program gets after Ctrl-Z to restore the terminal and suspend itself. */
+const SUSPEND_GRACE = 2000
 
-/** A running command, with our input and output. */
+/** A running command that inherits our stdio. */
 class Child {
-  /** The command with all that it has started, as long as we wait for it. */
-  #family
+  /** The command and its descendants; `undefined` once they are no longer awaited. */
+  #tree
   #isSignalled = false
   #isKilled = false
-  #killing
-  /** How often it was told to go on. */
-  #wakings = 0
+  #killTimer
+  /**
+   * Counts the events that cancel a pending suspension: SIGCONT, and signals sent to the command.
+   */
+  #wakeups = 0
 
   /** `undefined` if the command could not be started. */
   pid
 
   /**
-   * Its exit code, or the signal that ended it; rejects if it cannot be run. Once we have sent it a signal, or
-   * one has ended it, this waits for all that it has started: a shell may end at once, and leave its commands behind, which still
-   * work under the lock.
+   * Resolves with the exit code or the terminating signal; rejects if the command cannot be
+   * started. If we signalled the command or a signal killed it, this also waits for all
+   * descendants: a shell may exit at once and leave children that still rely on the lock.
    *
    * @type {Promise<number | NodeJS.Signals>}
    */
@@ -54,98 +64,104 @@ class Child {
    * @param {Record<string, string | undefined>} env
    */
   constructor([file, ...args], env) {
-    // While we are stopped, nobody renews the lock, so all must stop, even those that ignore the key or did not get it.
+    // The lock is not renewed while we are suspended, so suspend every descendant, including those
+    // that ignored Ctrl-Z or never received it.
     onPause(
-      () => this.#family?.signal('SIGSTOP'),
-      () => this.#family?.signal('SIGCONT'),
+      () => this.#tree?.signal('SIGSTOP'),
+      () => this.#tree?.signal('SIGCONT'),
       () => this.#mayPause(),
     )
-    if (hasTerminal) process.on('SIGCONT', () => (this.#wakings += 1))
-    // If anything has used `process.stderr`, Node's own listener throws once the terminal is gone.
+    if (hasTerminal) process.on('SIGCONT', () => (this.#wakeups += 1))
+    // Once `process.stderr` has been used, Node's own listener throws if the terminal is closed.
     process.removeAllListeners('SIGWINCH')
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
     this.ended = new Promise((resolve, reject) => {
-      // If this throws (because of arguments that are too long), `ended` rejects, too.
+      // If `spawn` throws (for example E2BIG), `ended` rejects too.
       const child = spawn(file, args, { env, stdio: 'inherit', detached: hasGroup })
       child.once('error', reject)
       if (child.pid === undefined) return
 
       this.pid = child.pid
-      this.#family = new ProcessTree(this.pid, hasGroup, mark)
-      const looking =
-        hasTerminal && setInterval(() => this.#family.signal(0), LOOK_INTERVAL).unref()
+      this.#tree = new ProcessTree(this.pid, hasGroup, mark)
+      const scanTimer =
+        hasTerminal && setInterval(() => this.#tree.signal(0), SCAN_INTERVAL).unref()
       child.once('close', async (code, signal) => {
-        clearInterval(looking)
-        // After Ctrl-C, we may hear of its end first.
-        if (hasTerminal) await sleep(INTERVAL).then(turn)
-        if (this.#isSignalled || signal) await this.#left()
-        // Another process may get its id now, which must get no signals from us.
-        this.#family = undefined
+        clearInterval(scanTimer)
+        // After Ctrl-C, the command's exit may be reported before our own SIGINT.
+        if (hasTerminal) await sleep(INTERVAL).then(nextTurn)
+        if (this.#isSignalled || signal) await this.#waitForSurvivors()
+        // The pid may be reused from now on, so it must not be signalled again.
+        this.#tree = undefined
         resolve(signal ?? code)
       })
     })
   }
 
-  /** Passes a signal on. */
+  /** Forwards a signal to the command and its descendants. */
   forward(signal) {
-    this.#signal(signal, KEYS.includes(signal))
+    this.#signal(signal, KEYBOARD_SIGNALS.includes(signal))
   }
 
   /**
-   * Asks the command to end, and kills what is left of it after `killAfter` milliseconds.
+   * Sends SIGTERM, and SIGKILL to any survivors after `killAfter` milliseconds.
    *
-   * @returns {boolean} whether that reaches all of it
+   * @returns {boolean} whether every process in the tree can be signalled
    */
   stop(killAfter) {
-    // Some programs take a second one as an order to stop without cleaning up.
-    if (!this.#killing) {
+    // Some programs treat a second SIGTERM as a request to exit without cleanup.
+    if (!this.#killTimer) {
       this.#signal('SIGTERM')
-      this.#killing = setTimeout(() => {
+      this.#killTimer = setTimeout(() => {
         this.#isKilled = true
         this.#signal('SIGKILL')
       }, killAfter)
     }
-    return this.#family?.canSignal() ?? true
+    return this.#tree?.canSignal() ?? true
   }
 
   /**
-   * Leaves those who got Ctrl-Z a moment to stop by themselves. Returns whether the pause is still wanted then: not after
-   * `fg`, another signal, or the end of the command.
+   * Gives the processes that received Ctrl-Z time to suspend themselves. Returns whether to suspend
+   * afterwards: `false` after `fg`, another signal, or the command's exit.
    */
   async #mayPause() {
     if (!hasTerminal) return true
-    const end = performance.now() + TO_STOP
-    const before = this.#wakings
-    while (this.#wakings === before && this.#family?.ignoresKey() && performance.now() < end) {
+    const end = performance.now() + SUSPEND_GRACE
+    const before = this.#wakeups
+    while (
+      this.#wakeups === before &&
+      this.#tree?.hasRunningForeground() &&
+      performance.now() < end
+    ) {
       await sleep(INTERVAL)
     }
-    // If we stood still, timers come before the signals that have arrived.
-    await turn()
-    return this.#wakings === before && Boolean(this.#family?.isAlive())
+    // After a stall of this process, timers fire before pending signals are handled.
+    await nextTurn()
+    return this.#wakeups === before && Boolean(this.#tree?.isAlive())
   }
 
-  #signal(name, isKey) {
+  #signal(name, isFromKeyboard) {
     this.#isSignalled = true
-    this.#wakings += 1
-    // Signals that wait together are heard by their numbers: a Ctrl-Z that is heard next may have come before this one.
-    setImmediate(() => (this.#wakings += 1))
-    this.#family?.signal(name, isKey)
-    // What has been stopped, as for reading from a terminal that is not its own, hears nothing before it goes on.
-    this.#family?.signal('SIGCONT')
+    this.#wakeups += 1
+    // Pending signals are delivered in numeric order, so a SIGTSTP that is handled next may have
+    // been sent before this signal.
+    setImmediate(() => (this.#wakeups += 1))
+    this.#tree?.signal(name, isFromKeyboard)
+    // A stopped process (after SIGTTIN, for example) handles no signal until it is continued.
+    this.#tree?.signal('SIGCONT')
   }
 
-  /** Waits until nothing is left. */
-  async #left() {
+  /** Waits until all descendants have exited. */
+  async #waitForSurvivors() {
     for (;;) {
       const started = performance.now()
-      if (!this.#family.hasSurvivors()) break
-      // What was just starting has missed it.
-      if (this.#isKilled) this.#family.signal('SIGKILL')
-      // To look takes longer where there are many processes.
+      if (!this.#tree.hasSurvivors()) break
+      // A process that was being forked may have missed the first SIGKILL.
+      if (this.#isKilled) this.#tree.signal('SIGKILL')
+      // A scan takes longer on a host with many processes.
       await sleep(Math.max(INTERVAL, 10 * (performance.now() - started)))
     }
-    clearTimeout(this.#killing)
+    clearTimeout(this.#killTimer)
   }
 }
 

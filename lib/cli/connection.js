@@ -1,5 +1,7 @@
 'use strict'
 
+// Builds a lock manager from the connection options and environment variables.
+
 const fs = require('node:fs')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { read: readUrl } = require('../config/clients/url.js')
@@ -22,40 +24,40 @@ const CONNECTION_OPTIONS = {
 const DEFAULT_URL = 'redis://localhost:6379'
 
 /**
- * Makes the manager that the command line and the environment describe.
+ * Creates the manager that the command line and the environment describe.
  *
- * @param {Record<string, any>} values   of the options above
- * @param {object} [options]   other options of the manager
- * @param {object[]} [servers]   those to connect to, if not all
+ * @param {Record<string, any>} values   the parsed `CONNECTION_OPTIONS`
+ * @param {object} [options]   additional manager options
+ * @param {object[]} [servers]   the servers to use; all by default
  */
 function connect(values, options, servers = serversOf(values)) {
   const connectTimeout = duration('connect-timeout', values['connect-timeout'] ?? '10s', {
-    least: 1,
-    most: MAX_TIMER_DELAY,
+    min: 1,
+    max: MAX_TIMER_DELAY,
   })
   const keyPrefix = values.prefix ?? variable('DIST_LOCK_PREFIX') ?? 'lock:'
-  return understand(urlsOf(values).name, () => {
+  return withUsageErrors(urlsOf(values).name, () => {
     const source = toSource(servers.length === 1 ? servers[0] : servers)
     const manager = new Manager(source, withDefaults({ keyPrefix, connectTimeout, ...options }))
-    // Connects to nothing yet, but finds out which settings do not go together.
+    // Validates the combination of settings, without connecting.
     manager.locker()
     return manager
   })
 }
 
 /**
- * The settings of one server, or those of independent servers, where a majority holds a lock.
+ * The settings of each server: one, or several for Redlock.
  *
  * @param {Record<string, any>} values
  * @returns {object[]}
  */
 function serversOf(values) {
   const { name, urls } = urlsOf(values)
-  return urls.map((url) => understand(name, () => readServer(url, name === '--url', values)))
+  return urls.map((url) => withUsageErrors(name, () => readServer(url, name === '--url', values)))
 }
 
-/** Several URLs may be in one text. */
-const BETWEEN_URLS = /["']?[\s,;]+["']?(?=[a-z+]+:\/\/|memory:)/i
+/** Separates several URLs in one string. */
+const URL_SEPARATOR = /["']?[\s,;]+["']?(?=[a-z+]+:\/\/|memory:)/i
 
 /**
  * @param {Record<string, any>} values
@@ -65,16 +67,20 @@ function urlsOf({ url }) {
   const name = url ? '--url' : ['DIST_LOCK_URL', 'REDIS_URL'].find(variable)
   const texts = url?.map(trimAndUnquote) ?? [name ? variable(name) : DEFAULT_URL]
   if (texts.includes('')) throw new UsageError('Expected --url to be a URL; got an empty string')
-  return { name, urls: texts.flatMap((text) => text.split(BETWEEN_URLS)) }
+  return { name, urls: texts.flatMap((text) => text.split(URL_SEPARATOR)) }
 }
 
-function readServer(url, isGiven, values) {
+function readServer(url, isFromOption, values) {
   const settings = readUrl(url)
   if (settings.memory !== undefined) return url
-  return { ...settings, ...login(settings, isGiven), ...certificate(settings, values) }
+  return {
+    ...settings,
+    ...credentialsFromEnv(settings, isFromOption),
+    ...certificate(settings, values),
+  }
 }
 
-/** The client certificate, which Redis wants unless it is told not to. */
+/** Reads the client certificate, which Redis requires by default when TLS is enabled. */
 function certificate({ tls, sentinelTLS }, values) {
   const names = ['cert', 'key'].filter((name) => values[name] !== undefined)
   if (names.length === 0) return {}
@@ -84,7 +90,7 @@ function certificate({ tls, sentinelTLS }, values) {
   return { tls: pair, sentinelTLS: sentinelTLS && pair }
 }
 
-/** What was read, by the name of the file: a pipe can be read only once. */
+/** File contents by path. A pipe can be read only once. */
 const files = new Map()
 
 function readFile(name, file) {
@@ -97,22 +103,22 @@ function readFile(name, file) {
 }
 
 /**
- * The user and the password that the environment has for a server: all users of a machine can see those on the command
- * line. But what is written there counts, and the password of one user is not sent for another.
+ * The credentials from the environment, which unlike the command line is hidden from other users. A
+ * password in --url takes precedence, and one user's password is never sent for another user.
  */
-function login(written, isGiven) {
+function credentialsFromEnv(fromUrl, isFromOption) {
   const username = variable('DIST_LOCK_USERNAME')
   const password = secretVariable('DIST_LOCK_PASSWORD')
-  if (isGiven && (written.password || isDifferentUser(written, username))) return {}
+  if (isFromOption && (fromUrl.password || isDifferentUser(fromUrl, username))) return {}
   return { ...(username && { username }), ...(password && { password }) }
 }
 
-function isDifferentUser(written, username) {
-  return Boolean(username && written.username) && written.username !== username
+function isDifferentUser(fromUrl, username) {
+  return Boolean(username && fromUrl.username) && fromUrl.username !== username
 }
 
-/** Calls `read`, whose errors speak of a `source` and its parts, and not of what the user has written. */
-function understand(name = 'the default URL', read) {
+/** Calls `read`, and rewrites its errors to name the CLI option or variable instead of `source`. */
+function withUsageErrors(name = 'the default URL', read) {
   try {
     return read()
   } catch (error) {
@@ -124,7 +130,7 @@ function understand(name = 'the default URL', read) {
   }
 }
 
-/** The server's address without user and password, fit to be shown. */
+/** The server address without credentials, safe to print. */
 function address(settings) {
   const { memory, members, sentinels, cluster, path, host, port, db, tls } = settings
   if (members !== undefined) return members.map(address).join(' ')
@@ -142,7 +148,10 @@ function hostPort({ host, port }) {
   return `${host.includes(':') ? `[${host}]` : host}:${port}`
 }
 
-/** Leaves independent servers a second to undo or release once a majority has answered: the exit would cut that off. */
+/**
+ * With Redlock, gives the slower nodes a second to roll back or release after the quorum has
+ * replied. Exiting would cancel those requests.
+ */
 async function waitForRemainingNodes(source) {
   if (source.settings().members) await sleep(1000)
 }

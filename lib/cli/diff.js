@@ -1,9 +1,11 @@
 'use strict'
 
+// Turns consecutive snapshots into the events of `dist-lock watch`.
+
 const { waitersOf } = require('./table.js')
 
 /**
- * What changed between two looks at the locks.
+ * Returns the changes between two snapshots.
  *
  * @typedef {{ held: any[], pending: any[] }} Snapshot   from `locks.query()`
  * @param {Snapshot} before
@@ -11,9 +13,9 @@ const { waitersOf } = require('./table.js')
  * @returns {{ event: 'held' | 'freed' | 'waiting', name: string }[]}
  */
 function diffSnapshots(before, after) {
-  const [had, has] = [byHold(before.held), byHold(after.held)]
-  const freed = [...had].filter(([hold]) => !has.has(hold)).map(([, lock]) => lock)
-  const held = [...has].filter(([hold]) => !had.has(hold)).map(([, lock]) => lock)
+  const [had, has] = [byLease(before.held), byLease(after.held)]
+  const freed = [...had].filter(([lease]) => !has.has(lease)).map(([, lock]) => lock)
+  const held = [...has].filter(([lease]) => !had.has(lease)).map(([, lock]) => lock)
   return [
     ...freed.map(({ name, owner, fencingToken }) => ({
       event: 'freed',
@@ -25,12 +27,12 @@ function diffSnapshots(before, after) {
       ...{ event: 'held', name, owner, mode },
       ...{ fencingToken, remaining },
     })),
-    ...queues(waitersOf(before.pending), waitersOf(after.pending)),
+    ...queueChanges(waitersOf(before.pending), waitersOf(after.pending)),
   ]
 }
 
-/** Locks by what identifies a hold. */
-function byHold(held) {
+/** Indexes held locks by the fields that identify a lease. */
+function byLease(held) {
   return new Map(
     held.map((lock) => {
       const { name, clientId, owner, fencingToken } = lock
@@ -39,7 +41,7 @@ function byHold(held) {
   )
 }
 
-function queues(before, after) {
+function queueChanges(before, after) {
   const names = new Set([...before.keys(), ...after.keys()])
   const changed = [...names].filter((name) => before.get(name) !== after.get(name))
   return changed.map((name) => ({ event: 'waiting', name, waiting: after.get(name) ?? 0 }))

@@ -1,5 +1,7 @@
 'use strict'
 
+// Parsing and formatting of durations.
+
 const { describeValue } = require('../format/redact.js')
 const { UsageError } = require('./errors.js')
 
@@ -9,25 +11,25 @@ const UNITS = { ms: 1, s: 1000, m: 60 * 1000, h: 60 * 60 * 1000, d: 24 * 60 * 60
 const PART = /\s*(\d+\.?\d*|\.\d+)\s*(ms|s|m|h|d)\s*/gy
 
 /**
- * Parses a duration such as `500ms`, `30s`, `1.5m`, `2h` or `1d` into milliseconds, or the sum of several: `1h30m`. `0`
- * needs no unit. Any other number does: sleep(1) takes it for seconds, and JavaScript for milliseconds. With the option
- * `forever`, that word means Infinity.
+ * Parses a duration such as `500ms`, `30s`, `1.5m`, `2h`, `1d` or `1h30m` into milliseconds. Every
+ * number except `0` needs a unit, because sleep(1) assumes seconds and JavaScript milliseconds. If
+ * the `forever` option is set, the word `forever` means Infinity.
  *
- * @param {string} name   of the option, for the error
+ * @param {string} name   the option name, for the error message
  * @param {string} text
  */
-function duration(name, text, { forever = false, least = 0, most = Number.MAX_SAFE_INTEGER } = {}) {
+function duration(name, text, { forever = false, min = 0, max = Number.MAX_SAFE_INTEGER } = {}) {
   if (forever && text.trim() === 'forever') return Infinity
   const milliseconds = Math.round(sum(text))
-  if (milliseconds > most) {
+  if (milliseconds > max) {
     throw new UsageError(
-      `Expected --${name} to be ${formatDuration(most)} at most; got ${describeValue(text)}`,
+      `Expected --${name} to be ${formatDuration(max)} at most; got ${describeValue(text)}`,
     )
   }
-  if (milliseconds >= least) return milliseconds
+  if (milliseconds >= min) return milliseconds
 
   const examples = ['500ms', '30s', '5m', ...(forever ? ['forever'] : [])]
-  const minimum = least > 0 ? `, of ${formatDuration(least)} or more` : ''
+  const minimum = min > 0 ? `, of ${formatDuration(min)} or more` : ''
   const isBare = Number(text) > 0
   const advice = isBare ? ', which needs a unit, such as s for seconds' : ''
   throw new UsageError(
@@ -35,7 +37,7 @@ function duration(name, text, { forever = false, least = 0, most = Number.MAX_SA
   )
 }
 
-/** In milliseconds; NaN if the text is no duration. */
+/** Returns milliseconds, or NaN if the string is not a duration. */
 function sum(text) {
   if (/^\s*0+(\.0*)?\s*$/.test(text)) return 0
   let all = 0
@@ -47,7 +49,7 @@ function sum(text) {
   return end > 0 && end === text.length ? all : NaN
 }
 
-/** Formats a duration for people: `340 ms`, `12.5 s`, `4 m 10 s`. */
+/** Formats a duration for display: `340 ms`, `12.5 s`, `4 m 10 s`. */
 function formatDuration(milliseconds) {
   if (milliseconds < 1000) return `${Math.round(milliseconds)} ms`
   if (milliseconds < 60_000) return `${Math.floor(milliseconds / 100) / 10} s`

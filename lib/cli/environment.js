@@ -1,8 +1,9 @@
 'use strict'
 
+// Reads environment variables, tolerating the quotes and whitespace that env files leave in them.
+
 /**
- * The value of an environment variable as it was meant: without the blanks, line ends and quotes that a file of
- * variables has left around it. An empty one is not set.
+ * Returns a variable without surrounding whitespace and quotes. An empty variable counts as unset.
  *
  * @param {string} name
  * @returns {string | undefined}
@@ -12,14 +13,14 @@ function variable(name) {
 }
 
 /**
- * The same for a password, to which blanks and quotes may belong, if there is anything in them; but not the end of the
- * line that it was read from.
+ * Reads a password variable. Whitespace and quotes may be part of a password, so only trailing line
+ * breaks are removed. A value that is empty apart from whitespace and quotes counts as unset.
  */
 function secretVariable(name) {
   return variable(name) && process.env[name].replace(/[\r\n]+$/, '')
 }
 
-/** A text without the blanks, line ends and quotes around it. */
+/** Removes surrounding whitespace and one pair of quotes. */
 function trimAndUnquote(text) {
   const trimmed = text.trim()
   const [, , quoted] = /^(["'])(.*)\1$/s.exec(trimmed) ?? []

@@ -1,30 +1,35 @@
 'use strict'
 
+// Maps errors to messages and exit codes.
+
 const { LockError } = require('../errors.js')
 const { LimitError } = require('../operations/limits.js')
 const exitCodes = require('./exit-codes.js')
 
-/** A mistake on the command line. */
+/** Invalid command-line arguments. */
 class UsageError extends Error {}
 
-/** The message for people, and the exit code. */
+/** Returns the exit code and the human-readable message for an error. */
 function explain(error) {
   if (error instanceof UsageError || error instanceof LimitError)
-    return { code: exitCodes.USAGE, text: withOurOptions(error.message) }
+    return { code: exitCodes.USAGE, text: withCliOptionNames(error.message) }
   if (error instanceof LockError)
-    return { code: exitCodes.REDIS, text: withOurOptions(error.message) }
+    return { code: exitCodes.REDIS, text: withCliOptionNames(error.message) }
   return { code: exitCodes.BUG, text: error?.stack ?? String(error) }
 }
 
-/** What is a TLS option to programs has another name here, and there is none for a passphrase. */
-function withOurOptions(message) {
+/** Replaces the API's TLS option names with the CLI flags. There is no flag for a passphrase. */
+function withCliOptionNames(message) {
   if (!message.includes('TLS option')) return message
   return message
     .replace(/(?:the TLS options? )?`(cert|key)`/gi, '--$1')
     .replace('pass its passphrase as `passphrase`', 'pass one without a passphrase')
 }
 
-/** Whether Redis has refused a call for as long as it may be away: to try another would take as long again. */
+/**
+ * Whether the error is an outage that has used up the retry budget. Another request would take as
+ * long to fail.
+ */
 function isOutage(error) {
   return ['CLUSTERDOWN', 'LOADING', 'MASTERDOWN'].includes(error.redisCode)
 }

@@ -6,24 +6,24 @@
  */
 module.exports = {
   OK: 0,
-  /** The answer is no: no holder was found, or a check of doctor failed. */
+  /** A negative result: no holder was found, or a doctor check failed. */
   NO: 1,
-  /** The command line is wrong (EX_USAGE). */
+  /** Invalid arguments (EX_USAGE). */
   USAGE: 64,
-  /** Redis cannot be reached, or refuses (EX_UNAVAILABLE). */
+  /** Redis is unreachable or refused the request (EX_UNAVAILABLE). */
   REDIS: 69,
   /** A bug in dist-lock, or no native addon (EX_SOFTWARE). */
   BUG: 70,
-  /** What it has to say cannot be written, as on a full disk (EX_IOERR). */
+  /** The output cannot be written, for example to a full disk (EX_IOERR). */
   OUTPUT: 74,
-  /** Somebody else holds the lock (EX_TEMPFAIL). */
+  /** The lock is busy (EX_TEMPFAIL). */
   TAKEN: 75,
-  /** The command was stopped, or its lock was gone before it had ended. */
+  /** The command was stopped, or the lock was lost before the command exited. */
   LOST: 79,
-  /** The command cannot be run. */
+  /** The command is not executable. */
   CANNOT_RUN: 126,
-  /** There is no such command. */
+  /** The command was not found. */
   NOT_FOUND: 127,
-  /** Plus the number of the signal. */
+  /** The base to which the signal number is added. */
   SIGNAL: 128,
 }

@@ -1,5 +1,7 @@
 'use strict'
 
+// The help texts that are not specific to one command.
+
 const exitCodes = require('./exit-codes.js')
 
 /** The options that all commands share; appended to each help text. */

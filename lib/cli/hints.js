@@ -1,5 +1,7 @@
 'use strict'
 
+// Hints that the CLI prints after a connection, authentication or ACL error.
+
 const { read: readUrl } = require('../config/clients/url.js')
 const { sanitize } = require('../format/sanitize.js')
 const { address, connect, isDifferentUser, urlsOf } = require('./connection.js')
@@ -7,27 +9,27 @@ const { secretVariable, variable } = require('./environment.js')
 const { aclHint } = require('./acl.js')
 
 /**
- * What to do about an answer of Redis, or about none, if that is known.
+ * Returns a suggested fix for a Redis error, if one is known.
  *
  * @param {import('../errors.js').LockError} error
- * @param {Record<string, any>} values   of the options that chose the server
+ * @param {Record<string, any>} values   the parsed connection options
  * @returns {string | undefined}
  */
 function hintFor({ code, redisCode, message }, values) {
-  if (code === 'ERR_LOCK_UNREACHABLE') return aboutServer(values)
+  if (code === 'ERR_LOCK_UNREACHABLE') return defaultServerHint(values)
   if (redisCode === 'NOPERM') return aclHint(sanitize(connect(values).keyOf('')))
-  // What sentinels want is said already, and goes into the URL.
+  // A Sentinel authentication error already explains the fix, which belongs in the URL.
   if (message.includes('sentinelPassword')) return
-  if (['NOAUTH', 'WRONGPASS'].includes(redisCode)) return aboutPassword(values)
+  if (['NOAUTH', 'WRONGPASS'].includes(redisCode)) return passwordHint(values)
 }
 
-/** cron, sudo and services start with few variables. */
-function aboutServer(values) {
+/** Points out that the default URL was used: cron, sudo and services start with few variables. */
+function defaultServerHint(values) {
   if (urlsOf(values).name !== undefined) return
   return 'This is the default address: --url was not given, and neither DIST_LOCK_URL nor REDIS_URL is set.'
 }
 
-function aboutPassword(values) {
+function passwordHint(values) {
   const server = address(connect(values).source.settings())
   const from = `The password for ${server} is read from DIST_LOCK_PASSWORD, or from the URL.`
   const { name, urls } = urlsOf(values)
@@ -36,7 +38,9 @@ function aboutPassword(values) {
     return `${from} The variable was ignored: it belongs to DIST_LOCK_USERNAME, and --url names a different user.`
   }
   const isWrapped = /^(["']).*\1$|^\s|\s$/s.test(secretVariable('DIST_LOCK_PASSWORD') ?? '')
-  return isWrapped ? `${from} The variable has surrounding quotes or whitespace, which are sent as part of the password.` : from
+  return isWrapped
+    ? `${from} The variable has surrounding quotes or whitespace, which are sent as part of the password.`
+    : from
 }
 
 module.exports = { hintFor }

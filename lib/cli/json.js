@@ -1,13 +1,15 @@
 'use strict'
 
+// Streaming JSON output.
+
 const { sanitizedJson } = require('../format/sanitize.js')
 
 /**
- * Writes a document as JSON, an item of its lists at a time: all together may be longer than any text, and take more
- * memory than the locks.
+ * Serializes a document one array item at a time. The whole output could exceed the maximum string
+ * length, and use more memory than the snapshot itself.
  *
  * @param {Record<string, unknown>} document
- * @returns {Generator<string>} as `JSON.stringify` indents it by 2
+ * @returns {Generator<string>} the output of `JSON.stringify` with an indent of 2
  */
 function* jsonLines(document) {
   let before = '{'

@@ -1,39 +1,41 @@
 'use strict'
 
+// Column layout for tables.
+
 const { columnsOf, fit } = require('./width.js')
 
 const GAP = '  '
 
-/** Cells up to this width always make room for themselves. */
-const ORDINARY = 80
+/** A cell up to this width always widens its column. */
+const MAX_NORMAL_WIDTH = 80
 
 /**
- * Lays out lines under a head, in columns as wide as they need to be. Makes one line at a time, since there may be a
- * million.
+ * Lays out rows under a header, in columns as wide as their content. Yields one line at a time,
+ * because there may be a million rows.
  *
  * @template T
- * @param {string[]} head
- * @param {T[]} items   what the lines are about
+ * @param {string[]} header
+ * @param {T[]} items   one per row
  * @param {(item: T) => string[]} cellsOf
- * @param {(widths: number[]) => number[]} [narrow]   makes the columns fit into a line; 0 leaves one out
+ * @param {(widths: number[]) => number[]} [narrow]   shrinks the columns to fit; a width of 0 hides one
  * @returns {Generator<string>}
  */
-function* layOut(head, items, cellsOf, narrow) {
-  const natural = measure(head, items, cellsOf)
+function* layOut(header, items, cellsOf, narrow) {
+  const natural = measure(header, items, cellsOf)
   const widths = narrow ? narrow(natural) : natural
   const line = (cells) => {
-    const there = cells.map((cell, at) => [cell, widths[at]]).filter(([, width]) => width > 0)
-    const texts = there.map(([cell, width]) => pad(narrow ? fit(cell, width) : cell, width))
+    const visible = cells.map((cell, at) => [cell, widths[at]]).filter(([, width]) => width > 0)
+    const texts = visible.map(([cell, width]) => pad(narrow ? fit(cell, width) : cell, width))
     return texts.join(GAP).trimEnd()
   }
-  yield line(head)
+  yield line(header)
   for (const item of items) yield line(cellsOf(item))
 }
 
-/** The widths of the columns. A cell that is much longer than the others moves only what follows in its own line. */
-function measure(head, items, cellsOf) {
+/** Computes the column widths. An unusually long cell shifts only the rest of its own row. */
+function measure(header, items, cellsOf) {
   /** For each column, how many cells have each width. */
-  const counts = head.map(() => [])
+  const counts = header.map(() => [])
   for (const item of items) {
     cellsOf(item).forEach((cell, at) => {
       const width = columnsOf(cell)
@@ -43,8 +45,8 @@ function measure(head, items, cellsOf) {
   return counts.map((count, at) => {
     let left = items.length / 2
     const median = count.findIndex((many = 0) => (left -= many) <= 0)
-    const most = Math.max(ORDINARY, 2 * median)
-    return Math.max(columnsOf(head[at]), ...Object.keys(count).filter((width) => width <= most))
+    const max = Math.max(MAX_NORMAL_WIDTH, 2 * median)
+    return Math.max(columnsOf(header[at]), ...Object.keys(count).filter((width) => width <= max))
   })
 }
 

@@ -1,5 +1,7 @@
 'use strict'
 
+// Dispatches a command line to its command, and reports errors.
+
 const { LockError } = require('../errors.js')
 const { describeName } = require('../format/redact.js')
 const { sanitizedJson } = require('../format/sanitize.js')
@@ -11,7 +13,7 @@ const { ofCommand, overview } = require('./help.js')
 const { stderr, stdout } = require('./output.js')
 
 /**
- * The commands, as the help lists them.
+ * The commands, in the order of the help.
  *
  * @typedef {object} Command
  * @property {string} summary
@@ -22,7 +24,7 @@ const { stderr, stdout } = require('./output.js')
  *
  * @typedef {{ type: 'string' | 'boolean', short?: string, multiple?: boolean }} Option
  *
- * @typedef {number | NodeJS.Signals} End   an exit code, or the signal that ended what was to be done
+ * @typedef {number | NodeJS.Signals} End   an exit code, or the signal that ended the command or the wait
  *
  * @type {Record<string, Command>}
  */
@@ -36,18 +38,18 @@ const commands = {
 }
 
 /**
- * Carries out a command line.
+ * Executes a command line.
  *
  * @param {string[]} argv   without node and the script
  * @returns {Promise<End>}
  */
 async function main(argv) {
   const line = readLine(argv, commands)
-  const [name, about] = line.words
-  const asksFor = (option) => line.given.some(({ name, value }) => name === option && !value)
+  const [name, topic] = line.words
+  const hasFlag = (option) => line.given.some(({ name, value }) => name === option && !value)
   let values
   try {
-    // No warnings here: doctor reports what they would say.
+    // Suppress process warnings: doctor reports the same conditions.
     process.removeAllListeners('warning')
     if (argv.length === 0) {
       stderr.write(overview(commands))
@@ -56,20 +58,21 @@ async function main(argv) {
     if (['version', '--version'].includes(argv[0])) {
       return print(`${require('../../package.json').version}\n`)
     }
-    if (name === 'help' || (name === undefined && asksFor('help'))) {
+    if (name === 'help' || (name === undefined && hasFlag('help'))) {
       return print(
-        [undefined, 'help'].includes(about) ? overview(commands) : ofCommand(find(about)),
+        [undefined, 'help'].includes(topic) ? overview(commands) : ofCommand(find(topic)),
       )
     }
     const command = find(name)
     const given = readArguments(line, command)
     values = given.values
-    // Where `--` was forgotten, `-h` is meant for the command that was to run, and must not look like its success.
-    const isOurs = !command.takesCommand || given.positionals.length <= 1
-    if (values.help && isOurs) return print(ofCommand(command))
+    // If `--` was forgotten, `-h` belongs to the child command. Printing help and exiting with 0
+    // would look as if that command had succeeded.
+    const isOwnFlag = !command.takesCommand || given.positionals.length <= 1
+    if (values.help && isOwnFlag) return print(ofCommand(command))
     return await command.execute(given)
   } catch (error) {
-    return fail(error, asksFor('json'), name, values)
+    return fail(error, hasFlag('json'), name, values)
   }
 }
 
@@ -91,12 +94,12 @@ function fail(error, isJson, name, values) {
   const { code, text } = explain(error)
   const message = isJson
     ? sanitizedJson({ event: 'error', code: error.code, message: text })
-    : ['dist-lock: ' + text, whatToDo(error, name, values)].filter(Boolean).join('\n')
+    : ['dist-lock: ' + text, errorHint(error, name, values)].filter(Boolean).join('\n')
   stderr.write(`${message}\n`)
   return code
 }
 
-function whatToDo(error, name, values) {
+function errorHint(error, name, values) {
   if (error instanceof LockError) return hintFor(error, values)
   if (!(error instanceof UsageError)) return
   return `For usage, run: dist-lock help${Object.hasOwn(commands, name ?? '') ? ` ${name}` : ''}`

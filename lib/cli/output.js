@@ -1,5 +1,7 @@
 'use strict'
 
+// Ordered, asynchronous writers for stdout and stderr.
+
 const fs = require('node:fs')
 const { setTimeout: sleep } = require('node:timers/promises')
 const tty = require('node:tty')
@@ -10,57 +12,58 @@ const write = promisify(fs.write)
 
 const SIGPIPE = 13
 
-/** How long the reader of a pipe may take for the last lines, in milliseconds. */
-const MOMENT = 500
+/** Milliseconds that the reader of a pipe gets to consume the last lines. */
+const DRAIN_TIMEOUT = 500
 
-/** Many lines are written together until they have so many characters. */
+/** Lines are batched into writes of about this many characters. */
 const CHUNK = 1 << 16
 
-/** Milliseconds until a full pipe is tried again, if somebody else has made it non-blocking. */
+/** Milliseconds between retries on a full pipe that another process has made non-blocking. */
 const INTERVAL = 10
 
 /**
- * Writes to one of our outputs. Not through `process.stdout`, except on a terminal: Node makes a pipe non-blocking,
- * for everybody who writes to it. Most programs then lose what does not fit into it, and `run` shares its outputs with
- * a command, or with that of another `run`.
+ * Writes to stdout or stderr. Only a terminal goes through `process.stdout`, because Node makes a
+ * pipe non-blocking for every process that writes to it. Most programs then lose the output that
+ * does not fit, and `run` shares its pipes with its command, or with that of another `run`.
  *
- * On a terminal, Node's streams block this thread until the text is taken, which after Ctrl-S may be never. `run` must
- * stop its command even then, so stderr uses one only on Windows, whose console does not take UTF-8.
+ * On a terminal, Node's streams block the thread until the output is accepted, which after Ctrl-S
+ * may be never. `run` must still be able to stop its command, so stderr uses a Node stream only on
+ * Windows, whose console does not accept UTF-8.
  */
 class Output {
-  /** Fulfilled when all has been written. */
+  /** Resolves when all queued output has been written. */
   written = Promise.resolve()
   #fd
-  #failed
-  /** Node's own, if that is used. */
+  #onError
+  /** The Node stream, if one is used. */
   #stream
-  /** What is not written yet. */
-  #texts = []
+  /** Queued output. */
+  #queue = []
   #hasEnded = false
 
   /**
    * @param {number} fd
    * @param {'stdout' | 'stderr'} name
-   * @param {(error: NodeJS.ErrnoException) => unknown} failed   called when something cannot be written
+   * @param {(error: NodeJS.ErrnoException) => unknown} onError  called when a write fails
    */
-  constructor(fd, name, failed) {
+  constructor(fd, name, onError) {
     this.#fd = fd
-    this.#failed = failed
+    this.#onError = onError
     this.isTTY = tty.isatty(fd)
     if (this.isTTY && (name === 'stdout' || process.platform === 'win32')) {
-      // Only a write may fail: Node also has an error if a terminal that is gone has changed its size.
+      // Only write errors matter. Node also emits an error when a closed terminal is resized.
       this.#stream = process[name].on('error', () => {})
     }
   }
 
-  /** Starts at once, if it can: a command that is run next may write to the same place. */
+  /** Starts writing at once if idle, because a command spawned next may share the descriptor. */
   write(text) {
     if (this.#hasEnded) return
-    this.#texts.push(text)
-    if (this.#texts.length === 1) this.written = this.#writeAll()
+    this.#queue.push(text)
+    if (this.#queue.length === 1) this.written = this.#writeAll()
   }
 
-  /** Writes many lines, and makes no more of them than somebody reads. */
+  /** Writes lines with backpressure: they are generated no faster than they are read. */
   async writeLines(lines) {
     let text = ''
     for (const line of lines) {
@@ -76,43 +79,43 @@ class Output {
   }
 
   /**
-   * Writes no more than what it has begun. If nobody reads that, ends this process by `signal`: an exit would wait for the
-   * thread that writes.
+   * Discards all output except the write in progress. If that write is not consumed in time,
+   * kills this process with `signal`, because a normal exit would wait for the writing thread.
    *
-   * @param {NodeJS.Signals} signal   has no listeners by then
+   * @param {NodeJS.Signals} signal   must have no listeners left
    */
   end(signal) {
     this.#hasEnded = true
-    this.#texts.length = Math.min(1, this.#texts.length)
-    const isStuck = sleep(MOMENT).then(() => process.kill(process.pid, signal))
+    this.#queue.length = Math.min(1, this.#queue.length)
+    const isStuck = sleep(DRAIN_TIMEOUT).then(() => process.kill(process.pid, signal))
     this.written = Promise.race([this.written, isStuck])
   }
 
   async #writeAll() {
-    for (; this.#texts.length > 0; this.#texts.shift()) await this.#write(this.#texts[0])
+    for (; this.#queue.length > 0; this.#queue.shift()) await this.#write(this.#queue[0])
   }
 
   async #write(text) {
     if (this.#stream) {
       const error = await new Promise((resolve) => this.#stream.write(text, resolve))
-      return error && this.#failed(error)
+      return error && this.#onError(error)
     }
     let rest = Buffer.from(text)
     while (rest.length > 0) {
       try {
         rest = rest.subarray((await write(this.#fd, rest)).bytesWritten)
       } catch (error) {
-        if (error.code !== 'EAGAIN') return this.#failed(error)
+        if (error.code !== 'EAGAIN') return this.#onError(error)
         await sleep(INTERVAL)
       }
     }
   }
 }
 
-// Without stderr, a command under a lock goes on.
+// A broken stderr must not interrupt a command that runs under a lock.
 const stderr = new Output(2, 'stderr', () => {})
 const stdout = new Output(1, 'stdout', async (error) => {
-  // Nobody reads the rest (`| head`), or the terminal is gone.
+  // The reader has exited (`| head`), or the terminal was closed.
   if (['EPIPE', 'EIO'].includes(error.code)) process.exit(exitCodes.SIGNAL + SIGPIPE)
   stderr.write(`dist-lock: ${error.message}\n`)
   await stderr.written

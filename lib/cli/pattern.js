@@ -1,22 +1,25 @@
 'use strict'
 
+// Glob patterns for lock names.
+
 /**
- * Returns whether a name matches: `*` stands for any characters, `?` for one. Without a pattern, all names do.
+ * Compiles a pattern into a predicate: `*` matches any characters, and `?` matches one. Without a
+ * pattern, every name matches.
  *
  * @param {string} [pattern]
  * @returns {(name: string) => boolean}
  */
 function matches(pattern) {
   if (pattern === undefined) return () => true
-  const texts = pattern
+  const segments = pattern
     .replace(/[\\^$.+()|[\]{}]/g, '\\$&')
     .replaceAll('?', '.')
     .split('*')
-  texts[0] = `^${texts[0]}`
-  texts.push(`${texts.pop()}$`)
-  // One expression with `.*` in it would try all the ways to share a name among the stars. The first place of each text
-  // is as good as any later one.
-  const expressions = texts.map((text) => new RegExp(text, 'gsu'))
+  segments[0] = `^${segments[0]}`
+  segments.push(`${segments.pop()}$`)
+  // A single expression with `.*` would backtrack through every way of dividing the name among the
+  // stars. Taking the first match of each segment is equivalent.
+  const expressions = segments.map((text) => new RegExp(text, 'gsu'))
   return (name) => {
     let at = 0
     return expressions.every((expression) => {
@@ -28,7 +31,7 @@ function matches(pattern) {
   }
 }
 
-/** What all names that match begin with, as far as it is certain that they are written like that in Redis. */
+/** The literal prefix of a pattern. It stops at surrogates, whose encoding in Redis may differ. */
 function prefixOf(pattern = '') {
   return /^[^*?\ud800-\udfff]*/.exec(pattern)[0]
 }

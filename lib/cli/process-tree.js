@@ -1,29 +1,34 @@
 'use strict'
 
+// Tracks and signals the descendants of the command that `dist-lock run` started.
+
 const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 
 /**
- * A command with all that is known to descend from it. A process group alone is not enough: timeout(1), setsid(1) and
- * others leave it. Once a process has ended, nothing tells what it had started. So that is found out before a signal
- * is sent.
+ * A command and its known descendants. A process group is not enough, because timeout(1), setsid(1)
+ * and others leave it. The children of an exited process cannot be identified, so the tree is
+ * refreshed before each signal.
  */
 class ProcessTree {
   #command
-  /** The group that the command leads, until all in it have ended: then its id may be used again. */
+  /** The command's process group. Cleared once it is empty, because the id may then be reused. */
   #group
-  /** The same for its session, in which those stay that only leave the group. Only Linux tells who is in it. */
+  /**
+   * The command's session, until it is empty. It includes processes that only left the group. Only
+   * Linux reports session membership.
+   */
   #session
-  /** Our own process group, which gets the keys of the terminal. */
-  #ours
-  /** What was last seen of each process, by its id. */
+  /** Our own process group, which receives the terminal's keyboard signals. */
+  #ownGroup
+  /** The last known state of each process, by pid. */
   #known
   #mark
 
   /**
    * @param {number} command   its process id
    * @param {boolean} leadsGroup   whether it has a process group and a session of its own
-   * @param {string} [mark]   a text that only its environment has: in our process group, that tells whose an orphan is
+   * @param {string} [mark]   a unique string in its environment, which identifies its orphans in our process group
    */
   constructor(command, leadsGroup, mark) {
     this.#mark = mark
@@ -34,13 +39,13 @@ class ProcessTree {
   }
 
   /**
-   * @param {string | number} name   of the signal
-   * @param {boolean} [isKey]   whether it came from a key, so that those in our process group have it already
+   * @param {string | number} name   the signal
+   * @param {boolean} [isFromKeyboard]   whether the terminal has already sent it to our process group
    */
-  signal(name, isKey = false) {
-    this.#look()
+  signal(name, isFromKeyboard = false) {
+    this.#refresh()
     const groups = new Set()
-    if (isKey) groups.add(this.#ours)
+    if (isFromKeyboard) groups.add(this.#ownGroup)
     if (this.#group) {
       send(-this.#group, name)
       groups.add(this.#group)
@@ -48,36 +53,36 @@ class ProcessTree {
     for (const [pid, { group }] of this.#known) if (!groups.has(group)) send(pid, name)
   }
 
-  /** Returns whether our signals reach all of it: not what belongs to another user, as under sudo. */
+  /** Returns whether all processes can be signalled. Those of another user (under sudo) cannot. */
   canSignal() {
     return [...this.#known.keys()].every((pid) => send(pid, 0) !== 'EPERM')
   }
 
-  /** Returns whether one of those that get the keys of the terminal is not stopped. */
-  ignoresKey() {
-    this.#look()
+  /** Returns whether any process in our foreground group is not suspended. */
+  hasRunningForeground() {
+    this.#refresh()
     return [...this.#known.values()].some(
-      ({ group, isStopped }) => group === this.#ours && !isStopped,
+      ({ group, isStopped }) => group === this.#ownGroup && !isStopped,
     )
   }
 
-  /** Returns whether any of them had not ended at the last look. */
+  /** Returns whether any process was alive at the last refresh. */
   isAlive() {
     return this.#known.size > 0
   }
 
-  /** Returns whether anything has outlived the command, which has ended. */
+  /** Returns whether any descendant is alive. Call this after the command has exited. */
   hasSurvivors() {
-    // Its id may be that of another process by now.
+    // The command's pid may have been reused.
     this.#known.delete(this.#command)
-    this.#look()
+    this.#refresh()
     return this.#group !== undefined || this.#known.size > 0
   }
 
-  #look() {
-    // Without a list, those that we know can still be asked.
+  #refresh() {
+    // If processes cannot be listed, the known ones can still be probed.
     const all = processes() ?? new Map([...this.#known].filter(([pid]) => exists(pid)))
-    this.#ours = all.get(process.pid)?.group ?? this.#ours
+    this.#ownGroup = all.get(process.pid)?.group ?? this.#ownGroup
     if (this.#group && !isAlive(this.#group, all)) this.#group = undefined
 
     const living = [...all].filter(([, { hasEnded }]) => !hasEnded)
@@ -85,22 +90,24 @@ class ProcessTree {
     const isKnown = ([pid, { group, session, started }]) => {
       if (this.#session && session === this.#session) return true
       const before = this.#known.get(pid)
-      // Ids are used again.
+      // Compare start times, because pids are reused.
       const isSame = before && (before.started ?? started) === started
-      return isSame || group === this.#group || (group === this.#ours && isMarked(pid, this.#mark))
+      return (
+        isSame || group === this.#group || (group === this.#ownGroup && isMarked(pid, this.#mark))
+      )
     }
     this.#known = new Map(living.filter(isKnown))
     for (const ancestor of this.#known.keys()) {
-      for (const [pid, seen] of living) if (seen.parent === ancestor) this.#known.set(pid, seen)
+      for (const [pid, info] of living) if (info.parent === ancestor) this.#known.set(pid, info)
     }
   }
 }
 
-/** Returns whether somebody in the group has not ended. */
+/** Returns whether the group has a live member. */
 function isAlive(group, all) {
-  const members = [...all.values()].filter((seen) => seen.group === group)
-  // Where nobody waits for orphans, as in many containers, those that have ended stay in the group. And those of other
-  // users may be missing in the list.
+  const members = [...all.values()].filter((info) => info.group === group)
+  // Without an init process that reaps orphans, as in many containers, zombies stay in the group.
+  // Also, the list may omit the processes of other users.
   return exists(-group) && (members.length === 0 || members.some(({ hasEnded }) => !hasEnded))
 }
 
@@ -108,12 +115,12 @@ function isMarked(pid, mark) {
   try {
     return mark !== undefined && fs.readFileSync(`/proc/${pid}/environ`).includes(mark)
   } catch {
-    // It has ended or belongs to another user, or this is not Linux.
+    // The process has exited or belongs to another user, or this is not Linux.
     return false
   }
 }
 
-/** Returns the code of the error, if there is one: EPERM if it belongs to another user. */
+/** Sends a signal. Returns the error code on failure: EPERM for another user's process. */
 function send(pid, name) {
   try {
     process.kill(pid, name)
@@ -127,8 +134,8 @@ function exists(pid) {
 }
 
 /**
- * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number, started: string }} Seen
- * @returns {Map<number, Seen> | undefined} all processes by their ids, if they can be listed: on Windows, they cannot
+ * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number, started: string }} ProcessInfo
+ * @returns {Map<number, ProcessInfo> | undefined} all processes by pid; `undefined` if they cannot be listed, as on Windows
  */
 function processes() {
   if (process.platform === 'win32') return
@@ -150,7 +157,7 @@ function fromProc() {
       .filter((name) => /^\d+$/.test(name))
       .flatMap(readStat)
   } catch {
-    // There are too many open files.
+    // Too many open files.
     return []
   }
 }
@@ -158,9 +165,9 @@ function fromProc() {
 function readStat(pid) {
   try {
     const stat = fs.readFileSync(`/proc/${pid}/stat`, 'latin1')
-    // Before that comes the name of the program, which may contain anything.
+    // Skip the program name, which may contain any character.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    // The state is that of its first thread, which may end before the others.
+    // The state is that of the main thread, which may exit before the other threads.
     const state = fields[0] === 'Z' && fields[17] > 1 ? 'S' : fields[0]
     return [[pid, state, ...fields.slice(1, 4), fields[19]]]
   } catch {
@@ -172,10 +179,10 @@ function fromPs() {
   const columns = ['pid=', 'stat=', 'ppid=', 'pgid=', 'lstart=']
   const args = ['-A', ...columns.flatMap((column) => ['-o', column])]
   const { status, stdout } = spawnSync('ps', args, { encoding: 'utf8' })
-  // Ctrl-C may have ended it halfway.
+  // Ctrl-C may have interrupted ps.
   if (status !== 0) return []
   const rows = stdout.split('\n').map((line) => line.trim().split(/\s+/))
-  // The ps of macOS does not tell the id of a session.
+  // ps on macOS does not report session ids.
   return rows.map((row) => [...row.slice(0, 4), 0, ...row.slice(4)])
 }
 

@@ -1,5 +1,7 @@
 'use strict'
 
+// The full-screen view of `dist-lock watch`.
+
 const { stdout } = require('./output.js')
 const { onPause } = require('./signals.js')
 const { style } = require('./style.js')
@@ -7,12 +9,12 @@ const { lockTable } = require('./table.js')
 const { fit } = require('./width.js')
 
 const [HIDE_CURSOR, SHOW_CURSOR] = ['\x1b[?25l', '\x1b[?25h']
-/** Terminals disagree on how wide some characters are. What is too long all the same must not take two lines. */
+/** Terminals disagree on the width of some characters, so wrapping is disabled while drawing. */
 const [CUT_LINES, WRAP_LINES] = ['\x1b[?7l', '\x1b[?7h']
-/** To the top left; clear the line; clear what follows. */
+/** Move to the top left; clear the line; clear the rest of the screen. */
 const [HOME, CLEAR_LINE, CLEAR] = ['\x1b[H', '\x1b[2K', '\x1b[J']
 
-/** Keeps a table of locks up to date on the whole terminal, whatever size that has, until `close`. */
+/** Shows a table of locks that fills the terminal and follows its size, until `close`. */
 class Screen {
   #title
   #snapshot
@@ -20,14 +22,14 @@ class Screen {
   #time
   #isStale = false
   #redraw = () => this.#draw(true)
-  #ignorePauses
+  #removePauseHandler
 
   /** @param {string} title   the first line, before the time */
   constructor(title) {
     this.#title = title
     stdout.write(`${HIDE_CURSOR}${HOME}${CLEAR}`)
     process.stdout.on('resize', this.#redraw)
-    this.#ignorePauses = onPause(() => stdout.write(SHOW_CURSOR), this.#redraw)
+    this.#removePauseHandler = onPause(() => stdout.write(SHOW_CURSOR), this.#redraw)
   }
 
   show(snapshot) {
@@ -43,22 +45,23 @@ class Screen {
     this.#draw(false)
   }
 
-  /** Leaves the terminal as it was found, with the last table on it. */
+  /** Restores the terminal, and leaves the last table on it. */
   close() {
     process.stdout.off('resize', this.#redraw)
-    this.#ignorePauses()
+    this.#removePauseHandler()
     stdout.write(SHOW_CURSOR)
   }
 
-  /** @param {boolean} anew   something else may be on the terminal */
-  #draw(anew) {
+  /** @param {boolean} clearFirst   whether other output may be on the terminal */
+  #draw(clearFirst) {
     if (!this.#snapshot) return
-    // Some terminals, as of containers, say that they have no size.
+    // Some terminals, for example in containers, report a size of 0.
     const [rows, columns] = [process.stdout.rows || 24, process.stdout.columns || 80]
     const lines = this.#lines(rows, columns).map((line) => `${CLEAR_LINE}${line}`)
-    // The cursor stays below the table, if there is room: what follows must not write over it.
+    // Leave the cursor below the table if there is room, so that later output does not overwrite
+    // it.
     const end = lines.length < rows ? `\n${CLEAR}` : ''
-    const begin = `${HIDE_CURSOR}${CUT_LINES}${HOME}${anew ? CLEAR : ''}`
+    const begin = `${HIDE_CURSOR}${CUT_LINES}${HOME}${clearFirst ? CLEAR : ''}`
     stdout.write(`${begin}${lines.join('\n')}${end}${WRAP_LINES}`)
   }
 
@@ -67,7 +70,7 @@ class Screen {
     const title = this.#isStale
       ? red(fit(`stale: no reply from Redis since ${this.#time}`, columns))
       : dim(fit(`${this.#title}, ${this.#time}`, columns))
-    // Besides the title, an empty line, the head, and the line of the cursor.
+    // Reserve rows for the title, a blank line, the header and the cursor.
     const room = { rows: Math.max(0, rows - 4), columns }
     const { lines, more } = lockTable(this.#snapshot, room)
     const [head, ...locks] = lines
@@ -76,7 +79,7 @@ class Screen {
       locks.push(dim(fit(`and ${hidden} more`, columns)))
     }
     const all = [title, '', bold(head), ...locks]
-    // On the smallest terminals, how many there are matters most.
+    // On a tiny terminal, keep the last lines: the number of locks matters most.
     return all.slice(-Math.max(1, rows - 1))
   }
 }

@@ -1,9 +1,11 @@
 'use strict'
 
+// Signal handling: termination signals, Ctrl-Z, and shell exit codes.
+
 const os = require('node:os')
 const exitCodes = require('./exit-codes.js')
 
-/** Signals that end a program that does not expect them. */
+/** Signals that terminate a process unless it handles them. */
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2', 'SIGALRM']
 
 /**
@@ -21,24 +23,24 @@ function onSignal(listener) {
 }
 
 /**
- * Calls `before` when Ctrl-Z is about to stop us, and `after` when we go on.
+ * Calls `before` just before Ctrl-Z suspends this process, and `after` when it resumes.
  *
- * @param {() => Promise<boolean>} [mayStop]   is asked first
- * @returns {() => void} ends that
+ * @param {() => Promise<boolean>} [mayStop]   called first; `false` cancels the suspension
+ * @returns {() => void} removes the handler
  */
 function onPause(before, after, mayStop) {
-  let isAsking = false
+  let isDeciding = false
   const listen = () => process.on('SIGTSTP', pause)
   const ignore = () => void process.off('SIGTSTP', pause)
   async function pause() {
-    if (isAsking) return
-    isAsking = true
+    if (isDeciding) return
+    isDeciding = true
     const stops = !mayStop || (await mayStop())
-    isAsking = false
+    isDeciding = false
     if (!stops) return
     before()
     ignore()
-    // Stops us here, as we do not listen now, unless there is no shell that could continue us.
+    // With the listener removed, this suspends the process, unless no shell could resume it.
     process.kill(process.pid, 'SIGTSTP')
     listen()
     after()

@@ -1,35 +1,41 @@
 'use strict'
 
+// Snapshots of holders and waiters, for `ls`, `show` and `watch`.
+
 const { query, queryOne } = require('../web-locks/query.js')
 const { matches, prefixOf } = require('./pattern.js')
 
 /**
- * Who holds and who waits for the resources that match.
+ * Returns the holders and waiters of the resources that match a pattern.
  *
- * @typedef {{ held: any[], pending: any[], mode?: 'queue' | 'classic' }} Snapshot   as `locks.query()` has it, but
- *   `remaining` is `null` if it is not known; with `classic`, nobody knows who waits
+ * @typedef {{ held: any[], pending: any[], mode?: 'queue' | 'classic' }} Snapshot   as from `locks.query()`, but
+ *   `remaining` is `null` if unknown; in `classic` (polling) mode, waiters are unknown
  * @param {import('../api/manager.js').Manager} manager
  * @param {string} [pattern]
  * @returns {Promise<Snapshot>}
  */
 async function snapshot(manager, pattern) {
   const { held, pending } = await query(manager, prefixOf(pattern))
-  const isMeant = matches(pattern)
-  const meant = ({ name }) => isMeant(name)
-  return known(manager, { held: held.filter(meant), pending: pending.filter(meant) })
+  const isMatch = matches(pattern)
+  const hasMatchingName = ({ name }) => isMatch(name)
+  return markUnknown(manager, {
+    held: held.filter(hasMatchingName),
+    pending: pending.filter(hasMatchingName),
+  })
 }
 
-/** The same for one resource, without looking through the database. */
+/** Returns the holders and waiters of one resource, without scanning the database. */
 async function snapshotOne(manager, name) {
-  return known(manager, await queryOne(manager, name))
+  return markUnknown(manager, await queryOne(manager, name))
 }
 
 /**
- * Says what is not known. Where there is no queue, Redis need not tell when a lock ends, since its user may lack the
- * right. Such a lock must not pass for one that never ends, which somebody would take away from its holder.
+ * Adds the mode, and marks unknown expiries as `null`. In polling mode, the user may lack the ACL
+ * permission to read a lock's TTL. Such a lock must not appear to have no expiry, or an operator
+ * might revoke it.
  */
-async function known({ locks }, snapshot) {
-  // A replica does not say.
+async function markUnknown({ locks }, snapshot) {
+  // `info()` fails on a replica.
   const { mode } = await locks.info().catch(() => ({}))
   if (mode !== 'queue') for (const lock of snapshot.held) lock.remaining ??= null
   return mode ? { ...snapshot, mode } : snapshot

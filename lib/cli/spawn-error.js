@@ -1,12 +1,14 @@
 'use strict'
 
+// Diagnoses why the command of `dist-lock run` could not be started.
+
 const fs = require('node:fs')
 const path = require('node:path')
 const { getSystemErrorMap } = require('node:util')
 const { sanitize } = require('../format/sanitize.js')
 const exitCodes = require('./exit-codes.js')
 
-/** Finds the cause behind a code of the system, which may stand for several. */
+/** Finds the specific cause of each errno, which may have several. */
 const CAUSES = {
   ENOENT: missing,
   EACCES: forbidden,
@@ -16,16 +18,18 @@ const CAUSES = {
 }
 
 /**
- * Says why a command could not be started.
+ * Explains a spawn error.
  *
  * @param {string} file   as on the command line
  * @param {NodeJS.ErrnoException} error
- * @returns {{ exitCode: number, why: string }} what a shell would end with, and the cause
+ * @returns {{ exitCode: number, why: string }} the exit code that a shell would use, and the cause
  */
 function explainSpawnError(file, { code, errno, message }) {
-  const [, words = message] = getSystemErrorMap().get(errno) ?? []
+  const [, description = message] = getSystemErrorMap().get(errno) ?? []
   const [exitCode, what] =
-    code === 'ENOENT' ? [exitCodes.NOT_FOUND, 'command not found'] : [exitCodes.CANNOT_RUN, words]
+    code === 'ENOENT'
+      ? [exitCodes.NOT_FOUND, 'command not found']
+      : [exitCodes.CANNOT_RUN, description]
   const isWindows = process.platform === 'win32'
   const cause = isWindows ? 'run batch files, such as npm, with cmd /c' : CAUSES[code]?.(file)
   return { exitCode, why: cause ? `${what}: ${cause}` : what }
@@ -34,7 +38,9 @@ function explainSpawnError(file, { code, errno, message }) {
 function missing(file) {
   const found = find(file)
   if (found === undefined) {
-    const advice = /[\s=]/.test(file) ? '; use sh -c to run a whole command line, and env to set variables' : ''
+    const advice = /[\s=]/.test(file)
+      ? '; use sh -c to run a whole command line, and env to set variables'
+      : ''
     return (file.includes('/') ? 'there is no such file' : 'it is not in the PATH') + advice
   }
   const interpreter = interpreterOf(found)
@@ -61,14 +67,14 @@ function forbidden(file) {
     : `this user may not execute ${sanitize(interpreter)}, the interpreter in its first line (#!)`
 }
 
-/** The file that the system has tried to run: for a name without a slash, in the PATH. */
+/** Resolves the file that the system tried to run. A name without a slash is looked up in PATH. */
 function find(file) {
   const { PATH = '/bin:/usr/bin' } = process.env
   const folders = file.includes('/') ? [''] : PATH.split(':')
   return folders.map((folder) => path.join(folder, file)).find((file) => fs.existsSync(file))
 }
 
-/** What a script names in its first line; `undefined` for a program. */
+/** The interpreter in a script's shebang line; `undefined` for a binary. */
 function interpreterOf(file) {
   const beginning = Buffer.alloc(256)
   try {
@@ -82,8 +88,8 @@ function interpreterOf(file) {
 }
 
 /**
- * The name of a command, for a message. If somebody has written a whole line as one word, or `PASSWORD=… command`, only
- * its beginning is shown.
+ * Formats a command name for a message. If it is a whole command line in one argument, or an
+ * assignment such as `PASSWORD=…`, only its start is shown, because the rest may be a secret.
  *
  * @param {string} file
  */

@@ -1,9 +1,12 @@
 'use strict'
 
+// ANSI colours.
+
 const CODES = { bold: 1, dim: 2, red: 31, green: 32, yellow: 33 }
 
 /**
- * Functions that colour a text on a terminal, and leave it alone elsewhere or if NO_COLOR is set.
+ * Returns functions that colour a string on a terminal. They return it unchanged elsewhere, or if
+ * NO_COLOR is set.
  *
  * @param {{ isTTY?: boolean }} stream   where it will be written
  * @returns {Record<keyof typeof CODES, (text: string) => string>}

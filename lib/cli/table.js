@@ -1,18 +1,20 @@
 'use strict'
 
+// The lock table of `ls` and `watch`, and the formatting of its cells.
+
 const { sanitize } = require('../format/sanitize.js')
 const { formatDuration } = require('./duration.js')
 const { GAP, layOut } = require('./layout.js')
 
-const HEAD = ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING']
-const [RESOURCE, MODE, OWNER, TOKEN, ENDS_IN, WAITING] = HEAD.keys()
+const HEADER = ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING']
+const [RESOURCE, MODE, OWNER, TOKEN, ENDS_IN, WAITING] = HEADER.keys()
 
 /**
- * Locks as a table: a line for each holder, and for each queue whose lock is free at the moment.
+ * Builds the table: one row per holder, and one per queue whose lock currently has no holder.
  *
  * @param {import('./snapshot.js').Snapshot} snapshot
- * @param {{ rows: number, columns: number }} [room]   the lines besides the head, and how long they may be
- * @returns {{ lines: Iterable<string>, more: number }} `more`: how many lines there is no room for
+ * @param {{ rows: number, columns: number }} [room]   the space available, excluding the header
+ * @returns {{ lines: Iterable<string>, more: number }} `more`: the number of rows that did not fit
  */
 function lockTable({ held, pending, mode }, room) {
   const waiting = waitersOf(pending)
@@ -21,9 +23,9 @@ function lockTable({ held, pending, mode }, room) {
   const all = [...held, ...Array.from(free, (name) => ({ name }))]
   all.sort(({ name: a }, { name: b }) => (a < b ? -1 : a > b ? 1 : 0))
 
-  const nobody = mode === 'classic' ? '–' : 0
+  const noWaiters = mode === 'classic' ? '–' : 0
   const cellsOf = (lock) => {
-    const count = String(waiting.get(lock.name) ?? nobody)
+    const count = String(waiting.get(lock.name) ?? noWaiters)
     if (lock.mode === undefined) return [formatName(lock.name), '–', '–', '–', '–', count]
     const token = String(lock.fencingToken ?? '–')
     return [
@@ -35,9 +37,9 @@ function lockTable({ held, pending, mode }, room) {
       count,
     ]
   }
-  if (!room) return { lines: layOut(HEAD, all, cellsOf), more: 0 }
+  if (!room) return { lines: layOut(HEADER, all, cellsOf), more: 0 }
   const first = all.slice(0, room.rows)
-  const lines = layOut(HEAD, first, cellsOf, (widths) => narrow(widths, room.columns))
+  const lines = layOut(HEADER, first, cellsOf, (widths) => narrow(widths, room.columns))
   return { lines, more: all.length - first.length }
 }
 
@@ -48,44 +50,48 @@ function waitersOf(pending) {
   return counts
 }
 
-/** How narrow the columns of texts may become before others are left out. */
-const LEAST = { [RESOURCE]: 30, [OWNER]: 12 }
+/** The widths to which the text columns may shrink before other columns are hidden. */
+const MIN_WIDTHS = { [RESOURCE]: 30, [OWNER]: 12 }
 
-/** Leaves out what matters least to people who watch, and then shortens owners and names. */
+/**
+ * Fits the table to the terminal: hides the least important columns, then shortens the text ones.
+ */
 function narrow(natural, columns) {
   const widths = [...natural]
-  const least = widths.map((width, at) => Math.min(width, LEAST[at] ?? width))
+  const minWidths = widths.map((width, at) => Math.min(width, MIN_WIDTHS[at] ?? width))
   const excess = (widths) => {
-    const there = widths.filter((width) => width > 0)
-    return there.reduce((sum, width) => sum + width + GAP.length, -GAP.length) - columns
+    const visible = widths.filter((width) => width > 0)
+    return visible.reduce((sum, width) => sum + width + GAP.length, -GAP.length) - columns
   }
   for (const at of [TOKEN, MODE, ENDS_IN, WAITING, OWNER]) {
-    if (excess(least) > 0) widths[at] = least[at] = 0
+    if (excess(minWidths) > 0) widths[at] = minWidths[at] = 0
   }
   for (const at of [OWNER, RESOURCE]) {
-    if (excess(widths) > 0) widths[at] = Math.max(least[at], widths[at] - excess(widths))
+    if (excess(widths) > 0) widths[at] = Math.max(minWidths[at], widths[at] - excess(widths))
   }
   if (excess(widths) > 0) widths[RESOURCE] = columns
   return widths
 }
 
-/** `exclusive`, `shared`, or how many may hold it. */
+/** `exclusive`, `shared`, or the number of semaphore permits. */
 function modeOf({ mode, permits }) {
   return permits === undefined ? mode : `${permits} permits`
 }
 
-/** How long a lock lives unless it is renewed. */
+/** The time until a lock expires unless it is renewed. */
 function formatRemaining({ remaining }) {
   if (remaining === null) return '–'
   return remaining === undefined ? 'never' : formatDuration(remaining)
 }
 
-/** The most characters of a name that a table has room for. */
-const MOST = 200
+/** The maximum number of characters of a name in a table. */
+const MAX_NAME_LENGTH = 200
 
-/** A name or an owner, safe to show. A space at its end would make it look like another one. */
+/**
+ * Sanitizes a name or owner. Leading or trailing whitespace is marked, so that names look distinct.
+ */
 function formatName(text) {
-  return sanitize(text ?? '', MOST).replace(/^\s|\s$/g, '�') || '–'
+  return sanitize(text ?? '', MAX_NAME_LENGTH).replace(/^\s|\s$/g, '�') || '–'
 }
 
 module.exports = { formatRemaining, lockTable, modeOf, formatName, waitersOf }

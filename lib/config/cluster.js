@@ -1,13 +1,14 @@
 'use strict'
 
+// Cluster settings: seed nodes, credentials, the database and address maps.
+
 const net = require('node:net')
 const url = require('./clients/url.js')
 const { describeValue } = require('../format/redact.js')
 const { warn } = require('../diagnostics/warnings.js')
 
 /**
- * Reads the nodes through which the rest of a Cluster is found. Each may be `{ host, port }`, a URL,
- * `'host:port'` or a port.
+ * Reads the seed nodes of a Cluster. Each may be `{ host, port }`, a URL, `'host:port'` or a port.
  *
  * @param {unknown} list
  * @returns {import('./settings.js').Read[]} the settings of each; at least one
@@ -39,14 +40,15 @@ function startupNode(given) {
 }
 
 /**
- * The login of the first of these places that has a password, and a user who is named without one completes it.
+ * Returns the credentials of the first candidate that has a password. If they lack a username, it
+ * is taken from a candidate that has a username but no password.
  *
- * @param {import('./settings.js').Read[]} places
+ * @param {import('./settings.js').Read[]} candidates
  */
-function firstCredentials(places) {
-  const alone = places.find((place) => place.username && !hasPassword(place))
-  const { username, password, credentials } = places.find(hasPassword) ?? {}
-  return { username: username || alone?.username, password, credentials }
+function firstCredentials(candidates) {
+  const userOnly = candidates.find((candidate) => candidate.username && !hasPassword(candidate))
+  const { username, password, credentials } = candidates.find(hasPassword) ?? {}
+  return { username: username || userOnly?.username, password, credentials }
 }
 
 function hasPassword({ password, credentials }) {

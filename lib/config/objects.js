@@ -1,6 +1,8 @@
 'use strict'
 
-/** Whether two objects have the same properties with the same values; one of them may not exist yet. */
+// Helpers for comparing and enumerating option objects.
+
+/** Whether two objects have the same properties and values. `before` may be undefined. */
 function shallowEqual(before, now) {
   if (before === undefined) return false
   for (const name in now) if (!Object.is(now[name], before[name])) return false
@@ -9,8 +11,8 @@ function shallowEqual(before, now) {
 }
 
 /**
- * The names of the properties that a caller has given an object, inherited ones too; without those that a program has
- * added to all objects.
+ * The names of an object's own and inherited enumerable properties, except those inherited from
+ * `Object.prototype`.
  *
  * @param {any} object
  * @returns {string[]}

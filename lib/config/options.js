@@ -1,5 +1,7 @@
 'use strict'
 
+// Defaults and validation of manager and per-call options.
+
 const { describeValue, describeName } = require('../format/redact.js')
 const { propertyNames } = require('./objects.js')
 const { warn } = require('../diagnostics/warnings.js')
@@ -32,25 +34,27 @@ function withDefaults(options) {
   if (typeof options !== 'object' && typeof options !== 'function') {
     throw new TypeError(`Expected \`options\` to be an object; got ${describeValue(options)}`)
   }
-  // Its command `ttl` would be taken for that option.
+  // A client's `ttl` command would be mistaken for the option.
   if ('sendCommand' in options || 'send_command' in options) {
     throw new TypeError(
       'Expected `options` to be an object of options; got a client: pass several servers as a list, [a, b, c]',
     )
   }
-  // The defaults also apply to an object that takes none. Those of the package `config` would throw.
+  // A non-extensible object is left unchanged, and the defaults still apply. Writing to an object
+  // from the `config` package would throw.
   for (const name of Object.isExtensible(options) ? WRITTEN_BACK : []) {
     if (options[name] === undefined) Reflect.set(options, name, DEFAULTS[name])
   }
-  for (const name of propertyNames(options)) if (!Object.hasOwn(DEFAULTS, name)) warnOf(name)
+  for (const name of propertyNames(options))
+    if (!Object.hasOwn(DEFAULTS, name)) warnUnknownOption(name)
   return options
 }
 
-/** The unknown options that were warned of. */
+/** Unknown options that have already caused a warning. */
 const unknown = new Set()
 
-/** Not an error, because version 2 accepted any. */
-function warnOf(name) {
+/** Warns instead of throwing, because version 2 accepted any option. */
+function warnUnknownOption(name) {
   const quoted = describeName(name)
   if (unknown.has(quoted)) return
   unknown.add(quoted)
@@ -59,8 +63,8 @@ function warnOf(name) {
 }
 
 /**
- * For calls that version 2 did not have. They also take an object of the manager's options, with what `distLock` has
- * written into it.
+ * Rejects unknown options, for calls that version 2 did not have. The manager's options object is
+ * accepted too, including the defaults that `distLock` wrote into it.
  */
 function assertKnownOptions(call, names, options, manager) {
   for (const name of propertyNames(options)) {
@@ -79,12 +83,12 @@ function current(options, name) {
 }
 
 /** The value for one call: its own, the manager's, or the default. */
-function callOption(own, manager, otherwise) {
+function callOption(own, manager, fallback) {
   if (own !== undefined) return own
-  return manager === undefined ? otherwise : manager
+  return manager === undefined ? fallback : manager
 }
 
-/** With less, a lock would be over by the time its holder may believe in it: clocks differ by that much. */
+/** A shorter lease would expire on arrival, because of the clock drift allowance. */
 const MIN_TTL = 3
 
 /** A whole number of milliseconds; a string of digits is accepted. */
@@ -111,7 +115,9 @@ function retryDelay(value) {
   return number >= 1 && number <= MAX_TIMER_DELAY ? Math.trunc(number) : 1
 }
 
-/** As in version 2: only the number −1 and Infinity mean no limit, and nonsense means one try. */
+/**
+ * As in version 2: only the number −1 and Infinity mean no limit, and invalid values mean one try.
+ */
 function maxRetries(value) {
   if (value === -1) return Infinity
   const number = toNumber(value)
@@ -125,12 +131,12 @@ function timeout(value) {
   return duration('timeout', value, 0)
 }
 
-/** How many may hold a lock at once, in the core's numbers: −1 for an exclusive lock, 0 for any number. */
+/** Lock modes as the core encodes them. A positive number is a semaphore's permit count. */
 const [EXCLUSIVE, SHARED] = [-1, 0]
-/** In place of such a number: take the lock from whoever has it. */
+/** A pseudo-mode: revoke the current holders and acquire the lock. */
 const STEAL = -2
 
-/** Turns `mode` or `permits` into the core's number. */
+/** Converts `mode` or `permits` to the core's encoding. */
 function lockMode({ mode, permits }) {
   if (mode !== undefined && mode !== 'exclusive' && mode !== 'shared') {
     throw new TypeError(
@@ -158,8 +164,8 @@ function maxHold(value) {
   return duration('maxHold', value, 1)
 }
 
-/** Managers share a connection only if these options are equal. With the minimum of each. */
-const OF_CONNECTION = {
+/** The connection options and their minimums. Managers share a connection only if all are equal. */
+const CONNECTION_MINIMUMS = {
   connectTimeout: 1,
   commandTimeout: 1,
   nodeTimeout: 1,
@@ -170,7 +176,7 @@ const OF_CONNECTION = {
 
 function connectionOptions(options) {
   const all = {}
-  for (const name of Object.keys(OF_CONNECTION)) {
+  for (const name of Object.keys(CONNECTION_MINIMUMS)) {
     all[name] = name === 'minReplicas' ? minReplicas(options) : connectionOption(options, name)
   }
   return all
@@ -190,8 +196,8 @@ function minReplicas(options) {
 }
 
 /**
- * Whether `options` still are what `before` was made from. Every call asks this, so each option is written
- * out: looking up a property by a variable takes a hundred times as long.
+ * Whether the connection options still equal `before`. This runs on every call, so the comparisons
+ * are unrolled: a computed property lookup is a hundred times slower.
  */
 function isSameConnection(options, before) {
   return (
@@ -204,32 +210,32 @@ function isSameConnection(options, before) {
   )
 }
 
-function is(before, value, otherwise) {
-  return before === (value === undefined ? otherwise : value)
+function is(before, value, fallback) {
+  return before === (value === undefined ? fallback : value)
 }
 
 function connectionOption(options, name) {
   const value = current(options, name)
-  const number = duration(name, value, OF_CONNECTION[name])
+  const number = duration(name, value, CONNECTION_MINIMUMS[name])
   if (number <= MAX_TIMER_DELAY) return number
   throw new RangeError(
     `Expected \`${name}\` to be at most ${MAX_TIMER_DELAY}; got ${describeValue(value)}`,
   )
 }
 
-function duration(name, value, least) {
+function duration(name, value, min) {
   if (typeof value !== 'number' || Number.isNaN(value)) {
     throw new TypeError(
       `Expected \`${name}\` to be a number of milliseconds; got ${describeValue(value)}`,
     )
   }
-  if (value < least) {
-    throw new RangeError(`Expected \`${name}\` to be ${least} or more; got ${describeValue(value)}`)
+  if (value < min) {
+    throw new RangeError(`Expected \`${name}\` to be ${min} or more; got ${describeValue(value)}`)
   }
   return value
 }
 
-/** Anything that can be listened to like an `AbortSignal`. */
+/** Accepts any object with the interface of an `AbortSignal`. */
 function signal(value) {
   if (value === undefined) return undefined
   const isSignal =

@@ -1,28 +1,30 @@
 'use strict'
 
+// The source for Redlock: several independent servers, of which a majority must grant a lock.
+
 const { isDeepStrictEqual } = require('node:util')
 const { Redacted } = require('../format/redact.js')
 const { shallowEqual } = require('./objects.js')
 
-/** One source per list, by its first client: 10,000 managers on the same clients watch them once. */
+/**
+ * One source per list, keyed by its first client, so that 10,000 managers watch the clients once.
+ */
 const quorums = new WeakMap()
 
 /**
- * Combines the sources of several independent servers into one: whoever has a lock on a majority of them
- * holds it.
- *
- * Throws a `TypeError` if two are the same server.
+ * Combines the sources of independent servers into one Redlock source. Throws a `TypeError` if two
+ * are the same server.
  *
  * @param {import('./source.js').Source[]} members
  */
 function quorumOf(members) {
   const first = members.find((member) => member.canClose) ?? members[0]
-  const ofFirst = quorums.get(first) ?? []
-  const known = ofFirst.find((quorum) => quorum.isOf(members))
+  const candidates = quorums.get(first) ?? []
+  const known = candidates.find((quorum) => quorum.hasMembers(members))
   if (known) return known
 
   const quorum = new QuorumSource(members)
-  quorums.set(first, [...ofFirst, quorum])
+  quorums.set(first, [...candidates, quorum])
   return quorum
 }
 
@@ -37,7 +39,7 @@ class QuorumSource {
     this.prefix()
   }
 
-  isOf(members) {
+  hasMembers(members) {
     const known = this.#members
     return (
       members.length === known.length && members.every((one, at) => isSameSource(one, known[at]))
@@ -52,7 +54,7 @@ class QuorumSource {
   settings() {
     const read = this.#members.map((member) => member.settings())
     if (!shallowEqual(this.#read, read)) {
-      mustBeIndependent(read)
+      assertIndependent(read)
       this.#settings = new Redacted({ members: read })
       this.#read = read
     }
@@ -74,7 +76,7 @@ class QuorumSource {
     return this.#members.some((member) => member.canClose)
   }
 
-  /** Whether the program closed so many of its clients that the rest are no majority. */
+  /** Whether the application has closed so many clients that no quorum remains. */
   closed() {
     const open = this.#members.filter((member) => !member.closed())
     return open.length <= this.#members.length / 2
@@ -85,7 +87,7 @@ class QuorumSource {
   }
 }
 
-function mustBeIndependent(settings) {
+function assertIndependent(settings) {
   const seen = new Set()
   for (const one of settings) {
     const addresses = addressesOf(one)
@@ -97,7 +99,9 @@ function mustBeIndependent(settings) {
   }
 }
 
-/** Each address that leads to a server, or to the sentinels or nodes that name it. */
+/**
+ * The addresses that identify a server: its own, or those of its Sentinels or Cluster seed nodes.
+ */
 function addressesOf({ memory, path, sentinels, cluster, host, port }) {
   const all = ({ addresses }, of) => addresses.map((one) => `${of} of ${one.host}:${one.port}`)
   if (memory !== undefined) return [`memory:${memory}`]
@@ -106,7 +110,7 @@ function addressesOf({ memory, path, sentinels, cluster, host, port }) {
   return [path ?? `${host}:${port}`]
 }
 
-/** Each URL makes a source of its own. */
+/** Compares clients by identity, and URLs by settings, because each URL creates a new source. */
 function isSameSource(one, other) {
   if (one === other) return true
   if (one.canClose || other.canClose || one.prefix() !== other.prefix()) return false

@@ -1,5 +1,7 @@
 'use strict'
 
+// Validates and normalizes connection settings for the native addon.
+
 const net = require('node:net')
 const { unbracketed, unquoted } = require('./clients/url.js')
 const {
@@ -13,7 +15,7 @@ const { Redacted, describeValue } = require('../format/redact.js')
 const { tlsSettings } = require('./tls.js')
 
 /**
- * What a file of `clients/` reads: named as in ConnectionSettings, but with the client's own values.
+ * The raw settings that an adapter in `clients/` returns, before validation.
  *
  * @typedef {object} Read
  * @property {string} [memory]
@@ -39,10 +41,10 @@ const { tlsSettings } = require('./tls.js')
 /**
  * Where and how to connect, as passed to Rust. Frozen; what is not set is absent.
  *
- * - `members`: the settings of independent servers, and nothing else
- * - `memory`: the name of a store in this process, and nothing else
+ * - `members`: the settings of the Redlock nodes, and nothing else
+ * - `memory`: the name of an in-memory backend, and nothing else
  * - `host` and `port`, with `family` 4 or 6 if only that one may be used; or `path`, a unix socket; or
- *   `sentinels`, which know where the primary is; or `cluster`, some of its nodes
+ *   `sentinels`, which locate the primary; or `cluster`, the seed nodes
  * - `db`, always
  * - `username` and `password`, or `credentials()`, which is called when connecting
  * - `tls`, see `tls.js`
@@ -78,37 +80,41 @@ function server(read) {
 }
 
 function socketPath(path) {
-  mustBeGiven('path', path)
+  assertNotUnset('path', path)
   if (!/:\/\/|\?\w+=/.test(path)) return path
-  throw new TypeError('Expected `path` to be the path of a unix socket; got a URL: pass it as `url`')
+  throw new TypeError(
+    'Expected `path` to be the path of a unix socket; got a URL: pass it as `url`',
+  )
 }
 
 /** @returns {Address} */
 function address({ host, port, family }, defaultPort = 6379) {
   const name = hostName(settingString('host', host) ?? '')
-  // An IP address has a family of its own. Node, too, ignores `family` then.
+  // An IP address implies its family. Node also ignores `family` in that case.
   const kind = net.isIP(name) ? undefined : addressFamily(family)
   return { host: name, port: portNumber(port, defaultPort), ...(kind && { family: kind }) }
 }
 
-/** These words are what a template makes of a variable that does not exist. */
-function mustBeGiven(setting, value) {
+/** Rejects the strings that a template literal produces for an unset variable. */
+function assertNotUnset(setting, value) {
   if (value !== 'undefined' && value !== 'null') return
   throw new TypeError(
     `Expected \`${setting}\` to name a server; got ${describeValue(value)}: is an environment variable missing?`,
   )
 }
 
-/** A name or an address; not a whole URL, whose password would be looked up as a name, and shown. */
+/**
+ * Validates a host. A whole URL is rejected, because its password would be sent to DNS and logged.
+ */
 function hostName(value) {
   const name = unbracketed(unquoted(value))
-  mustBeGiven('host', name)
+  assertNotUnset('host', name)
   if (net.isIP(name) || /^[\p{L}\p{M}\p{N}_.-]+$/u.test(name)) return name
-  throw new TypeError(`${HOST}; got ${insteadOfHost(name)}`)
+  throw new TypeError(`${HOST}; got ${describeInvalidHost(name)}`)
 }
 const HOST = 'Expected `host` to be the name or address of a server'
 
-function insteadOfHost(text) {
+function describeInvalidHost(text) {
   if (text.includes('://')) return 'a URL: pass it as `url`'
   if (text.startsWith('/')) return 'a path: pass it as `path`'
   if (/^[^:]+:\d+$/.test(text)) return 'a host with a port: pass the port as `port`'
@@ -129,9 +135,10 @@ function sentinels(read) {
   if (!Array.isArray(read.sentinels) || !read.sentinels.every((one) => one?.host)) {
     throw new TypeError('Expected `sentinels` to be a list such as [{ host, port }]')
   }
-  if (read.sentinels.length === 0) throw new TypeError('Expected `sentinels` to list at least one Sentinel')
+  if (read.sentinels.length === 0)
+    throw new TypeError('Expected `sentinels` to list at least one Sentinel')
   if (typeof name !== 'string' || name === '' || name.includes('://')) {
-    throw new TypeError("Expected `name` to be the Sentinel name of the primary, such as mymaster")
+    throw new TypeError('Expected `name` to be the Sentinel name of the primary, such as mymaster')
   }
   const user = credentialString('sentinelUsername', sentinelUsername) ?? ''
   const password = credentialString('sentinelPassword', sentinelPassword) ?? ''
@@ -147,13 +154,13 @@ function sentinels(read) {
   })
 }
 
-/** All nodes have the same users and encryption, so what is set for one applies to all. */
+/** All nodes share credentials and TLS settings, so those given for one node apply to all. */
 function clusterSettings(read) {
   const nodes = startupNodes(read.cluster)
-  const ofAny = (name) => nodes.find((node) => isSet(node[name]))?.[name]
+  const fromAnyNode = (name) => nodes.find((node) => isSet(node[name]))?.[name]
   const addresses = nodes.map((node) => address({ ...node, family: node.family ?? read.family }))
   let { natMap } = read
-  let tls = read.tls ?? ofAny('tls')
+  let tls = read.tls ?? fromAnyNode('tls')
   if (typeof natMap === 'function') {
     const servername = servernameFor(natMap, addresses, tls)
     tls = { ...tls, servername: tls.servername || servername }
@@ -178,7 +185,7 @@ function addressMap(natMap) {
     )
   }
   const entries = Object.entries(natMap).map(([from, to]) => [from, address(to)])
-  // Rust reads inherited names, too.
+  // The addon also reads inherited properties.
   return Object.setPrototypeOf(Object.fromEntries(entries), null)
 }
 
@@ -189,7 +196,7 @@ function addressFamily(value) {
   throw new TypeError(`Expected \`family\` to be 0, 4 or 6; got ${describeValue(value)}`)
 }
 
-/** `NaN` for anything else. `Number` would make 1 of `true`, and 0 of an empty list. */
+/** Parses an integer, or returns `NaN`. `Number` alone would convert `true` to 1 and `[]` to 0. */
 function wholeNumber(value) {
   const isNumber = ['number', 'bigint', 'string'].includes(typeof value)
   const number = isNumber ? Number(value) : NaN
@@ -199,7 +206,7 @@ function wholeNumber(value) {
 function database(value) {
   const isNone = !isSet(value) || value === '' || value === false
   const db = isNone ? 0 : wholeNumber(value)
-  // Redis knows no larger ones, and Rust would take them for others.
+  // Redis supports no larger index, and the conversion to Rust would wrap it.
   if (db >= 0 && db < 2 ** 31) return db
   throw new TypeError(`Expected \`db\` to be the number of a database; got ${describeValue(value)}`)
 }
@@ -208,7 +215,7 @@ function authentication({ username, password, credentials }) {
   if (typeof password === 'function') return { credentials: withPassword(username, password) }
   if (isSet(credentials)) {
     if (typeof credentials === 'function') return { credentials }
-    // A password in its place may be a number.
+    // Do not show a number: it may be a misplaced password.
     const got = typeof credentials === 'number' ? 'a number' : describeValue(credentials)
     throw new TypeError(`Expected \`credentials\` to be a function; got ${got}`)
   }
@@ -219,12 +226,12 @@ function authentication({ username, password, credentials }) {
   return secret ? { password: secret } : {}
 }
 
-const askers = new WeakMap()
+const passwordProviders = new WeakMap()
 
-/** Turns a function that returns a password into `credentials`: always the same, so that managers share a connection. */
+/** Wraps a password function as `credentials`. Memoized, so that managers share a connection. */
 function withPassword(username, password) {
-  if (!askers.has(password)) askers.set(password, new Map())
-  const byUser = askers.get(password)
+  if (!passwordProviders.has(password)) passwordProviders.set(password, new Map())
+  const byUser = passwordProviders.get(password)
   if (!byUser.has(username)) {
     byUser.set(username, async () => ({ username, password: await password() }))
   }

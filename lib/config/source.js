@@ -1,12 +1,16 @@
 'use strict'
 
-// No command is sent through the caller's client, but it gets listeners, and some of its methods are wrapped to hear
-// their calls (`lib/config/clients/intercept.js`). Its settings are read for each call, because version 2 followed `select()` and
-// `auth()`. That costs less than a microsecond, and settings objects keep their identity while nothing changes.
-// No client of any version reports every way of being closed, so while calls wait, their client
-// is checked every 25 ms; where there is no client, nothing is. A lock is released and extended where it was
-// acquired, whatever its client has selected since: otherwise it would be looked for in the wrong place, and
-// renewed on in the right one.
+// Sources: where a manager gets its connection settings, from a client, a URL or an object.
+//
+// - No command is sent through the application's client. It only gets listeners, and some methods
+//   are wrapped to observe their calls (`clients/intercept.js`).
+// - A client's settings are read on every call, because version 2 followed `select()` and `auth()`.
+//   That takes under a microsecond, and the settings object keeps its identity until a value
+//   changes.
+// - No client reports every way of being closed, so it is polled every 25 ms while calls are
+//   pending. Sources without a client are not polled.
+// - A lock is released and extended where it was acquired, whatever the client has selected since.
+//   Otherwise the release would go to the wrong database while renewal continued in the right one.
 
 const { errorMonitor } = require('node:events')
 const { performance, setTimeout, sleep } = require('../runtime/clock.js')
@@ -18,12 +22,14 @@ const { shallowEqual } = require('./objects.js')
 const { connectionSettings } = require('./settings.js')
 const { currentOptions } = require('./tls.js')
 
-/** Milliseconds between two looks at the commands that a client keeps. */
-const PAUSE = 5
-/** Waits for those commands whose ends are less than so many milliseconds apart are one. */
-const TOGETHER = 100
-/** How long Redis may take to answer those that were sent. One that blocks, such as BLPOP, may never be answered. */
-const LONGEST = 1000
+/** Milliseconds between polls of a client's command queues. */
+const POLL_INTERVAL = 5
+/** Waits whose deadlines are less than this many milliseconds apart are merged. */
+const MERGE_WINDOW = 100
+/**
+ * Milliseconds to wait for replies to sent commands. A blocking one, like BLPOP, may never get one.
+ */
+const REPLY_TIMEOUT = 1000
 
 /** One Source per client, so that 10,000 managers on one client watch it once. */
 const sources = new WeakMap()
@@ -39,12 +45,12 @@ const sources = new WeakMap()
  * @typedef {FixedSource | ClientSource | ReturnType<typeof quorumOf>} Source
  */
 function toSource(input) {
-  if (!isList(input)) return toSourceOfOne(input)
+  if (!isList(input)) return toSingleSource(input)
   const members = toSources(input)
   return members.length === 1 ? members[0] : quorumOf(members)
 }
 
-/** A Proxy that has been revoked throws. */
+/** `Array.isArray` throws for a revoked Proxy. */
 function isList(input) {
   try {
     return Array.isArray(input)
@@ -53,14 +59,14 @@ function isList(input) {
   }
 }
 
-function toSourceOfOne(input) {
+function toSingleSource(input) {
   const client = underlying(input)
   const known = sources.get(client)
   if (known) return known
 
-  const { row, subject } = recognise(client)
-  if (!row.closed) return new FixedSource(subject, row)
-  const source = new ClientSource(client, row)
+  const { adapter, subject } = recognise(client)
+  if (!adapter.closed) return new FixedSource(subject, adapter)
+  const source = new ClientSource(client, adapter)
   sources.set(client, source)
   return source
 }
@@ -69,7 +75,7 @@ function toSources(list) {
   if (list.length === 0) throw new TypeError(`${EXPECTED}; got an empty list`)
   return Array.from(list, (input, number) => {
     try {
-      return toSourceOfOne(input)
+      return toSingleSource(input)
     } catch (error) {
       error.message = error.message.replace('`source`', `\`source[${number}]\``)
       throw error
@@ -82,9 +88,9 @@ class FixedSource {
   #settings
   #prefix
 
-  constructor(input, row) {
-    this.#settings = connectionSettings(row.read(input))
-    this.#prefix = row.prefix?.(input) ?? ''
+  constructor(input, adapter) {
+    this.#settings = connectionSettings(adapter.read(input))
+    this.#prefix = adapter.prefix?.(input) ?? ''
   }
 
   settings() {
@@ -110,26 +116,28 @@ class FixedSource {
 /** A client, whose settings are read again whenever they are needed. */
 class ClientSource {
   #client
-  #row
-  #memory
+  #adapter
+  #state
   #read
   #settings
-  /** Fulfilled when nobody waits for the client's commands any more. */
+  /** Resolves when all waits for the client's queued commands have finished. */
   #caughtUp
-  /** Until when the latest wait for the client to send its commands lasts, while it does. */
-  #waitsUntil = -Infinity
-  /** Whether the client was closed at the last look, and what tells each listener of that. */
+  /** The deadline of the latest wait for the offline queue, while that wait is in progress. */
+  #waitDeadline = -Infinity
+  /** Whether the client was closed at the last check. */
   #wasClosed = false
-  #tellLater = []
+  /** One function per `onEnd` listener, which schedules a delayed call to it. */
+  #delayedNotifiers = []
 
-  constructor(client, row) {
+  constructor(client, adapter) {
     this.#client = client
-    this.#row = row
-    // Not before its settings have been read: a client that is refused is not touched.
+    this.#adapter = adapter
+    // Validate the settings first, so that a rejected client is not modified.
     this.settings()
-    this.#memory = row.remember?.(client)
-    // As in version 2: without any listener, ECONNREFUSED would end the program. Clients of redis 4 and newer, which
-    // version 2 did not work with, tell who connects them; but only while nobody listens.
+    this.#state = adapter.track?.(client)
+    // As in version 2: without a listener, ECONNREFUSED would crash the process. Clients of redis 4
+    // and later, which version 2 did not support, reject `connect()` instead, but only if they have
+    // no error listener.
     if (!('isOpen' in client)) client.on('error', () => {})
   }
 
@@ -140,8 +148,8 @@ class ClientSource {
    * @returns {import('./settings.js').ConnectionSettings}
    */
   settings() {
-    const read = this.#row.read(this.#client, this.#memory)
-    // Only a client has a default: a lock must not go to a server that nobody named.
+    const read = this.#adapter.read(this.#client, this.#state)
+    // Only clients default to localhost: a lock must not go to a server that was never specified.
     read.host ||= 'localhost'
     if (read.tls) read.tls = currentOptions(read.tls)
     if (read.sentinelTLS) read.sentinelTLS = currentOptions(read.sentinelTLS)
@@ -155,38 +163,40 @@ class ClientSource {
   /** The client's own key prefix, which is not part of `lock.key`; '' if it has none. */
   prefix() {
     // It may be a Buffer.
-    return String(this.#row.prefix(this.#client))
+    return String(this.#adapter.prefix(this.#client))
   }
 
   get canClose() {
     return true
   }
 
-  /** Whether the program closed its client. One that is reconnecting, or has given up by itself, counts as open. */
+  /**
+   * Whether the application closed the client. One that is reconnecting or gave up counts as open.
+   */
   closed() {
-    const isClosed = this.#row.closed(this.#client, this.#memory)
-    // A client whose `quit` is never answered does not say that it has ended.
-    if (isClosed && !this.#wasClosed) this.#tellLater.forEach((tell) => tell())
+    const isClosed = this.#adapter.closed(this.#client, this.#state)
+    // A client whose `quit` gets no reply never emits 'end'.
+    if (isClosed && !this.#wasClosed) this.#delayedNotifiers.forEach((notify) => notify())
     this.#wasClosed = isClosed
     return isClosed
   }
 
   /**
-   * Waits for the commands that the client keeps until it is connected, if there are any. They were given to it
-   * under a lock, perhaps, and version 2 released over the same connection, after them. A client that was told to quit
-   * carries them out, too.
+   * Waits for the commands in the client's offline queue, if any. They may have been issued under a
+   * lock, and version 2 sent its release after them on the same connection. A client still executes
+   * them after `quit`.
    *
-   * @param {number} limit   for so many milliseconds
+   * @param {number} limit   the maximum wait, in milliseconds
    * @returns {Promise<void> | undefined}
    */
   caughtUp(limit) {
-    const unsent = this.#row.unsent?.(this.#client)
-    // A release follows those before it: `close` may release the same lock once more.
+    const unsent = this.#adapter.unsent?.(this.#client)
+    // Keep releases in order: `close` may release the same lock again.
     if (!(unsent?.length > 0)) return this.#caughtUp
     const end = performance.now() + limit
-    // Thousands may be released at once, and one look at the client serves them all.
-    if (Math.abs(end - this.#waitsUntil) < TOGETHER) return this.#caughtUp
-    this.#waitsUntil = end
+    // Thousands of locks may be released at once, and one polling loop serves them all.
+    if (Math.abs(end - this.#waitDeadline) < MERGE_WINDOW) return this.#caughtUp
+    this.#waitDeadline = end
     const all = Promise.all([this.#caughtUp, this.#catchUp(end)]).then(() => {
       if (this.#caughtUp === all) this.#caughtUp = undefined
     })
@@ -195,39 +205,40 @@ class ClientSource {
   }
 
   async #catchUp(end) {
-    const { unsent, awaitingReply, willNotSend } = this.#row
-    const isOver = () => performance.now() >= end || willNotSend(this.#client, this.#memory)
-    while (unsent(this.#client).length > 0 && !isOver()) await sleep(PAUSE)
-    this.#waitsUntil = -Infinity
-    end = Math.min(end, performance.now() + LONGEST)
+    const { unsent, awaitingReply, willNotSend } = this.#adapter
+    const shouldStop = () => performance.now() >= end || willNotSend(this.#client, this.#state)
+    while (unsent(this.#client).length > 0 && !shouldStop()) await sleep(POLL_INTERVAL)
+    this.#waitDeadline = -Infinity
+    end = Math.min(end, performance.now() + REPLY_TIMEOUT)
     const last = newest(awaitingReply(this.#client))
     const pending = new Pending((command) => command === last)
-    while (last && pending.in(awaitingReply(this.#client)) && !isOver()) await sleep(PAUSE)
+    while (last && pending.in(awaitingReply(this.#client)) && !shouldStop())
+      await sleep(POLL_INTERVAL)
   }
 
   /**
-   * Calls `listener` when the client may have been closed; `closed()` tells whether it is. Whoever waits for its commands
-   * comes first.
+   * Calls `listener` when the client may have been closed; check with `closed()`. Pending
+   * `caughtUp` waits finish first.
    */
   onEnd(listener) {
     const client = this.#client
-    const tell = () => void (this.#caughtUp ? this.#caughtUp.then(listener) : listener())
+    const notify = () => void (this.#caughtUp ? this.#caughtUp.then(listener) : listener())
     // A Cluster client of redis emits 'disconnect'. A client that fails while it closes may emit only an error.
-    for (const event of ['end', 'disconnect']) client.on(event, tell)
-    // Some programs connect it again at once.
-    const tellLater = () => void setTimeout(tell, LONGEST).unref()
-    client.on(errorMonitor, tellLater)
-    this.#tellLater.push(tellLater)
-    const { closeMethods = [], endsSilentlyBy = [] } = this.#row
-    const memory = this.#memory
+    for (const event of ['end', 'disconnect']) client.on(event, notify)
+    // Some applications reconnect immediately.
+    const notifyLater = () => void setTimeout(notify, REPLY_TIMEOUT).unref()
+    client.on(errorMonitor, notifyLater)
+    this.#delayedNotifiers.push(notifyLater)
+    const { closeMethods = [], endsSilentlyBy = [] } = this.#adapter
+    const state = this.#state
     for (const name of closeMethods) {
       wrapMethod(client, name, function (method, args) {
-        const isSilent = memory.hasGivenUp || endsSilentlyBy.includes(name)
+        const isSilent = state.hasGivenUp || endsSilentlyBy.includes(name)
         try {
           return method.apply(this, args)
         } finally {
           // Some clients throw if they have already given up.
-          if (isSilent) tell()
+          if (isSilent) notify()
         }
       })
     }

@@ -1,5 +1,7 @@
 'use strict'
 
+// Translates the options of Node's `tls.connect` into settings for the native addon.
+
 const tls = require('node:tls')
 const { Redacted, describeValue } = require('../format/redact.js')
 const { shallowEqual } = require('./objects.js')
@@ -9,20 +11,22 @@ const { verifyServerIdentity } = require('./tls/server-identity.js')
 const { versions } = require('./tls/versions.js')
 
 /**
- * The options of Node's `tls.connect` that Rust supports, each in one form; absent if not set.
+ * The supported TLS options in normalized form. Unset options are absent.
  *
- * - `ca`: PEM texts of authorities; any of them may end a chain with `partialChain`
- * - `defaultCa` and `platformCa`: whether those that Node and the platform trust by default count
- * - `cert` and `key`: PEM texts, the key not encrypted
+ * - `ca`: CA certificates in PEM; with `partialChain`, any of them may be the trust anchor
+ * - `defaultCa` and `platformCa`: whether to trust Node's and the platform's default CAs
+ * - `cert` and `key`: in PEM, with the key decrypted
  * - `servername`, `rejectUnauthorized`, `minVersion`, `maxVersion`
- * - `judge`, for a `checkServerIdentity` of the caller's
+ * - `judge`: calls the application's `checkServerIdentity`
  *
  * @typedef {Redacted & { ca?: string[], partialChain?: true, defaultCa?: number, platformCa?: boolean,
  *   cert?: string, key?: string, servername?: string, rejectUnauthorized: boolean,
- *   minVersion?: 'TLSv1.3', maxVersion?: 'TLSv1.2', judge?: import('./tls/server-identity.js').Judge }} TlsSettings
+ *   minVersion?: 'TLSv1.3', maxVersion?: 'TLSv1.2', judge?: import('./tls/server-identity.js').Verifier }} TlsSettings
  */
 
-/** Options that affect whom we trust or how we encrypt, but cannot be passed on: refused rather than ignored. */
+/**
+ * Options that affect trust or encryption but cannot be supported. They are rejected, not ignored.
+ */
 const REFUSED = {
   ALPNProtocols: 'pass none, Redis speaks one protocol',
   ALPNCallback: 'pass none, Redis speaks one protocol',
@@ -40,7 +44,7 @@ const REFUSED = {
   socket: 'pass `host` and `port`',
 }
 
-/** Values that mean to Node what it does anyway. */
+/** Values of those options that equal Node's default behaviour, and are therefore accepted. */
 const DEFAULTS = {
   ciphers: [tls.DEFAULT_CIPHERS, ''],
   ecdhCurve: ['auto'],
@@ -48,7 +52,7 @@ const DEFAULTS = {
   localPort: [0],
 }
 
-/** The identities in options that have been read: a client certificate takes milliseconds. */
+/** Client identities by options object. Parsing a client certificate takes milliseconds. */
 const identities = new WeakMap()
 
 /**
@@ -64,8 +68,8 @@ function tlsSettings(options) {
 const copies = new WeakMap()
 
 /**
- * The options as they are now, in the same object while none changes: programs replace a certificate in the object, or in
- * a list in it, that they have passed before.
+ * Returns a snapshot of the options, which keeps its identity until a value changes. Applications
+ * rotate certificates by mutating the object, or an array in it.
  */
 function currentOptions(options) {
   if (typeof options !== 'object') return options
@@ -82,23 +86,24 @@ function currentOptions(options) {
 }
 
 function settingsOf(given) {
-  // As in Node: only what is absent has a default, so `rejectUnauthorized: undefined` rejects.
+  // As in Node, only an absent property gets the default, so `rejectUnauthorized: undefined`
+  // verifies.
   const options = {
     rejectUnauthorized: process.env.NODE_TLS_REJECT_UNAUTHORIZED !== '0',
     ...given,
   }
-  // An empty list says nothing, except that of `ca`, with which Node trusts nobody.
+  // An empty array counts as unset, except for `ca`, where it makes Node trust no CA.
   for (const [name, value] of Object.entries(options)) {
     if (name !== 'ca' && Array.isArray(value) && value.length === 0) options[name] = undefined
   }
   refuse(options)
   const { ca, pfx, servername } = options
-  // Of a `pfx`, nobody said that the certificates beside ours are authorities.
+  // The extra certificates in a `pfx` were not explicitly declared as trust anchors.
   const allowPartialTrustChain = options.allowPartialTrustChain ?? !pfx
   const isChecked = options.rejectUnauthorized !== false
   const named = ca && isChecked ? parseCa(ca) : []
   if (!identities.has(given)) identities.set(given, clientIdentity(options))
-  const { cert, key, authorities: others } = identities.get(given)
+  const { cert, key, caCertificates: others } = identities.get(given)
   const trusted = isChecked ? [...named, ...others] : []
   return new Redacted({
     ...(trusted.length > 0 && { ca: trusted }),

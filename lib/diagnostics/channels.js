@@ -12,7 +12,7 @@ const extend = channel('dist-lock:extend')
 const lost = channel('dist-lock:lost')
 const connection = channel('dist-lock:connection')
 
-/** The channels of `tracingChannel('dist-lock:acquire')`, a function that Node has only since 18.19. */
+/** The channels of `tracingChannel('dist-lock:acquire')`. That function needs Node 18.19. */
 const acquire = Object.fromEntries(
   ['start', 'end', 'asyncStart', 'asyncEnd', 'error'].map((name) => [
     name,

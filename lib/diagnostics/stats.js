@@ -1,8 +1,10 @@
 'use strict'
 
-// Counting costs nothing that could be measured. JavaScript counts where a call ends anyway. Rust knows when each
-// lock was granted, so the answer to a release says how long it was held; what is held and lost now is counted
-// when somebody asks. A channel without listeners costs one look.
+// The counters and histograms behind `stats()`.
+//
+// Counting has no measurable cost. JavaScript counts where a call completes anyway. Rust knows when
+// each lock was granted, so the result of a release includes the hold time. Held and lost locks are
+// counted on demand.
 
 /** The upper bounds of all histograms' buckets, in milliseconds; the last bucket has none. */
 const BOUNDS = Object.freeze([
@@ -36,7 +38,7 @@ class Stats {
   aborted = 0
   released = 0
   extended = 0
-  /** In lockers that the manager has let go. */
+  /** Locks lost in lockers that the manager has since detached from. */
   lostBefore = 0
   #acquired = 0
   #wait = new Histogram()
@@ -55,8 +57,8 @@ class Stats {
   }
 
   /**
-   * @param {number} waiting   calls of acquire that have not ended
-   * @param {{ held: number, lost: number }} census   of the locks of this manager
+   * @param {number} waiting   pending acquire calls
+   * @param {{ held: number, lost: number }} counts   of this manager's locks
    */
   snapshot(waiting, { held, lost }) {
     const { taken, failed, aborted, released, extended } = this

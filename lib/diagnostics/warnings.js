@@ -1,21 +1,23 @@
 'use strict'
 
+// Process warnings, and connection events for the diagnostics channel.
+
 const channels = require('./channels.js')
 const { sanitize } = require('../format/sanitize.js')
 
 /**
- * Warns the program about conditions that endanger locks. Whoever calls this makes sure that each warning
- * is given once: `src/diagnostics.rs` in the process, `lib/config/options.js` in a thread.
+ * Emits a warning about a condition that endangers locks. Callers deduplicate: `src/diagnostics.rs`
+ * per process, and `lib/config/` per thread.
  *
- * @param {string} code   its stable name
+ * @param {string} code   the stable warning code
  * @param {string} message
- * @param {string} advice   what it means for locks, and what to do
+ * @param {string} advice   the consequence for locks, and the remedy
  */
 function warn(code, message, advice) {
   process.emitWarning(sanitize(message), { type: 'DistLockWarning', code, detail: advice })
 }
 
-/** A server can be reached, or no longer can. */
+/** Publishes that a server has become reachable or unreachable. */
 function publishConnectionState(server, isConnected, reason) {
   if (!channels.connection.hasSubscribers) return
   const state = isConnected ? 'connected' : 'disconnected'

@@ -1,9 +1,11 @@
 'use strict'
 
+// Keeps secrets out of logs and error messages.
+
 const { inspect } = require('node:util')
 const { sanitize } = require('./sanitize.js')
 
-/** A URL without a colon before the password makes a user of it. */
+/** Includes `username`, because a URL without a colon before the password parses it as the user. */
 const SECRETS = ['username', 'password', 'key']
 
 /** A frozen object whose secrets stay out of console.log, error messages and JSON. */
@@ -24,15 +26,15 @@ class Redacted {
   }
 }
 
-/** Too short for a password, or a number with or without a unit that is. */
+/** Strings that are too short to be a password, and short numbers with an optional unit. */
 const SHORT = /^(.{0,3}|\s*[-+]?\d{0,5}(\.\d{0,3})?\s?(ms|sec|min|[smhd%])?\s*)$/s
 
-/** What the environment and conversions to text give where something else was meant. */
+/** Typical results of a misconfigured variable or an accidental string conversion. */
 const WORDS = /^(true|false|yes|no|on|off|none|null|undefined|NaN|-?Infinity|\[object \w+\])$/i
 
 /**
- * Describes anything that a user passed, for a message. Whatever it is meant to be, it may be a password in the wrong
- * place, so a text is quoted only if it cannot be one.
+ * Describes a user-supplied value for an error message. Any string could be a misplaced password,
+ * so it is quoted only if it cannot be one.
  *
  * @param {unknown} value
  * @returns {string}   to follow "got": `70000`, `'5x'`, `an object`
@@ -48,12 +50,12 @@ function describeValue(value) {
   return 'a string (not shown: it may be a secret)'
 }
 
-/** In place of a name. */
+/** The placeholder for a name that is not shown. */
 const REDACTED = '(not shown)'
 
 /**
- * Quotes the name of a property or parameter that nobody knows. As a rule it is code, but a URL that is taken apart
- * wrongly makes names from a password.
+ * Quotes an unknown property or parameter name. Names usually come from source code, but a
+ * misparsed URL can turn parts of a password into names, so unusual ones are redacted.
  *
  * @param {string | symbol} name
  */

@@ -1,55 +1,60 @@
 'use strict'
 
-/** What stands for everything that is not shown. */
+// Makes untrusted strings, such as lock names and server replies, safe for terminals and logs.
+
+/** Replaces each run of unsafe characters. */
 const REPLACEMENT = '�'
 
-/** The most characters of a text that are shown; a name may have millions. */
-const MOST = 1000
+/** The default length limit. A name may have millions of characters. */
+const MAX_LENGTH = 1000
 
-/** Most texts, which need no closer look. */
+/** The fast path: printable ASCII without repeated spaces. */
 const PLAIN = /^(?:[!-~]| (?! ))*$/
 
-/** Only in emoji do invisible characters belong: they join two, or choose how one looks. */
+/**
+ * Emoji are the only place for invisible characters: zero-width joiners and variation selectors.
+ */
 const EMOJI = [
   String.raw`\p{ExtPict}\ufe0e`,
   String.raw`\p{ExtPict}\ufe0f?\p{EMod}?(?:\u200d\p{ExtPict}\ufe0f?\p{EMod}?){0,3}`,
   String.raw`[#*\d]\ufe0f\u20e3`,
 ].join('|')
 
-/** Commands to the terminal, ends of lines, and what turns the direction of text, is invisible or has no meaning. */
+/** Control characters, line breaks, bidi overrides, and invisible or unassigned characters. */
 const HIDDEN = String.raw`[\p{C}\p{Zl}\p{Zp}\p{DI}]`
 
-/** Marks that pile up on a letter, and cover the lines around it. */
-const PILE = String.raw`(?<=\p{M}{4})\p{M}+`
+/** Stacked combining marks, which can cover adjacent lines. */
+const STACKED_MARKS = String.raw`(?<=\p{M}{4})\p{M}+`
 
-/** Many spaces, which would move what follows to where it seems to be ours: the next column, or the next line. */
-const GAP = String.raw`(?<=[\p{Zs}\u2800])[\p{Zs}\u2800]+`
+/** Runs of spaces, which could push text into the next column or line and spoof our own output. */
+const SPACE_RUN = String.raw`(?<=[\p{Zs}\u2800])[\p{Zs}\u2800]+`
 
-const TO_REPLACE = new RegExp(`(${EMOJI})|${HIDDEN}+|^\\p{M}+|${PILE}|${GAP}`, 'gu')
-const TO_ESCAPE = new RegExp(`(${EMOJI})|(?!\\n)${HIDDEN}|(?<=")\\p{M}+|${PILE}`, 'gu')
+const TO_REPLACE = new RegExp(`(${EMOJI})|${HIDDEN}+|^\\p{M}+|${STACKED_MARKS}|${SPACE_RUN}`, 'gu')
+const TO_ESCAPE = new RegExp(`(${EMOJI})|(?!\\n)${HIDDEN}|(?<=")\\p{M}+|${STACKED_MARKS}`, 'gu')
 
 /**
- * Makes a text that somebody else chose safe to show, on a terminal or in a log: it stays on its line, commands
- * nothing, and hides nothing of what it says. Of a long one, the middle is left out.
+ * Makes an untrusted string safe to display: the result stays on one line, and contains no escape
+ * sequences or hidden characters. The middle of a long string is elided.
  *
  * @param {unknown} text
- * @param {number} [most]   how many characters of it may be shown
+ * @param {number} [maxLength]   the maximum number of characters to show
  */
-function sanitize(text, most = MOST) {
-  const short = shorten(String(text), most)
+function sanitize(text, maxLength = MAX_LENGTH) {
+  const short = shorten(String(text), maxLength)
   if (PLAIN.test(short)) return short
   return short.replace(TO_REPLACE, (_, emoji) => emoji ?? REPLACEMENT)
 }
 
-function shorten(text, most) {
-  if (text.length <= most) return text
-  const tail = Math.floor(most / 3)
-  const begin = text.slice(0, most - tail - 1).replace(/[\ud800-\udbff]$/, '')
+function shorten(text, maxLength) {
+  if (text.length <= maxLength) return text
+  const tail = Math.floor(maxLength / 3)
+  const begin = text.slice(0, maxLength - tail - 1).replace(/[\ud800-\udbff]$/, '')
   return `${begin}…${text.slice(text.length - tail).replace(/^[\udc00-\udfff]/, '')}`
 }
 
 /**
- * JSON that is safe to show, too: what `printable` would replace is escaped, so that nothing is lost.
+ * Serializes JSON that is safe to display. Unsafe characters are escaped rather than replaced as in
+ * `sanitize`, so no information is lost.
  *
  * @param {unknown} value
  * @param {number} [indent]

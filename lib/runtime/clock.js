@@ -1,26 +1,30 @@
 'use strict'
 
-// Node loads it on first use, which takes 0.7 ms. Otherwise the first waiter of a process would wait for that.
+// Clock and timer functions that fake timers in the application's tests cannot replace.
+
+// Node loads this lazily, which takes 0.7 ms. Load it now, so that the first waiter is not delayed.
 const { performance } = require('node:perf_hooks')
-// Not the global ones: under Jest with jsdom those are a browser's.
+// Not the globals: under Jest with jsdom, those are the browser's.
 const { clearInterval, setImmediate, setInterval, setTimeout } = require('node:timers')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { runInThisContext } = require('node:vm')
 
-/** Fakes may never call anything, so without Node's own this calls at once. */
-const isNodes = /\bnew Immediate\b/.test(setImmediate)
+/**
+ * A fake `setImmediate` may never fire, so callbacks run synchronously unless this is Node's own.
+ */
+const isNativeImmediate = /\bnew Immediate\b/.test(setImmediate)
 
 /**
- * Node's clock and timers as they were when this was loaded. Tests replace them by fakes that stand still; with those,
- * calls would never be sent.
+ * Node's clock and timers, captured at load time. Tests install frozen fake timers, with which
+ * requests would never be sent.
  */
 module.exports = {
   clearInterval,
-  // Jest gives each test file a `process` and a `Date` of its own, which may be fakes already.
+  // Jest gives each test file its own `process` and `Date`, which may already be fakes.
   Date: runInThisContext('Date'),
   nextTick: runInThisContext('process.nextTick'),
   performance,
-  setImmediate: isNodes ? setImmediate : (callback) => callback(),
+  setImmediate: isNativeImmediate ? setImmediate : (callback) => callback(),
   setInterval,
   setTimeout,
   sleep,

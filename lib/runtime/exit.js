@@ -1,23 +1,29 @@
 'use strict'
 
-// The locks of a program are given back after its last listener of `exit`: those may still work under a lock, or
-// release one. No listener can be sure to be the last, since another may be added right before the end, one may throw or
-// call `process.exit()`, which skips the rest, and those of signal-exit follow them all. So two methods of `process`
-// are wrapped, but only while the program seems to be ending.
+// An exit hook that runs after all of the application's `exit` listeners.
+//
+// Locks are released only then, because those listeners may still rely on a lock or release one. No
+// listener is guaranteed to run last: another may be added just before the exit, one may throw or
+// call `process.exit()` and skip the rest, and those of signal-exit run after all others. So two
+// methods of `process` are wrapped, but only while the process appears to be exiting.
 
 const { setImmediate } = require('node:timers')
 const { runInThisContext } = require('node:vm')
 
-/** Several copies of this package in a thread (a test runner loads one per file) share what is set up here. */
-const ENDS = Symbol.for('dist-lock:after-exit')
+/** Shared by all copies of this package in a thread. A test runner loads one copy per file. */
+const EXIT_CALLBACKS = Symbol.for('dist-lock:after-exit')
 
-/** Returns a set whose functions are called at the end, once. Made in the main context, see `main-context.js`. */
-const endsOf = runInThisContext(`(process, setImmediate) => {
+/**
+ * Installs the hook, and returns a set of callbacks that each run once at exit. Compiled in the
+ * main context; see `main-context.js`.
+ */
+const installExitHook = runInThisContext(`(process, setImmediate) => {
   const ends = new Set()
   const end = () => ends.forEach((one) => ends.delete(one) && one())
   const wrapped = new Set()
 
-  // Also whatever is assigned meanwhile: signal-exit puts back what it once found, whenever its last user is done.
+  // Also wraps values assigned later: signal-exit restores the original method when its last user
+  // unloads.
   function wrap(name, wrapper) {
     if (wrapped.has(name)) return
     let value = process[name]
@@ -29,7 +35,7 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
       const isOurs = Object.getOwnPropertyDescriptor(process, name)?.get === get
       if (isOurs) Object.defineProperty(process, name, { value, writable: true })
     }
-    // The program may go on after all.
+    // The process may keep running after all.
     if (name === 'emit') setImmediate(unwrap)?.unref?.()
   }
 
@@ -41,7 +47,7 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
     try {
       return emit.call(this, event, ...values)
     } catch (error) {
-      // Node then ends without \`exit\`.
+      // Node then terminates without emitting \`exit\`.
       if (event === 'uncaughtException') end()
       throw error
     } finally {
@@ -54,7 +60,7 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
     wrap('reallyExit', endFirst)
     process.on('uncaughtExceptionMonitor', end)
   })
-  // Any other end follows one of these. Bun then calls the listeners without process.emit.
+  // Every other exit follows one of these events. Bun calls exit listeners without process.emit.
   for (const event of ['beforeExit', 'uncaughtExceptionMonitor']) {
     if (process.versions.bun) process.on(event, () => process.off('exit', end).on('exit', end))
     else process.on(event, () => wrap('emit', endAfter))
@@ -63,16 +69,16 @@ const endsOf = runInThisContext(`(process, setImmediate) => {
 }`)
 
 /**
- * Calls `end` when the program of this thread has ended. Node does not clean up after addons if a process exits.
+ * Calls `end` when this thread's program exits. Node runs no addon cleanup on process exit.
  *
  * @param {() => void} end
  */
 function onExit(end) {
-  // Jest gives each test file a `process` of its own, which never ends.
+  // Jest gives each test file its own `process`, which never exits.
   const real = runInThisContext('process')
-  if (real[ENDS] === undefined)
-    Object.defineProperty(real, ENDS, { value: endsOf(real, setImmediate) })
-  real[ENDS].add(end)
+  if (real[EXIT_CALLBACKS] === undefined)
+    Object.defineProperty(real, EXIT_CALLBACKS, { value: installExitHook(real, setImmediate) })
+  real[EXIT_CALLBACKS].add(end)
 }
 
 module.exports = { onExit }

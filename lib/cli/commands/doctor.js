@@ -1,5 +1,7 @@
 'use strict'
 
+// `dist-lock doctor`: checks each server and prints the findings.
+
 const { LockError } = require('../../errors.js')
 const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { number } = require('../arguments.js')
@@ -36,21 +38,21 @@ Exit codes:
 
 const options = { ...CONNECTION_OPTIONS, samples: { type: 'string' } }
 
-const MOST_SAMPLES = 100_000
+const MAX_SAMPLES = 100_000
 
 /** @returns {Promise<number>} the exit code */
 async function execute({ values, positionals }) {
   if (positionals.length > 0) throw new UsageError('doctor takes no arguments, only options')
-  const samples = number('samples', values.samples ?? '200', 1, MOST_SAMPLES)
+  const samples = number('samples', values.samples ?? '200', 1, MAX_SAMPLES)
   const servers = serversOf(values)
-  // Refuses servers that do not go together, as the other commands do.
+  // Rejects an invalid combination of servers, as the other commands do.
   connect(values, {}, servers)
   const all = []
   for (const server of servers) {
     try {
       all.push(await examine(values, server, samples, servers.length === 1))
     } catch (error) {
-      // Where there are several, the others are worth a look, too.
+      // With several servers, report the failure and check the others.
       if (servers.length === 1 || !(error instanceof LockError)) throw error
       all.push(failure(values, server, error))
     }
@@ -61,19 +63,22 @@ async function execute({ values, positionals }) {
   return all.every(({ healthy }) => healthy) ? exitCodes.OK : exitCodes.NO
 }
 
-/** What is so for locks on several servers, whatever each of them could do alone. */
-const TOGETHER = {
+/** Facts that hold for every Redlock node, whatever it would support as a single server. */
+const REDLOCK_FACTS = {
   mode: { mode: 'classic', reason: 'several independent servers have no queue together' },
   handoff: undefined,
-  isOneOfSeveral: true,
+  isRedlockNode: true,
 }
 
 /** Checks one server. */
-async function examine(values, server, samples, isAlone) {
+async function examine(values, server, samples, isSingleServer) {
   const manager = connect(values, {}, [server])
-  // Managers with equal settings share a connection, which these two must not.
+  // Managers with equal settings share a connection, and the handoff test needs two.
   const other = connect(values, { commandTimeout: 4999 }, [server])
-  const facts = { ...(await gather(manager, other, samples)), ...(!isAlone && TOGETHER) }
+  const facts = {
+    ...(await gather(manager, other, samples)),
+    ...(!isSingleServer && REDLOCK_FACTS),
+  }
   const { latency, handoff, clock, mode } = facts
   const findings = check(facts)
   const healthy = findings.every(({ level }) => level !== 'problem')
@@ -81,14 +86,14 @@ async function examine(values, server, samples, isAlone) {
   return { url, healthy, findings, mode, latency, handoff, clock }
 }
 
-/** What is known of a server where no lock can be taken. */
+/** The report for a server on which no lock could be acquired. */
 function failure(values, server, error) {
   const { text: message } = explain(error)
   const url = address(connect(values, {}, [server]).source.settings())
   return { url, healthy: false, findings: [{ name: 'server', level: 'problem', message }] }
 }
 
-/** @returns {string[]} the lines for people */
+/** @returns {string[]} the human-readable report */
 function report({ url, findings, healthy }) {
   const { bold, dim, green, red, yellow } = style(stdout)
   const marks = { ok: green('✓'), note: dim('·'), warning: yellow('!'), problem: red('✗') }
@@ -100,8 +105,8 @@ function report({ url, findings, healthy }) {
   ])
   const count = (wanted) => findings.filter(({ level }) => level === wanted).length
   const [problems, warnings] = [count('problem'), count('warning')]
-  const many = (number, word) => `${number} ${word}${number === 1 ? '' : 's'}`
-  const verdict = `${many(problems, 'problem')}, ${many(warnings, 'warning')}`
+  const plural = (number, word) => `${number} ${word}${number === 1 ? '' : 's'}`
+  const verdict = `${plural(problems, 'problem')}, ${plural(warnings, 'warning')}`
   const last = healthy ? (warnings ? yellow(verdict) : green('No problems found.')) : red(verdict)
   return [bold(sanitize(url)), '', ...lines, '', last]
 }

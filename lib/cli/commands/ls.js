@@ -1,10 +1,12 @@
 'use strict'
 
+// `dist-lock ls`: lists the locks that match a pattern.
+
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { jsonLines } = require('../json.js')
-const { snapshot: look } = require('../snapshot.js')
+const { snapshot: takeSnapshot } = require('../snapshot.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
 const { lockTable } = require('../table.js')
@@ -38,7 +40,7 @@ Exit codes:
 async function execute({ values, positionals }) {
   if (positionals.length > 1)
     throw new UsageError('Expected one pattern; quote it: dist-lock ls "a*"')
-  const snapshot = await look(connect(values), positionals[0])
+  const snapshot = await takeSnapshot(connect(values), positionals[0])
   await stdout.writeLines(values.json ? jsonLines(snapshot) : draw(snapshot))
   return exitCodes.OK
 }

@@ -1,5 +1,7 @@
 'use strict'
 
+// `dist-lock release`: revokes a lock.
+
 const { sanitizedJson } = require('../../format/sanitize.js')
 const { queryOne } = require('../../web-locks/query.js')
 const { number } = require('../arguments.js')
@@ -42,52 +44,56 @@ async function execute({ values, positionals }) {
   const manager = connect(values)
   const { locks } = manager
 
-  // Asked first, as it connects once more: in that time, the next one could get the lock, and would lose it.
+  // `info()` opens another connection, so call it before reading the holder. Otherwise the next
+  // waiter could acquire the lock in between, and be revoked by mistake.
   await locks.info()
   const { held } = await queryOne(manager, name)
-  const refusal = refuse(name, held, token)
-  const released = refusal === undefined && (await free(locks, name, token))
-  const whose = held.some(({ owner }) => owner) ? `, held by ${inWords(held, 'owner')}` : ''
-  const inLetters = released
-    ? `released ${formatName(name)}${whose}`
+  const refusal = refusalReason(name, held, token)
+  const released = refusal === undefined && (await revoke(locks, name, token))
+  const heldBy = held.some(({ owner }) => owner) ? `, held by ${listHolders(held, 'owner')}` : ''
+  const message = released
+    ? `released ${formatName(name)}${heldBy}`
     : (refusal ?? `${formatName(name)} was already released`)
-  stdout.writeLines([values.json ? sanitizedJson({ name, released, held }, 2) : inLetters])
+  stdout.writeLines([values.json ? sanitizedJson({ name, released, held }, 2) : message])
   if (released) await waitForRemainingNodes(manager.source)
   return released ? exitCodes.OK : exitCodes.NO
 }
 
-/** Says why the lock is not to be released, if it is not. */
-function refuse(name, held, token) {
+/** Returns the reason not to release the lock, or `undefined` if there is none. */
+function refusalReason(name, held, token) {
   if (held.length === 0) return `found no holder of ${formatName(name)}`
   if (token === undefined) return
   const tokens = held.map(({ fencingToken }) => fencingToken)
-  if (tokens.every((one) => one === undefined)) return 'not released: the holder has no readable fencing token'
-  if (!tokens.includes(token)) return `not released: held with a different token: ${inWords(held, 'fencingToken')}`
-  if (held.length > 1) return `not released: the lock has ${held.length} holders; omit --token to revoke all of them`
+  if (tokens.every((one) => one === undefined))
+    return 'not released: the holder has no readable fencing token'
+  if (!tokens.includes(token))
+    return `not released: held with a different token: ${listHolders(held, 'fencingToken')}`
+  if (held.length > 1)
+    return `not released: the lock has ${held.length} holders; omit --token to revoke all of them`
 }
 
-/** The most holders that are named in a line. */
-const MOST = 5
+/** The maximum number of holders to list in a message. */
+const MAX_LISTED = 5
 
-function inWords(held, property) {
-  const named = held.slice(0, MOST).map((lock) => formatName(lock[property]))
+function listHolders(held, property) {
+  const named = held.slice(0, MAX_LISTED).map((lock) => formatName(lock[property]))
   const more = held.length - named.length
   return named.join(', ') + (more > 0 ? ` and ${more} more` : '')
 }
 
 /**
- * By force, which frees it of all holders. Where there is no queue, or with a token, by the id of
- * its holder, since a later one must keep its lock.
+ * Revokes all holders with `forceRelease`. With a token, or where `forceRelease` is unsupported,
+ * releases by the holder's id instead, so that a later holder keeps its lock.
  */
-async function free(locks, name, token) {
+async function revoke(locks, name, token) {
   try {
     if (token === undefined) return await locks.forceRelease(name)
   } catch (error) {
     if (error.code !== 'ERR_LOCK_UNSUPPORTED') throw error
   }
   const lock = await locks.getAcquiredLock(name)
-  const isMeant = token === undefined || lock?.fencingToken === token
-  return lock !== null && isMeant && lock.release()
+  const isMatch = token === undefined || lock?.fencingToken === token
+  return lock !== null && isMatch && lock.release()
 }
 
 module.exports = { summary, help, options, execute }

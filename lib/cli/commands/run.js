@@ -1,5 +1,10 @@
 'use strict'
 
+// `dist-lock run`: runs a command while holding a lock.
+//
+// The lock is not released before the command has exited. If the lock is lost, the command is
+// stopped.
+
 const os = require('node:os')
 const { setTimeout: sleep } = require('node:timers/promises')
 const engine = require('../../binding/engine.js')
@@ -91,8 +96,8 @@ const options = {
 
 const takesCommand = true
 
-/** Signals that ask a command to end. Others may ask it to read its settings again, long before it does. */
-const ENDING = ['SIGINT', 'SIGTERM', 'SIGQUIT']
+/** Signals that request termination. Others may only request a reload, long before the exit. */
+const TERMINATION_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGQUIT']
 
 /** @returns {Promise<number | NodeJS.Signals>} the exit code, or the signal that ended the command or the wait */
 async function execute({ values, positionals, command }) {
@@ -104,139 +109,142 @@ async function execute({ values, positionals, command }) {
     throw new UsageError('Expected a command after --: dist-lock run RESOURCE -- COMMAND…')
   }
   if (others.length > 0) {
-    const advice = positionals.some((word) => word.includes('://'))
-      ? '; pass a URL with --url'
-      : ''
+    const advice = positionals.some((word) => word.includes('://')) ? '; pass a URL with --url' : ''
     const names = positionals.map((name) => describeName(name).replaceAll('`', '')).join(' and ')
     throw new UsageError(`Expected one resource before --; got ${names}${advice}`)
   }
   const request = readRequest(values)
-  const tell = teller(values, resource)
+  const report = createReporter(values, resource)
   const { locks, source } = connect(values, { minReplicas: request.minReplicas })
-  // Whoever writes --url memory: wants to try something. A variable may be left over from that.
+  // An explicit `--url memory:` is deliberate, but a variable may be left over from an experiment.
   if (!values.url && source.settings().memory !== undefined) {
     const text =
       'this lock does not exclude other processes: the URL in the environment is memory:, which is local to this process'
-    tell('unguarded', {}, text, 'trouble')
+    report('unguarded', {}, text, 'warning')
   }
 
   let child
-  let ending
+  let firstSignal
   const interrupt = new AbortController()
   const restore = onSignal((signal) => {
-    ending ??= signal
+    firstSignal ??= signal
     child?.forward(signal)
-    if (!child || ENDING.includes(signal)) interrupt.abort()
+    if (!child || TERMINATION_SIGNALS.includes(signal)) interrupt.abort()
   })
   try {
-    const lock = await wait({ locks, source }, resource, request, interrupt.signal, tell)
+    const lock = await wait({ locks, source }, resource, request, interrupt.signal, report)
     if (interrupt.signal.aborted) {
       if (lock) await lock.release()
-      return ending
+      return firstSignal
     }
     if (!lock) {
-      const asked = request.timeout === 0
-      const text = asked ? 'busy' : `still busy after ${formatDuration(request.timeout)}`
-      tell('taken', {}, text, asked ? 'detail' : 'trouble')
+      const isTryOnce = request.timeout === 0
+      const text = isTryOnce ? 'busy' : `still busy after ${formatDuration(request.timeout)}`
+      report('taken', {}, text, isTryOnce ? 'detail' : 'warning')
       await waitForRemainingNodes(source)
-      return ending ?? request.conflictExitCode
+      return firstSignal ?? request.conflictExitCode
     }
     const next = `running ${formatCommand(command[0])}`
-    tell('acquired', grant(lock), `acquired after ${formatDuration(lock.acquireDelay)}; ${next}`)
+    report(
+      'acquired',
+      grantDetails(lock),
+      `acquired after ${formatDuration(lock.acquireDelay)}; ${next}`,
+    )
     child = new Child(command, { ...process.env, ...environment(lock) })
-    return await hold(lock, child, command, request, tell, interrupt.signal)
+    return await hold(lock, child, command, request, report, interrupt.signal)
   } finally {
     restore()
-    // Ends renewal now: the exit waits until stderr is written, which may be never.
+    // Stop renewal now: the exit waits for stderr to be flushed, which may never happen.
     locks.close().catch(() => {})
   }
 }
 
-/** The most permits or replicas that anybody could mean. */
-const MANY = 999_999
+/** A generous upper bound for --permits and --min-replicas. */
+const MAX_COUNT = 999_999
 
 function readRequest(values) {
   const conflictExitCode = values['conflict-exit-code'] ?? String(exitCodes.TAKEN)
-  const limits = { least: 100, most: MAX_TIMER_DELAY }
+  const limits = { min: 100, max: MAX_TIMER_DELAY }
   return {
     timeout: duration('wait', values.wait ?? 'forever', { forever: true }),
-    ttl: duration('ttl', values.ttl ?? '30s', { least: 100 }),
+    ttl: duration('ttl', values.ttl ?? '30s', { min: 100 }),
     minHold: duration('min-hold', values['min-hold'] ?? '0'),
     maxHold: duration('max-hold', values['max-hold'] ?? 'forever', { forever: true, ...limits }),
-    killAfter: duration('kill-after', values['kill-after'] ?? '10s', { most: MAX_TIMER_DELAY }),
-    sharing: sharing(values),
+    killAfter: duration('kill-after', values['kill-after'] ?? '10s', { max: MAX_TIMER_DELAY }),
+    modeOptions: lockModeOptions(values),
     owner: values.owner ?? `${os.hostname()}:${process.pid}`,
-    minReplicas: number('min-replicas', values['min-replicas'] ?? '0', 0, MANY),
+    minReplicas: number('min-replicas', values['min-replicas'] ?? '0', 0, MAX_COUNT),
     conflictExitCode: number('conflict-exit-code', conflictExitCode, 0, 255),
   }
 }
 
-/** The options of `acquire` that say how many may hold the lock at once. */
-function sharing({ shared, permits }) {
+/** The `acquire` options that select the lock mode. */
+function lockModeOptions({ shared, permits }) {
   if (shared && permits !== undefined) {
     throw new UsageError('Expected --shared or --permits, not both')
   }
   if (shared) return { mode: 'shared' }
-  return permits === undefined ? {} : { permits: number('permits', permits, 1, MANY) }
+  return permits === undefined ? {} : { permits: number('permits', permits, 1, MAX_COUNT) }
 }
 
-/** Returns the lock, `false` if it is taken, or nothing if a signal came first. */
-async function wait({ locks, source }, resource, request, signal, tell) {
-  const { timeout, ttl, owner, sharing } = request
+/** Returns the lock, `false` if it is busy, or `undefined` if a signal arrived first. */
+async function wait({ locks, source }, resource, request, signal, report) {
+  const { timeout, ttl, owner, modeOptions } = request
   const waiting = new AbortController()
   try {
-    // Connecting must not use up the time to wait.
-    const answered = reach(locks, source, resource).catch((error) => {
+    // Connect first, so that connecting does not count against --wait.
+    const connected = preconnect(locks, source, resource).catch((error) => {
       if (!error.redisCode || isOutage(error)) throw error
     })
-    await Promise.race([answered, aborted(signal)])
-    sayForWhom(locks, resource, waiting.signal, tell)
-    const options = { timeout, ttl, owner, signal, autoExtend: true, ...sharing }
+    await Promise.race([connected, aborted(signal)])
+    reportHolder(locks, resource, waiting.signal, report)
+    const options = { timeout, ttl, owner, signal, autoExtend: true, ...modeOptions }
     return await locks.acquire(resource, options)
   } catch (error) {
-    // Our place in the queue, or a lock without proof, would be left behind at the exit.
-    await Promise.race([locks.close({ release: true }).catch(() => {}), briefly()])
+    // Otherwise the exit would leave behind our queue entry, or a lock that the replicas have not
+    // acknowledged.
+    await Promise.race([locks.close({ release: true }).catch(() => {}), slowServerGrace()])
     if (!signal.aborted) throw error
   } finally {
     waiting.abort()
   }
 }
 
-/** Connects to those who decide about the lock. */
-async function reach(locks, source, resource) {
+/** Connects to the servers that will grant the lock. */
+async function preconnect(locks, source, resource) {
   if (!source.settings().members) return locks.getAcquiredLock(resource)
   await locks.info()
-  // Independent servers may be unable to say who holds a lock that can be had.
-  await Promise.race([locks.getAcquiredLock(resource).catch(() => {}), briefly()])
+  // With Redlock, the holder query can fail even though the lock can be acquired.
+  await Promise.race([locks.getAcquiredLock(resource).catch(() => {}), slowServerGrace()])
 }
 
-/** Waits for as long as a server takes that is slow or far away, but well. */
-function briefly() {
+/** Waits long enough for a slow or distant but healthy server to reply. */
+function slowServerGrace() {
   return sleep(2000, undefined, { ref: false })
 }
 
-/** Says who has the lock if we still wait for it after a second. */
-async function sayForWhom(locks, resource, waiting, tell) {
+/** Reports the holder if the acquire is still waiting after one second. */
+async function reportHolder(locks, resource, waiting, report) {
   try {
     await sleep(1000, undefined, { signal: waiting })
     const holder = await locks.getAcquiredLock(resource)
     if (!holder || waiting.aborted) return
     const { key, owner } = holder
-    // While we wait for replicas, the lock is ours.
+    // The holder is this process while it waits for replica acknowledgement.
     if (holder.id.startsWith(locks.clientId)) return
     const { DIST_LOCK_KEY: outerKey, DIST_LOCK_OWNER: outerOwner } = process.env
-    const isInside = key === outerKey && owner === outerOwner
-    const advice = isInside ? ', which is waiting for this command to exit' : ''
-    tell('waiting', { owner }, `waiting for ${sanitize(owner || 'the holder')}${advice}`, 'trouble')
+    const isNested = key === outerKey && owner === outerOwner
+    const advice = isNested ? ', which is waiting for this command to exit' : ''
+    report(
+      'waiting',
+      { owner },
+      `waiting for ${sanitize(owner || 'the holder')}${advice}`,
+      'warning',
+    )
   } catch (error) {
-    // Otherwise the wait is over, or will fail for the same reason.
+    // Any other error means that the wait has ended, or that the acquire will fail too.
     if (error.redisCode === 'WRONGTYPE' && !waiting.aborted) {
-      tell(
-        'waiting',
-        { owner: null },
-        'waiting for a key written by another program',
-        'trouble',
-      )
+      report('waiting', { owner: null }, 'waiting for a key written by another program', 'warning')
     }
   }
 }
@@ -248,20 +256,21 @@ function aborted(signal) {
   })
 }
 
-/** Holds the lock until the command has ended. */
-async function hold(lock, child, command, request, tell, signal) {
+/** Holds the lock until the command has exited. */
+async function hold(lock, child, command, request, report, signal) {
   const began = performance.now()
   const { minHold, maxHold, killAfter } = request
   let stopped
   const stop = (event, why) => {
     stopped = event
     const exception = child.stop(killAfter) ? '' : ', except for processes of other users'
-    tell(event, {}, `${why}; stopping the command${exception}`, 'trouble')
+    report(event, {}, `${why}; stopping the command${exception}`, 'warning')
   }
   const lost = () => stop('lost', lock.signal.reason.message)
   if (lock.signal.aborted) lost()
   else lock.signal.addEventListener('abort', lost)
-  // The lock itself has no such limit, or the next one would have it while this command still comes to its end.
+  // The lock's own `maxHold` is not used: the next waiter would get the lock while the command is
+  // still shutting down.
   const overdue = () => {
     if (!stopped) stop('overdue', `reached --max-hold (${formatDuration(maxHold)})`)
   }
@@ -269,69 +278,73 @@ async function hold(lock, child, command, request, tell, signal) {
 
   let end
   try {
-    if (child.pid) tell('started', { pid: child.pid })
+    if (child.pid) report('started', { pid: child.pid })
     end = await child.ended
     const exitCode = exitCodeOf(end)
-    tell('ended', { exitCode }, `the command exited with ${exitCode}`)
+    report('ended', { exitCode }, `the command exited with ${exitCode}`)
   } catch (error) {
     const { exitCode, why } = explainSpawnError(command[0], error)
     end = exitCode
     const text = `${formatCommand(command[0])}: ${why}`
-    tell('failed', { exitCode, message: why }, text, 'trouble')
+    report('failed', { exitCode, message: why }, text, 'warning')
   }
   clearTimeout(limit)
   lock.signal.removeEventListener('abort', lost)
   if (stopped === 'lost') return exitCodes.LOST
-  // One that could not run has done nothing, and another host may still do it.
+  // A command that failed to start skips --min-hold, so that another host can still do the job.
   const left = child.pid ? Math.ceil(began + minHold - performance.now()) : 0
-  const wasLost = await letGo(lock, left, request, tell, signal)
+  const wasLost = await releaseOrKeep(lock, left, request, report, signal)
   return stopped || wasLost ? exitCodes.LOST : end
 }
 
 /**
- * Releases the lock; or, if it is to be kept for `left` milliseconds more, leaves it to end by itself.
- * Returns whether it counts as gone before the command had ended. A failure does not make the command fail: the
- * ttl ends the lock.
+ * Releases the lock, or leaves it to expire after `left` more milliseconds for --min-hold. Returns
+ * whether the lock may have been lost before the command exited. A Redis failure does not fail the
+ * command, because the TTL frees the lock.
  */
-async function letGo(lock, left, { ttl }, tell, signal) {
+async function releaseOrKeep(lock, left, { ttl }, report, signal) {
   const ended = performance.now()
-  // A shorter extension may be over before its answer comes.
+  // A shorter extension could expire before its reply arrives.
   const isKept = left > 1000
-  // A renewal that is sent before the extension is answered would keep it for the whole ttl.
+  // A renewal sent while the extension is in flight would reset the expiry to the full TTL.
   if (isKept && left < ttl) engine.stopRenewal(Lock.whereIs(lock).locker.number, lock.id)
-  const certain = Math.min(lock.remaining, isKept ? left : Infinity)
-  const inTime = (answer) => Promise.race([answer, runsOut(signal)])
+  const validity = Math.min(lock.remaining, isKept ? left : Infinity)
+  const bounded = (reply) => Promise.race([reply, timeoutAfterSignal(signal)])
   try {
-    let isHeld = await inTime(left > 0 ? lock.extend(isKept ? left : ttl) : lock.release())
-    // Only this first answer tells of the command's time, unless it is so late that the lock may have expired since.
-    const isLate = certain > 0 && performance.now() - ended >= certain
-    if (!isHeld && !isLate) {
-      tell('lost', {}, 'the lock was lost, possibly before the command exited', 'trouble')
+    let isHeld = await bounded(left > 0 ? lock.extend(isKept ? left : ttl) : lock.release())
+    // Only this first reply shows whether the lock was held throughout the command, and only if it
+    // arrives before the lease could have expired.
+    const mayHaveExpired = validity > 0 && performance.now() - ended >= validity
+    if (!isHeld && !mayHaveExpired) {
+      report('lost', {}, 'the lock was lost, possibly before the command exited', 'warning')
       return true
     }
-    if (isHeld && isKept) await inTime(lastsUntil(lock, ended + left))
+    if (isHeld && isKept) await bounded(confirmExtension(lock, ended + left))
     if (isHeld && left > 0 && !isKept) {
       await sleep(Math.max(0, ended + left - performance.now()))
-      isHeld = await inTime(lock.release())
+      isHeld = await bounded(lock.release())
     }
     const message = 'the lock was no longer held at release; it is unknown when it was lost'
-    if (!isHeld) tell('not-released', { message }, message, 'trouble')
-    else if (isKept) tell('kept', { remaining: left }, `kept for ${formatDuration(left)}`)
-    else tell('released', {}, 'released')
+    if (!isHeld) report('not-released', { message }, message, 'warning')
+    else if (isKept) report('kept', { remaining: left }, `kept for ${formatDuration(left)}`)
+    else report('released', {}, 'released')
   } catch (error) {
     const { text } = explain(error)
-    const what = isKept ? 'could not extend the lock for --min-hold, so it may expire' : 'could not confirm the release; the lock expires'
+    const what = isKept
+      ? 'could not extend the lock for --min-hold, so it may expire'
+      : 'could not confirm the release; the lock expires'
     const message = `${what} within ${formatDuration(ttl)}: ${text}`
-    tell('not-released', { code: error.code, message: text }, message, 'trouble')
+    report('not-released', { code: error.code, message: text }, message, 'warning')
   }
   return false
 }
 
 /**
- * Waits until a lock that was extended to this `end` surely lasts about that long. An earlier renewal may arrive after it, and
- * shorten it again: the core then sets it once more, unless we exit before.
+ * Waits until the lease is known to last until about `end`. An earlier renewal may reach Redis
+ * after the extension and shorten the lease. The core then repeats the extension, but only while
+ * this process is alive.
  */
-async function lastsUntil(lock, end) {
+async function confirmExtension(lock, end) {
   while (lock.remaining < 0.95 * (end - performance.now())) {
     if (lock.remaining === 0)
       throw new LockError('Redis did not confirm the extension', { code: 'ERR_LOCK_UNKNOWN' })
@@ -339,14 +352,14 @@ async function lastsUntil(lock, end) {
   }
 }
 
-/** Whoever has asked for the end does not wait long for an answer of Redis. */
-async function runsOut(signal) {
+/** Rejects one second after a termination signal, which bounds the wait for a reply from Redis. */
+async function timeoutAfterSignal(signal) {
   await aborted(signal)
   await sleep(1000)
   throw new LockError('no reply from Redis', { code: 'ERR_LOCK_UNKNOWN' })
 }
 
-function grant({ key, owner, fencingToken, acquireDelay: waited }) {
+function grantDetails({ key, owner, fencingToken, acquireDelay: waited }) {
   return { key, owner, fencingToken, waited }
 }
 
@@ -359,11 +372,14 @@ function environment({ resource, key, owner, fencingToken }) {
   }
 }
 
-/** Reports what happens to the lock, on stderr: stdout belongs to the command. Without a text, only to programs. */
-function teller({ verbose, json }, resource) {
-  return (event, details, text, importance = 'detail') => {
+/**
+ * Returns a function that logs lock events to stderr, because stdout belongs to the command. Events
+ * without a message appear only with --json.
+ */
+function createReporter({ verbose, json }, resource) {
+  return (event, details, text, level = 'detail') => {
     if (json) stderr.write(`${sanitizedJson({ event, resource, ...details })}\n`)
-    else if (text && (verbose || importance === 'trouble')) {
+    else if (text && (verbose || level === 'warning')) {
       stderr.write(`dist-lock: ${sanitize(resource)}: ${text}\n`)
     }
   }

@@ -1,5 +1,7 @@
 'use strict'
 
+// `dist-lock show`: prints the holders and waiters of one lock.
+
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')

@@ -1,7 +1,9 @@
 'use strict'
 
+// `dist-lock watch`: polls the locks, and shows a live table or a log of changes.
+
 const { setTimeout: sleep } = require('node:timers/promises')
-const { describeValue: shownValue } = require('../../format/redact.js')
+const { describeValue } = require('../../format/redact.js')
 const { MAX_TIMER_DELAY } = require('../../config/options.js')
 const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { diffSnapshots } = require('../diff.js')
@@ -9,7 +11,7 @@ const { CONNECTION_OPTIONS, address, connect } = require('../connection.js')
 const { duration, formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
-const { snapshot: look } = require('../snapshot.js')
+const { snapshot: takeSnapshot } = require('../snapshot.js')
 const { stderr, stdout } = require('../output.js')
 const { Screen } = require('../screen.js')
 const { onSignal } = require('../signals.js')
@@ -50,13 +52,13 @@ const STALE_AFTER = 2000
 async function execute({ values, positionals }) {
   if (positionals.length > 1)
     throw new UsageError('Expected one pattern; quote it: dist-lock watch "a*"')
-  const limits = { least: 10, most: MAX_TIMER_DELAY }
+  const limits = { min: 10, max: MAX_TIMER_DELAY }
   const interval = duration('interval', values.interval ?? '1s', limits)
-  // Not only whole numbers: `Infinity` looks until it is ended.
+  // Not parsed as an integer, because `Infinity` means polling until interrupted.
   const count = Number(values.count ?? Infinity)
   if (!(count >= 1)) {
     throw new UsageError(
-      `Expected --count to be a number of 1 or more; got ${shownValue(values.count)}`,
+      `Expected --count to be a number of 1 or more; got ${describeValue(values.count)}`,
     )
   }
   const manager = connect(values)
@@ -69,16 +71,17 @@ async function execute({ values, positionals }) {
   const watch = async () => {
     let before = 0
     let usual = 0
-    for (let looks = 1; ; looks++) {
+    for (let polls = 1; ; polls++) {
       const began = performance.now()
       // A poll retries for the whole connect timeout before it fails.
-      if (looks > 1) staleTimer = setTimeout(() => view.markStale(), 2 * usual + STALE_AFTER)
-      const snapshot = await look(manager, positionals[0])
+      if (polls > 1) staleTimer = setTimeout(() => view.markStale(), 2 * usual + STALE_AFTER)
+      const snapshot = await takeSnapshot(manager, positionals[0])
       clearTimeout(staleTimer)
       const took = performance.now() - began
       await view.show(snapshot)
-      if (looks >= count) return
-      // Where looks take long, Redis has as much time for others. If only one did, it has waited for Redis.
+      if (polls >= count) return
+      // If polls are slow, idle for as long as they take, to limit the load on Redis. A single slow
+      // poll indicates an outage instead, and does not count.
       usual = Math.min(took, before)
       await sleep(Math.max(interval, usual))
       before = took
@@ -97,7 +100,7 @@ async function execute({ values, positionals }) {
   return exitCodes.OK
 }
 
-/** Prints what has changed since the previous look. */
+/** Prints the changes since the previous snapshot. */
 class Log {
   #isJson
   #isStale = false
@@ -107,13 +110,13 @@ class Log {
     this.#isJson = isJson
   }
 
-  /** Reports that Redis is not replying, so that silence is not read as "nothing changed". */
+  /** Reports that Redis is not replying, so that no output is not mistaken for no changes. */
   markStale() {
     this.#isStale = true
     this.#report('stale', 'no reply from Redis; changes are not being shown')
   }
 
-  /** On stderr, because stdout has only the changes of locks. */
+  /** Writes to stderr, because stdout carries only lock changes. */
   #report(event, message) {
     const at = new Date().toISOString()
     stderr.write(
@@ -124,20 +127,20 @@ class Log {
   async show(snapshot) {
     if (this.#isStale) this.#report('resumed', 'Redis is replying again')
     this.#isStale = false
-    const news = diffSnapshots(this.#before, snapshot)
+    const changes = diffSnapshots(this.#before, snapshot)
     this.#before = snapshot
-    await stdout.writeLines(this.#lines(news))
+    await stdout.writeLines(this.#lines(changes))
   }
 
-  *#lines(news) {
+  *#lines(changes) {
     const at = new Date().toISOString()
-    for (const change of news) {
-      yield this.#isJson ? sanitizedJson({ at, ...change }) : `${at}  ${inLetters(change)}`
+    for (const change of changes) {
+      yield this.#isJson ? sanitizedJson({ at, ...change }) : `${at}  ${formatChange(change)}`
     }
   }
 }
 
-function inLetters({ event, name, owner, fencingToken, waiting }) {
+function formatChange({ event, name, owner, fencingToken, waiting }) {
   const what =
     event === 'waiting'
       ? `${waiting} waiting`

@@ -1,15 +1,17 @@
 'use strict'
 
+// The checks of `dist-lock doctor`: pure functions from the gathered facts to findings.
+
 const { formatDuration } = require('../duration.js')
 const { pollingHint } = require('./polling-hints.js')
 
 /**
- * What the facts mean for locks, and what to do about it.
+ * The result of one check, with a suggested fix.
  *
  * @typedef {object} Finding
  * @property {string} name
  * @property {'ok' | 'note' | 'warning' | 'problem'} level
- *   a `problem` costs somebody a lock, a `warning` may do so when things go wrong, a `note` is good to know
+ *   a `problem` breaks locking, a `warning` can break it during a failure, a `note` is informational
  * @property {string} message
  * @property {string} [advice]
  */
@@ -19,7 +21,7 @@ const note = (message, advice) => ({ level: 'note', message, advice })
 const warning = (message, advice) => ({ level: 'warning', message, advice })
 const problem = (message, advice) => ({ level: 'problem', message, advice })
 
-/** Services that manage Redis allow no CONFIG. */
+/** Managed Redis services do not allow CONFIG. */
 const set = (setting) => `Set ${setting} with CONFIG SET or in your provider's settings.`
 
 /** @type {[name: string, check: (facts: import('./facts.js').Facts & import('./facts.js').Server) => Omit<Finding, 'name'> | undefined][]} */
@@ -41,29 +43,29 @@ const CHECKS = [
 function check({ servers, ...facts }) {
   return CHECKS.flatMap(([name, check]) => {
     const all = servers.map((server) => ({ name, ...check({ ...facts, ...server }) }))
-    const worst = all.reduce((worst, next) => (gravity(next) > gravity(worst) ? next : worst))
+    const worst = all.reduce((worst, next) => (severity(next) > severity(worst) ? next : worst))
     if (worst.level === undefined) return []
-    // Of what is in order, one example is enough.
+    // If every server passes, one example is enough.
     const shown = worst.level === 'ok' ? [worst] : all.filter(({ level }) => level === worst.level)
     return [...new Map(shown.map((one) => [one.message, one])).values()].map((finding) => {
-      const meant = servers.filter((_, at) => all[at].message === finding.message)
-      if (meant.length === servers.length) return finding
-      const addresses = meant.map(({ address }) => address).join(', ')
+      const affected = servers.filter((_, at) => all[at].message === finding.message)
+      if (affected.length === servers.length) return finding
+      const addresses = affected.map(({ address }) => address).join(', ')
       return { ...finding, message: `${addresses}: ${finding.message}` }
     })
   })
 }
 
-function gravity({ level }) {
+function severity({ level }) {
   return ['ok', 'note', 'warning', 'problem'].indexOf(level)
 }
 
-function server({ info, refusal, silence, connecting }) {
-  if (silence !== undefined) return problem(silence)
-  const answered = `replied in ${formatDuration(connecting)}`
+function server({ info, refusal, unreachable, connecting }) {
+  if (unreachable !== undefined) return problem(unreachable)
+  const replied = `replied in ${formatDuration(connecting)}`
   if (refusal !== undefined) {
     return note(
-      `${answered}; INFO is unavailable: ${refusal}`,
+      `${replied}; INFO is unavailable: ${refusal}`,
       refusal.startsWith('NOPERM')
         ? 'Grant this user +info, or run doctor as another user, to check memory, persistence and replication.'
         : 'Check manually whether the server can evict locks when memory is full, or lose them in a restart.',
@@ -74,7 +76,7 @@ function server({ info, refusal, silence, connecting }) {
   const name = valkey ? `Valkey ${valkey}` : redis ? `Redis ${redis}` : 'Redis'
   const uptime = Number(info.uptime_in_seconds) * 1000
   const all = [name, kind, uptime >= 0 && `up for ${formatDuration(uptime)}`]
-  return ok(`${all.filter(Boolean).join(', ')}; ${answered}`)
+  return ok(`${all.filter(Boolean).join(', ')}; ${replied}`)
 }
 
 function role({ info = {} }) {
@@ -98,25 +100,28 @@ function role({ info = {} }) {
   )
 }
 
-/** Redis Enterprise says so in fields of their own, KeyDB by a role. */
+/** Redis Enterprise reports Active-Active in `crdt_` fields, and KeyDB as a role. */
 function hasSeveralPrimaries(info) {
   return (
     info.role === 'active-replica' || Object.keys(info).some((name) => name.startsWith('crdt_'))
   )
 }
 
-function queue({ mode, info, clock, isOneOfSeveral }) {
+function queue({ mode, info, clock, isRedlockNode }) {
   if (mode === undefined) return
   if (mode.mode === 'queue') return ok('the lock is handed off to waiters in FIFO order')
-  // The clock is read from a token. There are some where only messages are refused.
-  const tokens = clock === undefined || isOneOfSeveral ? ' and no fencing tokens' : ''
+  // The clock is derived from a fencing token. Tokens still exist if only Pub/Sub is refused.
+  const tokens = clock === undefined || isRedlockNode ? ' and no fencing tokens' : ''
   return warning(
     `polling mode, with no queue${tokens}: ${mode.reason}`,
     pollingHint(mode.reason, info),
   )
 }
 
-/** If it takes this much longer than to acquire and release, the message was lost and only a beat noticed the grant. */
+/**
+ * A handoff that exceeds the median latency by this many milliseconds means that the Pub/Sub
+ * message was lost, and the waiter discovered the grant through its heartbeat.
+ */
 const SLOW_HANDOFF = 500
 
 function handoff({ handoff, latency }) {
@@ -149,7 +154,8 @@ function eviction({ info }) {
   }
   const { maxmemory, maxmemory_policy: policy } = info
   if (Number(maxmemory) === 0) return ok('no memory limit, so locks are never evicted')
-  if (policy === 'noeviction') return ok('when memory is full, writes are rejected and locks are not evicted')
+  if (policy === 'noeviction')
+    return ok('when memory is full, writes are rejected and locks are not evicted')
   return problem(
     `when memory is full, held locks may be evicted (maxmemory-policy ${policy})`,
     `${set('maxmemory-policy noeviction')} Or use a dedicated Redis for locks.`,
@@ -198,7 +204,7 @@ function replication({ info, mode }) {
   return warning(
     `${count}: after a failover two processes may hold the same lock`,
     [
-      // It takes WAIT, which came with Redis 3.
+      // `minReplicas` needs WAIT, which was added in Redis 3.
       !(Number.parseFloat(info.redis_version) < 3) &&
         '`minReplicas: 1` (for run, --min-replicas 1) reduces the risk.',
       mode?.mode === 'queue' && 'Only fencing tokens protect against it fully.',

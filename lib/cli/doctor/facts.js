@@ -1,5 +1,7 @@
 'use strict'
 
+// Gathers the facts for `dist-lock doctor`: INFO fields, lock mode, latency and clock offset.
+
 const { randomUUID } = require('node:crypto')
 const { dispatch } = require('../../operations/dispatch.js')
 const { Describe } = require('../../operations/inspections.js')
@@ -8,45 +10,45 @@ const { isOutage } = require('../errors.js')
 /** How many hand-offs are measured. */
 const HANDOFFS = 5
 
-/** A name that certainly nobody else uses. */
+/** A unique resource name for a test lock. */
 const resource = () => `dist-lock:doctor:${randomUUID()}`
 
 /**
- * What doctor finds out about a server.
+ * The measurements and server information that the checks evaluate.
  *
  * @typedef {object} Facts
- * @property {Server[]} servers   itself, or the primaries of a Cluster
+ * @property {Server[]} servers   the server, or the primaries of a Cluster
  * @property {{ mode: 'queue' | 'classic', reason?: string }} mode
- * @property {number} connecting   milliseconds until the first answer
+ * @property {number} connecting   milliseconds until the first reply
  * @property {{ median: number, p99: number, samples: number }} latency   of an acquire and its release
  * @property {number} [handoff]   milliseconds from a release to the grant over another connection
- * @property {{ ahead: number, within: number }} [clock]   of the server, in milliseconds
- * @property {boolean} [isOneOfSeveral]   whether it is one of several independent servers
+ * @property {{ ahead: number, within: number }} [clock]   the server's clock offset and its error bound, in milliseconds
+ * @property {boolean} [isRedlockNode]   whether the server is one node of a Redlock quorum
  *
  * @typedef {object} Server
  * @property {string} [address]   in a Cluster
  * @property {Record<string, string>} [info]   the fields of INFO, if this user may run it
- * @property {string} [refusal]   why this user may not
- * @property {string} [silence]   why there was no answer
+ * @property {string} [refusal]   the error reply to INFO
+ * @property {string} [unreachable]   why the server did not reply
  */
 
 /**
  * Gathers the facts.
  *
  * @param {import('../../api/manager.js').Manager} manager
- * @param {import('../../api/manager.js').Manager} other   with a connection of its own
+ * @param {import('../../api/manager.js').Manager} other   a manager with a separate connection
  * @param {number} samples
- * @returns {Promise<Facts>} rejects with a LockError if locks do not work there
+ * @returns {Promise<Facts>} rejects with a LockError if locks do not work on this server
  */
 async function gather(manager, other, samples) {
   const { locks } = manager
   const started = performance.now()
   const servers = await describe(manager)
   const connecting = performance.now() - started
-  if (!servers.every(keepsLocks)) return { servers, connecting }
+  if (!servers.every(canGrantLocks)) return { servers, connecting }
 
   const mode = await locks.info()
-  if (mode.mode === 'classic') await mustHaveAllSlots(locks)
+  if (mode.mode === 'classic') await assertOwnsAllSlots(locks)
   const { latency, clock } = await measure(locks, samples)
   const handoff = mode.mode === 'queue' ? await measureHandoff(locks, other.locks) : undefined
   return { servers, connecting, mode, latency, clock, handoff }
@@ -58,8 +60,8 @@ async function describe(manager) {
     const text = await dispatch(new Describe(manager, ''))
     return text === undefined ? [{}] : text.split(/^(?=# Primary )/m).map(readServer)
   } catch (error) {
-    // Who may take locks need not be allowed to run INFO, and some proxies do not know it. What else is wrong, the first
-    // lock will say.
+    // A user that may lock need not be allowed to run INFO, and some proxies do not support it. Any
+    // other problem surfaces with the first test lock.
     if (error.code !== 'ERR_LOCK_REDIS' || isOutage(error)) throw error
     return [{ refusal: error.message }]
   }
@@ -67,24 +69,27 @@ async function describe(manager) {
 
 function readServer(text) {
   const address = /^# Primary (.+)/.exec(text)?.[1]
-  const { refusal, silence, ...info } = fields(text)
-  // Valkey's name for it.
+  const { refusal, silence: unreachable, ...info } = fields(text)
+  // Valkey calls this field `server_mode`.
   if (info.server_mode) info.redis_mode = info.server_mode
-  return refusal || silence ? { address, refusal, silence } : { address, info }
+  return refusal || unreachable ? { address, refusal, unreachable } : { address, info }
 }
 
-/** Whether this server grants locks at all; if not, its role or its silence says why. */
-function keepsLocks({ silence, info: { role = 'master', redis_mode: kind } = {} }) {
-  return !silence && kind !== 'sentinel' && role === 'master'
+/** Whether this server can grant locks. If not, the `server` or `role` check reports why. */
+function canGrantLocks({ unreachable, info: { role = 'master', redis_mode: kind } = {} }) {
+  return !unreachable && kind !== 'sentinel' && role === 'master'
 }
 
-/** A node of a Cluster grants some locks, so one name proves nothing. To look, unlike to lock, leaves no key in a slot. */
-async function mustHaveAllSlots(locks) {
-  const look = () =>
+/**
+ * Detects a Cluster node that is used as a single server. It owns some hash slots, so one name
+ * proves nothing. The probes are reads, which unlike acquires leave no key in a slot.
+ */
+async function assertOwnsAllSlots(locks) {
+  const probe = () =>
     locks.getAcquiredLock(resource()).catch((error) => {
       if (error.redisCode === 'MOVED') throw error
     })
-  await Promise.all(Array.from({ length: 32 }, look))
+  await Promise.all(Array.from({ length: 32 }, probe))
 }
 
 /** The fields of INFO by name. */
@@ -101,20 +106,23 @@ async function measure(locks, samples) {
     const began = Date.now()
     const started = performance.now()
     const lock = await locks.acquire(name, { owner: 'dist-lock doctor', ttl: 10000 })
-    const trip = performance.now() - started
+    const roundTrip = performance.now() - started
     await lock.release()
     // The first round may open a connection.
     if (count > 0) times.push(performance.now() - started)
-    if (count > 0) clock = closer(clock, lock.fencingToken, began, trip)
+    if (count > 0) clock = bestClockEstimate(clock, lock.fencingToken, began, roundTrip)
   }
   times.sort((a, b) => a - b)
   const at = (share) => times[Math.min(times.length - 1, Math.floor(share * times.length))]
   return { latency: { median: at(0.5), p99: at(0.99), samples }, clock }
 }
 
-/** A token is the server's time in microseconds, unless its clock was set back. */
-function closer(clock, token, began, trip) {
-  const within = trip / 2
+/**
+ * Keeps the clock offset estimate with the smallest error. A fencing token is the server's time in
+ * microseconds, unless its clock was set back.
+ */
+function bestClockEstimate(clock, token, began, roundTrip) {
+  const within = roundTrip / 2
   if (token === undefined || (clock !== undefined && clock.within <= within)) return clock
   return { ahead: token / 1000 - (began + within), within }
 }
@@ -127,20 +135,20 @@ async function measureHandoff(locks, others) {
     const waiting = others.acquire(name, { owner: 'dist-lock doctor', ttl: 10000, timeout: 10000 })
     let started
     const release = async () => {
-      await queued(others)
+      await waitUntilQueued(others)
       started = performance.now()
       await lock.release()
     }
-    // Both may fail, in any order.
-    const [handed] = await Promise.all([waiting, release()])
+    // Either promise may reject first, so await them together.
+    const [granted] = await Promise.all([waiting, release()])
     times.push(performance.now() - started)
-    if (handed) await handed.release()
+    if (granted) await granted.release()
   }
   return times.sort((a, b) => a - b)[HANDOFFS >> 1]
 }
 
-/** Waits until earlier calls have been answered, and the waiter is queued. */
-async function queued(locks) {
+/** Waits a few round trips, so that earlier requests have completed and the waiter is queued. */
+async function waitUntilQueued(locks) {
   for (let turn = 0; turn < 3; turn++) await locks.getAcquiredLock(resource())
 }
 

@@ -1,21 +1,26 @@
 'use strict'
 
+// Suggests how to get from polling mode to queue mode.
+
 const { aclRulesFor } = require('../acl.js')
 
 /**
- * What to do where there is no queue: an advice for each kind of refusal, the first that fits. Who changes the rights of a
- * user because the server is old has changed nothing.
+ * One hint per kind of error reply; the first match wins. The cause matters: changing ACL
+ * permissions does not help if the server is too old.
  *
  * @type {[refusal: RegExp, advice: (version?: number) => string][]}
  */
-const ADVICE = [
-  [/^NOPERM/, (version) => `Grant the user the ACL permissions for the queue: ${aclRulesFor(version)}`],
+const HINTS = [
+  [
+    /^NOPERM/,
+    (version) => `Grant the user the ACL permissions for the queue: ${aclRulesFor(version)}`,
+  ],
   [
     /Cluster|CROSSSLOT/i,
     () =>
       'Use redis+cluster:// in the URL, if the addresses that the nodes announce are reachable.',
   ],
-  [/redis\.\w+|script|non deterministic/, aboutScripts],
+  [/redis\.\w+|script|non deterministic/, scriptingHint],
   [
     /nknown|rong number of arg/,
     () =>
@@ -23,23 +28,23 @@ const ADVICE = [
   ],
 ]
 
-/** @param {number} version   NaN if it is not known */
-function aboutScripts(version) {
+/** @param {number} version   NaN if unknown */
+function scriptingHint(version) {
   if (version < 5) return 'Use Redis 5 or newer, or Valkey.'
-  // Redis 5 knows it in its file only.
+  // Redis 5 accepts this setting only in its configuration file.
   if (version < 7)
     return 'Set lua-replicate-commands yes in redis.conf and restart Redis, or use Redis 7 or newer.'
   return 'Use genuine Redis 7 or newer, or Valkey: their Lua scripting supports this.'
 }
 
 /**
- * @param {string} reason   of `locks.info()`
+ * @param {string} reason   from `locks.info()`
  * @param {Record<string, string>} [info]
  * @returns {string | undefined}
  */
 function pollingHint(reason, info) {
   const version = info?.valkey_version ? 7 : Number.parseFloat(info?.redis_version)
-  return ADVICE.find(([refusal]) => refusal.test(reason))?.[1](version)
+  return HINTS.find(([refusal]) => refusal.test(reason))?.[1](version)
 }
 
 module.exports = { pollingHint }

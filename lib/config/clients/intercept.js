@@ -1,11 +1,13 @@
 'use strict'
 
+// Wraps methods of the application's Redis client without changing their behaviour.
+
 /**
- * Puts a function around a client's method. One that it inherits is looked up at each call: tests and instrumentation
- * replace methods in its class, later than this or only for a while.
+ * Wraps a client's method. An inherited method is looked up on each call, because tests and
+ * instrumentation patch the class later, or only temporarily.
  *
  * @param {any} client
- * @param {string} name of the method
+ * @param {string} name   the method name
  * @param {(this: any, method: Function, args: any[]) => any} around   gets the `this` of the call
  */
 function wrapMethod(client, name, around) {
@@ -16,31 +18,31 @@ function wrapMethod(client, name, around) {
   function value(...args) {
     return around.call(this, own ?? Reflect.get(Object.getPrototypeOf(client), name, client), args)
   }
-  // So a spy still tells of its calls.
+  // Keeps the properties of a spy, such as its recorded calls, accessible.
   Object.setPrototypeOf(value, method)
   Object.defineProperty(client, name, { value, writable: true, configurable: true })
 }
 
 /**
- * Hears of the calls of a client's method, which works as before, with the same arguments, `this`, result and errors.
+ * Observes calls to a client's method. Its arguments, `this`, result and errors are unchanged.
  *
  * @param {any} client
- * @param {string} name of the method
- * @param {(args: any[]) => ((error?: unknown, reply?: unknown) => void) | undefined} hear
- *   gets the arguments before the call; what it returns, if anything, gets the outcome
- * @param {() => boolean} [isAwaited]   whether the client itself waits for the promise that this call returns
+ * @param {string} name   the method name
+ * @param {(args: any[]) => ((error?: unknown, reply?: unknown) => void) | undefined} observer
+ *   receives the arguments before the call, and may return a callback that receives the outcome
+ * @param {() => boolean} [isAwaited]   whether the client itself awaits the promise that this call returns
  */
-function observeMethod(client, name, hear, isAwaited = () => false) {
+function observeMethod(client, name, observer, isAwaited = () => false) {
   wrapMethod(client, name, function (method, args) {
-    const answered = attempt(hear, args)
-    if (answered === undefined) return method.apply(this, args)
+    const onReply = tryObserve(observer, args)
+    if (onReply === undefined) return method.apply(this, args)
 
     const last = args.length - 1
     const callback = args[last]
     if (typeof callback === 'function') {
       args[last] = function (...outcome) {
         const [error, reply] = outcome
-        answered(error ?? undefined, reply)
+        onReply(error ?? undefined, reply)
         return callback.apply(this, outcome)
       }
       return method.apply(this, args)
@@ -48,33 +50,33 @@ function observeMethod(client, name, hear, isAwaited = () => false) {
 
     const result = method.apply(this, args)
     if (typeof result?.then !== 'function') {
-      // Nobody waits for the answer, so it is taken to be as usual.
-      answered()
+      // There is no callback or promise for the reply, so assume success.
+      onReply()
       return result
     }
     if (isAwaited()) {
-      result.then((reply) => answered(undefined, reply), answered)
+      result.then((reply) => onReply(undefined, reply), onReply)
       return result
     }
-    // The caller's promise still rejects, so that a failure nobody handles is reported. But it settles later than
-    // those of other commands that are answered together with this one.
+    // The returned promise still rejects, so an unhandled rejection is reported. However, it
+    // settles later than those of other commands whose replies arrive in the same batch.
     return result.then(
       (reply) => {
-        answered(undefined, reply)
+        onReply(undefined, reply)
         return reply
       },
       (error) => {
-        answered(error)
+        onReply(error)
         throw error
       },
     )
   })
 }
 
-/** Arguments that nobody can read are for the client to refuse, in its own way. */
-function attempt(hear, args) {
+/** Ignores unreadable arguments, so that the client rejects them with its own error. */
+function tryObserve(observer, args) {
   try {
-    return hear(args)
+    return observer(args)
   } catch {
     return undefined
   }

@@ -5,8 +5,8 @@ const { Pending } = require('./pending.js')
 const { withoutProfile } = require('./tls-profile.js')
 
 /**
- * The Cluster client of ioredis 3 to 6 and iovalkey. Its `scaleReads` is ignored: only primaries are asked
- * about locks.
+ * Adapter for the Cluster client of ioredis 3 to 6 and iovalkey. `scaleReads` is ignored, because
+ * lock requests always go to primaries.
  */
 module.exports = {
   is: (client) => 'startupNodes' in client && typeof client.options === 'object',
@@ -22,31 +22,31 @@ module.exports = {
 
   remember: () => ({ quits: new Pending(({ command }) => command.name === 'quit') }),
 
-  // Its `dnsLookup` is ignored: names are resolved when connecting.
+  // `dnsLookup` is ignored: host names are resolved when connecting.
   read(client) {
     const { options } = client
-    const { nodes, haveLogin, haveUser, haveTls } = nodesOf(client)
+    const { nodes, havePassword, haveUser, haveTls } = nodesOf(client)
     const { db, family, username, password, tls } = options.redisOptions ?? {}
     return {
       cluster: nodes,
       clientDb: db,
       natMap: options.natMap,
       family,
-      // What a node says of itself goes before what is said of all.
+      // A startup node's own settings take precedence over `redisOptions`.
       username: haveUser ? undefined : (username ?? undefined),
-      password: haveLogin ? undefined : (password ?? undefined),
+      password: havePassword ? undefined : (password ?? undefined),
       tls: haveTls ? undefined : tlsOf(client, tls),
     }
   },
 
-  // ioredis 3 and 4 ignore that of `redisOptions`, but all releases must use the same keys.
+  // ioredis 3 and 4 ignore `redisOptions.keyPrefix`, but all releases must use the same keys.
   prefix: ({ options }) => options.keyPrefix || options.redisOptions?.keyPrefix || '',
 
-  // Only once it is connected again does it forget that it was closed.
+  // The client resets `manuallyClosing` only once it has reconnected.
   closed: ({ status, manuallyClosing, offlineQueue }, { quits }) =>
     status !== 'connecting' && (manuallyClosing === true || quits.in(offlineQueue) !== undefined),
 
-  // If it is reconnecting.
+  // These emit no 'end' event while the client is reconnecting.
   endsSilentlyBy: ['disconnect', 'quit'],
   closeMethods: ['disconnect', 'quit'],
 }
@@ -55,39 +55,42 @@ function tlsOf(client, tls) {
   return withoutProfile(tls, client.connectionPool, (tls) => nodeClient(client, { tls }))
 }
 
-/** A client for one node that never connects. A pool of its own makes its clients in the same way. */
+/** Creates a node client that never connects, through a separate pool of the client's own class. */
 function nodeClient({ connectionPool }, options) {
   const pool = new connectionPool.constructor(options)
   return pool.findOrCreate({ host: 'localhost', port: 6379 })
 }
 
-const known = new WeakMap()
+const cache = new WeakMap()
 
-/** Always the same list, as long as the client has the same one. */
+/** Reads the startup nodes. The result is cached for as long as the client keeps the same array. */
 function nodesOf(client) {
   const { startupNodes } = client
-  let found = known.get(startupNodes)
+  let found = cache.get(startupNodes)
   if (!found) {
-    // The client itself takes no `rediss:` in a text for TLS.
+    // The client itself does not enable TLS for a `rediss:` URL string.
     const haveTls = startupNodes.some((node) => node?.tls)
     const withTls = (node) => (node?.tls ? { ...node, tls: tlsOf(client, node.tls) } : node)
-    const haveLogin = cluster.startupNodes(startupNodes).some(({ password }) => password)
+    const havePassword = cluster.startupNodes(startupNodes).some(({ password }) => password)
     found = {
       nodes: haveTls ? startupNodes.map(withTls) : startupNodes,
-      haveLogin,
+      havePassword,
       haveUser:
-        haveLogin &&
+        havePassword &&
         startupNodes.some((node) =>
           typeof node === 'string' ? namesUser(client, node) : node.username !== undefined,
         ),
       haveTls,
     }
-    known.set(startupNodes, found)
+    cache.set(startupNodes, found)
   }
   return found
 }
 
-/** A URL with a password names a user, if only the default one; but not for version 4, whose defaults have a `username`. */
+/**
+ * Whether a URL sets the user. One with a password does, if only to the default user, except in
+ * ioredis 4, whose default options include `username`.
+ */
 function namesUser(client, url) {
   if (!url.includes('@')) return false
   const [{ username }] = cluster.startupNodes([url])

@@ -5,7 +5,7 @@ const { Pending } = require('./pending.js')
 const session = require('./session.js')
 const { withoutProfile } = require('./tls-profile.js')
 
-/** ioredis 3 to 6 and iovalkey, for one server or for the primary that sentinels name. */
+/** Adapter for ioredis 3 to 6 and iovalkey, with a single server or Sentinel. */
 module.exports = {
   is: (client) =>
     'connector' in client &&
@@ -20,19 +20,20 @@ module.exports = {
     }
   },
 
-  remember: watch,
+  track: watch,
 
-  read(client, memory) {
+  read(client, state) {
     const { options } = client
-    const { database, login } = memory?.session ?? session.SILENT
+    const { database, credentials } = state?.session ?? session.UNTRACKED
     const { username, password } =
-      memory?.unsentLogin ?? (login.isTold ? login.value : loginOf(client))
-    // With `...`, this would take longer than all else that JavaScript does for a lock.
+      state?.unsentCredentials ??
+      (credentials.isTracked ? credentials.value : credentialsOf(client))
+    // Object spread here would cost more than all other JavaScript work for a lock.
     const read = options.sentinels ? sentinels(client) : server(options)
-    const told =
-      piped(client, memory) ?? (database.isTold ? database.value : selected(client, memory))
-    // It selects none for `NaN` or ''.
-    read.db = told || undefined
+    const db =
+      piped(client, state) ?? (database.isTracked ? database.value : selected(client, state))
+    // The client sends no SELECT for `NaN` or ''.
+    read.db = db || undefined
     read.username = username
     read.password = password
     return read
@@ -40,46 +41,49 @@ module.exports = {
 
   prefix: (client) => client.options.keyPrefix || '',
 
-  closed: (client, memory) =>
-    (client.status === 'end' && !memory.hasGivenUp) ||
-    // quit() and disconnect() set this at once, before anything happens.
-    (client.manuallyClosing === true && !memory.isReopened && !isOpening(client)) ||
-    memory.quits.in(client.offlineQueue) !== undefined,
+  closed: (client, state) =>
+    (client.status === 'end' && !state.hasGivenUp) ||
+    // quit() and disconnect() set this flag synchronously.
+    (client.manuallyClosing === true && !state.isReopened && !isOpening(client)) ||
+    state.quits.in(client.offlineQueue) !== undefined,
 
-  // If it is reconnecting.
+  // This emits no 'end' event while the client is reconnecting.
   endsSilentlyBy: ['disconnect'],
   closeMethods: ['disconnect', 'quit'],
 
-  // What had no answer when the connection broke is sent again.
+  // Commands that were awaiting a reply when the connection dropped are resent.
   unsent: ({ offlineQueue, prevCommandQueue: broken, options }) =>
     options.autoResendUnfulfilledCommands && broken?.length > 0 ? broken : offlineQueue,
   awaitingReply: (client) => client.commandQueue,
 
-  // Some stay where they are when it ends, and all after a disconnect() while it waits to connect again.
+  // Some commands stay queued when the client ends, and all do after a disconnect() between
+  // reconnection attempts.
   willNotSend: ({ status, reconnectTimeout }) =>
     status === 'end' || (status === 'reconnecting' && !reconnectTimeout),
 }
 
-/** Whether connect() was called last; its event comes a tick later. */
+/** Whether connect() was the most recent call. Its event is emitted a tick later. */
 function isOpening({ status, connector }) {
   return status === 'connecting' && connector?.connecting === true
 }
 
-/** As whom it logs in when it connects. */
-function loginOf(client) {
+/** The credentials that the client sends when it connects. */
+function credentialsOf(client) {
   const { username, password } = client.options
   return {
-    username: knowsUsers(client) ? (username ?? undefined) : undefined,
+    username: supportsUsername(client) ? (username ?? undefined) : undefined,
     password: password ?? undefined,
   }
 }
 
-/** Old versions ignore the option `username`. Since 5, the class does not reveal its defaults. */
-function knowsUsers({ constructor: { defaultOptions } }) {
+/** Old versions ignore the `username` option. Since 5, the class does not expose its defaults. */
+function supportsUsername({ constructor: { defaultOptions } }) {
   return defaultOptions === undefined || 'username' in defaultOptions
 }
 
-/** While it reconnects, iovalkey tries both families in turn, and writes each into its options. */
+/**
+ * While reconnecting, iovalkey alternates between address families and writes each to its options.
+ */
 function familyOf({ family, familyFallback }) {
   return familyFallback?.enabled ? undefined : (family ?? undefined)
 }
@@ -89,7 +93,7 @@ function server(options) {
   return {
     // As in ioredis, an address in `tls` takes precedence.
     path: tls?.path ?? path ?? undefined,
-    // To Node, '' is localhost.
+    // Node treats '' as localhost.
     host: (tls?.host ?? host) || undefined,
     port: tls?.port ?? port ?? undefined,
     family: tls?.family ?? familyOf(options),
@@ -122,9 +126,9 @@ function refuseSentinels({ role, natMap }) {
   }
 }
 
-/** The database of the last select() in the pipeline that 4 makes of all commands of a tick, if it is told to. */
-function piped({ _autoPipelines: pipelines }, memory) {
-  return memory?.piped.in(pipelines?.get('main')?._queue ?? NONE)?.args[0]
+/** The database of the last select() in the pending auto-pipeline of ioredis 4, if there is one. */
+function piped({ _autoPipelines: pipelines }, state) {
+  return state?.piped.in(pipelines?.get('main')?._queue ?? NONE)?.args[0]
 }
 
 const NONE = []
@@ -133,23 +137,26 @@ function isSelect({ name, args }) {
   return (name === 'select' || name === 'SELECT') && session.isDatabase(args[0])
 }
 
-/** The database of the last select(), sent or not, as the client believes. */
-function selected({ condition, prevCondition, options, offlineQueue }, memory) {
+/** The database of the last select(), sent or not, according to the client. */
+function selected({ condition, prevCondition, options, offlineQueue }, state) {
   if (condition && condition.select !== options.db) return condition.select
-  // Each attempt to connect resets `condition`, whatever was selected before.
-  const unsent = memory?.selects.in(offlineQueue)
+  // Each connection attempt resets `condition`, whatever was selected before.
+  const unsent = state?.selects.in(offlineQueue)
   if (unsent) return unsent.command.args[0]
   return prevCondition ? prevCondition.select : options.db
 }
 
 function watch(client) {
-  const memory = {
+  const state = {
     session: new session.Session(
-      () => selected(client, memory),
-      () => loginOf(client),
+      () => selected(client, state),
+      () => credentialsOf(client),
     ),
-    /** What auth() said before there was a connection. It forgets that if the server lets nobody in without. */
-    unsentLogin: undefined,
+    /**
+     * Credentials from an auth() call before connecting. The client drops them if the server
+     * requires AUTH.
+     */
+    unsentCredentials: undefined,
     /** After a disconnect() while it reconnects, `manuallyClosing` stays true even once it is connected again. */
     isReopened:
       client.manuallyClosing &&
@@ -166,58 +173,60 @@ function watch(client) {
     const [status] = args
     // A failed Sentinel lookup ends the client without a 'close'.
     const isLost = status === 'close' || (status === 'end' && client.status === 'connecting')
-    if (isLost) memory.hasGivenUp = !client.manuallyClosing
-    else if (status !== 'end') memory.hasGivenUp = false
+    if (isLost) state.hasGivenUp = !client.manuallyClosing
+    else if (status !== 'end') state.hasGivenUp = false
     return method.apply(this, args)
   })
 
-  client.on('connecting', () => (memory.isReopened = client.manuallyClosing))
+  client.on('connecting', () => (state.isReopened = client.manuallyClosing))
   client.on('close', () => {
-    // It drops some commands without a word. Those that it sends again are heard again.
-    memory.session.discardPendingReplies()
-    memory.session.lost()
+    // The client silently drops some commands. Those that it resends are observed again.
+    state.session.discardPendingReplies()
+    state.session.lost()
   })
-  client.on('connect', () => memory.session.connected())
-  client.on('ready', () => (memory.unsentLogin = undefined))
+  client.on('connect', () => state.session.connected())
+  client.on('ready', () => (state.unsentCredentials = undefined))
 
   const auths = new Pending(isCommand('auth'))
   const unsent = auths.in(client.offlineQueue)
   const sent = auths.in(client.commandQueue)
-  if (unsent) memory.unsentLogin = session.loginOf(unsent.command.args)
-  else if (sent) hear(client, memory, sent.command)
+  if (unsent) state.unsentCredentials = session.parseAuth(unsent.command.args)
+  else if (sent) observeCommand(client, state, sent.command)
 
-  // All commands pass here, those of pipelines, too.
-  observeMethod(client, 'sendCommand', ([command]) => hear(client, memory, command))
-  return memory
+  // Every command passes through here, including pipelined ones.
+  observeMethod(client, 'sendCommand', ([command]) => observeCommand(client, state, command))
+  return state
 }
 
-function hear({ status, condition }, memory, command) {
+function observeCommand({ status, condition }, state, command) {
   const { name, args } = command
   // A client that has ended rejects `quit` and keeps no trace of it.
-  if (name === 'quit') memory.hasGivenUp = false
+  if (name === 'quit') state.hasGivenUp = false
   if (status === 'connect' && isHandshake(command, condition)) return undefined
-  // Until it is connected, it keeps commands for later.
+  // Until it is connected, the client queues commands.
   if (status !== 'ready' && status !== 'connect') {
-    if (name === 'auth') memory.unsentLogin = session.loginOf(args)
+    if (name === 'auth') state.unsentCredentials = session.parseAuth(args)
     return undefined
   }
-  const answered = memory.session.observe(name, () => args)
-  if (!answered) return undefined
-  // To listen to its promise would hide a failure that nobody handles.
+  const onReply = state.session.observe(name, () => args)
+  if (!onReply) return undefined
+  // Attaching a handler to the command's promise would suppress an unhandled rejection.
   const { resolve, reject } = command
   command.resolve = (reply) => {
-    answered(undefined, reply)
+    onReply(undefined, reply)
     resolve(reply)
   }
   command.reject = (error) => {
-    // The answer to one that took too long is still to come.
-    if (error?.message !== 'Command timed out') answered(error)
+    // The reply to a command that timed out may still arrive.
+    if (error?.message !== 'Command timed out') onReply(error)
     reject(error)
   }
   return undefined
 }
 
-/** Whether a command only says what the client believes already, as those do that it sends by itself when it connects. */
+/**
+ * Whether a command only repeats the client's own state, like those of its connection handshake.
+ */
 function isHandshake({ name, args }, { select, auth }) {
   if (name === 'select') return String(args) === String(select)
   if (name === 'auth') return String(args) === String(auth)

@@ -1,19 +1,23 @@
 'use strict'
 
+// Adapter for a plain settings object, or the options object of a client.
+
 const { REDACTED, describeName } = require('../../format/redact.js')
 const { propertyNames } = require('../objects.js')
 const { DEFAULTS } = require('../options.js')
 const { isSet } = require('../settings.js')
 const redisOptions = require('./redis-options.js')
 
-/** Options of clients that are no settings of a connection: how they retry, queue, encode, log and test. */
+/**
+ * Client options that do not affect the connection target: retries, queueing, encoding and logging.
+ */
 const IGNORED = new Set([
-  // Of several.
+  // Several clients.
   ...['commandOptions', 'commandTimeout', 'connectTimeout', 'clientInfoTag', 'disableClientInfo'],
   ...['functions', 'himportFieldsets', 'himportRegistry', 'keepAlive', 'modules'],
   ...['noDelay', 'protocol', 'scripts', 'socketTimeout'],
 
-  // Of ioredis and iovalkey.
+  // ioredis and iovalkey.
   ...['autoPipeliningIgnoredCommands', 'autoResendUnfulfilledCommands', 'autoResubscribe'],
   ...['blockingTimeout', 'blockingTimeoutGrace', 'commandQueue', 'connectionName'],
   ...['disconnectTimeout', 'dropBufferSupport', 'enableAutoPipelining', 'enableOfflineQueue'],
@@ -24,10 +28,10 @@ const IGNORED = new Set([
   ...['sentinelReconnectStrategy', 'sentinelRetryStrategy', 'showFriendlyErrorStack'],
   ...['familyFallback', 'stringNumbers', 'updateSentinels'],
 
-  // Of BullMQ.
+  // BullMQ.
   ...['skipVersionCheck', 'skipWaitingForReady'],
 
-  // Of redis 4 to 6.
+  // redis 4 to 6.
   ...['RESP', 'clientSideCache', 'commandsQueueMaxLength', 'disableOfflineQueue'],
   ...['emitInvalidate', 'isolationPoolOptions', 'legacyMode', 'maintEndpointType'],
   ...['maintNotifications', 'maintRelaxedCommandTimeout', 'maintRelaxedSocketTimeout'],
@@ -36,7 +40,7 @@ const IGNORED = new Set([
   ...['reserveClient', 'scanInterval', 'topologyRefreshOnReconnectionAttemptStrategy'],
   ...['cacheTypeMapping', 'metrics', 'unstableResp3', 'useReplicas'],
 
-  // Of redis up to 3.
+  // redis up to 3.
   ...['camel_case', 'command_queue_high_water', 'command_queue_low_water', 'connect_timeout'],
   ...['detect_buffers', 'disable_resubscribing', 'enable_offline_queue', 'max_attempts'],
   ...['no_ready_check', 'parser', 'rename_commands', 'retry_max_delay', 'retry_strategy'],
@@ -44,7 +48,7 @@ const IGNORED = new Set([
   ...['socket_nodelay', 'string_numbers'],
 ])
 
-/** Those that change where or how a client connects, in a way that cannot be reproduced. */
+/** Options that change where or how a client connects, in a way that cannot be reproduced. */
 const REFUSED = [
   ...['Connector', 'agent', 'dnsLookup', 'localAddress', 'localPort', 'lookup', 'proxy'],
   ...['stream', 'useSRVRecords'],
@@ -57,8 +61,8 @@ const SETTINGS = [
 ]
 const KNOWN = [...SETTINGS, ...redisOptions.NAMES]
 
-/** Names that clients have for our settings. */
-const OTHER_NAMES = {
+/** Other clients' names for our settings. */
+const ALIASES = {
   auth_pass: 'password',
   hostname: 'host',
   pass: 'password',
@@ -70,20 +74,20 @@ const OTHER_NAMES = {
   user: 'username',
 }
 
-/** What clients, wrappers and mocks can do, even if they hide their properties, and no settings can. */
+/** Methods that identify a client, wrapper or mock, even if it hides its properties. */
 const METHODS = [
   ...['sendCommand', 'send_command', 'eval', 'multi', 'del', 'publish'],
   ...['connect', 'disconnect', 'quit', 'getClient'],
 ]
 
-/** What is looked for even where it is inherited, or hidden by a Proxy. */
+/** Properties that are read even if they are inherited or hidden by a Proxy. */
 const NAMES = [...KNOWN, ...METHODS, 'client', 'then']
 
-/** Settings, or the options of a client, in any object that is nothing else. */
+/** The fallback adapter: matches any object. */
 module.exports = {
   is: () => true,
 
-  /** Each property is read once, because a getter need not return the same again. */
+  /** Reads each property once, because a getter may return a different value each time. */
   copy(input) {
     const copy = {}
     for (const name of propertyNames(input)) copy[name] = undefined
@@ -113,7 +117,7 @@ module.exports = {
     // As ioredis does.
     if (input.sentinels && input.enableTLSForSentinelMode === false) settings.tls = undefined
     const translated = redisOptions.translate(settings)
-    mustAgree(settings.tls, translated)
+    assertSameAddress(settings.tls, translated)
     return translated
   },
 
@@ -122,7 +126,7 @@ module.exports = {
 
 function refuseNames(input) {
   const names = Object.keys(input).filter((name) => !name.startsWith('_'))
-  if (names.length > 0 && !names.some(isTelling)) {
+  if (names.length > 0 && !names.some(isSettingName)) {
     const some = names.map(describeName).filter((name) => name !== REDACTED)
     const which = some.length > 0 ? `, with the properties ${some.slice(0, 5).join(', ')}` : ''
     return `got an object that is none of these${which}`
@@ -131,12 +135,12 @@ function refuseNames(input) {
     const value = input[name]
     if (!isSet(value) || KNOWN.includes(name)) continue
     if (REFUSED.includes(name)) return `\`${name}\` cannot be reproduced: pass settings without it`
-    const instead = OTHER_NAMES[name]
+    const instead = ALIASES[name]
     if (instead) return `settings have no \`${name}\`: pass \`${instead}\``
     if (Object.hasOwn(DEFAULTS, name) && !IGNORED.has(name)) {
       return `\`${name}\` is a manager option: pass it in a second object`
     }
-    // It may be a setting that is misspelt, and the lock would be on another server.
+    // This may be a misspelt setting, and ignoring it could put the lock on the wrong server.
     if (!IGNORED.has(name) && !isCode(value)) {
       return `got an object with ${describeName(name)}, which is not a setting; settings are ${SETTINGS.join(', ')}`
     }
@@ -144,12 +148,12 @@ function refuseNames(input) {
   if (input.role === 'slave') return "`role: 'slave'`: locks are held on the primary"
 }
 
-/** Whether it makes an object look like settings. Anything may have a name. */
-function isTelling(name) {
-  return name !== 'name' && (KNOWN.includes(name) || Object.hasOwn(OTHER_NAMES, name))
+/** Whether a property marks an object as settings. `name` is too common to count. */
+function isSettingName(name) {
+  return name !== 'name' && (KNOWN.includes(name) || Object.hasOwn(ALIASES, name))
 }
 
-/** Whether a property is part of how an object works, such as a logger. */
+/** Whether a value is a function or class instance, such as a logger, rather than configuration. */
 function isCode(value) {
   if (typeof value === 'function') return true
   if (typeof value !== 'object' || Array.isArray(value)) return false
@@ -157,7 +161,9 @@ function isCode(value) {
   return prototype !== null && Object.getPrototypeOf(prototype) !== null
 }
 
-/** Whoever names an address like this does not mean localhost, as a node without a host does. */
+/**
+ * A node without a host defaults to localhost, which is wrong if it has one of these properties.
+ */
 const OTHER_ADDRESSES = ['url', 'path', 'socket', 'sentinels', 'cluster', 'rootNodes']
 
 function isWithoutHost(node) {
@@ -188,14 +194,15 @@ function refuseValues({ username, password, credentials, keyPrefix, tls }) {
   if (isSet(credentials) && [username, password].some((one) => isSet(one) && one !== false)) {
     return 'settings must have either `credentials` or `username` and `password`'
   }
-  if (tls?.profile) return '`tls.profile` is supported only by ioredis: pass the client, or `tls.ca`'
+  if (tls?.profile)
+    return '`tls.profile` is supported only by ioredis: pass the client, or `tls.ca`'
   if (isSet(tls) && typeof tls !== 'boolean' && typeof tls !== 'object') {
     return '`tls` must be true or an object of TLS options'
   }
 }
 
-/** For ioredis, an address among the options of TLS takes precedence. */
-function mustAgree(tls, { host, port = 6379, path }) {
+/** Rejects a conflicting address in the TLS options, which would take precedence in ioredis. */
+function assertSameAddress(tls, { host, port = 6379, path }) {
   for (const [name, value] of Object.entries(host ? { host, port, path } : { host })) {
     if (!tls?.[name] || `${tls[name]}` === `${value}`) continue
     throw new TypeError(

@@ -1,23 +1,25 @@
 'use strict'
 
+// Read-only inspection of a client's internal command queues.
+
 /**
- * Finds the newest command of a kind in a client's queue, from which commands leave in order. Looks at each
- * command only once, however often it is asked.
+ * Finds the newest matching command in a client's FIFO queue. Each command is examined only once,
+ * however often the queue is searched.
  */
 class Pending {
-  #is
+  #matches
   #last
   #found
-  /** How many commands are behind `#found`. Once the queue is that short, `#found` has left it. */
+  /** The number of commands after `#found`. Once the queue is that short, `#found` has left it. */
   #behind = 0
 
-  /** @param {(command: any) => boolean} is */
-  constructor(is) {
-    this.#is = is
+  /** @param {(command: any) => boolean} matches */
+  constructor(matches) {
+    this.#matches = matches
   }
 
   /**
-   * @param {any} queue the client's own
+   * @param {any} queue   the client's internal queue
    * @returns {any} the command, or undefined
    */
   in(queue) {
@@ -25,20 +27,20 @@ class Pending {
     if (length === 0) return undefined
 
     const last = commandAt(queue, length - 1)
-    if (last !== this.#last) this.#look(queue, length)
+    if (last !== this.#last) this.#scan(queue, length)
     this.#last = last
     return this.#found !== undefined && length > this.#behind ? this.#found : undefined
   }
 
-  /** Searches from the back, where new commands are, to the last one seen before. */
-  #look(queue, length) {
+  /** Scans from the tail, where new commands are, back to the last command already seen. */
+  #scan(queue, length) {
     for (let index = length - 1; index >= 0; index--) {
       const command = commandAt(queue, index)
       if (command === this.#last) {
         this.#behind += length - 1 - index
         return
       }
-      if (this.#is(command)) {
+      if (this.#matches(command)) {
         this.#found = command
         this.#behind = length - 1 - index
         return
@@ -48,7 +50,7 @@ class Pending {
   }
 }
 
-/** The command that came last into a queue. */
+/** The most recently queued command. */
 function newest(queue) {
   return queue.length > 0 ? commandAt(queue, queue.length - 1) : undefined
 }

@@ -3,9 +3,9 @@
 const net = require('node:net')
 const { observeMethod, wrapMethod } = require('./intercept.js')
 const { Pending } = require('./pending.js')
-const { SILENT, Session, isDatabase } = require('./session.js')
+const { UNTRACKED, Session, isDatabase } = require('./session.js')
 
-/** node_redis: `redis` 0.8 to 3.1, with callbacks. */
+/** Adapter for node_redis: `redis` 0.8 to 3.1, with callbacks. */
 module.exports = {
   is: (client) =>
     typeof client.send_command === 'function' &&
@@ -20,19 +20,19 @@ module.exports = {
     }
   },
 
-  remember: watch,
+  track: watch,
 
-  read(client, memory) {
+  read(client, state) {
     const { path, host, port, family } = address(client)
-    const { database, login } = memory?.session ?? SILENT
-    const { username, password } = login.isTold ? login.value : loginOf(client)
+    const { database, credentials } = state?.session ?? UNTRACKED
+    const { username, password } = credentials.isTracked ? credentials.value : credentialsOf(client)
     return {
       path,
       host,
       port,
       family,
-      // It selects none for `NaN` or ''.
-      db: (database.isTold ? database.value : selected(client, memory)) || undefined,
+      // The client sends no SELECT for `NaN` or ''.
+      db: (database.isTracked ? database.value : selected(client, state)) || undefined,
       username,
       password,
       tls: client.options.tls || undefined,
@@ -43,8 +43,8 @@ module.exports = {
   prefix: (client) => (client.connection_options && client.options.prefix) || '',
 
   // Before 2.0, a quit() that waits for the connection does not set `closing`.
-  closed: (client, memory) =>
-    (client.closing && !memory.hasGivenUp) || memory.quits.in(client.offline_queue) !== undefined,
+  closed: (client, state) =>
+    (client.closing && !state.hasGivenUp) || state.quits.in(client.offline_queue) !== undefined,
 
   endsSilentlyBy: ['end'],
   closeMethods: ['end', 'quit', 'QUIT'],
@@ -52,12 +52,12 @@ module.exports = {
   unsent: (client) => client.offline_queue,
   awaitingReply: (client) => client.command_queue,
 
-  // After end(), they stay where they are, though 0.8 and 0.10 may still connect.
+  // After end(), commands stay queued, although 0.8 and 0.10 may still connect.
   willNotSend: ({ connected, retry_timer: retries, stream }, { hasEnded }) =>
     hasEnded || (!connected && !retries && stream.destroyed),
 }
 
-/** The address, under the name that each version has for it. */
+/** The address, whose property name differs between versions. */
 function address(client) {
   return (
     client.connection_options ??
@@ -67,40 +67,46 @@ function address(client) {
   )
 }
 
-/** These pass the first argument of createClient() to `net`, so it may be a unix socket. */
+/**
+ * Versions up to 0.11 pass the first argument of createClient() to `net`, so it may be a socket
+ * path.
+ */
 function addressUpTo011({ port, host }) {
   return Number.isNaN(Number(port)) ? { path: port } : { port, host }
 }
 
-/** As whom it logs in when it connects. Without a password it does not, even if there is a user. */
-function loginOf({ auth_user: username, auth_pass: password }) {
-  const isNobody = password === undefined || password === null
-  return { username: isNobody ? undefined : username, password: password ?? undefined }
+/**
+ * The credentials that the client sends when it connects: none without a password, even with a
+ * user.
+ */
+function credentialsOf({ auth_user: username, auth_pass: password }) {
+  const isAnonymous = password === undefined || password === null
+  return { username: isAnonymous ? undefined : username, password: password ?? undefined }
 }
 
-/** The database of the last select(), sent or not, as the client believes. */
-function selected(client, memory) {
+/** The database of the last select(), sent or not, according to the client. */
+function selected(client, state) {
   const select =
-    memory?.unsentSelects.in(client.offline_queue) ?? memory?.selects.in(client.command_queue)
+    state?.unsentSelects.in(client.offline_queue) ?? state?.selects.in(client.command_queue)
   if (select) return select.args[0]
   // Before 2.5, it is in `old_state` while there is no connection.
   return client.selected_db ?? client.old_state?.selected_db ?? undefined
 }
 
 function watch(client) {
-  const memory = {
+  const state = {
     session: new Session(
-      () => selected(client, memory),
-      () => memory.loginBefore ?? loginOf(client),
+      () => selected(client, state),
+      () => state.previousCredentials ?? credentialsOf(client),
     ),
-    loginBefore: undefined,
+    previousCredentials: undefined,
     hasEnded: false,
     hasGivenUp: false,
     selects: new Pending(isSelect),
     unsentSelects: new Pending(isSelect),
     quits: new Pending(isCommand('quit')),
   }
-  const { session } = memory
+  const { session } = state
   client.on('end', () => session.lost())
   client.on('connect', () => session.connected())
 
@@ -116,34 +122,35 @@ function watch(client) {
     }
   })
   wrapMethod(client, 'end', function (method, args) {
-    memory.hasEnded = true
-    memory.hasGivenUp = isHandlingLoss && args[0] === false && !client.closing
+    state.hasEnded = true
+    state.hasGivenUp = isHandlingLoss && args[0] === false && !client.closing
     return method.apply(this, args)
   })
   for (const name of ['quit', 'QUIT']) {
     wrapMethod(client, name, function (method, args) {
-      memory.hasGivenUp = false
+      state.hasGivenUp = false
       return method.apply(this, args)
     })
   }
 
-  // It believes in a new password before it has sent it.
+  // The client stores a new password before sending it.
   for (const name of ['auth', 'AUTH']) {
     wrapMethod(client, name, function (method, args) {
-      memory.loginBefore = session.login.value
+      state.previousCredentials = session.credentials.value
       try {
         return method.apply(this, args)
       } finally {
-        memory.loginBefore = undefined
+        state.previousCredentials = undefined
       }
     })
   }
 
-  // All commands pass here, those of transactions, too. Until it is ready, it keeps them for later.
+  // Every command passes through here, including those of transactions. The client queues them
+  // until it is ready.
   if (client.internal_send_command) {
     observeMethod(client, 'internal_send_command', ([command]) => {
-      const answered = client.ready && session.observe(command.command, () => command.args)
-      if (answered) hearAnswer(command, answered)
+      const onReply = client.ready && session.observe(command.command, () => command.args)
+      if (onReply) observeReply(command, onReply)
       return undefined
     })
   } else {
@@ -153,15 +160,18 @@ function watch(client) {
       return (client.ready && session.observe(args[0], () => args[1] ?? [])) || undefined
     })
   }
-  return memory
+  return state
 }
 
-/** Without a callback, the client reports a refusal by itself; then the command is taken to be carried out. */
-function hearAnswer(command, answered) {
+/**
+ * Observes a command's reply. Without a callback, the client reports errors itself, and the command
+ * is assumed to succeed.
+ */
+function observeReply(command, onReply) {
   const { callback } = command
-  if (typeof callback !== 'function') return answered()
+  if (typeof callback !== 'function') return onReply()
   command.callback = function (error, reply) {
-    answered(error ?? undefined, reply)
+    onReply(error ?? undefined, reply)
     return callback.apply(this, arguments)
   }
 }

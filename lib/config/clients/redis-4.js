@@ -3,12 +3,12 @@
 const { channel, tracingChannel } = require('node:diagnostics_channel')
 const { errorMonitor } = require('node:events')
 const { observeMethod, wrapMethod } = require('./intercept.js')
-const { loginOf } = require('./redis-auth.js')
+const { credentialsOf } = require('./redis-auth.js')
 const { Session } = require('./session.js')
 
 const CLOSE_METHODS = ['close', 'destroy', 'disconnect', 'quit', 'QUIT']
 
-/** `redis` and `@redis/client` 4 to 6, for one server. */
+/** Adapter for `redis` and `@redis/client` 4 to 6, with a single server. */
 module.exports = {
   is: (client) =>
     'isOpen' in client &&
@@ -18,21 +18,21 @@ module.exports = {
 
   refuse: ({ options }) => refuseSocket(options?.socket),
 
-  remember: watch,
+  track: watch,
 
-  read(client, memory) {
-    const address = addressOf(client, memory?.address)
-    if (memory) memory.address = address
+  read(client, state) {
+    const address = addressOf(client, state?.address)
+    if (state) state.address = address
     const { path, host, port, family, tls } = address
-    const { username, password, credentials } = memory
-      ? memory.session.login.value
-      : loginBy(client)
+    const { username, password, credentials } = state
+      ? state.session.credentials.value
+      : clientCredentials(client)
     return {
       path,
       host,
       port,
       family,
-      db: memory ? memory.session.database.value : databaseOf(client),
+      db: state ? state.session.database.value : databaseOf(client),
       username,
       password,
       credentials,
@@ -40,13 +40,13 @@ module.exports = {
     }
   },
 
-  // Only 6 has one; 4 and 5 ignore an option of that name.
+  // Only version 6 supports a key prefix; 4 and 5 ignore the option.
   prefix: (client) => client._keyPrefix ?? '',
 
-  // Before it connects, it counts as open: only its settings are needed.
-  closed(client, memory) {
-    if (client.isOpen) memory.opened = true
-    return memory.opened && !client.isOpen && !memory.hasGivenUp
+  // A client that has not connected yet counts as open, because only its settings are needed.
+  closed(client, state) {
+    if (client.isOpen) state.opened = true
+    return state.opened && !client.isOpen && !state.hasGivenUp
   },
 
   closeMethods: CLOSE_METHODS,
@@ -55,45 +55,47 @@ module.exports = {
 /** Cluster clients need these, too. */
 Object.assign(module.exports, { sendsHello, refuseSocket })
 
-/** Whether it begins with HELLO, and not with AUTH: 5 does if the option `RESP` is set, 6 unless that is 2. */
+/** Whether the handshake uses HELLO instead of AUTH: in 5 if `RESP` is set, in 6 unless it is 2. */
 function sendsHello(client, { RESP } = client.options ?? {}) {
   return '_keyPrefix' in client ? RESP !== 2 : Boolean(RESP)
 }
 
-/** Only since 5 does a client refer to itself. */
-function isFour(client) {
+/** `_self` was added in version 5. */
+function isV4(client) {
   return client._self === undefined
 }
 
 /**
- * Where it connects. Each client writes the address of its URL into its `socket`, which others may share, as duplicates
- * do. So the URL goes first, except for 4 while it connects: that reads `socket` each time. For 5 and 6, what is `known`
- * counts until they have another URL or `socket`: that is how they move for maintenance.
+ * The address that the client connects to. Each client writes the address from its URL into its
+ * `socket` options, which duplicates and other clients may share. The URL therefore takes
+ * precedence, except while version 4 is connecting, because it rereads `socket` on each attempt. In
+ * 5 and 6, the `known` address stays valid until the URL or `socket` object is replaced, as in a
+ * maintenance handoff.
  */
 function addressOf(client, known) {
-  const url = isFour(client) && !client.isReady ? undefined : client.options?.url
+  const url = isV4(client) && !client.isReady ? undefined : client.options?.url
   const socket = client.options?.socket
-  if (known && (isFour(client) ? client.isReady : known.url === url && known.socket === socket))
+  if (known && (isV4(client) ? client.isReady : known.url === url && known.socket === socket))
     return known
-  const said = url ? client.constructor.parseURL(url).socket : undefined
-  const { path, host, port, family, tls } = { ...socket, ...said }
+  const fromUrl = url ? client.constructor.parseURL(url).socket : undefined
+  const { path, host, port, family, tls } = { ...socket, ...fromUrl }
   return { url, socket, path, host, port, family, tls: tls ? socket : undefined }
 }
 
-/** The database of its options. It selects none for `NaN`. */
+/** The database in the client's options. It sends no SELECT for `NaN`. */
 function databaseOf({ options }) {
   return options?.database || 0
 }
 
-/** As whom it logs in. Version 4 knows nothing of a `credentialsProvider`. */
-function loginBy(client) {
+/** The client's credentials. Version 4 does not support `credentialsProvider`. */
+function clientCredentials(client) {
   const { options } = client
-  if (!isFour(client)) return loginOf(options, sendsHello(client))
+  if (!isV4(client)) return credentialsOf(options, sendsHello(client))
   return { username: options?.username, password: options?.password }
 }
 
 function refuseSocket(socket) {
-  // The client takes any other value to mean no TLS.
+  // The client treats any other value as no TLS.
   if (socket?.tls && socket.tls !== true) {
     return '`socket.tls` must be true, with the TLS options beside it'
   }
@@ -103,47 +105,48 @@ function refuseSocket(socket) {
 }
 
 function watch(client) {
-  const memory = {
+  const state = {
     opened: client.isOpen,
     hasGivenUp: false,
     address: addressOf(client),
-    /** The database that it selects again when it reconnects. */
-    kept: selected(client) ?? databaseOf(client),
+    /** The database that the client selects again when it reconnects. */
+    reconnectDb: selected(client) ?? databaseOf(client),
     session: new Session(
-      () => memory.kept,
-      () => loginBy(client),
+      () => state.reconnectDb,
+      () => clientCredentials(client),
     ),
   }
-  const { session } = memory
+  const { session } = state
 
   client.on('connect', () => {
-    memory.opened = true
-    // Versions differ in which commands they keep to. And a client that gave up has said nothing of that.
-    memory.kept = selected(client) ?? memory.kept
+    state.opened = true
+    // Versions differ in which SELECT commands they remember, and a client that gave up emitted no
+    // event that would have updated this.
+    state.reconnectDb = selected(client) ?? state.reconnectDb
     session.database.forget()
     session.connected()
   })
   client.on('reconnecting', () => {
-    if (session.database.isTold) memory.kept = selected(client) ?? memory.kept
+    if (session.database.isTracked) state.reconnectDb = selected(client) ?? state.reconnectDb
     session.lost()
   })
   client.on('end', () => {
-    memory.opened = true
+    state.opened = true
     session.lost()
   })
 
-  detectGivingUp(client, memory)
-  if (isFour(client)) hearFour(client, memory)
-  else hearFive(client, memory)
-  return memory
+  detectGivingUp(client, state)
+  if (isV4(client)) observeV4(client, state)
+  else observeV5(client, state)
+  return state
 }
 
 /** A client that stops reconnecting sets `isOpen` to false and emits an error, without a call to a close method. */
-function detectGivingUp(client, memory) {
+function detectGivingUp(client, state) {
   let isClosedByProgram = false
   const onClose = () => {
     isClosedByProgram = true
-    memory.hasGivenUp = false
+    state.hasGivenUp = false
   }
   for (const name of CLOSE_METHODS) {
     wrapMethod(client, name, function (method, args) {
@@ -152,19 +155,21 @@ function detectGivingUp(client, memory) {
     })
   }
   client.on('end', onClose)
-  client.on('connect', () => (isClosedByProgram = memory.hasGivenUp = false))
+  client.on('connect', () => (isClosedByProgram = state.hasGivenUp = false))
   client.on(errorMonitor, () => {
     if (client.isOpen || isClosedByProgram) return
     // So that a later close counts, even if the client never connected.
-    memory.opened = true
-    memory.hasGivenUp = true
+    state.opened = true
+    state.hasGivenUp = true
   })
 }
 
-/** Since 5, all single commands pass `sendCommand`. */
-function hearFive(client, memory) {
-  const { session } = memory
-  /** The method of the client that sends the command, if it is one of these. They wait for the answer. */
+/** Observes version 5 and later, in which all single commands go through `sendCommand`. */
+function observeV5(client, state) {
+  const { session } = state
+  /**
+   * The method below that is currently sending a command, if any. These methods await the reply.
+   */
   let sender
   for (const name of ['select', 'SELECT', 'auth', 'AUTH', 'reAuthenticate']) {
     wrapMethod(client, name, function (method, args) {
@@ -176,31 +181,37 @@ function hearFive(client, memory) {
       }
     })
   }
-  const hearSingle = ([args]) => {
-    // A stream of credentials has new ones. Whoever connects from now on asks for them.
+  const observeSingle = ([args]) => {
+    // A streaming provider has rotated the credentials. New connections fetch them from it.
     if (sender === 'reAuthenticate') return undefined
-    const isKept = sender !== undefined && args[0] === 'SELECT'
-    return together(isKept ? keep(memory, args[1]) : undefined, hear(session, args))
+    const isRemembered = sender !== undefined && args[0] === 'SELECT'
+    return combineCallbacks(
+      isRemembered ? recordReconnectDb(state, args[1]) : undefined,
+      observeCommand(session, args),
+    )
   }
-  observeMethod(client, 'sendCommand', hearSingle, () => sender !== undefined)
-  const hearAll = ([commands, db]) => together(keep(memory, db), hearTransaction(session, commands))
-  observeMethod(client, '_executeMulti', hearAll, always)
-  const hearEach = ([commands, db]) => together(keep(memory, db), hearPipeline(session, commands))
-  observeMethod(client, '_executePipeline', hearEach, always)
+  observeMethod(client, 'sendCommand', observeSingle, () => sender !== undefined)
+  const observeMulti = ([commands, db]) =>
+    combineCallbacks(recordReconnectDb(state, db), observeTransaction(session, commands))
+  observeMethod(client, '_executeMulti', observeMulti, always)
+  const observeBatch = ([commands, db]) =>
+    combineCallbacks(recordReconnectDb(state, db), observePipeline(session, commands))
+  observeMethod(client, '_executePipeline', observeBatch, always)
 
   wrapMethod(client, 'reset', function (method, args) {
     const done = method.apply(this, args)
-    // It logs in anew and selects this database: before 6.4, the one in which it was. Then it believes that it is in the first.
+    // reset() authenticates again and selects this database, which before 6.4 is the current one.
+    // Afterwards the client assumes that it is in its initial database.
     session.lost()
-    const answered = session.database.tell(selected(client) ?? memory.kept)
+    const onReply = session.database.begin(selected(client) ?? state.reconnectDb)
     return done.then(
       () => {
         session.connected()
-        memory.kept = databaseOf(client)
-        answered(true)
+        state.reconnectDb = databaseOf(client)
+        onReply(true)
       },
       (error) => {
-        answered(false)
+        onReply(false)
         throw error
       },
     )
@@ -209,80 +220,92 @@ function hearFive(client, memory) {
 
 const always = () => true
 
-/** In 4, `select` and `auth` send by themselves; and in its legacy mode, the methods with promises are in `v4`. */
-function hearFour(client, memory) {
-  const { session } = memory
-  client.on('connect', () => (memory.address = addressOf(client)))
+/**
+ * Observes version 4, in which `select` and `auth` bypass `sendCommand`. In legacy mode, the
+ * promise-based methods are under `v4`.
+ */
+function observeV4(client, state) {
+  const { session } = state
+  client.on('connect', () => (state.address = addressOf(client)))
   const isLegacy = client.options?.legacyMode
   const target = isLegacy ? client.v4 : client
-  if (isLegacy) observeMethod(client, 'sendCommand', (args) => hear(session, args.flat()))
+  if (isLegacy) observeMethod(client, 'sendCommand', (args) => observeCommand(session, args.flat()))
   observeMethod(target, 'sendCommand', ([args, options]) => {
-    return options?.isolated ? undefined : hear(session, args)
+    return options?.isolated ? undefined : observeCommand(session, args)
   })
   for (const name of ['select', 'SELECT']) {
     observeMethod(target, name, (args) => {
       // Command options may come before the database.
       const db = args.find((arg) => typeof arg !== 'object')
-      return together(keep(memory, db), hear(session, ['select', db]))
+      return combineCallbacks(recordReconnectDb(state, db), observeCommand(session, ['select', db]))
     })
   }
   for (const name of ['auth', 'AUTH']) {
     observeMethod(target, name, (args) => {
       const { username, password } = args.find((arg) => arg?.password !== undefined) ?? {}
-      return hear(session, ['auth', ...(username === undefined ? [] : [username]), password])
+      return observeCommand(session, [
+        'auth',
+        ...(username === undefined ? [] : [username]),
+        password,
+      ])
     })
   }
-  const hearSeveral = ([commands, ...rest]) => {
-    // Before 4.2, it is not told the database.
+  const observeExecutor = ([commands, ...rest]) => {
+    // Before 4.2, the database is not passed.
     const [db, isTransaction] = typeof rest[0] === 'symbol' ? [undefined, true] : rest
-    const answered = isTransaction ? hearTransaction(session, commands) : undefined
-    return together(
-      keep(memory, db),
+    const onReply = isTransaction ? observeTransaction(session, commands) : undefined
+    return combineCallbacks(
+      recordReconnectDb(state, db),
       isTransaction
-        ? answered && ((error, replies) => answered(error, replies?.at(-1)))
-        : hearPipeline(session, commands),
+        ? onReply && ((error, replies) => onReply(error, replies?.at(-1)))
+        : observePipeline(session, commands),
     )
   }
-  observeMethod(client, 'multiExecutor', hearSeveral, always)
+  observeMethod(client, 'multiExecutor', observeExecutor, always)
 }
 
-function hear(session, args) {
+function observeCommand(session, args) {
   return session.observe(args[0], () => args.slice(1))
 }
 
-function hearTransaction(session, commands) {
+function observeTransaction(session, commands) {
   session.observe('multi', () => [])
-  // Before 4.6.5, the end is among them.
-  for (const { args } of commands) if (args[0] !== 'EXEC') hear(session, args)
+  // Before 4.6.5, EXEC is among the commands.
+  for (const { args } of commands) if (args[0] !== 'EXEC') observeCommand(session, args)
   return session.observe('exec', () => [])
 }
 
-/** If one command of a pipeline fails, the client says only how. */
-function hearPipeline(session, commands) {
-  const all = commands.map(({ args }) => hear(session, args)).filter(Boolean)
+/** If a pipeline fails, the client reports the error but not which command caused it. */
+function observePipeline(session, commands) {
+  const all = commands.map(({ args }) => observeCommand(session, args)).filter(Boolean)
   if (all.length === 0) return undefined
-  return (error) => all.forEach((answered) => answered(isOfAnother(error) ? undefined : error))
+  return (error) => all.forEach((onReply) => onReply(isUnrelatedError(error) ? undefined : error))
 }
 
-/** Whether the server has refused another command than to select a database or to log in. Or the connection is lost. */
-function isOfAnother(error) {
+/**
+ * Whether this is an error reply to a command other than SELECT or AUTH. False for a lost
+ * connection.
+ */
+function isUnrelatedError(error) {
   const message = String(error?.message)
   const isReply = /^[A-Z]{3,} /.test(message)
   return isReply && !/DB index|SELECT|^WRONGPASS|AUTH|invalid password/i.test(message)
 }
 
-/** Once that is done, the client keeps to this database. */
-function keep(memory, db) {
+/**
+ * Returns a callback that records, on success, the database that the client selects on reconnect.
+ */
+function recordReconnectDb(state, db) {
   if (db === undefined) return undefined
   return (error) => {
-    if (!error) memory.kept = Number(db)
+    if (!error) state.reconnectDb = Number(db)
   }
 }
 
-function together(...all) {
+function combineCallbacks(...all) {
   const some = all.filter(Boolean)
   if (some.length === 0) return undefined
-  return (error, reply) => some.forEach((answered) => answered(error, reply))
+  return (error, reply) => some.forEach((onReply) => onReply(error, reply))
 }
 
 /**

@@ -1,24 +1,26 @@
 'use strict'
 
+// Reads the credentials of `redis` and `@redis/client` 4 to 6, including credential providers.
+
 const { describeValue } = require('../../format/redact.js')
 
 /**
- * As whom a client of `redis` and `@redis/client` 4 to 6 logs in when it connects.
+ * Returns the credentials that a client sends when it connects.
  *
  * @param {any} options   of the client, or the `defaults` of a cluster client
- * @param {boolean} sendsHello   and not AUTH; then it logs in only with a password
- * @returns {import('./session.js').Login}
+ * @param {boolean} sendsHello   whether it uses HELLO, which authenticates only if there is a password
+ * @returns {import('./session.js').Credentials}
  */
-function loginOf(options, sendsHello) {
+function credentialsOf(options, sendsHello) {
   const provider = options?.credentialsProvider
-  if (provider) mustProvide(provider)
-  const said = provider ? repeatedBy(provider, options) : options
-  if (provider && !said) return { credentials: asking(provider, sendsHello) }
-  const { username, password } = said ?? {}
+  if (provider) assertProvider(provider)
+  const source = provider ? staticOptionsOf(provider, options) : options
+  if (provider && !source) return { credentials: fetcherFor(provider, sendsHello) }
+  const { username, password } = source ?? {}
   return password || !sendsHello ? { username, password } : {}
 }
 
-function mustProvide(provider) {
+function assertProvider(provider) {
   const method = isStream(provider) ? 'subscribe' : 'credentials'
   if (typeof provider[method] === 'function') return
   throw new TypeError(
@@ -26,37 +28,46 @@ function mustProvide(provider) {
   )
 }
 
-/** The providers that 5 and 6 make of a `username` and a `password`, and of a URL; as bundlers and Bun may rewrite them. */
-const OF_OPTIONS = /^async\(\)=>\(\{username:([\w$]+)\.username,password:\1\.password\}\)$/
-const OF_URL =
+/**
+ * The source of the providers that 5 and 6 generate from `username` and `password`, or from a URL.
+ * The patterns allow for rewriting by bundlers and Bun.
+ */
+const OPTIONS_PROVIDER = /^async\(\)=>\(\{username:([\w$]+)\.username,password:\1\.password\}\)$/
+const URL_PROVIDER =
   /^async\(\)=>\(\{username:([\w$]+)\?decodeURIComponent\(\1\):(undefined|void0),password:([\w$]+)\?decodeURIComponent\(\3\):\2\}\)$/
 
-/** The options that a provider repeats. */
-const repeated = new WeakMap()
+/** The options that each generated provider was built from. */
+const staticOptions = new WeakMap()
 
 /**
- * The options that a provider only repeats, if it does. They are read, as clients with equal settings share a connection.
- * A duplicate() with another password has the provider of the original, and so its password.
+ * If the client generated this provider from static options, returns those options. Using them
+ * directly lets clients with equal settings share a connection. A duplicate() with a different
+ * password keeps the original's provider, and therefore the original's password.
  */
-function repeatedBy(provider, options) {
-  const known = repeated.get(provider)
+function staticOptionsOf(provider, options) {
+  const known = staticOptions.get(provider)
   if (known) return known
   const text = String(provider.credentials).replace(/\s+/g, '')
-  const isTheirs = OF_OPTIONS.test(text)
-    ? readsThese(options, provider)
-    : OF_URL.test(text) && isOfUrl(options)
-  if (!isTheirs) return undefined
-  repeated.set(provider, options)
+  const isGenerated = OPTIONS_PROVIDER.test(text)
+    ? readsOptions(options, provider)
+    : URL_PROVIDER.test(text) && usesUrlCredentials(options)
+  if (!isGenerated) return undefined
+  staticOptions.set(provider, options)
   return options
 }
 
-/** A URL with a password and no user leaves the `username` beside it in the options, though it does not count. */
-function isOfUrl({ url, username }) {
+/**
+ * A URL with a password but no user leaves a separate `username` in the options, but ignores it.
+ */
+function usesUrlCredentials({ url, username }) {
   return url && !(username && String(url).includes('//:'))
 }
 
-/** Such a provider reads its options before it returns. One of the program's may look the same, and may fail. */
-function readsThese(options, provider) {
+/**
+ * Probes whether the provider reads these options synchronously, as a generated one does. An
+ * application's provider may have the same source, and may fail.
+ */
+function readsOptions(options, provider) {
   if (!options.username && !options.password) return false
   const before = Object.getOwnPropertyDescriptor(options, 'password')
   let isRead = false
@@ -70,33 +81,35 @@ function readsThese(options, provider) {
   return isRead
 }
 
-const askers = [new WeakMap(), new WeakMap()]
+const fetchers = [new WeakMap(), new WeakMap()]
 
-/** A function that asks a provider, as the client does at each connection; always the same one. */
-function asking(provider, sendsHello) {
-  const known = askers[Number(sendsHello)]
-  let ask = known.get(provider)
-  if (!ask) {
-    ask = async () => {
-      const said = isStream(provider) ? latest(provider) : provider.credentials()
-      const { username, password } = await said
+/**
+ * Returns a memoized function that queries the provider, as the client does for each connection.
+ */
+function fetcherFor(provider, sendsHello) {
+  const known = fetchers[Number(sendsHello)]
+  let fetcher = known.get(provider)
+  if (!fetcher) {
+    fetcher = async () => {
+      const source = isStream(provider) ? latest(provider) : provider.credentials()
+      const { username, password } = await source
       if (!password && (sendsHello || !username)) return {}
       return { username, password: password ?? '' }
     }
-    known.set(provider, ask)
+    known.set(provider, fetcher)
   }
-  return ask
+  return fetcher
 }
 
 function isStream({ type }) {
   return type === 'streaming-credentials-provider'
 }
 
-/** The stream's current credentials, which is enough: the next connection asks again. */
+/** Fetches a streaming provider's current credentials. The next connection fetches them again. */
 async function latest(stream) {
   const [credentials, subscription] = await stream.subscribe({ onNext() {}, onError() {} })
   subscription.dispose()
   return credentials
 }
 
-module.exports = { loginOf }
+module.exports = { credentialsOf }

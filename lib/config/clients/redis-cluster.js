@@ -2,11 +2,11 @@
 
 const url = require('./url.js')
 const { closed, sendsHello, prefix, refuseSocket } = require('./redis-4.js')
-const { loginOf } = require('./redis-auth.js')
+const { credentialsOf } = require('./redis-auth.js')
 
 /**
- * The cluster client of `redis` and `@redis/client` 4 to 6. Its `useReplicas` is ignored: only primaries are
- * asked about locks.
+ * Adapter for the cluster client of `redis` and `@redis/client` 4 to 6. `useReplicas` is ignored,
+ * because lock requests always go to primaries.
  */
 module.exports = {
   // A store of @keyv/redis has `getSlotMaster`, too, but no `sendCommand`.
@@ -22,16 +22,16 @@ module.exports = {
     return sockets.map(refuseSocket).find(Boolean)
   },
 
-  remember(client) {
-    const memory = { opened: client.isOpen }
-    for (const event of ['connect', 'disconnect']) client.on(event, () => (memory.opened = true))
-    return memory
+  track(client) {
+    const state = { opened: client.isOpen }
+    for (const event of ['connect', 'disconnect']) client.on(event, () => (state.opened = true))
+    return state
   },
 
   read(client) {
     const options = client._options
     const { defaults } = options
-    const { username, password, credentials } = loginOf(defaults, sendsHello(client, options))
+    const { username, password, credentials } = credentialsOf(defaults, sendsHello(client, options))
     return {
       cluster: nodesOf(options),
       clientDb: defaults?.database,
@@ -48,32 +48,32 @@ module.exports = {
   closed,
 }
 
-const known = new WeakMap()
+const cache = new WeakMap()
 
-/** The same list as long as the client has the same one. */
+/** Reads the root nodes. The result is cached for as long as the client keeps the same array. */
 function nodesOf(options) {
   const { rootNodes, defaults } = options
-  if (known.get(options)?.rootNodes !== rootNodes) {
-    known.set(options, {
+  if (cache.get(options)?.rootNodes !== rootNodes) {
+    cache.set(options, {
       rootNodes,
       nodes: rootNodes.map((node) => nodeOf(node, defaults?.socket)),
     })
   }
-  return known.get(options).nodes
+  return cache.get(options).nodes
 }
 
-function nodeOf({ url: text, socket, username, password }, usual) {
-  const said = text === undefined ? {} : url.read(text)
+function nodeOf({ url: text, socket, username, password }, defaultSocket) {
+  const fromUrl = text === undefined ? {} : url.read(text)
   return {
-    // The URL goes first: other clients may write their address into the same `socket`.
-    ...said,
+    // The URL takes precedence: other clients may write their address into the same `socket`.
+    ...fromUrl,
     // The client uses a root node only to discover the others.
     db: undefined,
-    host: said.host ?? socket?.host ?? usual?.host,
-    port: said.port ?? socket?.port ?? usual?.port,
-    family: socket?.family ?? said.family,
-    username: username ?? said.username,
-    password: password ?? said.password,
-    tls: socket?.tls || said.tls ? (socket ?? true) : undefined,
+    host: fromUrl.host ?? socket?.host ?? defaultSocket?.host,
+    port: fromUrl.port ?? socket?.port ?? defaultSocket?.port,
+    family: socket?.family ?? fromUrl.family,
+    username: username ?? fromUrl.username,
+    password: password ?? fromUrl.password,
+    tls: socket?.tls || fromUrl.tls ? (socket ?? true) : undefined,
   }
 }

@@ -1,89 +1,96 @@
 'use strict'
 
-// What a client does not say is heard. Some forget a `SELECT` or an `AUTH` of a transaction or a raw command, and
-// some believe one that Redis refused. So each command that changes the session is heard, with its answer, and what
-// is known ends with the connection: the next one is as the client believes. No other command of the client is touched.
+// Tracks the selected database and the credentials of a client's connection.
+//
+// A client's own state is unreliable: some miss a `SELECT` or `AUTH` in a transaction or raw
+// command, and some record one that Redis rejected. So each command that changes the session is
+// observed together with its reply. Tracked state ends with the connection, because the next
+// connection uses the client's own state. No other command is touched.
 
 const { isNativeError } = require('node:util').types
 const { shallowEqual } = require('../objects.js')
 
 /**
- * What a program has told the connection of its client, and the client does not say: that a raw command or a
- * transaction selected a database or changed the user, or that one it believes in was refused.
+ * The session state that the client does not report: a database or user changed by a raw command or
+ * a transaction, or a change that the client recorded but Redis rejected.
  */
 class Session {
-  /** What the commands of an open transaction will do, in their order. */
+  /** The effects of the commands in the open transaction, in order. */
   #transaction
 
   /**
-   * @param {() => number | undefined} database   the one that the client believes in
-   * @param {() => Login} login
+   * @param {() => number | undefined} database   returns the database according to the client
+   * @param {() => Credentials} credentials   returns the credentials according to the client
    *
-   * @typedef {{ username?: string, password?: string, credentials?: () => unknown }} Login
+   * @typedef {{ username?: string, password?: string, credentials?: () => unknown }} Credentials
    */
-  constructor(database, login) {
-    this.database = new Told(database)
-    this.login = new Told(login)
+  constructor(database, credentials) {
+    this.database = new TrackedValue(database)
+    this.credentials = new TrackedValue(credentials)
   }
 
   /**
-   * To be called with each command before it leaves.
+   * Call this with each command before it is sent.
    *
    * @param {string | Buffer} name
    * @param {() => any[]} args
-   * @returns {((error?: unknown, reply?: unknown) => void) | undefined} what to call with the answer, if that matters
+   * @returns {((error?: unknown, reply?: unknown) => void) | undefined} a callback for the reply, if one is needed
    */
   observe(name, args) {
-    const does = DOES[name] ?? DOES[String(name).toLowerCase()]
-    if (does === undefined && this.#transaction === undefined) return undefined
-    if (does === BEGIN) return this.#begin()
-    if (does === EXECUTE && this.#transaction) return this.#execute()
-    if (does === DISCARD) return this.#discard()
+    const handler = EFFECTS[name] ?? EFFECTS[String(name).toLowerCase()]
+    if (handler === undefined && this.#transaction === undefined) return undefined
+    if (handler === BEGIN) return this.#begin()
+    if (handler === EXECUTE && this.#transaction) return this.#execute()
+    if (handler === DISCARD) return this.#discard()
 
-    const effect = typeof does === 'function' ? does(words(args()), this) : undefined
+    const effect =
+      typeof handler === 'function' ? handler(stringArguments(args()), this) : undefined
     if (this.#transaction === undefined) {
-      if (effect) this.#remember()
-      return effect && this.#tell(effect)
+      if (effect) this.#checkpoint()
+      return effect && this.#apply(effect)
     }
     this.#transaction.push(effect)
     return undefined
   }
 
-  /** What Redis has not answered yet no longer counts. */
+  /** Stops waiting for the replies that are still pending. */
   discardPendingReplies() {
     this.database.discardPendingReplies()
-    this.login.discardPendingReplies()
+    this.credentials.discardPendingReplies()
   }
 
-  /** The connection is gone. The next one is in the database that the client believes in. */
+  /**
+   * Call this on disconnect. The next connection uses the database that the client has recorded.
+   */
   lost() {
     this.#transaction = undefined
     this.database.forget()
   }
 
   /**
-   * There is a new connection, and the client logs in as who it believes to be. Not sooner: programs that log in by
-   * themselves, at each connection, do so again.
+   * Call this on a new connection, which uses the client's recorded credentials. They are not reset
+   * on disconnect, because an application that sends AUTH itself on each connection will do so
+   * again.
    */
   connected() {
-    this.login.forget()
+    this.credentials.forget()
   }
 
-  #tell({ database, login }) {
-    const ends = []
-    if (database !== undefined) ends.push(this.database.tell(database))
-    if (login !== undefined) ends.push(this.login.tell(login))
-    return (error) => ends.forEach((end) => end(!error))
+  #apply({ database, credentials }) {
+    const callbacks = []
+    if (database !== undefined) callbacks.push(this.database.begin(database))
+    if (credentials !== undefined) callbacks.push(this.credentials.begin(credentials))
+    return (error) => callbacks.forEach((callback) => callback(!error))
   }
 
-  /** What is so before something is said that may be refused. */
-  #remember() {
-    this.database.remember()
-    this.login.remember()
+  /** Saves the current state before a command that Redis may reject. */
+  #checkpoint() {
+    this.database.checkpoint()
+    this.credentials.checkpoint()
   }
 
   #begin() {
-    this.#remember()
+    this.#checkpoint()
     const effects = (this.#transaction = [])
     return (error) => {
       if (error && this.#transaction === effects) this.#transaction = undefined
@@ -94,61 +101,65 @@ class Session {
     this.#transaction = undefined
     return () => {
       this.database.confirm()
-      this.login.confirm()
+      this.credentials.confirm()
     }
   }
 
   #execute() {
-    const ends = this.#transaction.map((effect) => effect && this.#tell(effect))
+    const callbacks = this.#transaction.map((effect) => effect && this.#apply(effect))
     this.#transaction = undefined
-    if (!ends.some(Boolean)) return undefined
+    if (!callbacks.some(Boolean)) return undefined
     return (error, replies) => {
-      const isDone = (index) => !error && Array.isArray(replies) && !isRefusal(replies[index])
-      ends.forEach((end, index) => end?.(!isDone(index)))
+      const succeeded = (index) => !error && Array.isArray(replies) && !isErrorReply(replies[index])
+      callbacks.forEach((callback, index) => callback?.(!succeeded(index)))
     }
   }
 }
 
 const [BEGIN, EXECUTE, DISCARD] = ['begin', 'execute', 'discard']
 
-/** What commands do to a session. */
-const DOES = {
+/** The effect of each command on the session. */
+const EFFECTS = {
   __proto__: null,
   multi: BEGIN,
   exec: EXECUTE,
   discard: DISCARD,
   select: ([database], session) => ({
-    // Some clients believe in what Redis will refuse, so it matters even then.
+    // Some clients record an index that Redis will reject, so track the command even then.
     database: isDatabase(database) ? Number(database) : session.database.value,
   }),
-  auth: (args) => ({ login: loginOf(args) }),
+  auth: (args) => ({ credentials: parseAuth(args) }),
   hello: (args) => {
     const at = args.findIndex((word) => /^auth$/i.test(word))
-    return at < 0 ? undefined : { login: loginOf(args.slice(at + 1, at + 3)) }
+    return at < 0 ? undefined : { credentials: parseAuth(args.slice(at + 1, at + 3)) }
   },
-  reset: () => ({ database: 0, login: {} }),
+  reset: () => ({ database: 0, credentials: {} }),
 }
 
-/** Whether this is how Redis reads the number of a database; it refuses anything else, and stays where it is. */
+/**
+ * Whether Redis parses this as a database index. It rejects anything else and keeps the database.
+ */
 function isDatabase(text) {
   return /^(0|[1-9]\d*)$/.test(String(text))
 }
 
 /**
- * What an AUTH says.
+ * Extracts the credentials from the arguments of AUTH.
  *
  * @param {any[]} args
- * @returns {Login}
+ * @returns {Credentials}
  */
-function loginOf(args) {
-  const [first, second] = words(args)
+function parseAuth(args) {
+  const [first, second] = stringArguments(args)
   return second === undefined
     ? { username: undefined, password: first }
     : { username: first, password: second }
 }
 
-/** Clients accept lists, buffers and numbers; and a callback or options among the arguments. */
-function words(args) {
+/**
+ * Normalizes arguments to strings. Clients accept arrays, buffers, numbers, callbacks and options.
+ */
+function stringArguments(args) {
   return args
     .flat(Infinity)
     .filter(
@@ -157,64 +168,68 @@ function words(args) {
     .map((word) => String(word ?? ''))
 }
 
-/** Errors in a transaction have been made in several ways; before 2.0, node_redis had them as texts. */
-function isRefusal(reply) {
+/** Whether an EXEC result is an error. Clients differ, and node_redis before 2.0 used strings. */
+function isErrorReply(reply) {
   return reply instanceof Error || isNativeError(reply) || /^[A-Z]{3,} /.test(String(reply))
 }
 
 /**
- * One thing that a connection is told. What it was told last counts, even before Redis answers, and no longer if Redis
- * refuses; until the client believes something new.
+ * One piece of session state. The last value sent applies immediately, and is reverted if Redis
+ * rejects it. It stays in effect until the client's own value changes.
  */
-class Told {
-  #believed
+class TrackedValue {
+  #clientValue
   #known
-  #unanswered = []
+  #pending = []
   #count = 0
 
-  /** @param {() => any} believed */
-  constructor(believed) {
-    this.#believed = believed
+  /** @param {() => any} clientValue   returns the value according to the client */
+  constructor(clientValue) {
+    this.#clientValue = clientValue
   }
 
-  /** Whether it was told anything; if not, the client is right, and quicker to ask. */
-  get isTold() {
-    return this.#known !== undefined || this.#unanswered.length > 0
+  /** Whether any change was observed. If not, the client's value is correct and faster to read. */
+  get isTracked() {
+    return this.#known !== undefined || this.#pending.length > 0
   }
 
   get value() {
-    if (this.#unanswered.length > 0) return this.#unanswered.at(-1).value
-    const believed = this.#believed()
-    return this.#known && isEqual(believed, this.#known.believed) ? this.#known.value : believed
+    if (this.#pending.length > 0) return this.#pending.at(-1).value
+    const clientValue = this.#clientValue()
+    return this.#known && isEqual(clientValue, this.#known.clientValue)
+      ? this.#known.value
+      : clientValue
   }
 
-  remember() {
-    if (this.#unanswered.length > 0) return
+  checkpoint() {
+    if (this.#pending.length > 0) return
     const { value } = this
-    this.#known = { value, believed: this.#believed(), number: this.#count }
+    this.#known = { value, clientValue: this.#clientValue(), sequence: this.#count }
   }
 
-  /** What is known is so, whatever the client believes by now. */
+  /** Keeps the tracked value in effect, whatever the client's value is now. */
   confirm() {
-    if (this.#known) this.#known.believed = this.#believed()
+    if (this.#known) this.#known.clientValue = this.#clientValue()
   }
 
-  /** @returns {(isDone: boolean) => void} to be called with the outcome */
-  tell(value) {
-    const said = { value, number: ++this.#count }
-    this.#unanswered.push(said)
-    return (isDone) => {
-      this.#unanswered = this.#unanswered.filter((one) => one !== said)
-      if (isDone && said.number > (this.#known?.number ?? 0)) this.#known = { ...said }
+  /**
+   * Records a value that is being sent. Returns a callback that takes whether Redis accepted it.
+   */
+  begin(value) {
+    const change = { value, sequence: ++this.#count }
+    this.#pending.push(change)
+    return (succeeded) => {
+      this.#pending = this.#pending.filter((one) => one !== change)
+      if (succeeded && change.sequence > (this.#known?.sequence ?? 0)) this.#known = { ...change }
       this.confirm()
     }
   }
 
-  /** What was said last counts until it is forgotten with the connection. */
+  /** Assumes that the last value sent was accepted, until `forget` is called for the connection. */
   discardPendingReplies() {
-    const said = this.#unanswered.at(-1)
-    if (said) this.#known = { ...said, believed: this.#believed() }
-    this.#unanswered = []
+    const change = this.#pending.at(-1)
+    if (change) this.#known = { ...change, clientValue: this.#clientValue() }
+    this.#pending = []
   }
 
   forget() {
@@ -229,7 +244,7 @@ function isEqual(one, other) {
   )
 }
 
-/** Of a client that nobody listens to yet. */
-const SILENT = { database: { isTold: false }, login: { isTold: false } }
+/** The session of a client that is not observed yet. */
+const UNTRACKED = { database: { isTracked: false }, credentials: { isTracked: false } }
 
-module.exports = { SILENT, Session, isDatabase, loginOf }
+module.exports = { UNTRACKED, Session, isDatabase, parseAuth }

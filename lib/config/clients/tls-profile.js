@@ -1,23 +1,25 @@
 'use strict'
 
-/** What a profile stands for, by the object it is kept in, and its name or options. */
-const known = new WeakMap()
+// Resolves the named TLS profiles of ioredis.
+
+/** Resolved profiles, by owner and then by profile name or options. */
+const cache = new WeakMap()
 
 /**
- * The TLS options of ioredis in full. Since 4.28 they may name a profile: the authorities of a service, which only
- * ioredis knows. A client that never connects tells.
+ * Returns the complete TLS options. Since ioredis 4.28 they may name a profile: a provider's CA
+ * certificates, which only ioredis has. They are read from a client that never connects.
  *
  * @param {any} tls
- * @param {object} owner   of the options
- * @param {(tls: any) => any} makeClient   one with these options, which connects lazily
+ * @param {object} owner   the object that holds the options
+ * @param {(tls: any) => any} makeClient   creates a lazily connecting client with these options
  */
 function withoutProfile(tls, owner, makeClient) {
   const profile = typeof tls === 'string' ? tls : tls?.profile
   if (!profile) return tls || undefined
-  const of = known.get(owner) ?? new Map()
-  known.set(owner, of)
-  if (!of.has(tls)) of.set(tls, makeClient(tls).options.tls)
-  return of.get(tls)
+  const profiles = cache.get(owner) ?? new Map()
+  cache.set(owner, profiles)
+  if (!profiles.has(tls)) profiles.set(tls, makeClient(tls).options.tls)
+  return profiles.get(tls)
 }
 
 module.exports = { withoutProfile }

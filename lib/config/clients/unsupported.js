@@ -4,18 +4,21 @@ const SENTINEL =
   'a Sentinel client of redis does not expose its options: pass the settings ' +
   '{ sentinels: [{ host, port }], name, username, password, sentinelUsername, sentinelPassword }'
 
-/** Recognised only to say why they cannot be used. */
+/** Adapters for unsupported clients, which are recognised only to give a specific error. */
 module.exports = [
-  // Of redis 5 and 6; the client of ioredis is an ordinary one with other options.
-  row(['getSentinelNode'], SENTINEL),
-  // Of redis 5 and 6.
-  row(['idleClients', 'totalClients'], 'got a pool: pass a client, URL or settings instead'),
-  // Of redis 6.4. To follow it from one database to the next would leave the locks behind.
-  row(['_mgr'], 'got a multi-database client: locks need one primary, pass its URL'),
-  // Of ioredis and iovalkey.
-  row(['_queue', 'redis'], 'got a pipeline: pass the client it was made with'),
+  // The Sentinel client of redis 5 and 6. ioredis uses its ordinary client for Sentinel.
+  unsupported(['getSentinelNode'], SENTINEL),
+  // The pool of redis 5 and 6.
+  unsupported(
+    ['idleClients', 'totalClients'],
+    'got a pool: pass a client, URL or settings instead',
+  ),
+  // The multi-database client of redis 6.4. Following its failover would leave the locks behind.
+  unsupported(['_mgr'], 'got a multi-database client: locks need one primary, pass its URL'),
+  // A pipeline of ioredis or iovalkey.
+  unsupported(['_queue', 'redis'], 'got a pipeline: pass the client it was made with'),
 ]
 
-function row(properties, refusal) {
+function unsupported(properties, refusal) {
   return { is: (client) => properties.every((name) => name in client), refuse: () => refusal }
 }

@@ -3,7 +3,7 @@
 const { describeName } = require('../../format/redact.js')
 
 /**
- * A URL, as text or as a URL object:
+ * Adapter for a URL string or object. Its errors never quote the URL, which may contain a password.
  *
  *     redis://[[username]:password@]host[:port][/db]   valkey: is the same; rediss:, valkeys: with TLS
  *     redis+sentinel://[[username]:password@]host[:port][,host[:port]…][/db]?name=mymaster
@@ -18,55 +18,58 @@ module.exports = {
   unquoted,
 }
 
-/** Not by `instanceof`: a test runner may have its own class URL. */
+/** Avoids `instanceof`, because a test runner may have its own URL class. */
 function isUrl(input) {
   return typeof input?.href === 'string' && typeof input.protocol === 'string'
 }
 
-/** A server, or who knows it; with an `s` behind the first word, all is encrypted. */
+/**
+ * A single server, Sentinel or Cluster. An `s` after the first word enables TLS for all
+ * connections.
+ */
 const SCHEME = /^(?:redis|valkey)(s?)(?:\+(sentinel|cluster))?:$/
 
-/** Schemes of other URLs that people have for Redis. Any other word before a colon may be a password. */
+/** Wrong schemes that are safe to quote. Any other word before a colon may be a password. */
 const OTHER_SCHEME = /^(?:https?|tcp|tls|ssl|wss?|sentinel|cluster):$/
 
 function parse(given) {
-  if (typeof given !== 'string') throw problem('it is neither a string nor a URL')
+  if (typeof given !== 'string') throw invalidUrl('it is neither a string nor a URL')
   const text = unquoted(given)
   if (/^(?:undefined|null)?$/.test(text)) {
-    throw problem(`it is ${text || 'empty'}: is an environment variable missing?`)
+    throw invalidUrl(`it is ${text || 'empty'}: is an environment variable missing?`)
   }
-  if (SEVERAL.test(text)) throw problem('it contains several URLs: pass a list of URLs')
+  if (SEVERAL_URLS.test(text)) throw invalidUrl('it contains several URLs: pass a list of URLs')
   const scheme = /^[a-z+]+:/i.exec(text)?.[0].toLowerCase()
   if (scheme === 'memory:') return { memory: text.slice(scheme.length) }
-  if (/^[\w.-]+:\d+$/.test(text)) throw problem('it has no scheme, as in redis://host:6379')
+  if (/^[\w.-]+:\d+$/.test(text)) throw invalidUrl('it has no scheme, as in redis://host:6379')
   if (scheme === 'unix:') return unix(text)
   const [known, s, kind = 'tcp'] = SCHEME.exec(scheme) ?? []
   if (known) return { tcp, sentinel, cluster }[kind](text, s !== '')
-  throw problem(OTHER_SCHEME.test(scheme) ? `its scheme is ${scheme}` : 'it has no scheme')
+  throw invalidUrl(OTHER_SCHEME.test(scheme) ? `its scheme is ${scheme}` : 'it has no scheme')
 }
 
-const SEVERAL = /[\s,;]["']?(?:redis|valkey)s?(?:\+\w+)?:\/\//i
+const SEVERAL_URLS = /[\s,;]["']?(?:redis|valkey)s?(?:\+\w+)?:\/\//i
 
-/** Files of environment variables leave quotes and line ends in the value. */
+/** Strips the quotes and line breaks that env files leave in a value. */
 function unquoted(text) {
   const [, , inner] = /^\s*(["'])(.*)\1\s*$/s.exec(text) ?? []
   return (inner ?? text).trim()
 }
 
-/** An IPv6 address is the same with and without the brackets that it has in a URL. */
+/** Strips the brackets that an IPv6 address has in a URL. */
 function unbracketed(host) {
   return typeof host === 'string' ? host.replace(/^\[(.*)\]$/, '$1') : host
 }
 
-/** `URL` allows only one host, so each is parsed in a URL of its own. */
-function hostByHost(text, tls, more) {
+/** `URL` allows only one host, so each host is parsed as a separate URL. */
+function parseHosts(text, tls, more) {
   const [, start, hosts, rest] = /^([^/]*\/\/(?:[^/?#]*@)?)([^/?#]*)(.*)$/s.exec(text) ?? []
-  if (!hosts) throw problem('it has no host')
+  if (!hosts) throw invalidUrl('it has no host')
   return hosts.split(',').map((host) => tcp(start + host + rest, tls, more))
 }
 
 function cluster(text, tls) {
-  const all = hostByHost(text, tls)
+  const all = parseHosts(text, tls)
   const [{ db, username, password }] = all
   return {
     cluster: all.map(({ host, port, family }) => ({ host, port, family })),
@@ -76,9 +79,9 @@ function cluster(text, tls) {
 }
 
 function sentinel(text, tls) {
-  const all = hostByHost(text, tls, OF_SENTINEL)
+  const all = parseHosts(text, tls, SENTINEL_PARAMETERS)
   const [{ name, sentinelUsername, sentinelPassword, ...first }] = all
-  if (!name) throw problem('it has no parameter `name`')
+  if (!name) throw invalidUrl('it has no parameter `name`')
   return {
     sentinels: all.map(({ host, port, family }) => ({ host, port, family })),
     name,
@@ -92,19 +95,19 @@ function sentinel(text, tls) {
   }
 }
 
-const OF_SENTINEL = ['name', 'sentinelUsername', 'sentinelPassword']
+const SENTINEL_PARAMETERS = ['name', 'sentinelUsername', 'sentinelPassword']
 
 function tcp(text, tls, more = []) {
   const { hostname, port, username, password, pathname, searchParams, hash, search } = url(text)
-  if (hostname === '') throw problem('it has no host')
-  if (hostname.includes(',')) throw problem(SEVERAL_HOSTS)
-  // What comes before it is not the host, but a part of the password.
-  if (/@/.test(pathname + hash + (more.length > 0 ? '' : search))) throw problem(UNENCODED)
-  if (hash) throw problem(AFTER_HASH)
+  if (hostname === '') throw invalidUrl('it has no host')
+  if (hostname.includes(',')) throw invalidUrl(SEVERAL_HOSTS)
+  // An @ here means that the parsed host is really part of the password.
+  if (/@/.test(pathname + hash + (more.length > 0 ? '' : search))) throw invalidUrl(UNENCODED)
+  if (hash) throw invalidUrl(AFTER_HASH)
 
   const { db, family, ...others } = query(searchParams, ['db', 'family', ...more])
   const path = pathname.replace(/^\//, '')
-  if (path && db !== undefined && path !== db) throw problem('it names two databases')
+  if (path && db !== undefined && path !== db) throw invalidUrl('it names two databases')
   return {
     host: decode(hostname),
     port: port || undefined,
@@ -119,20 +122,21 @@ function tcp(text, tls, more = []) {
 
 function unix(text) {
   if (/^unix:\/\/[^/]*@/i.test(text))
-    throw problem('the credentials for a unix socket go after its path: ?username=…&password=…')
+    throw invalidUrl('the credentials for a unix socket go after its path: ?username=…&password=…')
   const { hostname, pathname, searchParams, hash } = url(text)
-  if (hash) throw problem(AFTER_HASH)
+  if (hash) throw invalidUrl(AFTER_HASH)
   if (hostname !== '')
-    throw problem('a unix socket needs three slashes: unix:///path/to/redis.sock')
-  if (pathname.length < 2) throw problem('it has no path')
-  // A URL without a host has no place for a user.
+    throw invalidUrl('a unix socket needs three slashes: unix:///path/to/redis.sock')
+  if (pathname.length < 2) throw invalidUrl('it has no path')
+  // A URL without a host cannot have userinfo, so the credentials are query parameters.
   const { db, username, password } = query(searchParams, ['db', 'username', 'password'])
   return { path: decode(pathname), db, username, password }
 }
 
 function query(params, known) {
   for (const name of params.keys()) {
-    if (!known.includes(name)) throw problem(`it has the unknown parameter ${describeName(name)}`)
+    if (!known.includes(name))
+      throw invalidUrl(`it has the unknown parameter ${describeName(name)}`)
   }
   return Object.fromEntries(params)
 }
@@ -144,9 +148,10 @@ function url(text) {
     return new URL(text)
   } catch {
     const [, hosts] = /^[^/]*\/\/(?:.*@)?([^/?#]*)/s.exec(text) ?? []
-    if (hosts?.includes(',')) throw problem(SEVERAL_HOSTS)
-    if (/^[\da-f]*:[\da-f]*:/i.test(hosts)) throw problem('an IPv6 address needs [ and ] around it')
-    throw problem(`it cannot be parsed: a port is 65535 at most, and ${UNENCODED}`)
+    if (hosts?.includes(',')) throw invalidUrl(SEVERAL_HOSTS)
+    if (/^[\da-f]*:[\da-f]*:/i.test(hosts))
+      throw invalidUrl('an IPv6 address needs [ and ] around it')
+    throw invalidUrl(`it cannot be parsed: a port is 65535 at most, and ${UNENCODED}`)
   }
 }
 
@@ -158,11 +163,11 @@ function decode(part) {
   try {
     return decodeURIComponent(part)
   } catch {
-    throw problem('it has a % that encodes no character: write it as %25')
+    throw invalidUrl('it has a % that encodes no character: write it as %25')
   }
 }
 
-function problem(what) {
+function invalidUrl(what) {
   return new TypeError(
     `Expected the URL \`source\` to be like redis://user:password@host:6379/0, rediss:, valkey:, valkeys:, redis+sentinel:, redis+cluster:, unix:///path or memory:; ${what}`,
   )

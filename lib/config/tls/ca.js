@@ -1,11 +1,13 @@
 'use strict'
 
+// The trusted CA certificates: the `ca` option, and Node's defaults.
+
 const { readFileSync } = require('node:fs')
 const tls = require('node:tls')
 const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
 
 /**
- * The authorities that the option `ca` names, each as plain PEM.
+ * Parses the `ca` option into one plain PEM string per certificate.
  *
  * @param {unknown} ca
  * @returns {string[]}
@@ -14,16 +16,18 @@ function parseCa(ca) {
   const texts = (Array.isArray(ca) ? ca : [ca]).map((one) => textOf('ca', one))
   const found = texts.flatMap(certificatesIn)
   if (found.length > 0) return found
-  if (texts.length === 0) throw new TypeError('Expected the TLS option `ca` to contain a CA certificate')
+  if (texts.length === 0)
+    throw new TypeError('Expected the TLS option `ca` to contain a CA certificate')
   throw new TypeError(`Expected the TLS option \`ca\` to be PEM text: ${pemErrorReason(texts[0])}`)
 }
 
-/** The list that was last remembered, and its settings: Node returns the same one while nothing changes. */
+/** The last CA list and its settings. Node returns the same array until the list changes. */
 let last = {}
 
 /**
- * The settings that mean the authorities that Node trusts by default. Those of the platform are trusted, too, as
- * they were before Node's were, unless the program has chosen some by `tls.setDefaultCACertificates`.
+ * The settings that select Node's default CAs. For compatibility with earlier releases, the
+ * platform's CAs are trusted too, unless the application has restricted the list with
+ * `tls.setDefaultCACertificates`.
  *
  * @returns {{ defaultCa: number, platformCa: boolean }}
  */
@@ -32,15 +36,15 @@ function defaultCa() {
   const file = process.env.NODE_EXTRA_CA_CERTS
   if (last.list !== list || last.file !== file) {
     const { NativeEngine } = require('../../binding/native.js')
-    const platformCa = !isChosen(list)
-    const trusted = platformCa ? [...list, ...authoritiesIn(file)] : list
+    const platformCa = !isRestricted(list)
+    const trusted = platformCa ? [...list, ...readCaFile(file)] : list
     const defaultCa = NativeEngine.rememberAuthorities(trusted.join('\n'))
     last = { list, file, trusted, settings: { defaultCa, platformCa } }
   }
   return last.settings
 }
 
-/** The authorities that Node trusts by default. To parse them takes long, so that is done once for each list. */
+/** Node's default CA certificates. Parsing is slow, so the result is cached per list. */
 function defaultCertificates() {
   defaultCa()
   return (last.certificates ??= readAll(last.trusted))
@@ -51,7 +55,7 @@ function defaultList() {
 }
 
 /** Node itself warns if it cannot read the file. */
-function authoritiesIn(file) {
+function readCaFile(file) {
   try {
     return file ? certificatesIn(readFileSync(file, 'utf8')) : []
   } catch {
@@ -59,7 +63,10 @@ function authoritiesIn(file) {
   }
 }
 
-/** Whether Node was told to trust what OpenSSL does, which is what the platform does, and not its own list. */
+/**
+ * Whether Node is configured to use OpenSSL's (the platform's) CA store instead of its bundled
+ * list.
+ */
 function usesOpenSsl() {
   const { defines = [] } = process.config.target_defaults ?? {}
   const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
@@ -67,10 +74,10 @@ function usesOpenSsl() {
   return flag ? flag.includes('openssl') : defines.includes('NODE_OPENSSL_CERT_STORE')
 }
 
-/** Whether the program has removed some of Node's own, as far as can be told. */
-function isChosen(list) {
+/** Whether the application appears to have removed some of Node's bundled CAs. */
+function isRestricted(list) {
   if (list === tls.rootCertificates || usesOpenSsl()) return false
-  // Node writes them anew, with lines of another length.
+  // Node re-encodes the certificates with a different line length.
   const bare = (pem) => pem.replace(/\s/g, '')
   const kept = new Set(list.map(bare))
   return !tls.rootCertificates.every((one) => kept.has(bare(one)))

@@ -1,14 +1,16 @@
 'use strict'
 
+// Certificate chain building.
+
 /**
- * Those that lead from a certificate to its last authority, as far as they are `known`.
+ * Returns the issuers from a certificate up to its root, as far as they are in `known`.
  *
  * @param {import('node:crypto').X509Certificate} certificate
  * @param {import('node:crypto').X509Certificate[]} known
  */
 function issuersOf(certificate, known) {
   const issuers = []
-  // An authority that ends the chain may be known twice, as a server may show it, too.
+  // Stop at a self-signed root. It may be in `known` twice, because the server may send it too.
   for (let last = certificate; last && !last.checkIssued(last);) {
     last = known.find((one) => last.checkIssued(one) && !issuers.includes(one))
     if (last) issuers.push(last)

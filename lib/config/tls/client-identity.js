@@ -1,5 +1,7 @@
 'use strict'
 
+// The client certificate and key for mutual TLS.
+
 const { createPrivateKey, X509Certificate } = require('node:crypto')
 const { defaultCertificates } = require('./ca.js')
 const { issuersOf } = require('./chain.js')
@@ -7,25 +9,26 @@ const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
 const { readPfx } = require('./pfx.js')
 
 /**
- * Who we are to a server that asks for a certificate.
+ * The identity presented to a server that requests a client certificate.
  *
  * @typedef {object} Identity
- * @property {string} [cert]   PEM text of the certificate and those that lead to its authority
- * @property {string} [key]    PEM text of its key, not encrypted
- * @property {string[]} authorities   PEM texts of others that came with it, which Node trusts, too
+ * @property {string} [cert]   the certificate and its intermediates, in PEM
+ * @property {string} [key]    the decrypted private key, in PEM
+ * @property {string[]} caCertificates   the other certificates of a `pfx`, in PEM, which Node also trusts
  */
 
 /** @typedef {{ own: X509Certificate, others: X509Certificate[], key: import('node:crypto').KeyObject }} Parts */
 
 /**
- * Reads the options `cert`, `key`, `passphrase` and `pfx` of `tls.connect`. Of several identities, the last one counts.
- * As in Node, a certificate that comes alone is completed from the authorities.
+ * Reads the `cert`, `key`, `passphrase` and `pfx` options of `tls.connect`. If there are several
+ * identities, the last one wins. As in Node, the chain of a single certificate is completed from
+ * the CA certificates.
  *
  * @param {object} options
  * @returns {Identity}
  */
 function clientIdentity({ cert, key, passphrase, pfx, ca }) {
-  if (!cert && !key && !isSet(pfx)) return { authorities: [] }
+  if (!cert && !key && !isSet(pfx)) return { caCertificates: [] }
   if (isSet(passphrase) && typeof passphrase !== 'string') {
     throw new TypeError(
       `Expected the TLS option \`passphrase\` to be a string; got ${typeof passphrase}`,
@@ -34,9 +37,9 @@ function clientIdentity({ cert, key, passphrase, pfx, ca }) {
   const read = isSet(pfx) ? readPfx(listOf(pfx).at(-1), passphrase) : readPem(cert, key, passphrase)
   const { own, others } = read
   return {
-    cert: [own, ...(others.length > 0 ? others : between(own, ca))].join(''),
+    cert: [own, ...(others.length > 0 ? others : intermediatesOf(own, ca))].join(''),
     key: withPublicPart(read.key).export({ type: 'pkcs8', format: 'pem' }),
-    authorities: isSet(pfx) ? others.map(String) : [],
+    caCertificates: isSet(pfx) ? others.map(String) : [],
   }
 }
 
@@ -46,8 +49,8 @@ function readPem(cert, key, passphrase) {
   const chains = listOf(cert).map(chain)
   const keys = listOf(key).map((one) => privateKey(one, passphrase))
   for (const [own, ...others] of chains.reverse()) {
-    const fitting = keys.find((one) => own.checkPrivateKey(one))
-    if (fitting) return { own, others, key: fitting }
+    const matching = keys.find((one) => own.checkPrivateKey(one))
+    if (matching) return { own, others, key: matching }
   }
   throw new TypeError(
     'The TLS options `cert` and `key` do not match: the key does not belong to the first certificate in `cert`',
@@ -63,8 +66,11 @@ function chain(value) {
   )
 }
 
-/** Those that lead from a certificate to its authority, which the server knows. Of equal ones, the first that is valid now. */
-function between(certificate, ca) {
+/**
+ * The intermediates between a certificate and its root. Among duplicates, prefers the first valid
+ * one.
+ */
+function intermediatesOf(certificate, ca) {
   const textsIn = (one) => certificatesIn(textOf('ca', one))
   const all = ca ? readAll(listOf(ca).flatMap(textsIn)) : defaultCertificates()
   const known = all.filter(({ subject, issuer }) => subject !== issuer)
@@ -75,15 +81,17 @@ function isValid({ validFrom, validTo }) {
   return Date.parse(validFrom) <= Date.now() && Date.now() <= Date.parse(validTo)
 }
 
-/** Java's tools leave that out of a key on a curve, and Rust needs it. */
+/**
+ * Adds the public point to an EC key. Java's tools omit it, and the Rust TLS library requires it.
+ */
 function withPublicPart(key) {
   if (!['prime256v1', 'secp384r1'].includes(key.asymmetricKeyDetails?.namedCurve)) return key
   return createPrivateKey({ key: key.export({ format: 'jwk' }), format: 'jwk' })
 }
 
-/** The key, or an error that holds no part of it, and so not what OpenSSL says of it, either. */
-function privateKey(value, passphraseOfAll) {
-  const { pem = value, passphrase = passphraseOfAll } = ArrayBuffer.isView(value)
+/** Parses a private key. Errors omit OpenSSL's message, so that they cannot leak key material. */
+function privateKey(value, defaultPassphrase) {
+  const { pem = value, passphrase = defaultPassphrase } = ArrayBuffer.isView(value)
     ? {}
     : Object(value)
   const key = textOf('key', typeof pem === 'object' && !ArrayBuffer.isView(pem) ? undefined : pem)

@@ -1,9 +1,11 @@
 'use strict'
 
+// Password-based decryption for PKCS #12 files.
+
 const { createDecipheriv, createHash, pbkdf2Sync } = require('node:crypto')
 const { elements, octets } = require('./der.js')
 
-/** How PKCS #12 files name the encryption of their certificates. */
+/** The OIDs of the supported encryption schemes, in hex. */
 const PBES2 = '2a864886f70d01050d'
 const TRIPLE_DES_BY_SHA1 = '2a864886f70d010c0103'
 
@@ -31,12 +33,12 @@ const DIGESTS = {
  */
 function decrypt(algorithm, secret, passphrase) {
   const [name, parameters] = elements(algorithm.content)
-  const { cipher, key, iv } = lookUp(keyBy, name)(parameters, passphrase)
+  const { cipher, key, iv } = lookUp(KEY_DERIVATIONS, name)(parameters, passphrase)
   const decipher = createDecipheriv(cipher, key, iv)
   return Buffer.concat([decipher.update(secret), decipher.final()])
 }
 
-const keyBy = {
+const KEY_DERIVATIONS = {
   [PBES2](parameters, passphrase) {
     const [derivation, encryption] = elements(parameters.content)
     const [salt, rounds, ...more] = elements(elements(derivation.content)[1].content)
@@ -67,7 +69,7 @@ function numberIn({ content }) {
   return content.readUIntBE(0, content.length)
 }
 
-/** The function of RFC 7292, appendix B.2, with SHA-1. */
+/** The key derivation function of RFC 7292, appendix B.2, with SHA-1. */
 function derive(purpose, length, passphrase, salt, rounds) {
   const BLOCK = 64
   const filled = (bytes) => Buffer.alloc(Math.ceil(bytes.length / BLOCK) * BLOCK, bytes)
@@ -84,7 +86,7 @@ function derive(purpose, length, passphrase, salt, rounds) {
   return Buffer.concat(derived).subarray(0, length)
 }
 
-/** Adds `more` and one to a number of as many bytes. */
+/** Adds `more` + 1 to `number` in place. Both are big-endian and of equal length. */
 function add(number, more) {
   let carry = 1
   for (let at = number.length - 1; at >= 0; at--) {

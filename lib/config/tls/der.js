@@ -1,5 +1,7 @@
 'use strict'
 
+// A minimal ASN.1 reader.
+
 /**
  * A value in DER, or in BER, which some programs write into PKCS #12 files.
  *
@@ -9,7 +11,7 @@
 const SEQUENCE = 0x30
 
 /**
- * The elements that follow one another in `bytes`.
+ * Parses consecutive elements.
  *
  * @param {Buffer} bytes
  * @returns {Element[]}
@@ -23,7 +25,7 @@ function elements(bytes) {
 /** @returns {Element} */
 function elementAt(bytes, at) {
   const [tag, first] = bytes.subarray(at, at + 2)
-  // Without a length, two zeros follow the last element in it.
+  // Indefinite length: two zero bytes follow the last nested element.
   if (first === 0x80) {
     let end = at + 2
     while (bytes.readUInt16BE(end) !== 0) end = elementAt(bytes, end).end
@@ -36,7 +38,7 @@ function elementAt(bytes, at) {
   return { tag, content: bytes.subarray(start, end), end }
 }
 
-/** The bytes of an OCTET STRING, which BER may cut into pieces. */
+/** The bytes of an OCTET STRING, which BER may split into segments. */
 function octets({ tag, content }) {
   return tag & 0x20 ? Buffer.concat(elements(content).map(octets)) : content
 }

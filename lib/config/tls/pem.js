@@ -1,18 +1,20 @@
 'use strict'
 
+// Reads PEM certificates as leniently as Node does.
+
 const { X509Certificate } = require('node:crypto')
 const { elements, SEQUENCE } = require('./der.js')
 
-/** What Node takes for a certificate in PEM. */
+/** A PEM certificate block as Node accepts it. */
 const BLOCK = /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----\s*\n[^]*?\n-----END .*/gm
 
-/** What Rust takes, too. */
+/** The stricter form that the addon accepts. */
 const PLAIN = /^-----BEGIN CERTIFICATE-----\n[\w+/=\n]+-----END CERTIFICATE-----$/
 
-/** Where a file may have a byte-order mark, or several that were joined. */
-const MARKS = /(^|-----\n)\uFEFF/g
+/** Byte-order marks at the start of a file, or of each of several concatenated files. */
+const BYTE_ORDER_MARKS = /(^|-----\n)\uFEFF/g
 
-/** The text of a TLS option that is one, in Node as here. */
+/** Converts a TLS option to a string. Like Node, accepts strings and buffers. */
 function textOf(name, value) {
   if (typeof value === 'string') return value
   if (ArrayBuffer.isView(value)) {
@@ -24,22 +26,25 @@ function textOf(name, value) {
 }
 
 /**
- * The certificates in a text that may hold other things, each as plain PEM. Like Node, it reads up to the first that
- * is damaged.
+ * Extracts each certificate from a string as plain PEM, ignoring other content. Like Node, stops at
+ * the first corrupt certificate.
  *
  * @param {string} text
  * @returns {string[]}
  */
 function certificatesIn(text) {
   const found = []
-  for (const [block] of text.replace(/\r\n/g, '\n').replace(MARKS, '$1').matchAll(BLOCK)) {
+  for (const [block] of text
+    .replace(/\r\n/g, '\n')
+    .replace(BYTE_ORDER_MARKS, '$1')
+    .matchAll(BLOCK)) {
     if (PLAIN.test(block) && isWhole(bytesOf(block))) {
       found.push(`${block}\n`)
       continue
     }
     const certificate = read(block)
     if (!certificate) break
-    if (vouchesForServers(block, certificate)) found.push(certificate.toString())
+    if (isTrustedForServerAuth(block, certificate)) found.push(certificate.toString())
   }
   return found
 }
@@ -48,7 +53,9 @@ function bytesOf(block) {
   return Buffer.from(block.replace(/^-.*/gm, ''), 'base64')
 }
 
-/** Whether this is one element, as a certificate is. To read each takes long if there are many. */
+/**
+ * Whether the bytes are exactly one DER sequence. Fully parsing many certificates would be slow.
+ */
 function isWhole(bytes) {
   return bytes.length > 4 && bytes.readUInt32BE(0) === 0x30820000 + bytes.length - 4
 }
@@ -61,26 +68,28 @@ function read(block) {
   }
 }
 
-/** Those of these PEM texts that are not damaged; Node trusts no others. */
+/** Parses PEM certificates, and skips corrupt ones, which Node does not trust either. */
 function readAll(texts) {
   return texts.map(read).filter(Boolean)
 }
 
-/** How DER writes "authenticates servers". */
-const SERVERS = Buffer.from('06082b06010505070301', 'hex')
+/** The DER encoding of the serverAuth OID. */
+const SERVER_AUTH = Buffer.from('06082b06010505070301', 'hex')
 
 /**
- * Whether a TRUSTED CERTIFICATE may vouch for servers. What it is trusted for follows it: a list of uses, and one of
- * uses for which it is not.
+ * Whether a TRUSTED CERTIFICATE is trusted for server authentication. Its trust settings follow the
+ * certificate: a list of trusted uses and a list of rejected uses.
  */
-function vouchesForServers(block, { raw }) {
+function isTrustedForServerAuth(block, { raw }) {
   const all = bytesOf(block)
   const lists = elements(all.subarray(raw.length)).flatMap(({ content }) => elements(content))
   const [trusted, rejected] = [SEQUENCE, 0xa0].map((tag) => lists.find((list) => list.tag === tag))
-  return !rejected?.content.includes(SERVERS) && (!trusted || trusted.content.includes(SERVERS))
+  return (
+    !rejected?.content.includes(SERVER_AUTH) && (!trusted || trusted.content.includes(SERVER_AUTH))
+  )
 }
 
-/** Says why a text that should be PEM is none, without any of it, since it may be a key. */
+/** Explains why a string is not valid PEM, without quoting it, because it may be a private key. */
 function pemErrorReason(text) {
   if (!text.includes('-----BEGIN'))
     return 'it has no -----BEGIN line; file names and DER are not accepted'

@@ -1,38 +1,43 @@
 'use strict'
 
+// Reads the `pfx` option (PKCS #12).
+
 const { createPrivateKey, X509Certificate } = require('node:crypto')
 const { createSecureContext } = require('node:tls')
 const { decrypt } = require('./decrypt.js')
 const { elements, octets, SEQUENCE } = require('./der.js')
 
-/** How the file names what is in it. */
+/** The OIDs of the content and bag types, in hex. */
 const DATA = '2a864886f70d010701'
 const KEY = '2a864886f70d010c0a0101'
 const ENCRYPTED_KEY = '2a864886f70d010c0a0102'
 const CERTIFICATE = '2a864886f70d010c0a0103'
 
 /**
- * Reads a PKCS #12 file: a key, its certificate, and others. Node can use one, but does not say what is in it.
+ * Extracts the key, its certificate and any other certificates from a PKCS #12 file. Node can use
+ * such a file, but does not expose its contents.
  *
  * @param {Buffer | string | { buf: Buffer | string, passphrase?: string }} value
- * @param {string} [passphraseOfAll]
+ * @param {string} [defaultPassphrase]
  * @returns {import('./client-identity.js').Parts}
  */
-function readPfx(value, passphraseOfAll) {
-  const passphrase = value?.passphrase || passphraseOfAll || ''
+function readPfx(value, defaultPassphrase) {
+  const passphrase = value?.passphrase || defaultPassphrase || ''
   let pfx
   try {
     pfx = Buffer.from(value?.buf ?? value)
-    // Tells whether the passphrase is right, and the file as it was made.
+    // Verifies the passphrase and the file's integrity.
     createSecureContext({ pfx, ...(passphrase && { passphrase }) })
     return identityIn(pfx, passphrase)
   } catch (error) {
-    throw new TypeError(`The TLS option \`pfx\` cannot be used: ${whyNot(error, passphrase)}`)
+    throw new TypeError(
+      `The TLS option \`pfx\` cannot be used: ${pfxErrorReason(error, passphrase)}`,
+    )
   }
 }
 
-/** In words of our own: those of OpenSSL might repeat what it was given. */
-function whyNot({ message }, passphrase) {
+/** Uses our own messages, because OpenSSL's might quote the input. */
+function pfxErrorReason({ message }, passphrase) {
   if (/unsupported/i.test(message)) {
     return 'its encryption is not supported; export it again, with AES'
   }
@@ -57,7 +62,7 @@ function partsOf(pfx) {
   return elements(all.content)
 }
 
-/** What a part holds that is not encrypted. */
+/** The content of an unencrypted part. */
 function dataOf({ content }) {
   const [, data] = elements(content)
   return octets(elements(data.content)[0])

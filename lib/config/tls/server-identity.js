@@ -1,5 +1,7 @@
 'use strict'
 
+// Adapts the application's `checkServerIdentity` for the native addon.
+
 const { X509Certificate } = require('node:crypto')
 const { describeValue } = require('../../format/redact.js')
 const { defaultCertificates } = require('./ca.js')
@@ -7,25 +9,25 @@ const { issuersOf } = require('./chain.js')
 const { readAll } = require('./pem.js')
 
 /**
- * Throws unless a server is the `host`. It shows these certificates, in DER, one after the other.
+ * Throws unless the server's certificate chain, as concatenated DER, is valid for `host`.
  *
- * @typedef {(host: string, certificates: Buffer) => void} Judge
+ * @typedef {(host: string, certificates: Buffer) => void} Verifier
  */
 
 /**
- * Equal settings share a connection, so a function and its authorities have one judge.
+ * One verifier per function and CA list, so that equal settings share a connection.
  *
- * @type {WeakMap<Function, Map<string, Judge>>}
+ * @type {WeakMap<Function, Map<string, Verifier>>}
  */
-const judges = new WeakMap()
+const verifiers = new WeakMap()
 
 /**
- * What calls the caller's `checkServerIdentity` as Node does: it returns an error if the certificate is not that of
- * the host.
+ * Returns a verifier that calls `check` as Node calls `checkServerIdentity`. `check` returns an
+ * error if the certificate does not match the host.
  *
  * @param {unknown} check
- * @param {string[]} trusted   PEM texts of the authorities that were given, if any were
- * @returns {{ judge: Judge } | undefined}
+ * @param {string[]} trusted   the configured CA certificates in PEM, if any
+ * @returns {{ judge: Verifier } | undefined}
  */
 function verifyServerIdentity(check, trusted) {
   if (!check) return undefined
@@ -34,27 +36,30 @@ function verifyServerIdentity(check, trusted) {
       `Expected the TLS option \`checkServerIdentity\` to be a function; got ${describeValue(check)}`,
     )
   }
-  const known = judges.get(check) ?? new Map()
-  judges.set(check, known)
+  const known = verifiers.get(check) ?? new Map()
+  verifiers.set(check, known)
   const key = trusted.join('')
   if (!known.has(key)) {
     known.set(key, (host, certificates) => {
-      const refusal = check(host, described(certificates, trusted))
+      const refusal = check(host, toPeerCertificate(certificates, trusted))
       if (refusal) throw refusal
     })
   }
   return { judge: known.get(key) }
 }
 
-/** The first certificate as Node describes it: each has its issuer, and the last one is its own. */
-function described(certificates, trusted) {
+/**
+ * The leaf certificate in Node's format: linked by `issuerCertificate`, with the last linked to
+ * itself.
+ */
+function toPeerCertificate(certificates, trusted) {
   const chain = []
   for (let rest = certificates; rest.length > 0; rest = rest.subarray(chain.at(-1).raw.length)) {
     chain.push(new X509Certificate(rest))
   }
   const [own, ...others] = chain
-  const authorities = trusted.length > 0 ? readAll(trusted) : defaultCertificates()
-  const issuers = issuersOf(own, [...others, ...authorities])
+  const caCertificates = trusted.length > 0 ? readAll(trusted) : defaultCertificates()
+  const issuers = issuersOf(own, [...others, ...caCertificates])
   const all = [own, ...issuers].map((one) => one.toLegacyObject())
   all.forEach((one, at) => (one.issuerCertificate = all[at + 1] ?? one))
   return all[0]
