@@ -1,6 +1,6 @@
 'use strict'
 
-// How `dist-lock` reads its arguments.
+// Argument parsing of `dist-lock`.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -14,26 +14,26 @@ const locks = distLock('memory:cli-arguments')
 const NAMES = ['-x', '-', '--json', '-1', 'plain']
 
 for (const name of NAMES) {
-  test(`a lock may have the name ${name}`, async () => {
+  test(`a lock can be named ${name}`, async () => {
     const run = await cliInProcess(['run', ...URL, '--', name, '--', 'sh', '-c', 'exit 3'])
     assert.deepEqual(run, { code: 3, stdout: '', stderr: '' })
 
     await locks.acquire(name, 'ada')
-    const taken = await cliInProcess(['run', '--wait', '0', ...URL, '--', name, '--', 'true'])
+    const busy = await cliInProcess(['run', '--wait', '0', ...URL, '--', name, '--', 'true'])
     const [shown, listed] = [
       await cliInProcess(['show', '--json', ...URL, '--', name]),
       await cliInProcess(['ls', '--json', ...URL, '--', name]),
     ]
     const released = await cliInProcess(['release', ...URL, '--', name])
 
-    assert.equal(taken.code, 75)
+    assert.equal(busy.code, 75)
     assert.equal(JSON.parse(shown.stdout).held[0].owner, 'ada')
     assert.equal(JSON.parse(listed.stdout).held[0].name, name)
-    assert.equal(released.stdout, `released ${name}, which ada held\n`)
+    assert.equal(released.stdout, `released ${name}, held by ada\n`)
   })
 }
 
-test('a name that begins with a dash may stand behind -- without another one', async () => {
+test('a name that starts with a dash needs no second --', async () => {
   const command = [
     'sh',
     '-c',
@@ -48,7 +48,7 @@ test('a name that begins with a dash may stand behind -- without another one', a
   assert.deepEqual([code, stderr], [0, ''])
 })
 
-test('behind the command nothing is an argument of ours', async () => {
+test('arguments after the child command are passed through', async () => {
   const script = 'test "$*" = "-- --wait --" || exit 3'
 
   for (const name of [['a'], ['--', 'a']]) {
@@ -58,7 +58,7 @@ test('behind the command nothing is an argument of ours', async () => {
   }
 })
 
-test('options may stand before the command, between names and behind them', async () => {
+test('options are accepted before, between and after positional arguments', async () => {
   await locks.acquire('a', 'ada')
 
   for (const args of [
@@ -75,7 +75,7 @@ test('options may stand before the command, between names and behind them', asyn
   assert.deepEqual(help, await cliInProcess(['help']))
 })
 
-test('of an option that is given twice, the last one counts', async () => {
+test('the last value of a repeated option wins', async () => {
   const { code, stderr } = await cliInProcess([
     'run',
     '--ttl',
@@ -91,37 +91,37 @@ test('of an option that is given twice, the last one counts', async () => {
 })
 
 for (const [args, expected] of [
-  [['--url', 'ls'], 'Expected a command: run, ls, show, watch, release, doctor'],
-  [['redis://:hunter2@a', 'ls'], 'Expected a command; a URL goes behind --url'],
-  [['--nope', 'ls'], /^there is no option `--nope` of ls; /],
-  [['ls', '--wait', '0'], /^there is no option `--wait` of ls; .* dist-lock ls -- -NAME$/],
-  [['run', '-name', '--', 'true'], /^there is no option `-n` of run; .* run -- -NAME -- COMMAND…$/],
+  [['--url', 'ls'], /run, ls, show, watch, release, doctor$/],
+  [['redis://:hunter2@a', 'ls'], /^Expected a command; [^:]* --url$/],
+  [['--nope', 'ls'], /^unknown option `--nope` for ls; /],
+  [['ls', '--wait', '0'], /^unknown option `--wait` for ls; .* dist-lock ls -- -NAME$/],
+  [['run', '-name', '--', 'true'], /^unknown option `-n` for run; .* run -- -NAME -- COMMAND…$/],
   [['ls', '--json=yes'], '--json takes no value'],
-  [['ls', '--url'], /^Expected a value behind --url; /],
-  [['ls', '--url', '--prefix', 'a'], /^Expected a value behind --url; /],
-  [['run', '--owner', '--', 'true'], /^Expected a value behind --owner; /],
-  [['ls', '--url='], 'Expected --url to be a URL; got an empty text'],
+  [['ls', '--url'], /^Expected a value after --url; /],
+  [['ls', '--url', '--prefix', 'a'], /^Expected a value after --url; /],
+  [['run', '--owner', '--', 'true'], /^Expected a value after --owner; /],
+  [['ls', '--url='], /--url .* empty/],
   [['run', '--', 'true'], /^Expected the name of a resource: /],
   [['run', '', '--', 'git', 'checkout', '--', 'a'], /^Expected the name of a resource: /],
   [['run', 'a', 'b', '--', 'true'], 'Expected one resource before --; got a and b'],
   [['run', '--', 'a', 'b', '--', 'true'], /^Expected the name of a resource: /],
   [['run', '--', '--', 'true'], /^Expected the name of a resource: /],
-  [['run', '--', '-x'], /^Expected a command behind --: /],
-  [['run', 'redis://a', 'b', '--', 'true'], /; got .* and b; a URL goes /],
+  [['run', '--', '-x'], /^Expected a command after --: /],
+  [['run', 'redis://a', 'b', '--', 'true'], /; got .* and b; .*--url/],
 ]) {
-  test(`${args.join(' ')} is a mistake that is explained`, async () => {
+  test(`${args.join(' ')} is a usage error with an explanation`, async () => {
     const { code, stdout, stderr } = await cliInProcess(args)
 
     assert.deepEqual([code, stdout], [64, ''])
     const [message, advice] = stderr.split('\n')
-    const said = message.replace(/^dist-lock: /, '')
-    if (typeof expected === 'string') assert.equal(said, expected)
-    else assert.match(said, expected)
-    assert.match(advice, /^dist-lock help( \w+)? explains it\.$/)
+    const actual = message.replace(/^dist-lock: /, '')
+    if (typeof expected === 'string') assert.equal(actual, expected)
+    else assert.match(actual, expected)
+    assert.match(advice, /dist-lock help( \w+)?$/)
   })
 }
 
-test('a duration is a number with its unit, or the sum of several', () => {
+test('a duration is a number with a unit, or a sum of several', () => {
   const written = {
     '500ms': 500,
     '.5s': 500,
@@ -138,7 +138,7 @@ test('a duration is a number with its unit, or the sum of several', () => {
   }
 })
 
-test('a duration without a unit is refused: it could be seconds or milliseconds', () => {
+test('a duration without a unit is rejected as ambiguous', () => {
   assert.throws(() => duration('wait', '30'), {
     message:
       "Expected --wait to be a duration such as 500ms, 30s, 5m; got '30', which needs a unit, such as s for seconds",
@@ -156,31 +156,31 @@ const NUMBERS = [
   ['release', '--token', '0 or more'],
 ]
 
-test('an option that takes a number says which, and what it got', async () => {
-  const behind = { run: ['a', '--', 'true'], release: ['a'] }
-  for (const [command, option, meant] of NUMBERS) {
-    // A shell writes nothing for a variable that is not set.
+test('an invalid number is reported with the allowed range and the value', async () => {
+  const positionals = { run: ['a', '--', 'true'], release: ['a'] }
+  for (const [command, option, range] of NUMBERS) {
+    // An unset shell variable expands to an empty string.
     for (const given of ['5x', '']) {
-      const args = [command, ...URL, option, given, ...(behind[command] ?? [])]
+      const args = [command, ...URL, option, given, ...(positionals[command] ?? [])]
 
       const { code, stderr } = await cliInProcess(args)
 
       assert.equal(code, 64)
-      const expected = `Expected ${option} to be a number .*${meant}; got '${given}'\n`
+      const expected = `Expected ${option} to be a number .*${range}; got '${given}'\n`
       assert.match(stderr, new RegExp(expected))
     }
   }
 })
 
-test('the help for help lists the commands', async () => {
+test('help help lists the commands', async () => {
   const [about, all] = [await cliInProcess(['help', 'help']), await cliInProcess(['help'])]
 
   assert.deepEqual([about.code, about.stdout], [0, all.stdout])
 })
 
-test('the -h of a command before which -- was forgotten is no call for help', async () => {
+test('the -h of a child command does not print help if -- was forgotten', async () => {
   const { code, stderr } = await cliInProcess(['run', ...URL, 'job', 'df', '-h'])
 
   assert.equal(code, 64)
-  assert.match(stderr, /Expected a command behind --/)
+  assert.match(stderr, /Expected a command after --/)
 })

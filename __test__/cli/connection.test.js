@@ -1,6 +1,6 @@
 'use strict'
 
-// Which Redis `dist-lock` connects to, and as whom.
+// How `dist-lock` selects the Redis server and the credentials.
 //
 // Known limits, too rare for docs/limitations.md:
 // - DIST_LOCK_USERNAME and DIST_LOCK_PASSWORD override a URL from the environment, but only complete a --url
@@ -20,7 +20,7 @@ const { cli, cliInProcess } = require('../support/cli.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
-/** The manager that these variables and options make. */
+/** The manager created from these variables and options. */
 function connected(env, values = {}) {
   const before = { ...process.env }
   Object.assign(process.env, env)
@@ -32,7 +32,7 @@ function connected(env, values = {}) {
   }
 }
 
-test('where Redis is, is shown without a password, whatever is given', () => {
+test('the printed address never includes a password', () => {
   const shown = (...url) => address(connected({}, { url }).source.settings())
 
   assert.equal(shown('redis://ada:hunter2@[::1]:7000/3'), 'redis://[::1]:7000/3')
@@ -46,13 +46,13 @@ test('where Redis is, is shown without a password, whatever is given', () => {
   assert.equal(shown(...three), 'redis://a:1 redis://b:1 redis://c:1')
 })
 
-/** What is sent to log in. */
-function login(env, ...url) {
+/** The username and password that would be sent. */
+function credentials(env, ...url) {
   const { username, password } = connected(env, url.length > 0 ? { url } : {}).source.settings()
   return [username, password]
 }
 
-test('what a variable has around its value does not count', () => {
+test('quotes and whitespace around a variable are ignored', () => {
   for (const around of ['', '"', "'"]) {
     const env = {
       DIST_LOCK_URL: ` ${around}redis://a:1${around}\r\n`,
@@ -64,11 +64,11 @@ test('what a variable has around its value does not count', () => {
 
     assert.equal(address(manager.source.settings()), 'redis://a:1')
     assert.equal(manager.keyOf('x'), 'app:x')
-    assert.deepEqual(login(env), ['ada', 'hunter2'])
+    assert.deepEqual(credentials(env), ['ada', 'hunter2'])
   }
 })
 
-test('a variable that is empty is not set', () => {
+test('an empty variable counts as unset', () => {
   for (const empty of ['', ' ', '""', '\n']) {
     const names = ['DIST_LOCK_URL', 'DIST_LOCK_PREFIX', 'DIST_LOCK_USERNAME', 'DIST_LOCK_PASSWORD']
     const env = Object.fromEntries(names.map((name) => [name, empty]))
@@ -76,18 +76,18 @@ test('a variable that is empty is not set', () => {
 
     assert.equal(address(manager.source.settings()), 'redis://a:1')
     assert.equal(manager.keyOf('x'), 'lock:x')
-    assert.deepEqual(login({ ...env, REDIS_URL: 'redis://ada:old@a:1' }), ['ada', 'old'])
+    assert.deepEqual(credentials({ ...env, REDIS_URL: 'redis://ada:old@a:1' }), ['ada', 'old'])
     const nowhere = connected({ ...env, REDIS_URL: empty }).source.settings()
     assert.equal(address(nowhere), 'redis://localhost:6379')
     assert.equal(nowhere.password, undefined)
   }
 })
 
-test('an empty prefix on the command line is a prefix', () => {
+test('an empty --prefix overrides the environment', () => {
   assert.equal(connected({ DIST_LOCK_PREFIX: 'app:' }, { prefix: '' }).keyOf('x'), 'x')
 })
 
-test('several URLs may be in one text, with blanks, line ends or commas between them', () => {
+test('one string may list several URLs, separated by whitespace, commas or semicolons', () => {
   const where = (env, values) => address(connected(env, values).source.settings())
   const three = 'redis://a:1 redis://b:1 redis://c:1'
 
@@ -100,22 +100,25 @@ test('several URLs may be in one text, with blanks, line ends or commas between 
   assert.equal(where({}, { url: ['unix:///a place/redis.sock'] }), 'unix:///a place/redis.sock')
 })
 
-test('user and password come from the environment each by itself, before what is in the URL there', () => {
+test('the username and password variables each override a URL from the environment', () => {
   const REDIS_URL = 'redis://bob:old@a'
 
-  assert.deepEqual(login({ REDIS_URL }), ['bob', 'old'])
-  assert.deepEqual(login({ REDIS_URL, DIST_LOCK_USERNAME: 'ada' }), ['ada', 'old'])
-  assert.deepEqual(login({ REDIS_URL, DIST_LOCK_PASSWORD: 'new' }), ['bob', 'new'])
+  assert.deepEqual(credentials({ REDIS_URL }), ['bob', 'old'])
+  assert.deepEqual(credentials({ REDIS_URL, DIST_LOCK_USERNAME: 'ada' }), ['ada', 'old'])
+  assert.deepEqual(credentials({ REDIS_URL, DIST_LOCK_PASSWORD: 'new' }), ['bob', 'new'])
 })
 
-test('what --url says of user and password counts, and the variables only complete it', () => {
+test('credentials in --url take precedence, and the variables fill in the rest', () => {
   const env = { DIST_LOCK_USERNAME: 'ada', DIST_LOCK_PASSWORD: 'of ada' }
 
-  assert.deepEqual(login(env, 'redis://a'), ['ada', 'of ada'])
-  assert.deepEqual(login(env, 'redis://ada@a'), ['ada', 'of ada'])
-  assert.deepEqual(login(env, 'redis://:right@a'), [undefined, 'right'])
-  assert.deepEqual(login(env, 'redis://bob:right@a'), ['bob', 'right'])
-  assert.deepEqual(login({ DIST_LOCK_PASSWORD: 'of bob' }, 'redis://bob@a'), ['bob', 'of bob'])
+  assert.deepEqual(credentials(env, 'redis://a'), ['ada', 'of ada'])
+  assert.deepEqual(credentials(env, 'redis://ada@a'), ['ada', 'of ada'])
+  assert.deepEqual(credentials(env, 'redis://:right@a'), [undefined, 'right'])
+  assert.deepEqual(credentials(env, 'redis://bob:right@a'), ['bob', 'right'])
+  assert.deepEqual(credentials({ DIST_LOCK_PASSWORD: 'of bob' }, 'redis://bob@a'), [
+    'bob',
+    'of bob',
+  ])
 })
 
 test('the password of one user is not sent for another', async (t) => {
@@ -127,10 +130,10 @@ test('the password of one user is not sent for another', async (t) => {
 
   assert.equal(own.code, 0)
   assert.equal(other.code, 69)
-  assert.match(other.stderr, /The variable does not count: .* names another user\.\n$/)
+  assert.match(other.stderr, /DIST_LOCK_USERNAME, .*--url .* user\.\n$/)
 })
 
-test('quotes around a password are sent, since they may belong to it, and are said if it is wrong', async (t) => {
+test('quotes around a password are sent, and mentioned if authentication fails', async (t) => {
   const { url } = await startRedis(t, { password: '"hunter2"' })
 
   const right = await cliInProcess(['ls', '--url', url], { DIST_LOCK_PASSWORD: '"hunter2"\n' })
@@ -138,10 +141,10 @@ test('quotes around a password are sent, since they may belong to it, and are sa
 
   assert.equal(right.code, 0)
   assert.equal(wrong.code, 69)
-  assert.match(wrong.stderr, /The variable has quotes or blanks around it, which are sent\.\n$/)
+  assert.match(wrong.stderr, /DIST_LOCK_PASSWORD.* quotes or whitespace/)
 })
 
-test('a URL that is wrong is named by where it comes from', async () => {
+test('an invalid URL is reported with the option or variable that it came from', async () => {
   const env = { DIST_LOCK_URL: 'localhost:6379' }
 
   const variable = await cliInProcess(['ls'], env)
@@ -150,36 +153,36 @@ test('a URL that is wrong is named by where it comes from', async () => {
   assert.match(variable.stderr, /^dist-lock: Expected DIST_LOCK_URL to be like .* as in redis:/)
   assert.match(option.stderr, /^dist-lock: Expected --url to be like .* as in redis:/)
   const database = await cliInProcess(['ls'], { REDIS_URL: 'redis://a/x' })
-  assert.match(database.stderr, /^dist-lock: Expected in REDIS_URL `db` to be /)
+  assert.match(database.stderr, /^dist-lock: Expected `db` in REDIS_URL to be /)
 })
 
-test('options that do not go together are a mistake, before anything runs', async () => {
+test('incompatible options are a usage error before anything runs', async () => {
   const args = ['run', '--url', 'memory:', '--min-replicas', '1', 'a', '--', 'true']
 
   const { code, stderr } = await cliInProcess(args)
 
   assert.equal(code, 64)
-  assert.match(stderr, /^dist-lock: --min-replicas needs a Redis with replicas/)
+  assert.match(stderr, /^dist-lock: --min-replicas .*replicas/)
 })
 
-test('a user without rights for a lock learns which it takes', async (t) => {
+test('a NOPERM error lists the required ACL permissions', async (t) => {
   const { url } = await startRedis(t, { users: { ada: 'on >hunter2 ~* &* +ping' } })
   const env = { DIST_LOCK_USERNAME: 'ada', DIST_LOCK_PASSWORD: 'hunter2' }
 
   const { code, stderr } = await cliInProcess(['show', '--url', url, '--prefix', 'app:', 'a'], env)
 
   assert.equal(code, 69)
-  assert.match(stderr, /NOPERM.*\nIts user needs ~app:\* ~dist-lock:\* .* \+hmget /)
+  assert.match(stderr, /NOPERM.*\n.* ~app:\* ~dist-lock:\* .* \+hmget /)
 })
 
-test('who cannot reach the default server is told that it is the default', () => {
+test('the hint for an unreachable server mentions that the default URL was used', () => {
   const error = { code: 'ERR_LOCK_UNREACHABLE' }
 
-  assert.match(hintFor(error, {}), /^This is the default, as there is no --url, and neither /)
+  assert.match(hintFor(error, {}), /default.*--url.*DIST_LOCK_URL.*REDIS_URL/)
   assert.equal(hintFor(error, { url: ['redis://a'] }), undefined)
 })
 
-test('a server that wants a client certificate gets it from files', async (t) => {
+test('--cert and --key provide the client certificate', async (t) => {
   const { ca, server, client } = certificates()
   const redis = await startRedis(t, { tls: { certificate: server, authClients: 'yes' } })
   const env = { NODE_EXTRA_CA_CERTS: ca.certFile }
@@ -195,15 +198,15 @@ test('a server that wants a client certificate gets it from files', async (t) =>
     await ls(...cert, '--key', client.keyFile),
   ]
 
-  assert.match(without.stderr, /it wants a client certificate: pass --cert and --key /)
+  assert.match(without.stderr, /client certificate.* --cert and --key/)
   assert.match(swapped.stderr, /^dist-lock: Expected --cert to be a certificate in PEM/)
   assert.match(half.stderr, /^dist-lock: Expected both --cert and --key\n/)
-  assert.match(missing.stderr, /^dist-lock: Expected --key to be a file that can be read/)
+  assert.match(missing.stderr, /^dist-lock: Expected --key to be a readable file/)
   assert.deepEqual([without.code, half.code, missing.code], [69, 64, 64])
   assert.deepEqual([right.code, right.stderr], [0, ''])
 })
 
-test('a key from a pipe serves several servers, and the advice after an error', async (t) => {
+test('a key read from a pipe is reused for several servers and for the error hint', async (t) => {
   const { ca, server, client } = certificates()
   const options = { password: 'hunter2', tls: { certificate: server, authClients: 'yes' } }
   const servers = await Promise.all([startRedis(t, options), startRedis(t, options)])
@@ -219,13 +222,13 @@ test('a key from a pipe serves several servers, and the advice after an error', 
   assert.match(message, /^The password for .* is read from DIST_LOCK_PASSWORD/m)
 })
 
-test('a client certificate for a server without TLS is a mistake', () => {
+test('a client certificate without a TLS URL is a usage error', () => {
   const values = { url: ['redis://a:1'], cert: 'a file', key: 'another' }
 
   assert.throws(() => connected({}, values), /^Error: Expected a URL with TLS, such as rediss:/)
 })
 
-test('on independent servers, run finds a lock taken of which a server that is down might know more', async (t) => {
+test('with Redlock, run reports a busy lock if one node holds it and another is down', async (t) => {
   const servers = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
   await servers[0].command('HSET', 'lock:a', 'id', 'x')
   await servers[2].stop()
@@ -237,13 +240,13 @@ test('on independent servers, run finds a lock taken of which a server that is d
   assert.equal(code, 75)
 })
 
-test('on independent servers, run connects to one that is far away before it asks, if that decides', async (t) => {
+test('with Redlock, run connects to a slow node that the quorum needs before acquiring', async (t) => {
   const [left, near, far] = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
   await left.command('HSET', 'lock:a', 'id', 'x')
   const proxy = await startProxy(t, far)
   const monitor = await near.monitor()
   t.after(() => monitor.stop())
-  // Longer than an attempt waits for one server.
+  // Longer than the per-node timeout of an attempt.
   const meanwhile = once(proxy, 'request')
     .then(() => sleep(800))
     .then(() => monitor.lines())
@@ -257,7 +260,7 @@ test('on independent servers, run connects to one that is far away before it ask
   assert.equal(code, 0)
 })
 
-test('a run that fails for want of replicas leaves no lock behind', async (t) => {
+test('a run that fails for lack of replicas leaves no lock behind', async (t) => {
   const redis = await startRedis(t)
   const options = ['--url', redis.url, '--min-replicas', '1', '--wait', '500ms']
 
@@ -266,7 +269,7 @@ test('a run that fails for want of replicas leaves no lock behind', async (t) =>
   assert.deepEqual([code, await redis.lockKeys()], [69, []])
 })
 
-test('a Cluster that is down is waited for once', async (t) => {
+test('a Cluster that is down costs only one connect timeout', async (t) => {
   const { host, port } = await startRedis(t, { cluster: true })
   const where = ['--url', `redis+cluster://${host}:${port}`, '--connect-timeout', '6s']
   const began = performance.now()

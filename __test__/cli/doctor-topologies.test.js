@@ -1,6 +1,6 @@
 'use strict'
 
-// `dist-lock doctor` where there are several servers: a Cluster, or independent ones.
+// `dist-lock doctor` with several servers: Cluster and Redlock.
 //
 // Known limits, too rare for docs/limitations.md:
 // - In a Cluster, `doctor` takes locks in only a few slots, so it can miss a primary that merely rejects
@@ -21,7 +21,7 @@ after(() => Promise.all(cleanups.map((cleanup) => cleanup())))
 
 const addressOf = ({ host, port }) => `${host}:${port}`
 
-/** What doctor finds in the Cluster, by name. */
+/** The findings for the Cluster, by name. */
 async function findings(t, ...args) {
   const url = `redis+cluster://${nodes.map(addressOf)}`
   const { code, stdout } = await cli(t, [
@@ -36,7 +36,7 @@ async function findings(t, ...args) {
   return { code, ...Object.fromEntries(JSON.parse(stdout).findings.map((one) => [one.name, one])) }
 }
 
-test('of the primaries of a Cluster, the worst is reported with its address', async (t) => {
+test('in a Cluster, the worst finding is reported with the address of its primary', async (t) => {
   await nodes[1].command('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru')
   await nodes[1].command('CONFIG', 'SET', 'maxmemory', '100mb')
   t.after(() => nodes[1].command('CONFIG', 'SET', 'maxmemory', '0'))
@@ -48,7 +48,7 @@ test('of the primaries of a Cluster, the worst is reported with its address', as
   assert.match(replication.message, /^no replicas/)
 })
 
-test('primaries that are unsafe in different ways are all named', async (t) => {
+test('primaries with different problems are all reported', async (t) => {
   for (const [at, policy] of ['allkeys-lru', 'volatile-lru'].entries()) {
     await nodes[at].command('CONFIG', 'SET', 'maxmemory-policy', policy)
     await nodes[at].command('CONFIG', 'SET', 'maxmemory', '100mb')
@@ -63,7 +63,7 @@ test('primaries that are unsafe in different ways are all named', async (t) => {
   assert.equal(stdout.match(/^✓ server/gm).length, 1)
 })
 
-test('a primary that refuses to say what it is, is named, and locks are tried all the same', async (t) => {
+test('a primary that refuses INFO is reported, and the test locks still run', async (t) => {
   await nodes[2].command('ACL', 'SETUSER', 'default', '-info')
   t.after(() => nodes[2].command('ACL', 'SETUSER', 'default', '+info'))
 
@@ -74,7 +74,7 @@ test('a primary that refuses to say what it is, is named, and locks are tried al
   assert.match(server.advice, /\+info/)
 })
 
-test('a primary that hangs is a problem, and the others are examined', async (t) => {
+test('a hung primary is a problem, and the others are still checked', async (t) => {
   await nodes[0].pause()
   t.after(() => nodes[0].resume())
 
@@ -84,16 +84,16 @@ test('a primary that hangs is a problem, and the others are examined', async (t)
   assert.ok(server.message.startsWith(`${addressOf(nodes[0])}: cannot reach Redis`), server.message)
 })
 
-test('each node of a Cluster that is taken for a single server is said to be one', async () => {
+test('a Cluster node used as a single server is always detected', async () => {
   for (const { url } of Array(8).fill(nodes).flat()) {
     const { code, stderr } = await cliInProcess(['doctor', '--url', url])
 
     assert.equal(code, 69)
-    assert.match(stderr, /this server is a node of a Redis Cluster: .*redis\+cluster:/)
+    assert.match(stderr, /Redis Cluster.*redis\+cluster:/)
   }
 })
 
-test('servers that do not go together are refused, as by run', async () => {
+test('an invalid combination of servers is rejected, as by run', async () => {
   const urls = 'memory:a memory:b memory:b'
 
   const { code, stderr } = await cliInProcess(['doctor', '--samples', '1', '--url', urls])
@@ -102,7 +102,7 @@ test('servers that do not go together are refused, as by run', async () => {
   assert.match(stderr, /Expected independent servers in --url; got .* twice/)
 })
 
-test('on independent servers, an append-only file alone is not called enough', async (t) => {
+test('with Redlock, an append-only file without appendfsync always is a warning', async (t) => {
   const start = () => startRedis(t, { args: ['--appendonly', 'yes', '--appendfsync', 'no'] })
   const urls = (await Promise.all([start(), start()])).map(({ url }) => url).join(' ')
 

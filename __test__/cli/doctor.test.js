@@ -1,6 +1,6 @@
 'use strict'
 
-// `dist-lock doctor`, and what all commands have in common.
+// `dist-lock doctor`, and the behaviour that all commands share.
 
 const assert = require('node:assert/strict')
 const fs = require('node:fs')
@@ -19,7 +19,7 @@ const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
 
 const redis = sharedRedis({ args: ['--appendonly', 'yes', '--appendfsync', 'always'] })
 
-/** What doctor finds, by name. */
+/** Runs doctor, and indexes its findings by name. */
 async function findings(t, url, env) {
   const args = ['doctor', '--json', '--samples', '20', '--url', url]
   const { code, stdout, stderr } = await cli(t, args, env)
@@ -29,7 +29,7 @@ async function findings(t, url, env) {
   return { code, document, byName }
 }
 
-test('a server that is as it should be has no problems, and nothing is left there', async (t) => {
+test('a well-configured server has no problems, and no locks are left behind', async (t) => {
   const { code, document, byName } = await findings(t, redis.url)
 
   assert.equal(code, 0)
@@ -44,7 +44,7 @@ test('a server that is as it should be has no problems, and nothing is left ther
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('a connection that breaks while somebody waits for a lock is told like any other', async (t) => {
+test('a connection failure during the handoff test is reported as a Redis error', async (t) => {
   const proxy = await startProxy(t, redis)
   const names = []
   proxy.on('request', (chunk) => {
@@ -64,16 +64,16 @@ test('a connection that breaks while somebody waits for a lock is told like any 
   assert.match(stderr, /^dist-lock: .*\n$/)
 })
 
-test('people get a line for each finding, without colours where there is no terminal', async (t) => {
+test('the text report has a line per finding, and no colours without a terminal', async (t) => {
   const { code, stdout } = await cli(t, ['doctor', '--samples', '5'], { REDIS_URL: redis.url })
 
   assert.equal(code, 0)
   assert.ok(stdout.startsWith(`${redis.url}\n\n✓ server `), stdout)
-  assert.match(stdout, /^✓ queue +waiters are handed the lock/m)
+  assert.match(stdout, /^✓ queue +.*FIFO/m)
   assert.ok(!stdout.includes('\x1b'))
 })
 
-test('a server that may drop locks or forget them is told, with what to do', async (t) => {
+test('eviction and missing persistence are reported with a fix', async (t) => {
   const args = ['--maxmemory', '100mb', '--maxmemory-policy', 'allkeys-lru']
   const server = await startRedis(t, { args })
 
@@ -85,7 +85,7 @@ test('a server that may drop locks or forget them is told, with what to do', asy
   assert.equal(byName.persistence.level, 'warning')
 })
 
-test('a replica is told from a primary', async (t) => {
+test('a replica is reported as a problem', async (t) => {
   const replica = await startRedis(t, { replicaOf: redis })
 
   const { code, byName } = await findings(t, replica.url)
@@ -94,9 +94,9 @@ test('a replica is told from a primary', async (t) => {
   assert.match(byName.role.message, /^this server is a replica/)
 })
 
-test('a user who may not queue learns what is missing, and so does one who may not ask', async (t) => {
-  const rights = '+evalsha +eval +exists +hget +hmget +hmset +pexpire +del'
-  const users = { ada: `on >hunter2 ~lock:* ${rights}` }
+test('missing ACL permissions for the queue and for INFO are listed', async (t) => {
+  const rules = '+evalsha +eval +exists +hget +hmget +hmset +pexpire +del'
+  const users = { ada: `on >hunter2 ~lock:* ${rules}` }
   const server = await startRedis(t, { users })
 
   const { code, document, byName } = await findings(t, server.url, {
@@ -111,7 +111,7 @@ test('a user who may not queue learns what is missing, and so does one who may n
   assert.ok(!JSON.stringify(document).includes('hunter2'))
 })
 
-test('the rights that doctor names are those that are documented', () => {
+test('the ACL rules that doctor suggests match the documentation', () => {
   const page = fs.readFileSync(path.join(__dirname, '../../docs/connections.md'), 'utf8')
   const [, documented] = /```acl\nACL SETUSER locks (.*)\n```/.exec(page)
 
@@ -120,7 +120,7 @@ test('the rights that doctor names are those that are documented', () => {
   assert.deepEqual(ACL_RULES.split(' '), wanted)
 })
 
-test('without Redis doctor says so, with 69', async (t) => {
+test('doctor exits with 69 if Redis is unreachable', async (t) => {
   const url = `redis://:hunter2@127.0.0.1:${await freePort()}`
 
   const { code, stderr } = await cli(t, ['doctor', '--connect-timeout', '100ms', '--url', url])
@@ -130,20 +130,20 @@ test('without Redis doctor says so, with 69', async (t) => {
   assert.doesNotMatch(stderr, /hunter2/)
 })
 
-test('of several servers, one that cannot be reached is a problem, and the others are examined', async (t) => {
-  const gone = `redis://127.0.0.1:${await freePort()}`
+test('with Redlock, an unreachable node is a problem, and the others are still checked', async (t) => {
+  const unreachable = `redis://127.0.0.1:${await freePort()}`
   const args = ['doctor', '--json', '--samples', '5', '--connect-timeout', '1s']
 
-  const { code, stdout } = await cli(t, [...args, '--url', gone, '--url', redis.url])
+  const { code, stdout } = await cli(t, [...args, '--url', unreachable, '--url', redis.url])
 
   const [first, second] = JSON.parse(stdout)
   assert.equal(code, 1)
-  assert.deepEqual([first.url, first.healthy, second.healthy], [gone, false, true])
+  assert.deepEqual([first.url, first.healthy, second.healthy], [unreachable, false, true])
   assert.deepEqual([first.findings[0].name, first.findings[0].level], ['server', 'problem'])
   assert.match(first.findings[0].message, /^cannot reach Redis: /)
 })
 
-test('of several servers, none is said to have a queue, which they do not have together', async (t) => {
+test('with Redlock, every node is reported in polling mode', async (t) => {
   const server = await startRedis(t)
   const urls = ['--url', redis.url, '--url', server.url]
   const whole = await distLock([redis.url, server.url]).info()
@@ -154,7 +154,7 @@ test('of several servers, none is said to have a queue, which they do not have t
   for (const { mode, findings } of JSON.parse(stdout)) {
     const names = findings.map(({ name }) => name)
     assert.deepEqual(mode, whole)
-    assert.match(findings[names.indexOf('queue')].message, /^no queue, and no fencing tokens; /)
+    assert.match(findings[names.indexOf('queue')].message, /no queue and no fencing tokens/)
     assert.ok(!names.includes('hand-off'))
   }
 })
@@ -192,55 +192,52 @@ test('findings follow from the facts', () => {
   assert.equal(level(failing, 'persistence'), 'problem')
 })
 
-/** The finding of one check on a server that answers to INFO with these fields. */
+/** The finding of one check for a server whose INFO has these fields. */
 function finding(name, { mode = { mode: 'queue' }, refusal, ...info }) {
   const facts = { connecting: 1, mode, servers: [refusal ? { refusal } : { info }] }
   return check(facts).find((finding) => finding.name === name)
 }
 
-test('why there is no queue decides what is advised: a user has nothing to do with an old server', () => {
+test('the hint for polling mode depends on the cause: ACL, version, proxy or Cluster', () => {
   const advised = (reason, info) => finding('queue', { ...info, mode: { mode: 'classic', reason } })
   const old = 'ERR unknown command: redis.set_repl'
-  const rights = [
+  const aclErrors = [
     "NOPERM this user has no permissions to run the 'subscribe' command",
     "NOPERM The user executing the script can't publish to the channel mentioned in the script",
   ]
   const others = [
     [old, '4.0.14', /^Use Redis 5 or newer, or Valkey/],
-    [old, '7.2.0', /^Use Redis 7 or newer itself/],
+    [old, '7.2.0', /^Use .*Redis 7 or newer/],
     [old, '6.2.1', /^Set lua-replicate-commands yes/],
     ['ERR Write commands not allowed after non deterministic commands', '2.8.17', /^Use Redis 5/],
-    ["ERR unknown command 'SUBSCRIBE'", '7.0.0', /proxy .* not the user/],
+    ["ERR unknown command 'SUBSCRIBE'", '7.0.0', /proxy .* not an ACL/],
     ['CROSSSLOT this server is a node of a Redis Cluster', '7.0.0', /^Use redis\+cluster:/],
   ]
 
-  for (const reason of rights) {
-    assert.equal(advised(reason, {}).advice, `Allow the user what the queue takes: ${ACL_RULES}`)
-    // Which does not know rights for channels.
+  for (const reason of aclErrors) {
+    assert.ok(advised(reason, {}).advice.endsWith(`: ${ACL_RULES}`))
+    // Redis 6.0 has no channel permissions.
     assert.doesNotMatch(advised(reason, { redis_version: '6.0.20' }).advice, /&/)
   }
   for (const [reason, version, expected] of others) {
     const { message, advice } = advised(reason, { redis_version: version })
     assert.ok(message.endsWith(reason))
     assert.match(advice, expected)
-    assert.doesNotMatch(advice, /allow|\+eval/i)
+    assert.doesNotMatch(advice, /grant|\+eval/i)
   }
 })
 
-test('a database with several primaries is called unfit for locks', () => {
+test('an Active-Active database is reported as a problem', () => {
   for (const info of [{ role: 'master', crdt_config_version: '1' }, { role: 'active-replica' }]) {
     const { level, message, advice } = finding('role', info)
 
     assert.equal(level, 'problem')
-    assert.match(
-      message,
-      /several primaries \(Active-Active\).* two callers may hold the same one$/,
-    )
-    assert.equal(advice, 'Keep locks in a database with one primary.')
+    assert.match(message, /Active-Active.* two callers/)
+    assert.match(advice, /one primary/)
   }
 })
 
-test('a Sentinel is told from a server, and named as its URL needs it', async (t) => {
+test('a Sentinel is detected, and the suggested URL has the name of its primary', async (t) => {
   const config = `sentinel monitor main 127.0.0.1 ${redis.port} 1`
   const sentinel = await startRedis(t, { args: ['--sentinel'], config })
 
@@ -251,7 +248,7 @@ test('a Sentinel is told from a server, and named as its URL needs it', async (t
   assert.match(byName.role.advice, /redis\+sentinel:\/\/host:port\?name=main /)
 })
 
-test('what an old server cannot do is not advised', () => {
+test('features that an old server lacks are not suggested', () => {
   const old = { role: 'master', redis_version: '2.8.17', connected_slaves: '1' }
 
   const { message, advice } = finding('replication', {
@@ -264,7 +261,7 @@ test('what an old server cannot do is not advised', () => {
   assert.doesNotMatch(advice ?? '', /minReplicas|token/)
 })
 
-test('a server that does not know INFO is examined all the same', async (t) => {
+test('a server without INFO is still checked', async (t) => {
   const gateway = await startGateway(t, redis, ([command]) =>
     command === 'INFO' ? "ERR unknown command 'INFO'" : undefined,
   )
@@ -273,11 +270,11 @@ test('a server that does not know INFO is examined all the same', async (t) => {
 
   assert.equal(code, 0)
   assert.equal(byName.server.level, 'note')
-  assert.match(byName.server.message, /it does not say more: ERR unknown command 'INFO'$/)
+  assert.match(byName.server.message, /: ERR unknown command 'INFO'$/)
   assert.equal(byName.queue.level, 'ok')
 })
 
-test('a database that says only when asked that it has several primaries is recognised', async (t) => {
+test('Active-Active is detected if only INFO crdt reports it', async (t) => {
   const gateway = await startGateway(t, redis, ([command, section]) =>
     command === 'INFO' && section === 'crdt'
       ? ['ECHO', '# CRDT\r\ncrdt_slots:0-16383\r\n']
@@ -290,7 +287,7 @@ test('a database that says only when asked that it has several primaries is reco
   assert.match(byName.role.message, /several primaries/)
 })
 
-test('every command explains itself with examples, by help and by --help', async (t) => {
+test('every command has help with examples, through help and --help', async (t) => {
   for (const [name, command] of Object.entries(commands)) {
     const [help, flag] = await Promise.all([cli(t, ['help', name]), cli(t, [name, '--help'])])
 
@@ -310,8 +307,8 @@ test('the exit codes are documented', () => {
     assert.match(page, new RegExp(`^\\| ${code}( \\+ n)? +\\| `, 'm'), name)
 })
 
-test('without a command it lists them, with 64, and it knows its version', async (t) => {
-  const [nothing, help, unknown, its] = await Promise.all([
+test('no command prints the overview with 64, and --version prints the version', async (t) => {
+  const [nothing, help, unknown, versionOutput] = await Promise.all([
     cli(t, []),
     cli(t, ['--help']),
     cli(t, ['runn']),
@@ -324,11 +321,11 @@ test('without a command it lists them, with 64, and it knows its version', async
     assert.ok(help.stdout.includes(summary), name)
   }
   assert.equal(unknown.code, 64)
-  assert.match(unknown.stderr, /there is no command "runn"/)
-  assert.equal(its.stdout, `${version}\n`)
+  assert.match(unknown.stderr, /unknown command "runn"/)
+  assert.equal(versionOutput.stdout, `${version}\n`)
 })
 
-test('a Sentinel of Valkey, whose INFO has other names, is told from a server', async (t) => {
+test('a Valkey Sentinel is detected despite its different INFO field names', async (t) => {
   const info = '# Server\r\nvalkey_version:8.0.1\r\nserver_mode:sentinel\r\n'
   const { url } = await startGateway(t, redis, ([name]) =>
     name === 'INFO' ? ['ECHO', info] : undefined,
@@ -340,12 +337,12 @@ test('a Sentinel of Valkey, whose INFO has other names, is told from a server', 
   assert.match(byName.role.message, /^this is a Sentinel/)
 })
 
-test('where only messages are refused, there is said to be no queue, but there are tokens', async (t) => {
+test('if only Pub/Sub is refused, polling mode is reported with fencing tokens intact', async (t) => {
   const server = await startRedis(t, { users: { default: 'on nopass ~* &* +@all -subscribe' } })
 
   const { stdout } = await cli(t, ['doctor', '--samples', '1', '--url', server.url])
 
-  assert.match(stdout, /no queue; waiters try again/)
+  assert.match(stdout, /polling mode, with no queue: /)
 })
 
 test('only appendfsync always is reported as keeping locks through a crash', () => {

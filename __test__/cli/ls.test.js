@@ -1,6 +1,6 @@
 'use strict'
 
-// `dist-lock ls`, `show`, `watch` and `release`: what people see of the locks, and do to them.
+// `dist-lock ls`, `show`, `watch` and `release`.
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
@@ -26,16 +26,16 @@ before(async () => {
 })
 beforeEach(() => redis.command('FLUSHALL'))
 
-const ask = (t, ...args) => cli(t, args, { DIST_LOCK_URL: redis.url })
+const runCli = (t, ...args) => cli(t, args, { DIST_LOCK_URL: redis.url })
 
-test('ls lists the locks by name, with what a holder has and how many wait', async (t) => {
+test('ls lists locks by name, with their holder and number of waiters', async (t) => {
   await locks.acquire('zoo', { owner: 'ada', ttl: 60000 })
   const lock = await locks.acquire('ant', { owner: 'bob', ttl: 60000 })
   const waiting = ['cy', 'di'].map((owner) =>
     locks.acquire('ant', owner).then((next) => next.release()),
   )
   await eventually(async () => (await locks.query()).pending.length === 2, 'both wait')
-  const { code, stdout } = await ask(t, 'ls')
+  const { code, stdout } = await runCli(t, 'ls')
 
   const [head, ant, zoo] = stdout.split('\n').map((line) => line.split(/ {2,}/))
   assert.deepEqual(head, ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING'])
@@ -48,10 +48,10 @@ test('ls lists the locks by name, with what a holder has and how many wait', asy
   await Promise.all(waiting)
 })
 
-test('a pattern says which locks, and with --json they come as locks.query() has them', async (t) => {
+test('ls filters by pattern, and --json has the fields of locks.query()', async (t) => {
   for (const name of ['deploy:a', 'deploy:b', 'report']) await locks.acquire(name)
 
-  const { stdout } = await ask(t, 'ls', '--json', 'deploy:*')
+  const { stdout } = await runCli(t, 'ls', '--json', 'deploy:*')
 
   const { held, pending } = JSON.parse(stdout)
   assert.deepEqual(held.map(({ name }) => name).sort(), ['deploy:a', 'deploy:b'])
@@ -60,7 +60,7 @@ test('a pattern says which locks, and with --json they come as locks.query() has
   assert.ok(!('id' in held[0]))
 })
 
-test('a long list reaches a reader who takes his time', async () => {
+test('a slow reader receives a long list in full', async () => {
   const names = Array.from({ length: 600 }, (_, index) => `${index}`.padStart(100, '-'))
   await Promise.all(names.map((name) => locks.acquire(name)))
   const program = path.join(__dirname, '../../bin/dist-lock.js')
@@ -73,7 +73,7 @@ test('a long list reaches a reader who takes his time', async () => {
   assert.equal(JSON.parse(stdout).held.length, names.length)
 })
 
-test('a pattern is a pattern for the whole name and nothing else is special in it', () => {
+test('a pattern matches the whole name, and only * and ? are special', () => {
   const cases = [
     ['a*', ['a', 'ab', 'a\nb'], ['ba']],
     ['a?c', ['abc', 'a🔒c'], ['ac', 'abbc']],
@@ -89,26 +89,26 @@ test('a pattern is a pattern for the whole name and nothing else is special in i
   assert.ok(matches()('anything'))
 })
 
-test('show tells the holder and the waiters in order, or with 1 that there are none', async (t) => {
+test('show prints the holder and the waiters in order, and exits with 1 if there are none', async (t) => {
   const lock = await locks.acquire('a', 'ada')
   const second = locks.acquire('a', 'bob')
   await eventually(async () => (await locks.query()).pending.length === 1, 'bob waits')
   const third = locks.acquire('a', 'cy')
   await eventually(async () => (await locks.query()).pending.length === 2, 'cy waits')
 
-  const [people, json, none] = await Promise.all([
-    ask(t, 'show', 'a'),
-    ask(t, 'show', '--json', 'a'),
-    ask(t, 'show', 'another'),
+  const [text, json, none] = await Promise.all([
+    runCli(t, 'show', 'a'),
+    runCli(t, 'show', '--json', 'a'),
+    runCli(t, 'show', 'another'),
   ])
 
-  assert.equal(people.code, 0)
-  const places = ['ada', 'bob', 'cy'].map((owner) => people.stdout.indexOf(owner))
+  assert.equal(text.code, 0)
+  const positions = ['ada', 'bob', 'cy'].map((owner) => text.stdout.indexOf(owner))
   assert.deepEqual(
-    [...places].sort((a, b) => a - b),
-    places,
+    [...positions].sort((a, b) => a - b),
+    positions,
   )
-  assert.ok(places[0] > 0, people.stdout)
+  assert.ok(positions[0] > 0, text.stdout)
   const { held, pending } = JSON.parse(json.stdout)
   assert.deepEqual([held[0].owner, held[0].fencingToken], ['ada', lock.fencingToken])
   assert.deepEqual(
@@ -125,70 +125,70 @@ test('show tells the holder and the waiters in order, or with 1 that there are n
   await (await third).release()
 })
 
-test('release takes a lock away, tells its holder at once, and the next one has it', async (t) => {
+test('release revokes a lock, notifies its holder and hands it to the next waiter', async (t) => {
   const lock = await locks.acquire('a', { owner: 'ada', ttl: 600_000 })
   const waiting = locks.acquire('a', 'bob')
   await eventually(async () => (await locks.query()).pending.length === 1, 'bob waits')
 
-  const { code, stdout } = await ask(t, 'release', 'a')
+  const { code, stdout } = await runCli(t, 'release', 'a')
 
-  assert.deepEqual([code, stdout], [0, 'released a, which ada held\n'])
+  assert.deepEqual([code, stdout], [0, 'released a, held by ada\n'])
   assert.equal((await waiting).owner, 'bob')
-  await eventually(() => lock.state === 'lost', 'ada is told')
+  await eventually(() => lock.state === 'lost', 'ada is notified')
   await (await waiting).release()
 })
 
-test('release with a token frees that holder only, and says what it did', async (t) => {
+test('release --token revokes only that holder, and reports the result', async (t) => {
   const lock = await locks.acquire('a', 'ada')
 
-  const wrong = await ask(t, 'release', '--token', '1', 'a')
+  const wrong = await runCli(t, 'release', '--token', '1', 'a')
   assert.equal(wrong.code, 1)
-  assert.match(wrong.stdout, new RegExp(`another token: ${lock.fencingToken}`))
+  assert.match(wrong.stdout, new RegExp(`different token: ${lock.fencingToken}`))
   assert.equal(lock.state, 'held')
-  const right = await ask(t, 'release', '--json', '--token', String(lock.fencingToken), 'a')
-  const nobody = await ask(t, 'release', 'a')
+  const right = await runCli(t, 'release', '--json', '--token', String(lock.fencingToken), 'a')
+  const nobody = await runCli(t, 'release', 'a')
 
   const { released, held } = JSON.parse(right.stdout)
   assert.deepEqual([right.code, released, held[0].owner], [0, true, 'ada'])
   assert.deepEqual([nobody.code, nobody.stdout], [1, 'found no holder of a\n'])
 })
 
-test('release frees a lock from all who share it, but not if only one of them is meant', async (t) => {
+test('release revokes all holders of a shared lock, and refuses to revoke only one', async (t) => {
   await locks.acquire('a', { owner: 'ada', mode: 'shared' })
   const lock = await locks.acquire('a', { owner: 'bob', mode: 'shared' })
 
-  const one = await ask(t, 'release', '--token', String(lock.fencingToken), 'a')
+  const one = await runCli(t, 'release', '--token', String(lock.fencingToken), 'a')
   assert.deepEqual([one.code, (await locks.query()).held.length], [1, 2])
-  const all = await ask(t, 'release', 'a')
+  const all = await runCli(t, 'release', 'a')
 
-  assert.equal(one.stdout, 'held by 2: only all can be released, without --token\n')
-  assert.deepEqual([all.code, all.stdout], [0, 'released a, which ada, bob held\n'])
+  assert.match(one.stdout, /^not released: .* 2 holders.* --token/)
+  assert.deepEqual([all.code, all.stdout], [0, 'released a, held by ada, bob\n'])
   assert.deepEqual((await locks.query()).held, [])
 })
 
-test('show and release ask for one lock, and do not look through the database', async (t) => {
+test('show and release do not scan the database', async (t) => {
   await locks.acquire('a', 'ada')
   await redis.command('CONFIG', 'RESETSTAT')
 
-  const [show, release] = [await ask(t, 'show', 'a'), await ask(t, 'release', 'a')]
+  const [show, release] = [await runCli(t, 'show', 'a'), await runCli(t, 'release', 'a')]
 
   assert.deepEqual([show.code, release.code], [0, 0])
   assert.doesNotMatch(await redis.command('INFO', 'commandstats'), /cmdstat_scan/)
 })
 
-test('release works where there is no queue, too', async (t) => {
+test('release works in polling mode', async (t) => {
   await redis.command('ACL', 'SETUSER', 'poor', 'on', '>pw', '~lock:*', '+@all')
   const url = redis.url.replace('//', '//poor:pw@')
   assert.equal((await distLock(url).info()).mode, 'classic')
   await locks.acquire('a', 'ada')
 
-  const { code, stdout } = await ask(t, 'release', '--url', url, 'a')
+  const { code, stdout } = await runCli(t, 'release', '--url', url, 'a')
 
-  assert.deepEqual([code, stdout], [0, 'released a, which ada held\n'])
+  assert.deepEqual([code, stdout], [0, 'released a, held by ada\n'])
   assert.equal(await locks.getAcquiredLock('a'), null)
 })
 
-test('where there is no queue, it is not known who waits and when a lock ends, and nothing else is said', async (t) => {
+test('in polling mode, show reports the waiters and the expiry as unknown', async (t) => {
   const users = {
     ada: 'on >hunter2 ~lock:* +eval +evalsha +exists +hmset +pexpire +hget +del +hmget',
   }
@@ -196,23 +196,23 @@ test('where there is no queue, it is not known who waits and when a lock ends, a
   await distLock(server.url).acquire('a', { ttl: 60000 })
   await server.command('HMSET', 'lock:endless', 'id', 'an id', 'owner', 'bob')
   const show = async (name, env) => {
-    const asked = (...args) => cli(t, ['show', '--url', server.url, ...args, name], env)
-    const [, , , holder, , waiters] = (await asked()).stdout.split('\n')
-    const { held, mode } = JSON.parse((await asked('--json')).stdout)
+    const runShow = (...args) => cli(t, ['show', '--url', server.url, ...args, name], env)
+    const [, , , holder, , waiters] = (await runShow()).stdout.split('\n')
+    const { held, mode } = JSON.parse((await runShow('--json')).stdout)
     return [holder.split(/ {2,}/).at(-1), waiters, held[0].remaining, mode]
   }
 
   const known = await show('endless')
   const unknown = await show('a', { DIST_LOCK_USERNAME: 'ada', DIST_LOCK_PASSWORD: 'hunter2' })
 
-  assert.deepEqual(known, ['never', 'Nobody waits for it.', undefined, 'queue'])
-  const noQueue = 'Who waits for it is not known, as there is no queue.'
+  assert.deepEqual(known, ['never', 'No waiters.', undefined, 'queue'])
+  const noQueue = 'Waiters are unknown in polling mode.'
   assert.deepEqual(unknown, ['–', noQueue, null, 'classic'])
 })
 
-test('run shares a lock with --shared, and with --permits as many run as there are', async (t) => {
+test('run takes a shared lock with --shared, and a semaphore permit with --permits', async (t) => {
   const run = (...args) =>
-    ask(t, 'run', '--wait', '0', ...args, '--', 'sh', '-c', 'echo runs; read end')
+    runCli(t, 'run', '--wait', '0', ...args, '--', 'sh', '-c', 'echo runs; read end')
   const shared = [run('--shared', 'a'), run('--shared', 'a')]
   const some = [run('--permits', '2', 'b'), run('--permits', '2', 'b')]
   const all = [...shared, ...some]
@@ -228,8 +228,8 @@ test('run shares a lock with --shared, and with --permits as many run as there a
   for (const running of all) assert.equal((await running).code, 0)
 })
 
-test('watch tells what happens as it happens, a line of JSON each', async (t) => {
-  const watching = ask(t, 'watch', '--json', '--interval', '20ms', 'a*')
+test('watch --json prints one line per change', async (t) => {
+  const watching = runCli(t, 'watch', '--json', '--interval', '20ms', 'a*')
   await locks.acquire('another')
   await locks.acquire('beside')
   await watching.waitForOutput('another')
@@ -255,7 +255,7 @@ test('watch tells what happens as it happens, a line of JSON each', async (t) =>
   await (await waiting).release()
 })
 
-test('changes are told once, and a hand-off is the end of one hold and the beginning of another', () => {
+test('each change is reported once, and a handoff is a freed event and a held event', () => {
   const lock = (owner, fencingToken) => ({ name: 'a', clientId: 'c', owner, fencingToken })
   const one = { held: [lock('ada', 1)], pending: [{ name: 'a' }, { name: 'a' }] }
   const two = { held: [lock('bob', 2)], pending: [{ name: 'a' }] }
@@ -274,17 +274,17 @@ test('changes are told once, and a hand-off is the end of one hold and the begin
   )
 })
 
-test('watch ends after --count looks, and prints for people where there is no terminal', async (t) => {
+test('watch exits after --count polls, and prints plain text without a terminal', async (t) => {
   await locks.acquire('a', 'ada')
 
-  const { code, stdout } = await ask(t, 'watch', '--count', '2', '--interval', '10ms')
+  const { code, stdout } = await runCli(t, 'watch', '--count', '2', '--interval', '10ms')
 
   assert.equal(code, 0)
   assert.match(stdout, /^\d{4}-.+Z {2}held +a +by ada, token \d+\n$/)
 })
 
-test('watch forgets what it has seen, so it can run for weeks', async (t) => {
-  // More than fits into the memory that it gets here, if it kept all.
+test('watch does not retain old snapshots', async (t) => {
+  // Retaining every snapshot would exceed the heap limit below.
   const names = Array.from({ length: 10 }, (_, index) => `${index}`.padStart(100000, '-'))
   await Promise.all(names.map((name) => locks.acquire(name)))
   const args = ['watch', '--count', '25', '--interval', '10ms']
@@ -295,25 +295,34 @@ test('watch forgets what it has seen, so it can run for weeks', async (t) => {
   assert.equal(code, 0, stderr)
 })
 
-test('where looks take long, watch leaves Redis as much time for others', async (t) => {
+test('if polls are slow, watch idles for as long as they take', async (t) => {
   const proxy = await startProxy(t, redis)
   const delay = 300
   proxy.delay.reply = delay
-  const looks = []
+  const polls = []
   proxy.on('request', (bytes) => {
-    if (/\bSCAN\b/i.test(bytes)) looks.push(performance.now())
+    if (/\bSCAN\b/i.test(bytes)) polls.push(performance.now())
   })
 
-  const { code } = await ask(t, 'watch', '--url', proxy.url, '--interval', '10ms', '--count', '3')
+  const { code } = await runCli(
+    t,
+    'watch',
+    '--url',
+    proxy.url,
+    '--interval',
+    '10ms',
+    '--count',
+    '3',
+  )
 
-  assert.deepEqual([code, looks.length], [0, 3])
-  assert.ok(looks[2] - looks[1] > 1.9 * delay, `${looks}`)
+  assert.deepEqual([code, polls.length], [0, 3])
+  assert.ok(polls[2] - polls[1] > 1.9 * delay, `${polls}`)
 })
 
-test('after an outage, watch looks as often as before', async (t) => {
+test('after an outage, watch polls at its normal interval', async (t) => {
   const server = await startRedis(t)
   const others = distLock(server.url)
-  const watching = ask(t, 'watch', '--url', server.url, '--interval', '20ms')
+  const watching = runCli(t, 'watch', '--url', server.url, '--interval', '20ms')
   await others.acquire('before')
   await watching.waitForOutput('before')
 
@@ -328,12 +337,12 @@ test('after an outage, watch looks as often as before', async (t) => {
   assert.ok(performance.now() - began < outage / 2)
 })
 
-test('watch ends at once on Ctrl-C, even while Redis does not answer', async (t) => {
+test('watch exits immediately on Ctrl-C, even if Redis is not replying', async (t) => {
   const silent = net.createServer().listen(0, '127.0.0.1')
   t.after(() => silent.close())
   await once(silent, 'listening')
   const url = `redis://127.0.0.1:${silent.address().port}`
-  const watching = ask(t, 'watch', '--url', url, '--connect-timeout', '1m')
+  const watching = runCli(t, 'watch', '--url', url, '--connect-timeout', '1m')
   await once(silent, 'connection')
 
   watching.child.kill('SIGINT')
@@ -341,8 +350,8 @@ test('watch ends at once on Ctrl-C, even while Redis does not answer', async (t)
   assert.equal((await watching).code, 0)
 })
 
-test('on a terminal there are colours, but not with NO_COLOR, and watch redraws', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('on a terminal, output is coloured unless NO_COLOR is set, and watch redraws', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
   await locks.acquire('a', 'ada')
   const onTerminal = async (args, env) => {
     const all = { TERM: 'xterm', DIST_LOCK_URL: redis.url, ...env }
@@ -357,14 +366,14 @@ test('on a terminal there are colours, but not with NO_COLOR, and watch redraws'
 
   assert.ok(coloured.includes('\x1b[1mRESOURCE'), coloured)
   assert.ok(!plain.includes('\x1b'), plain)
-  assert.equal(watched.split('\x1b[H').length - 1, 3, 'once to clear, and two looks')
-  assert.ok(watched.endsWith('\x1b[?25h'), 'the cursor is there again')
+  assert.equal(watched.split('\x1b[H').length - 1, 3, 'once to clear, and two polls')
+  assert.ok(watched.endsWith('\x1b[?25h'), 'the cursor is restored')
 })
 
-test('what somebody put into a name cannot command the terminal', async (t) => {
+test('a lock name cannot inject terminal escape sequences', async (t) => {
   await locks.acquire('a\x1b[2J', 'ada\r')
 
-  const { stdout } = await ask(t, 'ls')
+  const { stdout } = await runCli(t, 'ls')
 
   assert.ok(!stdout.includes('\x1b') && !stdout.includes('\r'))
   assert.match(stdout, /a�\[2J .+ ada� /)

@@ -1,6 +1,6 @@
 'use strict'
 
-// What `dist-lock` writes, and what it leaves alone.
+// How `dist-lock` handles full disks, closed pipes and shared pipes.
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
@@ -24,8 +24,8 @@ function shell(redis, script) {
   return Object.assign(ended, { stdin: child.stdin })
 }
 
-test('output that cannot be written is an error, unless nobody reads it', async (t) => {
-  if (!fs.existsSync('/dev/full')) return t.skip('there is no /dev/full here')
+test('a write error exits with 74', async (t) => {
+  if (!fs.existsSync('/dev/full')) return t.skip('/dev/full is not available')
 
   const { stdout, stderr } = await shell({}, '"$NODE" "$PROGRAM" help >/dev/full; echo $?')
 
@@ -33,7 +33,7 @@ test('output that cannot be written is an error, unless nobody reads it', async 
   assert.match(stderr, /^dist-lock: ENOSPC: .+\n$/)
 })
 
-test('a list of which only the beginning is read ends like any program whose reader is gone', async (t) => {
+test('ls exits with 141 if its reader closes the pipe', async (t) => {
   const redis = await startRedis(t)
   const locks = "for i = 1, 5000 do redis.call('HSET', 'lock:' .. i, 'id', i) end"
   await redis.command('EVAL', locks, 0)
@@ -47,10 +47,10 @@ test('a list of which only the beginning is read ends like any program whose rea
   assert.equal(stderr, '141\n')
 })
 
-test('a run that waits leaves the pipe alone that it shares with a command', async (t) => {
+test('a waiting run does not make a shared pipe non-blocking', async (t) => {
   const redis = await startRedis(t)
   const locks = distLock(redis.url)
-  // More than a pipe holds, for a reader who takes his time.
+  // More output than the pipe buffer holds, with a slow reader.
   const command = '$RUN a -- true & read go; seq 1 100000'
   const running = shell(redis, `$RUN a -- sh -c '${command}' | { read first; sleep 0.5; wc -l; }`)
   await eventually(async () => (await locks.query()).pending.length === 1, 'the second waits')

@@ -1,6 +1,6 @@
 'use strict'
 
-// How `dist-lock run` keeps track of its command, and of what that has started.
+// How `dist-lock run` tracks its command and the descendants.
 //
 // Known limits, too rare for docs/limitations.md:
 // - A process escapes `run` if it has left the command's process group and lost its parent. On Linux without
@@ -21,41 +21,41 @@ const { Child } = require('../../lib/cli/child.js')
 const { ProcessTree } = require('../../lib/cli/process-tree.js')
 const { eventually } = require('../support/outcome.js')
 
-/** Starts a shell that ends as the process does that it has started, and returns it with its family. */
-async function startFamily(t) {
+/** Starts a shell that exits with the status of its child, and returns it with its process tree. */
+async function startTree(t) {
   const child = spawn('sh', ['-c', `sh -c 'echo runs; exec sleep 30' & wait $!`])
-  const family = new ProcessTree(child.pid, false)
+  const tree = new ProcessTree(child.pid, false)
   t.after(() => {
     t.mock.restoreAll()
     new ProcessTree(child.pid, false).signal('SIGKILL')
   })
   await once(child.stdout, 'data')
-  // Looks who is there.
-  family.signal(0)
-  return { child, family }
+  // Signal 0 only refreshes the tree.
+  tree.signal(0)
+  return { child, tree }
 }
 
-test('while processes cannot be listed, those that are known stay so, and get signals', async (t) => {
-  const { child, family } = await startFamily(t)
+test('known processes are still tracked and signalled if processes cannot be listed', async (t) => {
+  const { child, tree } = await startTree(t)
   t.mock.method(fs, 'readdirSync', () => {
     throw new Error('EMFILE: too many open files')
   })
 
-  assert.ok(family.hasSurvivors())
-  family.signal('SIGKILL')
+  assert.ok(tree.hasSurvivors())
+  tree.signal('SIGKILL')
 
   const [code] = await once(child, 'exit')
   assert.equal(code, 128 + 9)
 })
 
-test('a process gets signals though its first thread has ended', async (t) => {
-  if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
+test('a process is signalled even if its main thread has exited', async (t) => {
+  if (!fs.existsSync('/proc/self/stat')) return t.skip('/proc is not available')
   const child = spawn('sleep', ['30'])
   t.after(() => child.kill('SIGKILL'))
   const read = fs.readFileSync
   t.mock.method(fs, 'readFileSync', (file, encoding) => {
     const fields = read(file, encoding).split(' ')
-    // Its state, and how many threads it has.
+    // The state and the thread count.
     if (file === `/proc/${child.pid}/stat`) Object.assign(fields, { 2: 'Z', 19: 2 })
     return fields.join(' ')
   })
@@ -65,7 +65,7 @@ test('a process gets signals though its first thread has ended', async (t) => {
   assert.deepEqual(await once(child, 'exit'), [null, 'SIGTERM'])
 })
 
-test('a command that is stopped for two reasons is asked once', async (t) => {
+test('a command that is stopped twice receives one SIGTERM', async (t) => {
   const signal = t.mock.method(ProcessTree.prototype, 'signal')
   const child = new Child(['sleep', '30'], process.env)
 
@@ -76,10 +76,10 @@ test('a command that is stopped for two reasons is asked once', async (t) => {
   assert.equal(signal.mock.calls.filter((call) => call.arguments[0] === 'SIGTERM').length, 1)
 })
 
-test('a process that has got the id of one that has ended does not count', async (t) => {
-  if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
-  const { family } = await startFamily(t)
-  assert.ok(family.hasSurvivors())
+test('a process that reuses a known pid is not tracked', async (t) => {
+  if (!fs.existsSync('/proc/self/stat')) return t.skip('/proc is not available')
+  const { tree } = await startTree(t)
+  assert.ok(tree.hasSurvivors())
   const read = fs.readFileSync
   t.mock.method(fs, 'readFileSync', (...args) => {
     const fields = read(...args).split(' ')
@@ -87,21 +87,21 @@ test('a process that has got the id of one that has ended does not count', async
     return fields.join(' ')
   })
 
-  assert.ok(!family.hasSurvivors())
+  assert.ok(!tree.hasSurvivors())
 })
 
-test('what belongs to another user is known to get no signals', async (t) => {
-  const { family } = await startFamily(t)
-  assert.ok(family.canSignal())
+test('a process of another user is tracked, but cannot be signalled', async (t) => {
+  const { tree } = await startTree(t)
+  assert.ok(tree.canSignal())
   t.mock.method(process, 'kill', () => {
     throw Object.assign(new Error('kill EPERM'), { code: 'EPERM' })
   })
 
-  assert.ok(!family.canSignal())
-  assert.ok(family.hasSurvivors())
+  assert.ok(!tree.canSignal())
+  assert.ok(tree.hasSurvivors())
 })
 
-test('once the command has ended, no signal is sent to its id, which another process may have', async (t) => {
+test('no signal is sent after the command has exited, because its pid may be reused', async (t) => {
   const child = new Child(['true'], process.env)
   await child.ended
   const kill = t.mock.method(process, 'kill', () => true)
@@ -111,21 +111,21 @@ test('once the command has ended, no signal is sent to its id, which another pro
   assert.equal(kill.mock.callCount(), 0)
 })
 
-test('a command that cannot be started can be stopped, as when its lock is lost at once', async () => {
+test('stopping a command that failed to start is safe', async () => {
   const child = new Child(['no-such-command-here'], process.env)
 
   child.stop(0)
 
   await assert.rejects(child.ended, { code: 'ENOENT' })
-  // What goes wrong after that fails this test.
+  // A later uncaught error fails this test.
   await turn()
 })
 
-test('what was just starting when the command was killed is killed, too', async (t) => {
+test('a process that missed SIGKILL while being forked is killed too', async (t) => {
   const signal = t.mock.method(ProcessTree.prototype, 'signal', () => {})
   const kills = () => signal.mock.calls.filter((call) => call.arguments[0] === 'SIGKILL').length
-  let looks = 0
-  t.mock.method(ProcessTree.prototype, 'hasSurvivors', () => kills() < 2 && ++looks < 50)
+  let checks = 0
+  t.mock.method(ProcessTree.prototype, 'hasSurvivors', () => kills() < 2 && ++checks < 50)
   const child = new Child(['true'], process.env)
 
   child.stop(0)
@@ -134,17 +134,17 @@ test('what was just starting when the command was killed is killed, too', async 
   assert.equal(kills(), 2)
 })
 
-test('without a terminal, what has left the process group and lost its parent is known', async (t) => {
-  if (!fs.existsSync('/proc/self/stat')) return t.skip('there is no /proc here')
+test('without a terminal, an orphan that left the process group is still tracked', async (t) => {
+  if (!fs.existsSync('/proc/self/stat')) return t.skip('/proc is not available')
   const script = `timeout 10 sh -c 'echo runs; exec sleep 10'; exit`
   const child = spawn('sh', ['-c', script], { detached: true })
-  const family = new ProcessTree(child.pid, true)
+  const tree = new ProcessTree(child.pid, true)
   await once(child.stdout, 'data')
 
   child.kill()
   await once(child, 'exit')
 
-  assert.ok(family.hasSurvivors())
-  family.signal('SIGKILL')
-  await eventually(() => !family.hasSurvivors(), 'all of it ends')
+  assert.ok(tree.hasSurvivors())
+  tree.signal('SIGKILL')
+  await eventually(() => !tree.hasSurvivors(), 'all of it ends')
 })

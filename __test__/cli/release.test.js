@@ -1,6 +1,6 @@
 'use strict'
 
-// `dist-lock release` where many hold the lock, or nobody is named; `cli/ls.test.js` has the rest.
+// `dist-lock release` with many holders, no owner, or Redlock. See also `ls.test.js`.
 //
 // Known limits, too rare for docs/limitations.md:
 // - With Redlock, `release` succeeds on a majority and waits one more second for the others. A slower server
@@ -14,7 +14,7 @@ const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
-test('of many who held a lock, some are named, and with --json all', async () => {
+test('the text output lists the first five holders, and --json lists all', async () => {
   const locks = distLock('memory:cli-release')
   const owners = ['a', 'b', 'c', 'd', 'e', 'f', 'g']
   for (const owner of owners) await locks.acquire('shop', { owner, mode: 'shared' })
@@ -28,10 +28,10 @@ test('of many who held a lock, some are named, and with --json all', async () =>
     JSON.parse(refused.stdout).held.map(({ owner }) => owner),
     owners,
   )
-  assert.equal(released.stdout, 'released shop, which a, b, c, d, e and 2 more held\n')
+  assert.equal(released.stdout, 'released shop, held by a, b, c, d, e and 2 more\n')
 })
 
-test('a user who may not subscribe frees all holders, too', async (t) => {
+test('a user without SUBSCRIBE permission can revoke all holders', async (t) => {
   const redis = await startRedis(t)
   await redis.command('ACL', 'SETUSER', 'default', '-subscribe')
   const locks = distLock(redis.url)
@@ -39,21 +39,21 @@ test('a user who may not subscribe frees all holders, too', async (t) => {
 
   const { stdout } = await cliInProcess(['release', '--url', redis.url, 'shop'])
 
-  assert.equal(stdout, 'released shop, which a, b held\n')
+  assert.equal(stdout, 'released shop, held by a, b\n')
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('without a queue, it is not said that nobody holds a lock that cannot be seen', async (t) => {
+test('in polling mode, an unreadable lock is reported as not found rather than as free', async (t) => {
   const servers = await Promise.all([startRedis(t), startRedis(t)])
   for (const server of servers) await server.command('SET', 'lock:a', 'text')
-  const ask = (command) =>
+  const runCli = (command) =>
     cliInProcess([command, '--url', servers.map(({ url }) => url).join(' '), 'a'])
 
-  assert.match((await ask('show')).stdout, /^No holder was found\.$/m)
-  assert.equal((await ask('release')).stdout, 'found no holder of a\n')
+  assert.match((await runCli('show')).stdout, /^No holder was found\.$/m)
+  assert.equal((await runCli('release')).stdout, 'found no holder of a\n')
 })
 
-test('a lock that has no owner is released without naming one', async (t) => {
+test('a lock without an owner is released without naming one', async (t) => {
   const redis = await startRedis(t)
   await redis.command('SET', 'lock:a', 'text')
 
@@ -62,7 +62,7 @@ test('a lock that has no owner is released without naming one', async (t) => {
   assert.equal(stdout, 'released a\n')
 })
 
-test('of independent servers, one that is slower than the majority is told, too', async (t) => {
+test('with Redlock, release also reaches a node that is slower than the quorum', async (t) => {
   const [first, second, far] = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
   for (const server of [first, second, far]) await server.command('HSET', 'lock:a', 'id', 'x')
   const proxy = await startProxy(t, far)
@@ -71,10 +71,10 @@ test('of independent servers, one that is slower than the majority is told, too'
   proxy.delay.reply = releasing.waitForOutput('released a')
 
   assert.equal((await releasing).code, 0)
-  await eventually(async () => (await far.command('EXISTS', 'lock:a')) === 0, 'it is told')
+  await eventually(async () => (await far.command('EXISTS', 'lock:a')) === 0, 'the key is deleted')
 })
 
-test('a run that finds a lock taken leaves no vote at a server that is slower than the majority', async (t) => {
+test('with Redlock, run rolls back on a slow node if the lock is busy', async (t) => {
   const [first, second, far] = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
   for (const server of [first, second]) await server.command('HSET', 'lock:a', 'id', 'x')
   const proxy = await startProxy(t, far)
@@ -84,10 +84,10 @@ test('a run that finds a lock taken leaves no vote at a server that is slower th
   const { code } = await cli(t, ['run', '--url', url, '--wait', '0.9s', 'a', '--', 'true'])
 
   assert.equal(code, 75)
-  await eventually(async () => (await far.command('EXISTS', 'lock:a')) === 0, 'it is undone')
+  await eventually(async () => (await far.command('EXISTS', 'lock:a')) === 0, 'it is rolled back')
 })
 
-test('a token that cannot be seen is not said to be another', async (t) => {
+test('an unreadable token is not reported as a mismatch', async (t) => {
   const redis = await startRedis(t)
   await redis.command('HSET', 'lock:old', 'id', 'x')
 
@@ -100,5 +100,6 @@ test('a token that cannot be seen is not said to be another', async (t) => {
     'old',
   ])
 
-  assert.deepEqual([code, stdout], [1, 'held, but no token can be seen\n'])
+  assert.equal(code, 1)
+  assert.match(stdout, /no readable fencing token/)
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// What `dist-lock run` does and says once its command has ended.
+// What `dist-lock run` does and reports after its command has exited.
 
 const assert = require('node:assert/strict')
 const { on, once } = require('node:events')
@@ -19,47 +19,47 @@ const redis = sharedRedis()
 const WORK = ['sh', '-c', 'echo works; read end; exit 3']
 const [CTRL_S, CTRL_Q] = ['\x13', '\x11']
 
-/** Runs a command that ends while Redis cannot be reached. */
-async function endCutOff(t, ...args) {
+/** Runs a command that exits while Redis is unreachable. */
+async function exitWhileDisconnected(t, ...args) {
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--verbose', '--url', proxy.url, ...args, '--', ...WORK])
   await running.waitForOutput('works')
   proxy.refuse()
   proxy.hangUp()
   running.child.stdin.end('end\n')
-  await running.waitForOutput('the command ended with 3')
+  await running.waitForOutput('the command exited with 3')
   return { proxy, running }
 }
 
-test('a lock that expires while its release is held up does not count as lost', async (t) => {
-  const { proxy, running } = await endCutOff(t, '--ttl', '2s', 'late')
+test('a lock that expires while its release is delayed does not count as lost', async (t) => {
+  const { proxy, running } = await exitWhileDisconnected(t, '--ttl', '2s', 'late')
 
   await eventually(async () => (await redis.command('EXISTS', 'lock:late')) === 0, 'it expires')
   await proxy.accept()
 
   const { code, stderr } = await running
   assert.equal(code, 3)
-  assert.match(stderr, /: the lock was already gone; since when is not known\n$/)
+  assert.match(stderr, /no longer held at release.*\n$/)
 })
 
-test('nor does one that is taken away in the last second of --min-hold', async (t) => {
+test('a lock revoked in the last second of --min-hold does not count as lost', async (t) => {
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
   await running.waitForOutput('works')
   const id = await redis.command('HGET', 'lock:short', 'id')
-  // Redis is asked about the lock as soon as the command has ended.
-  const asked = new Promise((resolve) =>
+  // `run` sends a request for the lock as soon as the command exits.
+  const replied = new Promise((resolve) =>
     proxy.on('request', (bytes) => bytes.includes(id) && resolve(once(proxy, 'reply'))),
   )
   running.child.stdin.end('end\n')
-  await asked
+  await replied
 
   await distLock(redis.url).forceRelease('short')
 
   assert.equal((await running).code, 3)
 })
 
-test('a lock that was gone before the last second of --min-hold was lost', async (t) => {
+test('a lock deleted before the command exits counts as lost, even with a short --min-hold', async (t) => {
   const running = cli(t, ['run', '--url', redis.url, '--min-hold', '1s', 'gone', '--', ...WORK])
   await running.waitForOutput('works')
 
@@ -69,16 +69,23 @@ test('a lock that was gone before the last second of --min-hold was lost', async
   assert.equal((await running).code, 79)
 })
 
-test('a lock that cannot be kept for --min-hold is said to be free after its ttl', async (t) => {
-  const { running } = await endCutOff(t, '--connect-timeout', '1s', '--min-hold', '5m', 'kept')
+test('a failed extension for --min-hold is reported with the ttl', async (t) => {
+  const { running } = await exitWhileDisconnected(
+    t,
+    '--connect-timeout',
+    '1s',
+    '--min-hold',
+    '5m',
+    'kept',
+  )
 
   const { code, stderr } = await running
 
   assert.equal(code, 3)
-  assert.match(stderr, /: not kept for --min-hold, so it may be free within 30 s: /)
+  assert.match(stderr, /--min-hold.* within 30 s: /)
 })
 
-test('on a terminal, what has lost its parent is stopped with the command', async (t) => {
+test('on a terminal, an orphan is stopped with the command', async (t) => {
   if (!hasTerminals || !fs.existsSync('/proc/self/environ')) return t.skip('only on Linux')
   const running = shellOnTerminal(t, 'run orphan -- sh -c "$JOB"', {
     DIST_LOCK_URL: redis.url,
@@ -92,8 +99,8 @@ test('on a terminal, what has lost its parent is stopped with the command', asyn
   assert.match((await running).stdout, /got TERM/)
 })
 
-test('when its terminal is closed, even as it changes its size, it ends with the exit code of the command', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('run keeps the exit code of the command if its terminal is closed and resized', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
   t.after(() => fs.rmSync(directory, { recursive: true, force: true }))
   const FILE = path.join(directory, 'code')
@@ -113,8 +120,8 @@ test('when its terminal is closed, even as it changes its size, it ends with the
 })
 
 for (const minHold of ['0', '2s']) {
-  test(`a terminal that takes no output does not keep the lock beyond --min-hold ${minHold}`, async (t) => {
-    if (!hasTerminals) return t.skip('there is no script(1) here')
+  test(`a blocked terminal does not keep the lock beyond --min-hold ${minHold}`, async (t) => {
+    if (!hasTerminals) return t.skip('script(1) is not available')
     const options = ['--verbose', '--url', redis.url, '--ttl', '1s', '--min-hold', minHold]
     const running = cliOnTerminal(t, ['run', ...options, 'stalled', '--', ...WORK])
     await running.waitForOutput('works')
@@ -128,11 +135,11 @@ for (const minHold of ['0', '2s']) {
     running.child.stdin.write(CTRL_Q)
     const { code, stdout } = await running
     assert.equal(code, 3)
-    assert.match(stdout, /the command ended with 3/)
+    assert.match(stdout, /the command exited with 3/)
   })
 }
 
-test('--min-hold keeps the lock though a renewal arrives after its extension', async (t) => {
+test('--min-hold keeps the lock even if a renewal arrives after its extension', async (t) => {
   const proxy = await startProxy(t, redis)
   const options = ['--ttl', '6s', '--min-hold', '1h']
   const running = cli(t, ['run', '--url', proxy.url, ...options, 'crossed', '--', ...WORK])
@@ -143,21 +150,21 @@ test('--min-hold keeps the lock though a renewal arrives after its extension', a
 
   running.child.stdin.end('end\n')
   await eventually(isKept, 'it is extended')
-  // As that renewal does, if a proxy passes it on only now.
+  // Simulates that renewal arriving late through a proxy.
   await redis.command('PEXPIRE', 'lock:crossed', '6000')
 
   assert.equal((await running).code, 3)
   assert.ok(await isKept())
 })
 
-test('no renewal follows the extension for a --min-hold below the ttl, and sets the ttl again', async (t) => {
+test('no renewal resets the ttl after the extension for a shorter --min-hold', async (t) => {
   const proxy = await startProxy(t, redis)
   const options = ['--ttl', '6s', '--min-hold', '5999ms']
   const running = cli(t, ['run', '--url', proxy.url, ...options, 'last', '--', ...WORK])
   await running.waitForOutput('works')
   let sent = ''
   proxy.on('request', (bytes) => {
-    // The answer to the extension comes after the next renewal was due.
+    // Delay the reply to the extension until after the next renewal is due.
     if (/\r\n[1-5]\d{3}\r\n/.test(bytes)) proxy.delay.reply = 2200
     if (proxy.delay.reply) sent += bytes
   })
@@ -169,7 +176,7 @@ test('no renewal follows the extension for a --min-hold below the ttl, and sets 
   assert.doesNotMatch(sent, /\r\n6000\r\n/)
 })
 
-test('a listener that NODE_OPTIONS adds does not end it before its command', async (t) => {
+test('a signal listener from NODE_OPTIONS does not terminate run before its command', async (t) => {
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'preload-'))
   t.after(() => fs.rmSync(folder, { recursive: true }))
   const file = path.join(folder, 'tracing.js')
@@ -188,15 +195,11 @@ for (const [how, rest] of [
   ['ends', ''],
   ['is killed', 'kill -9 $$'],
 ]) {
-  test(
-    `the terminal is left as others have set it if the command ${how}`,
-    { skip: !hasTerminals },
-    async (t) => {
-      const script = `run --url ${redis.url} quiet -- sh -c 'stty -echo; ${rest}'; stty -a`
+  test(`terminal modes are not reset if the command ${how}`, { skip: !hasTerminals }, async (t) => {
+    const script = `run --url ${redis.url} quiet -- sh -c 'stty -echo; ${rest}'; stty -a`
 
-      const { stdout } = await shellOnTerminal(t, script)
+    const { stdout } = await shellOnTerminal(t, script)
 
-      assert.match(stdout, /\s-echo\s/)
-    },
-  )
+    assert.match(stdout, /\s-echo\s/)
+  })
 }

@@ -1,6 +1,6 @@
 'use strict'
 
-// Ctrl-Z for `dist-lock run`, where its command has ideas of its own about that.
+// Ctrl-Z for `dist-lock run`, with commands that handle SIGTSTP themselves.
 //
 // Known limits, too rare for docs/limitations.md:
 // - On a terminal, a process that does not stop on Ctrl-Z is stopped two seconds later, unless `fg` or
@@ -16,9 +16,9 @@ const { hasTerminals, shellOnTerminal } = require('../support/cli.js')
 const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
-const skip = !hasTerminals && 'there is no script(1) here'
+const skip = !hasTerminals && 'script(1) is not available'
 
-/** Runs a program of Node under a lock, and presses Ctrl-Z once it has said that it runs. */
+/** Runs a Node program under a lock, and presses Ctrl-Z once it has started. */
 async function paused(t, name, program, then) {
   const running = shellOnTerminal(t, `run ${name} -- "$NODE" -e "$WORK"; ${then}`, {
     DIST_LOCK_URL: redis.url,
@@ -29,7 +29,7 @@ async function paused(t, name, program, then) {
   return { running }
 }
 
-test('a command that takes its time to stop goes on after fg', { skip }, async (t) => {
+test('a command that is slow to suspend resumes after fg', { skip }, async (t) => {
   const slow = () => {
     const alive = setInterval(() => {}, 1000)
     process.once('SIGTSTP', async () => {
@@ -45,7 +45,7 @@ test('a command that takes its time to stop goes on after fg', { skip }, async (
   assert.equal(await redis.command('EXISTS', 'lock:slow'), 0)
 })
 
-test('a command that ignores it is stopped all the same', { skip }, async (t) => {
+test('a command that ignores Ctrl-Z is suspended anyway', { skip }, async (t) => {
   const deaf = () => {
     setInterval(() => {}, 1000)
     process.on('SIGTSTP', () => {}).on('SIGCONT', () => process.exit(7))
@@ -56,7 +56,7 @@ test('a command that ignores it is stopped all the same', { skip }, async (t) =>
   assert.match((await running).stdout, /stopped.*ended with 7/s)
 })
 
-test('run does not stop if its command ends instead', { skip }, async (t) => {
+test('run does not suspend if its command exits instead', { skip }, async (t) => {
   const ending = () => {
     setInterval(() => {}, 1000)
     process.on('SIGTSTP', () => setTimeout(process.exit, 100, 7))
@@ -68,7 +68,7 @@ test('run does not stop if its command ends instead', { skip }, async (t) => {
   assert.equal(await redis.command('EXISTS', 'lock:ending'), 0)
 })
 
-/** Ignores Ctrl-Z, and takes longer to end after Ctrl-C than `run` waits for it to stop. */
+/** Ignores Ctrl-Z, and takes longer to exit after Ctrl-C than `run` waits for it to suspend. */
 const tidy = () => {
   setInterval(() => {}, 1000)
   process.on('SIGTSTP', () => console.log('ignored'))
@@ -76,7 +76,7 @@ const tidy = () => {
 }
 
 test(
-  'run does not stop if Ctrl-C follows, however long the command then cleans up',
+  'run does not suspend if Ctrl-C follows, however long the cleanup takes',
   { skip },
   async (t) => {
     const { running } = await paused(t, 'tidy', tidy, 'echo ended with $?')
@@ -88,13 +88,13 @@ test(
   },
 )
 
-/** What happens in the process of `run` on a busy machine. */
+/** Signal orderings that `run` can see on a busy machine. */
 const ON_A_BUSY_MACHINE = {
-  'hears Ctrl-C first': () => {
+  'handles Ctrl-C first': () => {
     process.kill(0, 'SIGINT')
     process.kill(0, 'SIGTSTP')
   },
-  'stands still between them': () => {
+  'stalls between them': () => {
     process.once('SIGTSTP', async () => {
       await new Promise(setImmediate)
       process.kill(0, 'SIGINT')
@@ -105,7 +105,7 @@ const ON_A_BUSY_MACHINE = {
 }
 
 for (const [what, happen] of Object.entries(ON_A_BUSY_MACHINE)) {
-  test(`nor does it stop if it ${what}`, { skip }, async (t) => {
+  test(`run does not suspend after Ctrl-Z and Ctrl-C if it ${what}`, { skip }, async (t) => {
     const preload = `process.once('SIGURG', ${happen})`
     const run = `"$NODE" --import "$PRELOAD" "$PROGRAM" run '${what}' -- "$NODE" -e "$WORK"`
 

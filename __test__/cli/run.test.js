@@ -47,7 +47,7 @@ test('the command runs while the lock is held, and its exit code is passed on', 
   assert.ok(await isFree('a'))
 })
 
-test('the command is told the resource, the key, the owner and a token that grows', async (t) => {
+test('the command receives the resource, key, owner and an increasing fencing token', async (t) => {
   const script =
     'echo "$DIST_LOCK_RESOURCE $DIST_LOCK_KEY $DIST_LOCK_OWNER $DIST_LOCK_TOKEN"; env | grep -c "$SECRET"'
   const runOnce = async () => {
@@ -62,7 +62,7 @@ test('the command is told the resource, the key, the owner and a token that grow
   assert.ok(Number(second[3]) > Number(first[3]), `${first[3]} ${second[3]}`)
 })
 
-test('of five that start together with --wait 0 exactly one runs, and the others are quiet', async (t) => {
+test('exactly one of five concurrent runs with --wait 0 executes, and the others are silent', async (t) => {
   const started = Array.from({ length: 5 }, () =>
     run(t, ['--wait', '0', 'a', '--', 'sh', '-c', 'echo runs; read end']),
   )
@@ -79,10 +79,10 @@ test('of five that start together with --wait 0 exactly one runs, and the others
   assert.equal(ended.filter(({ code }) => code === 0).length, 1)
 })
 
-test('a lock that another program has as a string is taken, and waited for', async (t) => {
+test('a string key written by another program counts as a busy lock', async (t) => {
   await redis.command('SET', 'lock:a', 'text')
 
-  const taken = await run(t, ['--wait', '0', 'a', '--', 'true'])
+  const busy = await run(t, ['--wait', '0', 'a', '--', 'true'])
   const waiting = run(t, ['--json', 'a', '--', 'true'])
   await eventually(
     () => redis.command('EXISTS', 'dist-lock:queue:{lock:a}').then((count) => count === 1),
@@ -90,72 +90,75 @@ test('a lock that another program has as a string is taken, and waited for', asy
   )
   await redis.command('DEL', 'lock:a')
 
-  assert.deepEqual({ ...taken }, { code: 75, signal: null, stdout: '', stderr: '' })
+  assert.deepEqual({ ...busy }, { code: 75, signal: null, stdout: '', stderr: '' })
   assert.equal((await waiting).code, 0)
 })
 
-test('who waits for longer than a second is told for whom', async (t) => {
+test('run reports the holder after waiting for one second', async (t) => {
   const lock = await locks.acquire('a', 'ada')
 
   const waiting = run(t, ['a', '--', 'echo', 'runs'])
-  await waiting.waitForOutput('waits for ada')
+  await waiting.waitForOutput('waiting for ada')
   await lock.release()
 
   const { code, stdout, stderr } = await waiting
-  assert.deepEqual([code, stdout, stderr], [0, 'runs\n', 'dist-lock: a: waits for ada\n'])
+  assert.deepEqual([code, stdout, stderr], [0, 'runs\n', 'dist-lock: a: waiting for ada\n'])
 })
 
-test('who waits for a key of another program is told so', async (t) => {
+test('run reports that it is waiting for a key of another program', async (t) => {
   await redis.command('SET', 'lock:a', 'of redlock', 'PX', 60_000)
 
   const waiting = run(t, ['a', '--', 'true'])
-  await waiting.waitForOutput('waits for a key that another program has written')
+  await waiting.waitForOutput('waiting for a key written by another program')
   await redis.command('DEL', 'lock:a')
 
   assert.equal((await waiting).code, 0)
 })
 
-test('a run that waits for the one that has started it says so', async (t) => {
+test('a nested run reports that it is waiting for its parent', async (t) => {
   const program = path.join(__dirname, '../../bin/dist-lock.js')
   const inner = [process.execPath, program, 'run', '--wait', '3s', 'a', '--', 'true']
 
   const { code, stderr } = await run(t, ['--owner', 'ada', 'a', '--', ...inner])
 
   assert.equal(code, 75)
-  assert.match(stderr, /^dist-lock: a: waits for ada, which waits for this command to end\n/)
+  assert.match(
+    stderr,
+    /^dist-lock: a: waiting for ada, which is waiting for this command to exit\n/,
+  )
 })
 
-test('a run that needs replicas says that it waits for another of the same owner', async (t) => {
+test('a run with --min-replicas reports another holder that has the same owner', async (t) => {
   await locks.acquire('a', 'ada')
 
   const waiting = run(t, ['--owner', 'ada', '--min-replicas', '1', 'a', '--', 'true'])
-  await waiting.waitForOutput('waits for')
+  await waiting.waitForOutput('waiting for')
   waiting.child.kill('SIGTERM')
 
-  assert.match((await waiting).stderr, /^dist-lock: a: waits for ada\n/)
+  assert.match((await waiting).stderr, /^dist-lock: a: waiting for ada\n/)
 })
 
-test('it does not say that it waits for itself while replicas have not answered', async (t) => {
+test('run does not report itself as the holder while it waits for replicas', async (t) => {
   const running = run(t, ['--min-replicas', '1', '--wait', '1500ms', 'a', '--', 'true'])
 
-  assert.doesNotMatch((await running).stderr, /waits for/)
+  assert.doesNotMatch((await running).stderr, /waiting for/)
 })
 
-test('with --wait it waits in the queue, and says when that was in vain', async (t) => {
+test('--wait waits in the queue, and reports a timeout', async (t) => {
   const lock = await locks.acquire('a')
 
-  const inVain = await run(t, ['--wait', '500ms', 'a', '--', 'echo', 'runs'])
+  const timedOut = await run(t, ['--wait', '500ms', 'a', '--', 'echo', 'runs'])
   const waiting = run(t, ['a', '--', 'echo', 'runs'])
   await eventually(() => redis.command('EXISTS', 'dist-lock:queue:{lock:a}'), 'in the queue')
   await lock.release()
 
-  assert.equal(inVain.code, 75)
-  assert.equal(inVain.stderr, 'dist-lock: a: still taken after 500 ms\n')
-  assert.equal(inVain.stdout, '')
+  assert.equal(timedOut.code, 75)
+  assert.equal(timedOut.stderr, 'dist-lock: a: still busy after 500 ms\n')
+  assert.equal(timedOut.stdout, '')
   assert.deepEqual([(await waiting).code, (await waiting).stdout], [0, 'runs\n'])
 })
 
-test('what it ends with when the lock is taken can be chosen', async (t) => {
+test('--conflict-exit-code sets the exit code for a busy lock', async (t) => {
   await locks.acquire('a')
 
   const args = ['--wait', '0', '--conflict-exit-code', '0', 'a', '--', 'echo', 'runs']
@@ -172,22 +175,22 @@ test('the lock is renewed for as long as the command runs', async (t) => {
     '--',
     'sh',
     '-c',
-    // The last look must be answered before the command ends, and the lock with it.
+    // The last poll must get its reply before the command exits and the lock is released.
     'echo runs; sleep 3; echo done; sleep 1',
   ])
   await running.waitForOutput('runs')
   const holder = (await locks.getAcquiredLock('a')).id
 
   const seen = new Set()
-  const looking = setInterval(async () => seen.add((await locks.getAcquiredLock('a'))?.id), 20)
+  const poller = setInterval(async () => seen.add((await locks.getAcquiredLock('a'))?.id), 20)
   await running.waitForOutput('done')
-  clearInterval(looking)
+  clearInterval(poller)
 
   assert.deepEqual([...seen], [holder])
   assert.equal((await running).code, 0)
 })
 
-test('with --min-hold the lock outlives a command that ends sooner, by no more than that', async (t) => {
+test('--min-hold keeps the lock after an early exit, and no longer than requested', async (t) => {
   const began = performance.now()
   const { code, stderr } = await run(t, ['--json', '--min-hold', '20s', 'a', '--', 'false'])
   const { remaining } = await locks.getAcquiredLock('a')
@@ -198,7 +201,7 @@ test('with --min-hold the lock outlives a command that ends sooner, by no more t
   assert.ok(remaining > 20000 - since && remaining <= 20000, `${remaining} after ${since}`)
 })
 
-test('a command that ends just before --min-hold is over has not lost the lock', async (t) => {
+test('a command that exits just before --min-hold elapses has not lost the lock', async (t) => {
   const proxy = await startProxy(t, redis)
   proxy.delay.reply = 400
   const { code, stderr } = await run(t, [
@@ -215,21 +218,21 @@ test('a command that ends just before --min-hold is over has not lost the lock',
   assert.equal(code, 0)
 })
 
-test('with --min-hold the lock is free as soon as a command has ended that took longer', async (t) => {
+test('the lock is released immediately if the command outlasts --min-hold', async (t) => {
   const { code } = await run(t, ['--min-hold', '10ms', 'a', '--', 'sleep', '0.1'])
 
   assert.equal(code, 0)
   assert.ok(await isFree('a'))
 })
 
-test('a command that is killed gives 128 and the number of the signal', async (t) => {
+test('a command killed by a signal gives 128 plus the signal number', async (t) => {
   const { code } = await run(t, ['a', '--', 'sh', '-c', 'kill -KILL $$'])
 
   assert.equal(code, 137)
   assert.ok(await isFree('a'))
 })
 
-test('a command that ended after its lock was gone is not passed off as guarded', async (t) => {
+test('run exits with 79 if the lock was deleted before the command exited', async (t) => {
   const running = run(t, ['a', '--', 'sh', '-c', 'echo runs; read end'])
   await running.waitForOutput('runs')
 
@@ -238,14 +241,11 @@ test('a command that ended after its lock was gone is not passed off as guarded'
 
   const { code, stderr } = await running
   assert.equal(code, 79)
-  // It may just have been looked for when it was deleted.
-  assert.match(
-    stderr,
-    /the lock (was gone, perhaps before the command had ended|is lost: Redis does not know)/,
-  )
+  // A renewal may or may not have detected the deletion first.
+  assert.match(stderr, /was lost(, possibly before the command exited|: .*deleted)/)
 })
 
-test('a lock that cannot be released does not make the command a failure', async (t) => {
+test('a failed release does not change the exit code of the command', async (t) => {
   const server = await startRedis(t)
   const args = [
     '--connect-timeout',
@@ -266,10 +266,10 @@ test('a lock that cannot be released does not make the command a failure', async
 
   const { code, stderr } = await running
   assert.equal(code, 0)
-  assert.match(stderr, /^dist-lock: a: may not be released, but is free within 30 s: /)
+  assert.match(stderr, /^dist-lock: a: could not confirm the release.* 30 s: /)
 })
 
-test('a command that there is not gives 127, one that cannot be run 126, and the lock is free', async (t) => {
+test('a missing command gives 127 and a non-executable one 126, and the lock is released', async (t) => {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
   t.after(() => fs.rmSync(directory, { recursive: true, force: true }))
   const file = path.join(directory, 'no-program')
@@ -298,7 +298,7 @@ test('without Redis the command does not run, and the password is not shown', as
   }
 })
 
-test('a password may come in the environment, apart from the URL', async (t) => {
+test('the password can be passed in its own variable', async (t) => {
   const password = 'p/w%40:@ü'
   const server = await startRedis(t, { password })
 
@@ -324,7 +324,7 @@ test('a password may come in the environment, apart from the URL', async (t) => 
   assert.doesNotMatch(wrong.stderr, /hunter2/)
 })
 
-test('of several servers a majority is enough, and one that is gone does not matter', async (t) => {
+test('with Redlock, a quorum is enough while one node is down', async (t) => {
   const servers = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
   const url = servers.map((server) => server.url).join(' ')
   const holding = cli(t, ['run', 'a', '--', 'sh', '-c', 'echo runs; read end'], {
@@ -357,24 +357,29 @@ test('with --json each event is a line of JSON on stderr', async (t) => {
   assert.equal(stdout, 'runs\n')
 })
 
-test('with --verbose the command is named before it starts, not among what it says', async () => {
+test('--verbose names the command before it starts', async () => {
   const { stderr } = await cliInProcess(['run', '--verbose', '--url', 'memory:', 'a', '--', 'true'])
 
-  const said = stderr.replace(/\d+ ms/, 'some ms').replaceAll('dist-lock: a: ', '')
-  const lines = ['acquired after some ms; runs true', 'the command ended with 0', 'released', '']
-  assert.deepEqual(said.split('\n'), lines)
+  const messages = stderr.replace(/\d+ ms/, 'some ms').replaceAll('dist-lock: a: ', '')
+  const lines = [
+    'acquired after some ms; running true',
+    'the command exited with 0',
+    'released',
+    '',
+  ]
+  assert.deepEqual(messages.split('\n'), lines)
 })
 
-test('a lock that excludes nobody, as a variable for examples says memory:, is told', async () => {
+test('run warns if the URL in the environment is memory:', async () => {
   const args = ['run', 'a', '--', 'sh', '-c', 'exit 3']
 
   const { code, stderr } = await cliInProcess(args, { REDIS_URL: 'memory:' })
 
   assert.equal(code, 3)
-  assert.match(stderr, /^dist-lock: a: this lock excludes nobody: .*\n$/)
+  assert.match(stderr, /^dist-lock: a: .*does not exclude.*memory:.*\n$/)
 })
 
-test('what is wrong in the arguments is said, with 64, and nothing runs', async () => {
+test('invalid arguments are reported with 64, and nothing runs', async () => {
   const wrong = {
     'a COMMAND is missing': ['a'],
     'two resources': ['a', 'b', '--', 'true'],
@@ -384,8 +389,8 @@ test('what is wrong in the arguments is said, with 64, and nothing runs', async 
     'no such option': ['--forever', 'a', '--', 'true'],
     'no number': ['--conflict-exit-code', '256', 'a', '--', 'true'],
     'an empty number': ['--conflict-exit-code', '', 'a', '--', 'true'],
-    'longer than a timer can wait': ['--connect-timeout', '100d', 'a', '--', 'true'],
-    'longer than a number can say': ['--ttl', '1000000000d', 'a', '--', 'true'],
+    'above the timer limit': ['--connect-timeout', '100d', 'a', '--', 'true'],
+    'above the safe integer limit': ['--ttl', '1000000000d', 'a', '--', 'true'],
     'no URL': ['--url', 'nonsense', 'a', '--', 'true'],
   }
   const outcomes = []
@@ -395,10 +400,10 @@ test('what is wrong in the arguments is said, with 64, and nothing runs', async 
 
   for (const [name, { code, stderr }] of outcomes) {
     assert.equal(code, 64, `${name}: ${stderr}`)
-    assert.match(stderr, /^dist-lock: .+\ndist-lock help run explains it\.\n$/, name)
+    assert.match(stderr, /^dist-lock: .+\n.*dist-lock help run\n$/, name)
   }
   assert.deepEqual(await redis.command('KEYS', '*'), [])
-  const said = Object.fromEntries(outcomes.map(([name, { stderr }]) => [name, stderr]))
-  assert.match(said['two resources'], /Expected one resource before --; got a and b\n/)
-  assert.match(said['longer than a timer can wait'], /--connect-timeout to be 24 d 20 h at most/)
+  const messages = Object.fromEntries(outcomes.map(([name, { stderr }]) => [name, stderr]))
+  assert.match(messages['two resources'], /Expected one resource before --; got a and b\n/)
+  assert.match(messages['above the timer limit'], /--connect-timeout to be 24 d 20 h at most/)
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// Names and owners are anybody's texts: what makes them safe to show, and loses nothing in JSON.
+// `sanitize` and `sanitizedJson`: untrusted strings are safe to display, and lossless in JSON.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -12,7 +12,7 @@ const {
   randomStrings,
 } = require('../support/unsafe-strings.js')
 
-test('texts that hide nothing are shown as they are', () => {
+test('safe strings are unchanged', () => {
   const names = [
     ...[
       'deploy:shop',
@@ -33,21 +33,21 @@ test('texts that hide nothing are shown as they are', () => {
   }
 })
 
-test('each trick is replaced in a text, and escaped in JSON', () => {
-  for (const [trick, text] of Object.entries(UNSAFE_STRINGS)) {
-    assert.ok(!isSafe(text), `${trick} is none`)
+test('each unsafe sequence is replaced in text, and escaped in JSON', () => {
+  for (const [kind, text] of Object.entries(UNSAFE_STRINGS)) {
+    assert.ok(!isSafe(text), `${kind} is not unsafe`)
 
     const shown = sanitize(`web${text}1`)
 
-    assert.ok(isSafe(shown), `${trick}: ${JSON.stringify(shown)}`)
-    assert.match(shown, /^web.*�.*1$/u, trick)
+    assert.ok(isSafe(shown), `${kind}: ${JSON.stringify(shown)}`)
+    assert.match(shown, /^web.*�.*1$/u, kind)
     const json = sanitizedJson({ text }, 2)
-    assert.ok(isSafeInJson(json.replaceAll('\n', '')), `${trick}: ${json}`)
+    assert.ok(isSafeInJson(json.replaceAll('\n', '')), `${kind}: ${json}`)
     assert.deepEqual(JSON.parse(json), { text })
   }
 })
 
-test('any mixture of letters and tricks becomes one safe line, and comes back from JSON', () => {
+test('a random string becomes one safe line, and round-trips through JSON', () => {
   for (const text of randomStrings(2000)) {
     assert.ok(isSafe(sanitize(text)), JSON.stringify(text))
     const json = sanitizedJson([text])
@@ -56,7 +56,7 @@ test('any mixture of letters and tricks becomes one safe line, and comes back fr
   }
 })
 
-test('of a long text, its beginning and its end are shown', () => {
+test('a long string keeps its start and end', () => {
   const shown = sanitize(`first${'🔒'.repeat(1e6)}last`, 100)
 
   assert.match(shown, /^first🔒+…🔒+last$/u)

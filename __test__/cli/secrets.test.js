@@ -1,6 +1,6 @@
 'use strict'
 
-// A password is in no output of `dist-lock`, wherever on the command line or in the environment it was put.
+// `dist-lock` never prints a password, wherever it appears in the arguments or the environment.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -11,19 +11,24 @@ const { freePort, startRedis } = require('../support/redis.js')
 
 const ROUNDS = 500
 
-/** No part of a password may be shown. This is in each of them, as URLs and shells cut at special characters. */
+/**
+ * Every fragment of a test password contains this, because URLs and shells split at special
+ * characters.
+ */
 const PART = 'hunter2'
 
-/** Passwords that need to be percent-encoded in a URL, and were not; with what shells and files add. */
-function password(chance) {
-  const between = chance.oneOf([...'@:/?#%& =,;"\'\\[]|\n', '://', '%zz', '--'])
-  return chance.oneOf([PART, `${PART}${between}${PART}`, `${between}${PART}`, `${PART}${between}`])
+/**
+ * A password with special characters that were not percent-encoded, or that shells and files add.
+ */
+function password(random) {
+  const between = random.oneOf([...'@:/?#%& =,;"\'\\[]|\n', '://', '%zz', '--'])
+  return random.oneOf([PART, `${PART}${between}${PART}`, `${between}${PART}`, `${PART}${between}`])
 }
 
-/** Where somebody may have put it. */
-function misplaced(chance, port) {
-  const secret = password(chance)
-  return chance.oneOf([
+/** A password, alone or inside a valid or invalid URL. */
+function misplaced(random, port) {
+  const secret = password(random)
+  return random.oneOf([
     secret,
     `redis://:${secret}@127.0.0.1:${port}`,
     `redis://${secret}@127.0.0.1:${port}/0`,
@@ -37,31 +42,31 @@ function misplaced(chance, port) {
   ])
 }
 
-test('a password that is put anywhere is not shown when something is wrong', async () => {
-  const chance = new Random(1)
+test('a misplaced password never appears in an error', async () => {
+  const random = new Random(1)
   const port = await freePort()
   const variables = ['URL', 'PREFIX', 'USERNAME', 'PASSWORD'].map((name) => `DIST_LOCK_${name}`)
   for (let round = 0; round < ROUNDS; round++) {
-    const name = chance.oneOf(Object.keys(commands))
+    const name = random.oneOf(Object.keys(commands))
     const options = Object.keys(commands[name].options).filter((name) => name !== 'connect-timeout')
-    const secret = misplaced(chance, port)
-    const place = chance.oneOf(['option', 'inline', 'unknown', 'name', 'command', 'variable'])
-    const option = `--${chance.oneOf(options)}`
+    const secret = misplaced(random, port)
+    const place = random.oneOf(['option', 'inline', 'unknown', 'name', 'command', 'variable'])
+    const option = `--${random.oneOf(options)}`
     const words = {
       option: [name, option, secret],
       inline: [name, `${option}=${secret}`],
-      unknown: [name, chance.oneOf([`--${secret}`, `-${secret}`, `-p${secret}`])],
+      unknown: [name, random.oneOf([`--${secret}`, `-${secret}`, `-p${secret}`])],
       name: [name, secret, 'b'],
       command: [secret, name],
       variable: [name],
     }[place]
-    const env = place === 'variable' ? { [chance.oneOf([...variables, 'REDIS_URL'])]: secret } : {}
+    const env = place === 'variable' ? { [random.oneOf([...variables, 'REDIS_URL'])]: secret } : {}
     const isNowhere =
       !words.some((word) => word.startsWith('--url')) && !/_URL/.test(Object.keys(env))
     const args = [
       ...words,
       ...(isNowhere ? [`--url=redis://127.0.0.1:${port}`] : []),
-      ...['--connect-timeout=1ms', ...chance.oneOf([[], ['--json']]), 'a', '--', 'true'],
+      ...['--connect-timeout=1ms', ...random.oneOf([[], ['--json']]), 'a', '--', 'true'],
     ]
 
     const { code, stdout, stderr } = await cliInProcess(args, env)
@@ -72,7 +77,7 @@ test('a password that is put anywhere is not shown when something is wrong', asy
   }
 })
 
-test('the password that is in use is not shown by any command, whether it is right or wrong', async (t) => {
+test('no command prints the password in use, whether it is correct or not', async (t) => {
   const { port } = await startRedis(t, { password: PART })
   const given = [
     [{ DIST_LOCK_PASSWORD: PART }, `redis://127.0.0.1:${port}`],

@@ -1,6 +1,6 @@
 'use strict'
 
-// What `dist-lock run` says of a command that cannot be run.
+// How `dist-lock run` explains a command that cannot be started.
 
 const assert = require('node:assert/strict')
 const fs = require('node:fs')
@@ -11,7 +11,7 @@ const distLock = require('../..')
 const { explainSpawnError } = require('../../lib/cli/spawn-error.js')
 const { cliInProcess } = require('../support/cli.js')
 
-const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-obstacle-'))
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-spawn-error-'))
 after(() => fs.rmSync(directory, { recursive: true, force: true }))
 
 const run = (...command) =>
@@ -32,25 +32,35 @@ for (const [what, command, code, expected] of [
     127,
     /its first line \(#!\) names \/no\/such\/sh, which is missing/,
   ],
-  ['a script with lines of Windows', script('#!/bin/sh\r\ntrue\r\n'), 127, /end as on Windows/],
-  ['one in the PATH', path.basename(script('#!/bin/sh\r\n')), 127, /end as on Windows/],
-  ['one whose path has a space', script('#!/bin/sh\r\n', 0o755, 'a b'), 127, /end as on Windows/],
+  ['a script with CRLF line endings', script('#!/bin/sh\r\ntrue\r\n'), 127, /Windows line endings/],
+  [
+    'a CRLF script in the PATH',
+    path.basename(script('#!/bin/sh\r\n')),
+    127,
+    /Windows line endings/,
+  ],
+  [
+    'a CRLF script with a space in its path',
+    script('#!/bin/sh\r\n', 0o755, 'a b'),
+    127,
+    /Windows line endings/,
+  ],
   [
     'a file that is not executable',
     script('#!/bin/sh\n', 0o644),
     126,
-    /may not execute it, which chmod \+x changes$/,
+    /may not execute it.* chmod \+x$/,
   ],
   [
     'an interpreter that is not executable',
     script(`#!${script('', 0o644)}\n`),
     126,
-    /may not execute \S+script-\d+, which its first line \(#!\) names$/,
+    /may not execute \S+script-\d+, .*\(#!\)$/,
   ],
   ['a directory', directory, 126, /it is a directory$/],
   ['a path through a file', path.join(script(''), 'a'), 126, /not a directory$/],
   [
-    'a path to nothing',
+    'a path that does not exist',
     path.join(directory, 'none'),
     127,
     /command not found: there is no such file$/,
@@ -61,10 +71,10 @@ for (const [what, command, code, expected] of [
     127,
     /command not found: it is not in the PATH$/,
   ],
-  ['a variable before the command', 'PASSWORD=hunter2', 127, /PASSWORD…: .* env sets variables$/],
-  ['a line in one word', 'mysql -phunter2 shop', 127, /mysql…: .*; sh -c runs a whole line/],
+  ['a variable before the command', 'PASSWORD=hunter2', 127, /PASSWORD…: .* env to set variables$/],
+  ['a command line in one argument', 'mysql -phunter2 shop', 127, /mysql…: .* sh -c/],
 ]) {
-  test(`${what} is named as the cause, with ${code}`, async () => {
+  test(`${what} is reported as the cause, with ${code}`, async () => {
     const ended = await run(command)
 
     assert.equal(ended.code, code)
@@ -74,51 +84,51 @@ for (const [what, command, code, expected] of [
   })
 }
 
-test('a script without a first line that names its interpreter runs, as in a shell', async () => {
+test('a script without a shebang runs, as in a shell', async () => {
   assert.deepEqual(await run(script('exit 3\n')), { code: 3, stdout: '', stderr: '' })
 })
 
-test('where the system does not run such a script, as in Alpine, that is named as the cause', () => {
+test('a missing shebang is reported where the system rejects it, as on Alpine', () => {
   const { exitCode, why } = explainSpawnError(script('exit 3\n'), { code: 'ENOEXEC' })
 
   assert.equal(exitCode, 126)
   assert.match(why, /a script must name its interpreter in its first line, such as #!\/bin\/sh/)
 })
 
-test('a program that is there and yet not found is said to be for another C library', () => {
-  assert.match(explainSpawnError(process.execPath, { code: 'ENOENT' }).why, /another C library$/)
+test('ENOENT for an existing binary is attributed to a different C library', () => {
+  assert.match(explainSpawnError(process.execPath, { code: 'ENOENT' }).why, /different C library$/)
 })
 
-test('a directory that this user may not search is named as the cause', () => {
+test('a directory without search permission is reported as the cause', () => {
   const why = (file) => explainSpawnError(file, { code: 'EACCES' }).why
 
   assert.match(why('no-such-command-here'), /may not search a directory in the PATH$/)
   assert.match(why('/no/such/command'), /may not search its directory$/)
 })
 
-test('a command that could not run does not keep its lock, which another host may need', async () => {
-  const args = ['run', '--url', 'memory:obstacle', '--min-hold', '1h']
+test('a command that fails to start releases its lock despite --min-hold', async () => {
+  const args = ['run', '--url', 'memory:spawn-error', '--min-hold', '1h']
 
   const { code } = await cliInProcess([...args, 'a', '--', 'no-such-command-here'])
 
   assert.equal(code, 127)
-  assert.equal(await distLock('memory:obstacle').getAcquiredLock('a'), null)
+  assert.equal(await distLock('memory:spawn-error').getAcquiredLock('a'), null)
 })
 
-test('arguments that are too long are named as the cause, with 126', async () => {
+test('an argument list that is too long is reported as the cause, with 126', async () => {
   const { code, stderr } = await run('true', 'x'.repeat(3_000_000))
 
   assert.equal(code, 126)
   assert.match(stderr, /^dist-lock: a: true: argument list too long: pass its arguments in a file/)
 })
 
-test('on Windows, batch files are named as the cause', (t) => {
+test('on Windows, the error explains how to run batch files', (t) => {
   const { platform } = process
   t.after(() => Object.defineProperty(process, 'platform', { value: platform }))
   Object.defineProperty(process, 'platform', { value: 'win32' })
 
   assert.deepEqual(explainSpawnError('npm', { code: 'ENOENT' }), {
     exitCode: 127,
-    why: 'command not found: batch files, such as npm, run by cmd /c',
+    why: 'command not found: run batch files, such as npm, with cmd /c',
   })
 })

@@ -1,6 +1,6 @@
 'use strict'
 
-// The lines that `ls` and `watch` make of locks, and the patterns that choose them.
+// The table and JSON output of `ls` and `watch`, and name patterns.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -12,7 +12,7 @@ const { columnsOf, fit } = require('../../lib/cli/width.js')
 const lock = (name) => ({ name, mode: 'exclusive', owner: 'ada', fencingToken: 1, remaining: 1000 })
 const linesOf = (...names) => [...lockTable({ held: names.map(lock), pending: [] }).lines]
 
-test('columns are in line whatever the letters are', () => {
+test('columns are aligned for wide and combining characters', () => {
   const names = [
     'job',
     '請求書',
@@ -35,21 +35,24 @@ test('columns are in line whatever the letters are', () => {
   }
 })
 
-test('a text that is too long loses its middle, and never takes more columns than it may', () => {
+test('a long string is elided in the middle, and never exceeds its width', () => {
   assert.equal(fit('invoice-export:customer-17', 17), 'invoice-exp…er-17')
-  for (let most = 1; most < 20; most++) {
-    const columns = columnsOf(fit('a漢字👩‍💻字e\u0301字字z', most))
-    assert.ok(columns <= most && columns >= Math.min(most - 2, 12), `${columns} of ${most}`)
+  for (let maxColumns = 1; maxColumns < 20; maxColumns++) {
+    const columns = columnsOf(fit('a漢字👩‍💻字e\u0301字字z', maxColumns))
+    assert.ok(
+      columns <= maxColumns && columns >= Math.min(maxColumns - 2, 12),
+      `${columns} of ${maxColumns}`,
+    )
   }
 })
 
-test('names that differ in a space at the end look different', () => {
+test('names that differ only in surrounding spaces look different', () => {
   const [, ...lines] = linesOf('a', 'a ', ' a', ' ')
 
   assert.deepEqual(lines.map((line) => line.split(' ')[0]).sort(), ['a', 'a�', '�', '�a'])
 })
 
-test('a name of a million letters is shown in short, and leaves the other lines alone', () => {
+test('a name of a million characters is shortened, and does not widen other rows', () => {
   const [head, ...lines] = linesOf('a', 'b', 'long-'.repeat(2e5), 'z')
 
   assert.ok(head.length < 80 && lines[0].length < 80, head)
@@ -57,7 +60,7 @@ test('a name of a million letters is shown in short, and leaves the other lines 
   assert.match(lines[3], /^z +exclusive +ada/)
 })
 
-test('there may be more locks than a function takes arguments', () => {
+test('the table handles more locks than the argument limit of a function', () => {
   const names = Array.from({ length: 150_000 }, (_, number) => `job:${number}`)
 
   const { lines } = lockTable({ held: names.map(lock), pending: names.map((name) => ({ name })) })
@@ -66,7 +69,7 @@ test('there may be more locks than a function takes arguments', () => {
   assert.equal(count, names.length + 1)
 })
 
-test('JSON that is written line by line is the same as in one piece', () => {
+test('streamed JSON equals the output of JSON.stringify', () => {
   const some = [lock('a\nb'), { deep: [1, { a: [] }] }]
 
   for (const document of [
@@ -77,7 +80,7 @@ test('JSON that is written line by line is the same as in one piece', () => {
   }
 })
 
-test('JSON is made as somebody reads it, since that of many locks is longer than any text', () => {
+test('JSON is generated lazily, because it may exceed the maximum string length', () => {
   let made = 0
   const held = Array.from({ length: 9 }, () => ({ toJSON: () => ++made }))
 
@@ -90,7 +93,7 @@ test('JSON is made as somebody reads it, since that of many locks is longer than
   assert.equal(made, 1)
 })
 
-test('a pattern with many stars is compared with a long name at once', () => {
+test('a pattern with many stars matches a long name without backtracking', () => {
   const name = 'a'.repeat(1e6)
 
   assert.ok(!matches(`${'*a'.repeat(50)}*b`)(name))

@@ -2,7 +2,7 @@
 
 /* eslint-disable no-control-regex */
 
-// `dist-lock watch` on terminals of any size, and into pipes that nobody reads.
+// `dist-lock watch` on terminals of any size, and with pipes that are never read.
 
 const assert = require('node:assert/strict')
 const { execFileSync, spawn } = require('node:child_process')
@@ -35,16 +35,16 @@ function terminal(t, script) {
   return shellOnTerminal(t, all, { TERM: 'xterm', DIST_LOCK_URL: redis.url })
 }
 
-/** What was last drawn, as lines without commands. */
-function picture(output) {
+/** The last frame, as lines without escape sequences. */
+function lastFrame(output) {
   const last = output.slice(output.lastIndexOf('\x1b[H') + 3)
   return last.replace(/\x1b\[[\d;?]*[a-zA-Z]/g, '').split(/\r*\n/)
 }
 
 const columns = (line) => [...line].reduce((sum, letter) => sum + (letter >= '\u2e80' ? 2 : 1), 0)
 
-test('the table fits into the terminal, and says how many locks do not', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('the table fits the terminal, and shows the number of hidden locks', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
   const sizes = [
     [24, 80],
     [50, 200],
@@ -59,7 +59,7 @@ test('the table fits into the terminal, and says how many locks do not', async (
   const outputs = await Promise.all(sizes.map(run))
 
   for (const [at, [rows, width]] of sizes.entries()) {
-    const lines = picture(outputs[at])
+    const lines = lastFrame(outputs[at])
     const about = `${rows} x ${width}:\n${lines.join('\n')}`
     assert.ok(lines.length <= rows, about)
     assert.ok(
@@ -73,17 +73,17 @@ test('the table fits into the terminal, and says how many locks do not', async (
   }
 })
 
-test('a terminal without a size is taken for an ordinary one', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('a terminal without a size is treated as 80x24', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
 
   const { stdout } = await terminal(t, 'stty rows 0 cols 0; $WATCH --count 1')
 
-  assert.equal(picture(stdout).length, 24)
+  assert.equal(lastFrame(stdout).length, 24)
   assert.match(stdout, /invoice-export:customer-0 .+ web-1/)
 })
 
-test('where the cursor cannot be moved, changes are printed', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('on a dumb terminal, changes are printed as lines', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
 
   const { stdout } = await terminal(t, 'TERM=dumb $WATCH --count 1')
 
@@ -91,8 +91,8 @@ test('where the cursor cannot be moved, changes are printed', async (t) => {
   assert.equal(stdout.match(/Z {2}held {5}/g).length, COUNT)
 })
 
-test('the table follows the size of the terminal, and comes back after Ctrl-Z', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('the table follows the size of the terminal, and is redrawn after Ctrl-Z', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
   const script =
     'tty; stty rows 24 cols 80; $WATCH --interval 1h; echo stopped; read key; fg; echo ended'
   const running = terminal(t, script)
@@ -113,8 +113,8 @@ test('the table follows the size of the terminal, and comes back after Ctrl-Z', 
   assert.match(stdout, /ended/)
 })
 
-test('the cursor is there again after SIGTERM and SIGHUP', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+test('the cursor is restored after SIGTERM and SIGHUP', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
   for (const signal of ['TERM', 'HUP']) {
     const running = terminal(t, `$WATCH & read key; kill -${signal} $!; wait $!; echo "code $?"`)
     await running.waitForOutput('invoice-export')
@@ -124,9 +124,9 @@ test('the cursor is there again after SIGTERM and SIGHUP', async (t) => {
   }
 })
 
-test('Ctrl-C ends watch although nobody reads what it prints', async (t) => {
+test('Ctrl-C terminates watch even if its output is not read', async (t) => {
   const server = await startRedis(t)
-  // More than a pipe holds.
+  // More than the pipe buffer holds.
   await distLock(server.url).acquire('x'.repeat(2e6))
   const args = [PROGRAM, 'watch', '--json', '--url', server.url]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -139,7 +139,7 @@ test('Ctrl-C ends watch although nobody reads what it prints', async (t) => {
 })
 
 test('the table is marked as stale while Redis is down, and no longer once it is back', async (t) => {
-  if (!hasTerminals) return t.skip('there is no script(1) here')
+  if (!hasTerminals) return t.skip('script(1) is not available')
   const server = await startRedis(t)
   await distLock(server.url).acquire('before')
   const running = terminal(t, `$WATCH --interval 50ms --connect-timeout 1m --url ${server.url}`)
@@ -152,10 +152,10 @@ test('the table is marked as stale while Redis is down, and no longer once it is
   await running.waitForOutput('after')
   running.child.stdin.write('\x03')
 
-  assert.doesNotMatch(picture((await running).stdout).join('\n'), /stale/)
+  assert.doesNotMatch(lastFrame((await running).stdout).join('\n'), /stale/)
 })
 
-test('without a terminal, a Redis that hangs is reported on stderr, and so is its return', async (t) => {
+test('without a terminal, a hung Redis and its recovery are reported on stderr', async (t) => {
   const server = await startRedis(t)
   await distLock(server.url).acquire('before')
   const running = cli(t, ['watch', '--json', '--interval', '50ms', '--url', server.url])
