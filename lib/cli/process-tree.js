@@ -134,8 +134,9 @@ function exists(pid) {
 }
 
 /**
- * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number, started: string }} ProcessInfo
- * @returns {Map<number, ProcessInfo> | undefined} all processes by pid; `undefined` if they cannot be listed, as on Windows
+ * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number,
+ *   started: string }} ProcessInfo
+ * @returns {Map<number, ProcessInfo> | undefined} all processes by pid, if they can be listed (not on Windows)
  */
 function processes() {
   if (process.platform === 'win32') return

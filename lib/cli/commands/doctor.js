@@ -65,7 +65,8 @@ async function execute({ values, positionals }) {
 
 /** Facts that hold for every Redlock node, whatever it would support as a single server. */
 const REDLOCK_FACTS = {
-  mode: { mode: 'classic', reason: 'several independent servers have no queue together' },
+  // The same reason as `locks.info()` gives for a quorum.
+  mode: { mode: 'classic', reason: 'a quorum of independent servers has no shared queue' },
   handoff: undefined,
   isRedlockNode: true,
 }

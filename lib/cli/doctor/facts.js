@@ -22,7 +22,7 @@ const resource = () => `dist-lock:doctor:${randomUUID()}`
  * @property {number} connecting   milliseconds until the first reply
  * @property {{ median: number, p99: number, samples: number }} latency   of an acquire and its release
  * @property {number} [handoff]   milliseconds from a release to the grant over another connection
- * @property {{ ahead: number, within: number }} [clock]   the server's clock offset and its error bound, in milliseconds
+ * @property {{ ahead: number, within: number }} [clock]   the clock offset and its error, in milliseconds
  * @property {boolean} [isRedlockNode]   whether the server is one node of a Redlock quorum
  *
  * @typedef {object} Server
