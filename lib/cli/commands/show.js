@@ -1,5 +1,7 @@
 'use strict'
 
+// `dist-lock show`: prints the holders and waiters of one lock.
+
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
@@ -48,8 +50,8 @@ function* draw({ name, held, pending, mode }) {
   else yield* layOut(['HELD BY', 'MODE', 'TOKEN', 'ENDS IN'], held, cellsOfHolder)
   yield ''
   if (pending.length > 0) yield* layOut(['', 'WAITING', 'MODE', 'FOR'], pending, cellsOfWaiter)
-  else if (mode === 'classic') yield 'Who waits for it is not known, as there is no queue.'
-  else yield 'Nobody waits for it.'
+  else if (mode === 'classic') yield 'Waiters are unknown in polling mode.'
+  else yield 'No waiters.'
 }
 
 function cellsOfHolder(lock) {
