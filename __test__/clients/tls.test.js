@@ -10,7 +10,7 @@ const { toSource } = require('../../lib/config/source.js')
 const { clientKinds } = require('../support/clients.js')
 const { startRedis, certificates } = require('../support/redis.js')
 
-const { ca, otherCa, client: identity, stranger, server, named, ancient } = certificates()
+const { ca, otherCa, client: identity, untrusted, server, named, x509v1 } = certificates()
 
 let redis // Has a certificate for localhost and its addresses.
 let strict // Also requires a client certificate.
@@ -74,7 +74,7 @@ for (const kind of clientKinds.filter((kind) => kind.has('tls'))) {
   })
 
   test(`${name}: locking fails without a client certificate that the server accepts`, async (t) => {
-    const { cert, key } = stranger
+    const { cert, key } = untrusted
     await Promise.all([
       assertNeverLocks(strict, open(t, strict, { ca: ca.cert })),
       assertNeverLocks(strict, open(t, strict, { ca: ca.cert, cert, key })),
@@ -229,7 +229,7 @@ test('a settings object accepts TLS options, and a URL uses the defaults', async
 })
 
 test('with rejectUnauthorized: false, even an unparsable certificate is accepted', async (t) => {
-  const redis = await startRedis(t, { tls: { certificate: ancient } })
+  const redis = await startRedis(t, { tls: { certificate: x509v1 } })
 
   await assertLocks(redis, { ...address(redis), tls: { rejectUnauthorized: false } })
 })
@@ -302,7 +302,7 @@ test('an invalid certificate, or a certificate without its key, is rejected', ()
   })
   assert.throws(() => tlsOf({ ca: [] }), { name: 'TypeError', message: /`ca`/ })
   assert.throws(() => tlsOf({ cert }), { name: 'TypeError', message: /`cert`.*`key`/ })
-  assert.throws(() => tlsOf({ cert, key: stranger.key }), {
+  assert.throws(() => tlsOf({ cert, key: untrusted.key }), {
     name: 'TypeError',
     message: /`cert`.*`key`/,
   })

@@ -19,12 +19,12 @@ let cached
  * - `ca`         signs `server`, `named` and `client`
  * - `server`     for localhost, 127.0.0.1 and ::1
  * - `named`      only for the name redis.test, so connecting to 127.0.0.1 needs `servername`
- * - `ancient`    X.509 version 1, which some libraries cannot parse
+ * - `x509v1`    X.509 version 1, which some libraries cannot parse
  * - `client`     for clients, with the common name `client`
  * - `otherCa`    signs none of the servers' certificates
- * - `stranger`   a client certificate signed by `otherCa`
+ * - `untrusted`   a client certificate signed by `otherCa`
  *
- * @returns {Record<'ca'|'server'|'named'|'ancient'|'client'|'otherCa'|'stranger', Certificate>}
+ * @returns {Record<'ca'|'server'|'named'|'x509v1'|'client'|'otherCa'|'untrusted', Certificate>}
  */
 function certificates() {
   cached ??= generate()
@@ -43,9 +43,9 @@ function generate() {
     otherCa,
     server: signed(dir, 'server', ca, 'serverAuth', 'DNS:localhost,IP:127.0.0.1,IP:::1'),
     named: signed(dir, 'named', ca, 'serverAuth', 'DNS:redis.test'),
-    ancient: issue(dir, 'ancient'),
+    x509v1: issue(dir, 'x509v1'),
     client: signed(dir, 'client', ca, 'clientAuth', 'DNS:client'),
-    stranger: signed(dir, 'stranger', otherCa, 'clientAuth', 'DNS:stranger'),
+    untrusted: signed(dir, 'untrusted', otherCa, 'clientAuth', 'DNS:untrusted'),
   }
 }
 

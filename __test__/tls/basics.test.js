@@ -151,7 +151,7 @@ const rejectedClients = {
     reason: /client certificate.*`cert`.*`key`/,
   },
   'a certificate from an unknown CA': {
-    identity: () => ({ cert: certificates().stranger.cert, key: certificates().stranger.key }),
+    identity: () => ({ cert: certificates().untrusted.cert, key: certificates().untrusted.key }),
     reason: /\bCA\b.*`cert`/,
   },
 }

@@ -35,7 +35,7 @@ const { certificates } = require('../support/certificates.js')
 const { startRedis } = require('../support/redis.js')
 const { nodeCanConnect, supportsPartialChains, supportsIpServername } = require('../support/tls.js')
 
-const { ca, otherCa, client, server, stranger } = certificates()
+const { ca, otherCa, client, server, untrusted } = certificates()
 
 let redis // Has a certificate for 127.0.0.1.
 let strict // Also requires a client certificate.
@@ -136,8 +136,8 @@ const identities = {
   'strings, next to a damaged CA': { ca: ca.cert + damaged(otherCa.cert), cert, key },
   'a key in DER': { cert, key: createPrivateKey(key).export({ type: 'pkcs8', format: 'der' }) },
   'a key with escaped line endings': { cert, key: key.replaceAll('\n', '\\n') },
-  'the key of another certificate': { cert, key: stranger.key },
-  'a certificate that Redis does not know': { cert: stranger.cert, key: stranger.key },
+  'the key of another certificate': { cert, key: untrusted.key },
+  'a certificate that Redis does not know': { cert: untrusted.cert, key: untrusted.key },
   'PKCS #12': { pfx: pkcs12(), passphrase },
   'PKCS #12 with a CA': { pfx: pkcs12('-certfile', ca.certFile), passphrase },
   'PKCS #12 with a passphrase of its own': { pfx: [{ buf: pkcs12(), passphrase }] },

@@ -119,7 +119,7 @@ impl Sentinel {
         };
         // There are two connections: one in subscriber mode accepts no query.
         let limit = 2 * self.limit.max(self.attempt);
-        let timed_out = |_| Err(Error::Unreachable(Cause::timeout("no answer", limit)));
+        let timed_out = |_| Err(Error::Unreachable(Cause::timeout("no reply", limit)));
         let result = timeout(limit, subscribe_and_query).await.unwrap_or_else(timed_out);
         if result.is_err() {
             lock(&self.reported).remove(sentinel);
