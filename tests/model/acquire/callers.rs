@@ -1,7 +1,7 @@
 //! What the callers of the small world do: what `src/locker/acquire/state.rs` says, as `src/locker/acquire/driver.rs` carries
 //! it out.
 
-use super::messages::{Answer, Connection, Step};
+use super::network::{Answer, Connection, Step};
 use super::{Caller, Doing, Id, Process, Wish, World, now, waiter};
 use dist_lock::locker::acquire::state::{Call, End, Next};
 use dist_lock::retry::Failure;

@@ -1,6 +1,6 @@
 //! What can happen next in the small world.
 
-use super::messages::Connection;
+use super::network::Connection;
 use super::{Doing, Move, World};
 
 impl World {

@@ -13,11 +13,11 @@ use dist_lock::waiters::local_queue::{LocalQueue, Rule, Sequence};
 use tokio::time::Instant;
 
 mod callers;
-mod messages;
+mod network;
 mod moves;
-mod store;
+mod backend;
 
-use messages::{Connection, Step};
+use network::{Connection, Step};
 
 /// A rule that is taken out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use std::mem::take;
 
-use super::undo::{order_of, who_has};
+use super::rollback::{order_of, who_has};
 use super::{
     Answer, Caller, Claim, DELAY, Doing, Id, Key, KeyWaiters, MOST, PATIENCE, Process, Step, Wants,
     World, now, waiter,

@@ -1,6 +1,6 @@
 //! What can happen next in the small world, and when it is over.
 
-use super::store::Lock;
+use super::backend::Lock;
 use super::{Doing, Key, KeyWaiters, Move, Process, Step, Without, World};
 
 impl World {

@@ -15,11 +15,11 @@ use tokio::time::Instant;
 
 mod callers;
 mod moves;
-mod store;
-mod truth;
-mod undo;
+mod backend;
+mod invariants;
+mod rollback;
 
-use store::Lock;
+use backend::Lock;
 
 /// For how long callers bear trouble.
 const PATIENCE: Duration = Duration::from_secs(10);

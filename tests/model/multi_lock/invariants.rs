@@ -1,6 +1,6 @@
 //! What must be so in every state of the small world.
 
-use super::undo::order_of;
+use super::rollback::order_of;
 use super::{Doing, Process, Step, Wants, World};
 
 impl World {

@@ -1,6 +1,6 @@
 //! The store of the small world: one lock and its queue.
 
-use super::messages::{Answer, Step};
+use super::network::{Answer, Step};
 use super::{Doing, Who, Wish, World};
 use dist_lock::waiters::local_queue::RequestKind;
 
