@@ -1,287 +1,194 @@
-//! The attempts of one acquire call, and the clean-up if nobody takes their result.
+//! An acquire attempt: the requests that one call sends for one key, and their rollback if the
+//! caller does not get the lock.
 //!
-//! **Every step is safe to repeat with the same id.** An acquire call uses one id for all its
-//! attempts, and the script answers "ours" when the holder has that id. So no lost reply, reconnect
-//! or retry ever locks a caller out by its own lock. If a server carries out a repeated acquire
-//! after an extension, the lock does not get shorter. A forced release has no id, so it is not
-//! repeated when its outcome is unknown: it could hit the next holder.
+//! **Requests are idempotent.** An attempt uses one id for all its requests, and the script reports
+//! success if the holder already has that id. So a lost reply, a reconnect or a retry never blocks
+//! a caller on its own lock. A repeated acquire that executes after an extension does not shorten
+//! the lock. A forced release has no id, so it is not repeated when its outcome is unknown: it
+//! could hit the next holder.
 //!
-//! **A failed call locks nobody out.** `Claim` knows whether an attempt may have been granted.
-//! Dropping it (after an error, a deadline, an abort, or the end of a worker) releases the id in
-//! the background (`undo.rs` says for how long). So there is only one way to stop waiting: drop the
-//! future.
+//! **A failed call leaves no lock behind.** [`Attempt`] tracks whether a request may have been
+//! granted. Dropping it (after an error, a deadline, an abort, or the end of a worker thread)
+//! releases the id in the background, with the retry policy of [`Rollback`]. So the only way to
+//! stop waiting is to drop the future.
 //!
-//! **A grant that took longer than its lease counts as no answer.** So the caller asks once more,
-//! under the same id, which renews the lock. The lease is the ttl less 1 % and 2 ms, counted from
-//! before the attempt was sent. A grant may also wait in the mailbox until its lease is over,
-//! because the event loop is blocked. Then the lock is given back, and the call asks again, at least
-//! once.
+//! **A grant that is expired on arrival counts as no reply.** The attempt sends one more request
+//! with the same id, which renews the lock. The lease is the TTL minus 1 % and 2 ms, counted from
+//! before the request was sent. A grant can also expire in the completion queue while the event
+//! loop is blocked. The lock is then released, and the call tries again at least once.
 
+use std::mem::{replace, take};
 use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use crate::backend::{Acquired, Backend, SharedStr, Ticket, View, Wait, Waiter};
+use crate::backend::{Acquired, AcquiredAll, Backend, SharedStr, Ticket, View, Wait, Waiter};
 use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
-use crate::diagnostics;
-use crate::diagnostics::Warning;
+use crate::diagnostics::{self, Warning};
 use crate::error::{Cause, Error, Result};
 use crate::id;
 use crate::lease::Grant;
-use crate::retry::MIN_REPLY_TIMEOUT;
-use crate::retry::Rollback;
+use crate::retry::{MIN_REPLY_TIMEOUT, Rollback, SplitVoteBackoff};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 use crate::waiters::{RollbackDone, Waiters};
 
-pub mod multi;
-mod queued;
-mod stake;
+// TEMPORARY: the old name, until `locker/mod.rs` no longer uses it.
+pub(crate) use Attempt as Claim;
 
-use crate::retry::SplitVoteBackoff;
-use stake::Stake;
-
-/// Tries to acquire one key under one id, which makes every attempt safe to repeat: if one was
-/// carried out but its answer was lost, the next one finds that the lock is ours. Where the store
-/// undoes attempts itself, each attempt has its own id.
+/// An attempt to acquire one key under one id. If a request executed but its reply was lost, the
+/// next request finds that the lock is ours. A quorum backend rolls requests back itself, so there
+/// each request gets a new id.
 ///
-/// Dropping a claim gives back the lock or the place in the queue that it may have. So a caller
-/// that stops waiting (a deadline, an abort, a thread that ends) locks nobody out.
+/// Dropping an attempt releases the lock or removes the queue entry that it may have.
 #[derive(Debug)]
-pub struct Claim<B: Backend> {
-    waiting: Arc<Waiters<B>>,
+pub struct Attempt<B: Backend> {
+    waiters: Arc<Waiters<B>>,
     key: SharedStr,
     waiter: Waiter,
-    stake: Stake,
-    attempts: u64,
-    /// Whether the store said last that others have the lock, and whether it ever did.
-    is_taken: bool,
-    was_taken: bool,
-    /// Since when a question has had no answer.
-    asked: Option<BootInstant>,
-    order: Sequence,
-    /// Whether an attempt asked for a place in the queue.
-    has_queued: bool,
-    /// Whether to wait, rather than fail, while the store [settles](Backend::settles_until).
-    is_patient: bool,
-    /// Whether the store undoes the last attempt itself, now or later, unless it was granted.
-    is_undone: bool,
-    /// Whether an attempt failed that the store undoes: until that is done, others seem to have the lock.
-    is_in_own_way: bool,
-    /// Whether the last answer was a grant whose lease was over.
-    was_stale: bool,
+    sequence: Sequence,
+    in_grace_period: GracePeriodPolicy,
+    rollback: RollbackState,
+    rollback_by: RollbackBy,
+    last_reply: LastReply,
+    history: History,
+    replies: u64,
+    /// When the oldest request since the last reply was sent.
+    awaiting_reply_since: Option<BootInstant>,
 }
 
-/// The outcome of an attempt.
-#[derive(Debug)]
-pub enum Attempt {
-    /// The lock is ours.
-    Held(Grant),
-    /// Somebody else holds it or comes first.
+/// What an attempt does during the [failover grace period](Backend::grace_period_end).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GracePeriodPolicy {
+    Wait,
+    Fail,
+}
+
+/// Whether an attempt may have left something in the backend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RollbackState {
+    /// Nothing was sent, or every request was rejected.
+    NotNeeded,
+    /// A request is in flight, was granted, or created a queue entry.
+    Needed,
+    /// A request never got a reply, so it may still execute after a rollback.
+    MayArriveLate,
+}
+
+impl RollbackState {
+    /// The state after a request that failed with `error`.
+    fn after(self, error: &Error) -> Self {
+        match error {
+            Error::Unknown(_) => RollbackState::MayArriveLate,
+            // The primary granted the lock despite the error.
+            Error::NotReplicated { .. } if self == RollbackState::NotNeeded => {
+                RollbackState::Needed
+            }
+            _ => self,
+        }
+    }
+}
+
+/// Which side rolls back the last request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RollbackBy {
+    Attempt,
+    /// A quorum backend rolls back, now or later, every request that it does not grant.
+    Backend,
+}
+
+/// What the last reply still says about the lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LastReply {
+    /// Nothing: there was no reply yet, or the lock may be ours by now.
+    None,
+    /// Another caller holds the lock.
     Busy,
-    /// We are in the queue with this ticket.
+    /// The lock was granted, but the lease had expired on arrival.
+    ExpiredGrant,
+}
+
+/// Independent facts about earlier requests, which a later reply does not replace.
+#[derive(Debug, Default)]
+struct History {
+    /// The lock was busy at some time during the call.
+    was_contended: bool,
+    /// A request tried to join the backend's queue.
+    has_queued: bool,
+    /// A request to a quorum failed. Until the backend has rolled it back, it can make the lock
+    /// look busy to this very attempt.
+    may_block_itself: bool,
+}
+
+/// The outcome of [`Attempt::acquire`].
+#[derive(Debug)]
+pub enum Outcome {
+    /// The lock is ours.
+    Granted(Grant),
+    /// Another caller holds the lock or is ahead in the queue.
+    Busy,
+    /// The waiter is in the backend's queue with this ticket.
     Queued(View, Ticket),
-    /// Somebody else holds it, and this server has no queue.
+    /// Another caller holds the lock, and the backend has no queue.
     NoQueue,
 }
 
-impl Attempt {
-    /// Whether the store has a queue, if this answer says so.
+impl Outcome {
+    /// Whether the backend has a queue, if this outcome shows it.
     pub fn has_queue(&self) -> Option<bool> {
         match self {
-            Attempt::Held(Grant { token: None, .. }) => None,
-            attempt => Some(!matches!(attempt, Attempt::NoQueue)),
+            Outcome::Granted(Grant { token: None, .. }) => None,
+            outcome => Some(!matches!(outcome, Outcome::NoQueue)),
         }
     }
-
-    /// Whether the lock is ours or refused, rather than waited for in the queue.
-    fn is_final(&self) -> bool {
-        !matches!(self, Attempt::Queued(..))
-    }
 }
 
-/// What a single question came to.
+/// The outcome of [`Attempt::acquire_all`].
+#[derive(Debug)]
+pub enum MultiOutcome {
+    /// All locks are ours.
+    Granted(Grant),
+    /// Another caller holds the lock with this index, or is ahead in its queue.
+    Busy(usize),
+}
+
+/// The result of a single request.
 enum Reply {
-    Is(Attempt),
-    /// Nobody has a majority.
-    Tie,
-    /// The lock is ours, but its lease was over when we heard of it.
-    Stale,
+    Decided(Outcome),
+    /// No caller reached a quorum.
+    SplitVote,
+    /// The lock was granted, but the lease had expired on arrival.
+    ExpiredGrant,
 }
 
-impl<B: Backend> Claim<B> {
-    /// A claim on `key` for `waiter`, whose id must be new. `is_patient`: the caller would wait for
-    /// the lock.
-    pub fn new(waiting: Arc<Waiters<B>>, key: SharedStr, waiter: Waiter, is_patient: bool) -> Self {
-        Claim::of(waiting, key, waiter, next_sequence(), is_patient)
+impl<B: Backend> Attempt<B> {
+    /// An attempt for `waiter`, whose id must be new. `waits` means that the caller waits for a
+    /// busy lock, and therefore also for the end of a failover grace period.
+    pub fn new(waiters: Arc<Waiters<B>>, key: SharedStr, waiter: Waiter, waits: bool) -> Self {
+        let policy = if waits { GracePeriodPolicy::Wait } else { GracePeriodPolicy::Fail };
+        Attempt::with_sequence(waiters, key, waiter, next_sequence(), policy)
     }
 
-    fn of(
-        waiting: Arc<Waiters<B>>,
+    fn with_sequence(
+        waiters: Arc<Waiters<B>>,
         key: SharedStr,
         waiter: Waiter,
-        order: Sequence,
-        is_patient: bool,
+        sequence: Sequence,
+        in_grace_period: GracePeriodPolicy,
     ) -> Self {
-        Claim {
-            waiting,
+        Attempt {
+            waiters,
             key,
             waiter,
-            stake: Stake::Nothing,
-            attempts: 0,
-            is_taken: false,
-            was_taken: false,
-            asked: None,
-            order,
-            has_queued: false,
-            is_patient,
-            is_undone: false,
-            is_in_own_way: false,
-            was_stale: false,
+            sequence,
+            in_grace_period,
+            rollback: RollbackState::NotNeeded,
+            rollback_by: RollbackBy::Attempt,
+            last_reply: LastReply::None,
+            history: History::default(),
+            replies: 0,
+            awaiting_reply_since: None,
         }
-    }
-
-    /// Asks once, but once more after a [stale grant](Self::is_in_time), and a few times in
-    /// a tie. While the store settles, it does not ask, and ignores any other answer than a place in
-    /// the queue: the lock may have a holder that the store has forgotten, and the holder that the
-    /// store names may never have been told.
-    pub async fn attempt(&mut self, wait: Wait) -> Result<Attempt> {
-        let mut tie = SplitVoteBackoff::default();
-        loop {
-            self.settled().await?;
-            let sent = BootInstant::now();
-            match self.ask(wait, sent).await? {
-                Reply::Is(attempt)
-                    if attempt.is_final() && self.waiting.grace_period_error().is_some() => {}
-                Reply::Is(attempt) => {
-                    self.was_taken |= !matches!(attempt, Attempt::Held(_));
-                    return Ok(attempt);
-                }
-                Reply::Tie => {
-                    let pause = tie.next_delay(BootInstant::now() - sent, rand::random());
-                    if tie.is_at_max() {
-                        self.was_taken = true;
-                        return Ok(Attempt::NoQueue);
-                    }
-                    sleep(pause).await;
-                }
-                Reply::Stale => {}
-            }
-        }
-    }
-
-    async fn settled(&self) -> Result<()> {
-        while let Some(until) = self.waiting.backend().grace_period_end() {
-            match self.waiting.grace_period_error() {
-                Some(error) if !self.is_patient => return Err(error),
-                _ => sleep(until.remaining().min(CLOCK_CHECK_INTERVAL)).await,
-            }
-        }
-        Ok(())
-    }
-
-    async fn ask(&mut self, wait: Wait, sent: BootInstant) -> Result<Reply> {
-        if self.is_undone {
-            self.renew_id();
-        }
-        self.is_undone = self.waiting.backend().is_quorum();
-        self.has_queued |= wait == Wait::JoinQueue;
-        let mut before = self.asks(sent);
-        let answer = self.waiting.acquire(&self.key, &self.waiter, wait).await;
-        // With an answer, it has left the queue.
-        if wait == Wait::LeaveQueue && before == Stake::Pending && answer.is_ok() {
-            before = Stake::Nothing;
-        }
-        self.answered(answer, before, sent)
-    }
-
-    /// Asks for the lock, whoever holds it; as often as [`attempt`](Self::attempt) does, and not
-    /// while the store settles.
-    pub async fn steal(&mut self) -> Result<Grant> {
-        loop {
-            self.settled().await?;
-            let sent = BootInstant::now();
-            let before = self.asks(sent);
-            let answer = self.waiting.backend().steal(&self.key, &self.waiter).await;
-            match self.answered(answer, before, sent)? {
-                Reply::Is(Attempt::Held(grant)) if self.waiting.grace_period_error().is_none() => {
-                    return Ok(grant);
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// Notes that a question is sent now. Returns the stake before.
-    fn asks(&mut self, sent: BootInstant) -> Stake {
-        self.asked.get_or_insert(sent);
-        let before = self.stake;
-        if before == Stake::Nothing {
-            self.stake = Stake::Pending;
-        }
-        before
-    }
-
-    /// Notes that the store answered.
-    fn hears(&mut self, is_taken: bool) {
-        self.attempts += 1;
-        self.asked = None;
-        self.is_taken = is_taken;
-        self.was_stale &= !is_taken;
-    }
-
-    fn answered(
-        &mut self,
-        answer: Result<Acquired>,
-        before: Stake,
-        sent: BootInstant,
-    ) -> Result<Reply> {
-        if let Ok(answer) = &answer {
-            self.hears(!matches!(answer, Acquired::Held(_)));
-        }
-        match answer {
-            Ok(Acquired::Held(token)) => {
-                // It has to be undone, or asked for again, under the id that got it.
-                self.is_undone = false;
-                let grant = Grant { token, since: sent, ttl: self.waiter.ttl };
-                if !self.is_in_time(&grant)? {
-                    return Ok(Reply::Stale);
-                }
-                Ok(Reply::Is(Attempt::Held(grant)))
-            }
-            Ok(Acquired::Waiting(view, Some(ticket))) => {
-                Ok(Reply::Is(Attempt::Queued(view, ticket)))
-            }
-            Ok(answer) => {
-                self.stake = before;
-                Ok(match answer {
-                    Acquired::SplitVote => Reply::Tie,
-                    Acquired::NoQueue if std::mem::take(&mut self.is_in_own_way) => Reply::Tie,
-                    Acquired::NoQueue => Reply::Is(Attempt::NoQueue),
-                    _ => Reply::Is(Attempt::Busy),
-                })
-            }
-            Err(error) => {
-                self.is_in_own_way = self.is_undone;
-                self.stake = if self.is_undone { before } else { before.after(&error) };
-                Err(error)
-            }
-        }
-    }
-
-    /// Whether a grant came before its lease was over. If not, it says nothing of who has the lock
-    /// now, but asking once more renews it. If that grant is stale, too, it is an error.
-    fn is_in_time(&mut self, grant: &Grant) -> Result<bool> {
-        if !grant.valid_until().has_passed() {
-            self.was_stale = false;
-            return Ok(true);
-        }
-        diagnostics::warn(Warning::ShortTtl {
-            ttl: grant.ttl,
-            took: BootInstant::now() - grant.since,
-        });
-        self.was_stale = !self.was_stale;
-        if self.was_stale { Ok(false) } else { Err(expired_grant()) }
     }
 
     /// The key of the lock.
@@ -289,99 +196,365 @@ impl<B: Backend> Claim<B> {
         &self.key
     }
 
-    /// The waiter that asks for it.
+    /// The waiter that represents this attempt in the backend.
     pub fn waiter(&self) -> &Waiter {
         &self.waiter
     }
 
-    /// Its number in the order of the calls of this process.
-    pub fn order(&self) -> Sequence {
-        self.order
+    /// The attempt's position in the order of this process's calls.
+    pub fn sequence(&self) -> Sequence {
+        self.sequence
     }
 
-    /// How often the server has answered.
-    pub fn attempts(&self) -> u64 {
-        self.attempts
+    /// How many replies the attempt has received.
+    pub fn replies(&self) -> u64 {
+        self.replies
     }
 
-    /// Whether others have the lock: the store said so last, and answers still.
+    /// Whether the last reply was "busy" and the backend is still responsive.
     pub fn is_busy(&self) -> bool {
-        self.is_taken
-            && self.asked.is_none_or(|asked| BootInstant::now() - asked < MIN_REPLY_TIMEOUT)
+        let is_recent = |since| BootInstant::now() - since < MIN_REPLY_TIMEOUT;
+        self.last_reply == LastReply::Busy && self.awaiting_reply_since.is_none_or(is_recent)
     }
 
-    /// Notes that one who asked for all in its line was told that the lock is taken.
-    pub fn was_refused_with_others(&mut self) {
-        self.was_taken = true;
+    /// Records that the backend replied "busy" for another lock of the same multi-lock call.
+    pub fn mark_busy(&mut self) {
+        self.last_reply = LastReply::Busy;
     }
 
-    /// Whether others had the lock at some time since the call began.
+    /// Discards a "busy" reply, because the lock may have been handed off to this caller since.
+    pub fn clear_busy(&mut self) {
+        if self.last_reply == LastReply::Busy {
+            self.last_reply = LastReply::None;
+        }
+    }
+
+    /// Whether the lock was busy at any time during the call.
     pub fn was_contended(&self) -> bool {
-        self.was_taken
+        self.history.was_contended
     }
 
-    /// The lock may have been handed to this caller, which has to ask.
-    pub fn may_be_ours(&mut self) {
-        self.is_taken = false;
+    /// Records that a request on behalf of the whole local queue found the lock busy.
+    pub fn mark_contended(&mut self) {
+        self.history.was_contended = true;
+    }
+}
+
+/// Sending requests.
+impl<B: Backend> Attempt<B> {
+    /// Sends an acquire request. Repeats it once after an expired grant, and a few times after a
+    /// split vote.
+    ///
+    /// During the failover grace period, it sends nothing and ignores every reply except "queued".
+    /// The lock may have a holder that the new primary does not know, and the holder that the new
+    /// primary reports may never have learned of its grant.
+    pub async fn acquire(&mut self, wait: Wait) -> Result<Outcome> {
+        let mut backoff = SplitVoteBackoff::default();
+        loop {
+            self.wait_out_grace_period().await?;
+            let sent_at = BootInstant::now();
+            match self.send(wait, sent_at).await? {
+                Reply::Decided(Outcome::Granted(_) | Outcome::Busy | Outcome::NoQueue)
+                    if self.waiters.grace_period_error().is_some() => {}
+                Reply::Decided(outcome) => {
+                    self.history.was_contended |= !matches!(outcome, Outcome::Granted(_));
+                    return Ok(outcome);
+                }
+                Reply::SplitVote => {
+                    let delay = backoff.next_delay(BootInstant::now() - sent_at, rand::random());
+                    if backoff.is_at_max() {
+                        self.mark_contended();
+                        return Ok(Outcome::NoQueue);
+                    }
+                    sleep(delay).await;
+                }
+                Reply::ExpiredGrant => {}
+            }
+        }
     }
 
-    /// Whether this claim may have the lock or a place in the queue.
-    pub fn is_open(&self) -> bool {
-        self.stake != Stake::Nothing
+    async fn send(&mut self, wait: Wait, sent_at: BootInstant) -> Result<Reply> {
+        if self.rollback_by == RollbackBy::Backend {
+            self.rotate_id();
+        }
+        if self.waiters.backend().is_quorum() {
+            self.rollback_by = RollbackBy::Backend;
+        }
+        self.history.has_queued |= wait == Wait::JoinQueue;
+        let mut before = self.record_request(sent_at);
+        let result = self.waiters.acquire(&self.key, &self.waiter, wait).await;
+        // Any reply confirms that the queue entry is gone.
+        if wait == Wait::LeaveQueue && before == RollbackState::Needed && result.is_ok() {
+            before = RollbackState::NotNeeded;
+        }
+        self.handle_result(result, before, sent_at)
     }
 
-    /// The waiter, if one of its attempts was never answered: that may still be carried out, even
-    /// after the lock is released.
+    /// Takes the lock from its current holder. Handles expired grants and the failover grace period
+    /// like [`acquire`](Self::acquire).
+    pub async fn steal(&mut self) -> Result<Grant> {
+        loop {
+            self.wait_out_grace_period().await?;
+            let sent_at = BootInstant::now();
+            let before = self.record_request(sent_at);
+            let result = self.waiters.backend().steal(&self.key, &self.waiter).await;
+            if let Reply::Decided(Outcome::Granted(grant)) =
+                self.handle_result(result, before, sent_at)?
+                && self.waiters.grace_period_error().is_none()
+            {
+                return Ok(grant);
+            }
+        }
+    }
+
+    /// Acquires the locks of all `attempts` atomically. Handles expired grants and the failover
+    /// grace period like [`acquire`](Self::acquire).
+    pub async fn acquire_all(attempts: &mut [Self]) -> Result<MultiOutcome> {
+        loop {
+            let Some(first) = attempts.first() else { return Ok(MultiOutcome::Busy(0)) };
+            first.wait_out_grace_period().await?;
+            let waiters = first.waiters.clone();
+            let outcome = Self::send_all(attempts, &waiters).await?;
+            if let Some(outcome) = outcome.filter(|_| waiters.grace_period_error().is_none()) {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Sends one multi-lock request. Returns `None` if the grant was expired on arrival.
+    async fn send_all(attempts: &mut [Self], waiters: &Waiters<B>) -> Result<Option<MultiOutcome>> {
+        let locks: Vec<_> =
+            attempts.iter().map(|attempt| (attempt.key.clone(), attempt.waiter.clone())).collect();
+        let sent_at = BootInstant::now();
+        let before: Vec<_> =
+            attempts.iter_mut().map(|attempt| attempt.record_request(sent_at)).collect();
+        let result = waiters.backend().acquire_all(&locks).await;
+        if let Ok(reply) = &result {
+            let is_busy = !matches!(reply, AcquiredAll::Held(_));
+            attempts.iter_mut().for_each(|attempt| attempt.record_reply(is_busy));
+        }
+        let result = match result {
+            Ok(AcquiredAll::Held(token)) => {
+                let ttl = locks.iter().map(|(_, waiter)| waiter.ttl).min().unwrap_or_default();
+                let grant = Grant { token: Some(token), since: sent_at, ttl };
+                let Some(first) = attempts.first_mut() else { return Ok(None) };
+                return Ok(first.check_grant(&grant)?.then_some(MultiOutcome::Granted(grant)));
+            }
+            Ok(AcquiredAll::Busy(index)) => Ok(Some(MultiOutcome::Busy(index))),
+            Err(error) => Err(error),
+        };
+        for (attempt, before) in attempts.iter_mut().zip(before) {
+            attempt.rollback = match &result {
+                Ok(_) => before,
+                Err(error) => before.after(error),
+            };
+        }
+        result
+    }
+
+    async fn wait_out_grace_period(&self) -> Result<()> {
+        while let Some(until) = self.waiters.backend().grace_period_end() {
+            match self.waiters.grace_period_error() {
+                Some(error) if self.in_grace_period == GracePeriodPolicy::Fail => {
+                    return Err(error);
+                }
+                _ => sleep(until.remaining().min(CLOCK_CHECK_INTERVAL)).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a request is being sent. Returns the previous rollback state.
+    fn record_request(&mut self, sent_at: BootInstant) -> RollbackState {
+        self.awaiting_reply_since.get_or_insert(sent_at);
+        let before = self.rollback;
+        if before == RollbackState::NotNeeded {
+            self.rollback = RollbackState::Needed;
+        }
+        before
+    }
+
+    fn record_reply(&mut self, is_busy: bool) {
+        self.replies += 1;
+        self.awaiting_reply_since = None;
+        if is_busy { self.mark_busy() } else { self.clear_busy() }
+    }
+
+    /// Applies the result of a request. `before` is the rollback state from before it was sent.
+    fn handle_result(
+        &mut self,
+        result: Result<Acquired>,
+        before: RollbackState,
+        sent_at: BootInstant,
+    ) -> Result<Reply> {
+        if let Ok(reply) = &result {
+            self.record_reply(!matches!(reply, Acquired::Held(_)));
+        }
+        match result {
+            Ok(Acquired::Held(token)) => {
+                // A grant must be released or renewed under the id that it was given to.
+                self.rollback_by = RollbackBy::Attempt;
+                let grant = Grant { token, since: sent_at, ttl: self.waiter.ttl };
+                if !self.check_grant(&grant)? {
+                    return Ok(Reply::ExpiredGrant);
+                }
+                Ok(Reply::Decided(Outcome::Granted(grant)))
+            }
+            Ok(Acquired::Waiting(view, Some(ticket))) => {
+                Ok(Reply::Decided(Outcome::Queued(view, ticket)))
+            }
+            Ok(rejection) => {
+                self.rollback = before;
+                Ok(match rejection {
+                    Acquired::SplitVote => Reply::SplitVote,
+                    Acquired::NoQueue if take(&mut self.history.may_block_itself) => {
+                        Reply::SplitVote
+                    }
+                    Acquired::NoQueue => Reply::Decided(Outcome::NoQueue),
+                    _ => Reply::Decided(Outcome::Busy),
+                })
+            }
+            Err(error) => {
+                (self.rollback, self.history.may_block_itself) = match self.rollback_by {
+                    RollbackBy::Attempt => (before.after(&error), false),
+                    RollbackBy::Backend => (before, true),
+                };
+                Err(error)
+            }
+        }
+    }
+
+    /// Returns whether `grant` is still valid. An expired grant does not show who holds the lock
+    /// now, but another request renews it. A second expired grant in a row is an error.
+    fn check_grant(&mut self, grant: &Grant) -> Result<bool> {
+        let previous = replace(&mut self.last_reply, LastReply::None);
+        if !grant.valid_until().has_passed() {
+            return Ok(true);
+        }
+        diagnostics::warn(Warning::ShortTtl {
+            ttl: grant.ttl,
+            took: BootInstant::now() - grant.since,
+        });
+        if previous == LastReply::ExpiredGrant {
+            return Err(expired_grant());
+        }
+        self.last_reply = LastReply::ExpiredGrant;
+        Ok(false)
+    }
+}
+
+/// The error for a grant whose lease had expired on arrival.
+pub fn expired_grant() -> Error {
+    let cause = "no reply was read within the ttl; the event loop may have been blocked";
+    Error::Unknown(Cause::new(cause))
+}
+
+/// Parking.
+impl<B: Backend> Attempt<B> {
+    /// Whether every request got a reply and the last one created a queue entry. Only then can
+    /// [`unparked`](Self::unparked) restore the attempt.
+    pub fn can_park(&self) -> bool {
+        // No `..`, so that a new field cannot be forgotten here and in `unparked`.
+        matches!(
+            self,
+            Attempt {
+                waiters: _,
+                key: _,
+                waiter: _,
+                sequence: _,
+                replies: _,
+                in_grace_period: GracePeriodPolicy::Wait,
+                rollback: RollbackState::Needed,
+                rollback_by: RollbackBy::Attempt,
+                last_reply: LastReply::Busy,
+                history: History { was_contended: true, has_queued: true, may_block_itself: false },
+                awaiting_reply_since: None,
+            }
+        )
+    }
+
+    /// Transfers the queue entry to a parked waiter, so that dropping this attempt does nothing.
+    pub fn park(&mut self) {
+        (self.rollback, self.history.has_queued) = (RollbackState::NotNeeded, false);
+    }
+
+    /// Restores an attempt that was [parked](Self::park).
+    pub fn unparked(
+        waiters: Arc<Waiters<B>>,
+        key: SharedStr,
+        waiter: Waiter,
+        sequence: Sequence,
+        replies: u64,
+    ) -> Self {
+        let mut attempt =
+            Attempt::with_sequence(waiters, key, waiter, sequence, GracePeriodPolicy::Wait);
+        attempt.replies = replies;
+        attempt.rollback = RollbackState::Needed;
+        attempt.last_reply = LastReply::Busy;
+        attempt.history =
+            History { was_contended: true, has_queued: true, may_block_itself: false };
+        attempt
+    }
+}
+
+/// Ending the attempt.
+impl<B: Backend> Attempt<B> {
+    /// Whether the attempt may have the lock or a queue entry.
+    pub fn needs_rollback(&self) -> bool {
+        self.rollback != RollbackState::NotNeeded
+    }
+
+    /// Returns the waiter if one of its requests never got a reply. That request may still execute,
+    /// even after the lock is released.
     pub fn unanswered(&self) -> Option<Waiter> {
-        (self.stake == Stake::Lost).then(|| self.waiter.clone())
+        (self.rollback == RollbackState::MayArriveLate).then(|| self.waiter.clone())
     }
 
-    /// Ends the claim without undoing anything, because its lock is now among the holds. Returns
-    /// the id.
+    /// Ends the attempt without a rollback, because its lock is now in the lease table. Returns the
+    /// lock's id.
     pub fn keep(mut self) -> SharedStr {
-        (self.stake, self.is_in_own_way) = (Stake::Nothing, false);
+        (self.rollback, self.history.may_block_itself) = (RollbackState::NotNeeded, false);
         self.waiter.id.clone()
     }
 
-    /// Gives back what it may have, in the background, and continues under a new id. Returns what ends once
-    /// that is done.
+    /// Rolls back in the background, and continues under a new id. The returned future completes
+    /// when the rollback is done.
     pub fn roll_back(&mut self) -> RollbackDone {
-        let (ttl, lost) = (self.waiter.ttl, self.stake == Stake::Lost);
-        let undo = match (self.is_undone, self.has_queued) {
-            // The store sees to it. This only makes later calls wait for one step behind that.
-            (true, _) => Rollback::once(),
-            (false, true) => Rollback::for_queue_entry(ttl, lost),
-            (false, false) => Rollback::new(ttl, lost),
+        let (ttl, may_arrive_late) =
+            (self.waiter.ttl, self.rollback == RollbackState::MayArriveLate);
+        let policy = match self.rollback_by {
+            // This only makes later calls wait for one operation that follows the backend's rollback.
+            RollbackBy::Backend => Rollback::once(),
+            RollbackBy::Attempt if self.history.has_queued => {
+                Rollback::for_queue_entry(ttl, may_arrive_late)
+            }
+            RollbackBy::Attempt => Rollback::new(ttl, may_arrive_late),
         };
-        self.stake = Stake::Nothing;
-        // Undoing this attempt must not undo a later one.
-        let waiter = self.renew_id();
-        self.waiting.roll_back_in_order(self.order, &self.key, waiter, undo)
+        self.rollback = RollbackState::NotNeeded;
+        // With a new id, this rollback cannot affect a later request.
+        let waiter = self.rotate_id();
+        self.waiters.roll_back_in_order(self.sequence, &self.key, waiter, policy)
     }
 
-    /// Continues under a new id. Returns the waiter with the old one.
-    fn renew_id(&mut self) -> Waiter {
-        self.is_undone = false;
+    /// Continues under a new id. Returns the waiter with the old id.
+    fn rotate_id(&mut self) -> Waiter {
+        self.rollback_by = RollbackBy::Attempt;
         let next = Waiter { id: id::another(&self.waiter.id), ..self.waiter.clone() };
-        std::mem::replace(&mut self.waiter, next)
+        replace(&mut self.waiter, next)
     }
 }
 
-/// The error for a stale grant: a lock that nobody heard of before its lease was over.
-pub fn expired_grant() -> Error {
-    Error::Unknown(Cause::new("none was read within the ttl; the event loop may have been blocked"))
-}
-
-impl<B: Backend> Drop for Claim<B> {
+impl<B: Backend> Drop for Attempt<B> {
     fn drop(&mut self) {
-        if self.is_open() || self.is_in_own_way {
-            // For all who called while it queued, the lock was taken. They would wait for one leaver after the other.
-            if self.has_queued && self.is_taken {
-                self.order = next_sequence();
+        if self.needs_rollback() || self.history.may_block_itself {
+            // The lock really was busy for every call that started while this one was queued. Those
+            // calls need not wait for this rollback, or they would wait for one after another.
+            if self.history.has_queued && self.last_reply == LastReply::Busy {
+                self.sequence = next_sequence();
             }
             self.roll_back();
-        } else if self.has_queued {
-            self.waiting.forget(&self.key, &self.waiter.id);
+        } else if self.history.has_queued {
+            self.waiters.forget(&self.key, &self.waiter.id);
         }
     }
 }

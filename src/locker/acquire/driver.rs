@@ -1,278 +1,534 @@
-//! One call of `acquire` on its way to the lock: carries out what the [rules](crate::locker::acquire::state) say.
+//! The driver of one acquire: it executes the actions of the [state machine](super::state) and
+//! reports the replies back to it.
+//!
+//! From the outside in: [`AcquireFuture`] is what the caller polls. While the call has work to do,
+//! the future runs a `Driver`. While the call only waits in the backend's queue, the future shrinks
+//! to a `ParkedWaiter`.
+//!
+//! **Dropping the future gives up,** whether it is running or parked: the call leaves both queues,
+//! and its [`Attempt`] is rolled back.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::ops::Deref;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker, ready};
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::attempt::{Attempt, Claim};
+use super::attempt::{Attempt, Outcome};
 use super::schedule::within;
-use super::sight::Sight;
-use super::state::{Call, End, Next};
-use crate::backend::{Backend, Wait};
+use super::state::{AcquireState, Action, BackendStatus, GiveUpReason};
+use super::{Acquire, Lock};
+use crate::backend::{Backend, SharedStr, Wait};
 use crate::error::{Error, Result};
+use crate::id;
 use crate::lease::Grant;
 use crate::locker::Locker;
-use crate::task::{Timer, then};
+use crate::task::{Timer, lock, then};
 use crate::waiters::Waiters;
 use crate::waiters::entries::{Queue, WaiterEvent};
-use crate::waiters::local_queue::RequestKind;
+use crate::waiters::local_queue::{RequestKind, Sequence};
 use crate::waiters::table::KeyWaiters;
 
-/// The grant, if there is one, and how often the store was asked for it.
-type Outcome = Result<Option<(Grant, u64)>>;
+/// The lock, and the request with which to acquire it again. `None` if the lock stayed busy.
+type AcquireResult = Result<Option<(Lock, Box<Acquire>)>>;
 
-/// How something stops: for good, or for as long as there is nothing to do.
-pub enum Stop<E, R> {
-    Ends(E),
-    Rests(R),
+/// The grant, and the number of requests that it took. `None` if the lock stayed busy.
+type GrantResult = Result<Option<(Grant, u64)>>;
+
+/// A borrowed or shared [`Locker`].
+pub trait LockerRef: Deref<Target = Locker<Self::Backend>> + Clone + Send + Sync + Unpin {
+    /// The locker's backend.
+    type Backend: Backend;
 }
 
-/// A caller.
-pub struct Caller<'a, B: Backend> {
+impl<B: Backend, L: Deref<Target = Locker<B>> + Clone + Send + Sync + Unpin> LockerRef for L {
+    type Backend = B;
+}
+
+/// The future of [`Locker::acquire`]. Dropping it gives up.
+pub struct AcquireFuture<'a, L: LockerRef> {
+    locker: L,
+    stage: Stage<'a>,
+}
+
+enum Stage<'a> {
+    Running(BoxFuture<'a, Progress<AcquireResult, ParkedWaiter>>),
+    Parked { waiter: ParkedWaiter, _wake_timer: Timer },
+    Finished,
+}
+
+/// Why a driver stopped running.
+enum Progress<T, P> {
+    Ready(T),
+    /// The call was parked, and must be resumed by the given instant.
+    Parked(P, Option<Instant>),
+}
+
+impl<'a, L: LockerRef + 'a> AcquireFuture<'a, L> {
+    /// Starts a call. Its FIFO position is assigned here, not at the first poll.
+    pub fn new(locker: L, request: Box<Acquire>) -> Self {
+        let attempt = locker.new_attempt(request.key.clone(), &request);
+        let state = request.initial_state(attempt.sequence(), locker.retry_limit);
+        AcquireFuture { stage: Stage::running(locker.clone(), request, state, attempt), locker }
+    }
+
+    /// The locker that this call belongs to.
+    pub fn locker(&self) -> &L {
+        &self.locker
+    }
+}
+
+impl<'a, L: LockerRef + 'a> Future for AcquireFuture<'a, L> {
+    type Output = AcquireResult;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<AcquireResult> {
+        let AcquireFuture { locker, stage } = self.get_mut();
+        loop {
+            // Every wake-up resumes a parked call. The state machine decides what has changed.
+            if let Some(parked) = stage.take_parked() {
+                let (request, state) = (Box::new(parked.request()), parked.state(locker));
+                *stage =
+                    Stage::running(locker.clone(), request, state, parked.into_attempt(locker));
+            }
+            let Stage::Running(running) = stage else { return Poll::Pending };
+            match ready!(running.as_mut().poll(context)) {
+                Progress::Ready(result) => {
+                    *stage = Stage::Finished;
+                    return Poll::Ready(result);
+                }
+                Progress::Parked(waiter, until) => {
+                    let mut timer = Timer::default();
+                    let is_due = timer.poll(until, context);
+                    *stage = Stage::Parked { waiter, _wake_timer: timer };
+                    ready!(is_due);
+                }
+            }
+        }
+    }
+}
+
+impl<L: LockerRef> Drop for AcquireFuture<'_, L> {
+    /// Restores a parked call, so that it is cleaned up in the same way as a running one.
+    fn drop(&mut self) {
+        if let Some(parked) = self.stage.take_parked() {
+            let mut state = parked.state(&self.locker);
+            let mut attempt = parked.into_attempt(&self.locker);
+            drop(Driver::new(&self.locker, &mut attempt, &mut state));
+        }
+    }
+}
+
+impl<'a> Stage<'a> {
+    fn running<L: LockerRef + 'a>(
+        locker: L,
+        mut request: Box<Acquire>,
+        mut state: AcquireState,
+        mut attempt: Attempt<L::Backend>,
+    ) -> Self {
+        Stage::Running(Box::pin(async move {
+            let granted = if request.steal {
+                let stolen =
+                    locker.steal(&mut attempt, state.schedule(), request.waits_for_subscription);
+                Box::pin(stolen).await.map(|grant| Some((grant, 1)))
+            } else {
+                let park =
+                    |state: &_, attempt: &_| ParkedWaiter::new(&locker, &request, state, attempt);
+                match Driver::new(&locker, &mut attempt, &mut state).run_or_park(park).await {
+                    Progress::Ready(granted) => granted,
+                    Progress::Parked(waiter, until) => return Progress::Parked(waiter, until),
+                }
+            };
+            request.schedule = state.schedule().clone();
+            let keep = |(grant, count)| (locker.keep(attempt, &request, grant, count), request);
+            Progress::Ready(granted.map(|granted| granted.map(keep)))
+        }))
+    }
+
+    fn take_parked(&mut self) -> Option<ParkedWaiter> {
+        match std::mem::replace(self, Stage::Finished) {
+            Stage::Parked { waiter, .. } => Some(waiter),
+            other => {
+                *self = other;
+                None
+            }
+        }
+    }
+}
+
+/// Runs an [`AcquireState`] against the backend. Dropping it removes the call from both queues.
+///
+/// It only borrows the attempt, because a multi-lock call uses one attempt for several waits.
+pub(super) struct Driver<'a, B: Backend> {
     locker: &'a Locker<B>,
-    claim: &'a mut Claim<B>,
-    call: &'a mut Call,
+    attempt: &'a mut Attempt<B>,
+    state: &'a mut AcquireState,
     timer: Timer,
 }
 
-/// What a caller knows of the store.
-struct Known<'a, B: Backend> {
-    waiting: &'a Waiters<B>,
-    claim: &'a Claim<B>,
-    queue: &'a Queue,
-}
-
-impl<'a, B: Backend> Caller<'a, B> {
-    /// The caller that makes this `call`, with the attempts of `claim`.
-    pub fn new(locker: &'a Locker<B>, claim: &'a mut Claim<B>, call: &'a mut Call) -> Self {
-        Caller { locker, claim, call, timer: Timer::default() }
+impl<'a, B: Backend> Driver<'a, B> {
+    pub fn new(
+        locker: &'a Locker<B>,
+        attempt: &'a mut Attempt<B>,
+        state: &'a mut AcquireState,
+    ) -> Self {
+        Driver { locker, attempt, state, timer: Timer::default() }
     }
 
-    /// Waits as the schedule says, and ends at its deadline.
-    pub async fn granted(&mut self) -> Outcome {
-        let Stop::Ends(outcome) = self.ends_or_rests(|_, _| None::<Infallible>).await;
-        outcome
+    /// Runs the call to its end, without parking.
+    pub async fn run(&mut self) -> GrantResult {
+        let Progress::Ready(result) = self.run_or_park(|_, _| None::<Infallible>).await;
+        result
     }
 
-    /// The same, but it stops as soon as it has to wait in the store's queue and `row` makes a row of it. Then its
-    /// place belongs to that row, and the task is woken by the next change for it, except that of the time.
-    pub async fn ends_or_rests<R>(
+    /// Runs the call until it ends, or until it has to wait and `park` returns a parked waiter.
+    /// That waiter then owns the queue entry. The next event for it wakes the current task, but the
+    /// caller must set the timer.
+    async fn run_or_park<P>(
         &mut self,
-        row: impl Fn(&Call, &Claim<B>) -> Option<R>,
-    ) -> Stop<Outcome, (R, Option<Instant>)> {
+        park: impl Fn(&AcquireState, &Attempt<B>) -> Option<P>,
+    ) -> Progress<GrantResult, P> {
         loop {
-            // Boxed, because who waits in line keeps nothing of this.
-            let step: BoxFuture<Option<Outcome>> =
-                match poll_fn(|context| self.waits(context, &row)).await {
-                    Stop::Rests(rest) => return Stop::Rests(rest),
-                    Stop::Ends(Next::Ask(question)) => Box::pin(self.ask(question)),
-                    Stop::Ends(Next::Hold(grant)) => {
-                        return Stop::Ends(Ok(Some((grant, self.claim.attempts()))));
-                    }
-                    Stop::Ends(Next::End(end)) => return Stop::Ends(self.told(end)),
-                    Stop::Ends(Next::Listen) => Box::pin(async {
-                        within(self.call.schedule().deadline(), self.locker.subscription_ready())
+            // Boxed, so that a call in the local queue does not reserve memory for these futures.
+            let operation: BoxFuture<Option<GrantResult>> =
+                match poll_fn(|context| self.poll_action(context, &park)).await {
+                    Progress::Parked(waiter, until) => return Progress::Parked(waiter, until),
+                    Progress::Ready(Action::Send(kind)) => Box::pin(self.send(kind)),
+                    Progress::Ready(Action::AwaitSubscription) => Box::pin(async {
+                        within(self.state.schedule().deadline(), self.locker.subscription_ready())
                             .await;
                         None
                     }),
-                    Stop::Ends(Next::Wait(_)) => continue,
+                    Progress::Ready(Action::Wait(_)) => continue,
+                    Progress::Ready(Action::Acquired(grant)) => {
+                        return Progress::Ready(Ok(Some((grant, self.attempt.replies()))));
+                    }
+                    Progress::Ready(Action::GiveUp(reason)) => {
+                        return Progress::Ready(self.give_up(reason));
+                    }
                 };
-            if let Some(outcome) = step.await {
-                return Stop::Ends(outcome);
+            if let Some(result) = operation.await {
+                return Progress::Ready(result);
             }
         }
     }
 
-    /// Waits until there is something else to do, or it can rest.
-    fn waits<R>(
+    /// Polls until there is an action other than waiting, or the call can be parked.
+    fn poll_action<P>(
         &mut self,
         context: &mut Context<'_>,
-        row: impl Fn(&Call, &Claim<B>) -> Option<R>,
-    ) -> Poll<Stop<Next, (R, Option<Instant>)>> {
+        park: impl Fn(&AcquireState, &Attempt<B>) -> Option<P>,
+    ) -> Poll<Progress<Action, P>> {
         loop {
-            let until = match self.next(context.waker()) {
-                Next::Wait(until) => until,
-                next => return Poll::Ready(Stop::Ends(next)),
+            let until = match self.next_action(context.waker()) {
+                Action::Wait(until) => until,
+                action => return Poll::Ready(Progress::Ready(action)),
             };
-            if let Some(row) = row(self.call, self.claim) {
-                self.call.standing.has_place = false;
-                self.claim.pass_on();
-                return Poll::Ready(Stop::Rests((row, until)));
+            if let Some(waiter) = park(self.state, self.attempt) {
+                self.state.park();
+                self.attempt.park();
+                return Poll::Ready(Progress::Parked(waiter, until));
             }
             ready!(self.timer.poll(until, context));
         }
     }
 
-    /// Changes what is known of it beside the other callers for its lock.
-    fn with<T>(&mut self, change: impl FnOnce(&mut Call, &mut KeyWaiters) -> T) -> T {
-        self.locker.waiters.callers.with(self.claim.key(), |all| change(self.call, all))
-    }
-
-    /// What it does now. If that is to wait, `waker` is woken by the next change for it.
-    fn next(&mut self, waker: &Waker) -> Next {
-        let (waiting, key) = (&self.locker.waiters, self.claim.key().clone());
-        waiting.callers.with(&key, |all| {
-            let next = self.hears_news(all).unwrap_or_else(|| {
-                let known = Known { waiting, claim: self.claim, queue: &all.entries };
-                self.call.next(&mut all.local, &known, Instant::now())
+    /// Advances the state machine. If the call has to wait, registers `waker` for the next event.
+    fn next_action(&mut self, waker: &Waker) -> Action {
+        let (waiters, key) = (&self.locker.waiters, self.attempt.key().clone());
+        waiters.callers.with(&key, |queues| {
+            let action = self.apply_waiter_event(queues).unwrap_or_else(|| {
+                let status =
+                    LiveStatus { waiters, attempt: self.attempt, entries: &queues.entries };
+                self.state.next(&mut queues.local, &status, Instant::now())
             });
-            let standing = &self.call.standing;
-            if matches!(next, Next::Wait(_)) && standing.is_anywhere() {
-                all.wakers.insert(standing.order, waker.clone());
+            if matches!(action, Action::Wait(_)) && self.state.is_in_any_queue() {
+                queues.wakers.insert(self.state.sequence(), waker.clone());
             } else {
-                all.wakers.remove(&standing.order);
+                queues.wakers.remove(&self.state.sequence());
             }
-            next
+            action
         })
     }
 
-    /// What it does if there is news from the queue that decides that.
-    fn hears_news(&mut self, all: &mut KeyWaiters) -> Option<Next> {
-        if !self.call.standing.has_place {
+    /// Applies the pending event for the call's queue entry, if any. Returns an action if the event
+    /// decides the call.
+    fn apply_waiter_event(&mut self, queues: &mut KeyWaiters) -> Option<Action> {
+        if !self.state.has_entry() {
             return None;
         }
-        let news = all.entries.take_event(&self.claim.waiter().id)?;
-        let must_ask = matches!(&news, WaiterEvent::Granted(grant) if self.must_ask(grant));
-        // Who is handed the lock in the last moment was told that it was taken, and that is still true.
-        if news != WaiterEvent::Provisional {
-            self.claim.may_be_ours();
+        let event = queues.entries.take_event(&self.attempt.waiter().id)?;
+        let must_confirm =
+            matches!(&event, WaiterEvent::Granted(grant) if self.must_confirm(grant));
+        // A provisional grant just before the deadline does not invalidate the earlier "busy".
+        if event != WaiterEvent::Provisional {
+            self.attempt.clear_busy();
         }
-        self.call.hears(news, must_ask, &mut all.local)
+        self.state.on_waiter_event(event, must_confirm, &mut queues.local)
     }
 
-    /// Whether too little is left of a lock that was handed on, or it counts only once we have asked for it.
-    fn must_ask(&self, grant: &Grant) -> bool {
-        let waiting = &self.locker.waiters;
+    /// Whether a handoff is nearly expired, or only counts once a request has confirmed it.
+    fn must_confirm(&self, grant: &Grant) -> bool {
+        let waiters = &self.locker.waiters;
         grant.is_nearly_expired()
-            || waiting.backend().waits_for_replicas()
-            || waiting.grace_period_error().is_some()
+            || waiters.backend().waits_for_replicas()
+            || waiters.grace_period_error().is_some()
     }
 
-    /// Puts a question, and returns the outcome, if that is one.
-    async fn ask(&mut self, question: RequestKind) -> Option<Outcome> {
-        let waiting = &self.locker.waiters;
-        let wait = match question {
+    /// Sends a request and handles its reply. Returns the result if that ends the call.
+    async fn send(&mut self, kind: RequestKind) -> Option<GrantResult> {
+        let waiters = &self.locker.waiters;
+        let wait = match kind {
             RequestKind::JoinQueue => Wait::JoinQueue,
             RequestKind::LeaveQueue => Wait::LeaveQueue,
-            // Whom messages will reach in a moment takes no turns from those who queue.
-            RequestKind::TryOnce if waiting.subscription_error().is_some() => {
-                Wait::Poll(self.call.schedule().retry_delay())
+            // Only a process whose subscription has failed takes turns from queued waiters. One
+            // that is about to be subscribed does not.
+            RequestKind::TryOnce if waiters.subscription_error().is_some() => {
+                Wait::Poll(self.state.schedule().retry_delay())
             }
             RequestKind::TryOnce => Wait::No,
         };
-        let (key, call) = (self.claim.key().clone(), &mut *self.call);
+        let (key, state) = (self.attempt.key().clone(), &mut *self.state);
         if wait == Wait::LeaveQueue {
-            // A beat must not ask for one that the queue has just lost.
-            let id = &self.claim.waiter().id;
-            waiting.callers.with(&key, |callers| callers.entries.leave(id));
+            // A heartbeat must not refer to the entry that this request removes.
+            let id = &self.attempt.waiter().id;
+            waiters.callers.with(&key, |queues| queues.entries.leave(id));
         }
-        let deadline = call.schedule().deadline();
-        // The next caller may ask as soon as this question is on its way.
-        let sent = || {
-            if call.standing.is_in_line {
-                waiting.callers.with(&key, |callers| call.sent(&mut callers.local));
+        let deadline = state.schedule().deadline();
+        // The next call may send as soon as this request is in flight.
+        let on_sent = || {
+            if state.is_in_local_queue() {
+                waiters.callers.with(&key, |queues| state.on_sent(&mut queues.local));
             }
         };
-        let answer = {
-            let attempt = pin!(self.claim.attempt(wait));
-            within(deadline, then(attempt, sent)).await
+        let reply = {
+            let request = pin!(self.attempt.acquire(wait));
+            within(deadline, then(request, on_sent)).await
         };
-        let Some(answer) = answer else { return Some(self.gives_up()) };
-        let now = Instant::now();
-        let attempt = match answer {
-            Ok(attempt) => attempt,
-            Err(error) => {
-                let failed = self.with(|call, callers| {
-                    call.failed(error, &mut callers.local, now, rand::random())
-                });
-                return Some(self.told(failed?));
-            }
-        };
-        if let Some(has_queue) = attempt.has_queue() {
-            waiting.set_has_queue(has_queue);
+        match reply {
+            Some(Ok(outcome)) => self.on_reply(outcome),
+            Some(Err(error)) => self.on_error(error),
+            None => Some(self.on_deadline_in_flight()),
         }
-        match attempt {
-            Attempt::Held(grant) => {
-                let order = self.claim.order();
-                let (questions, refusals) = self.with(|_, callers| {
-                    callers.local.reply_received(now);
-                    (callers.local.attempts(order), callers.local.busy_replies(order))
+    }
+
+    fn on_reply(&mut self, outcome: Outcome) -> Option<GrantResult> {
+        let (waiters, now) = (&self.locker.waiters, Instant::now());
+        if let Some(has_queue) = outcome.has_queue() {
+            waiters.set_has_queue(has_queue);
+        }
+        let sequence = self.attempt.sequence();
+        match outcome {
+            Outcome::Granted(grant) => {
+                let (requests, busy_replies) = self.with_queues(|_, queues| {
+                    queues.local.reply_received(now);
+                    (queues.local.attempts(sequence), queues.local.busy_replies(sequence))
                 });
-                if refusals > 0 {
-                    self.claim.was_refused_with_others();
+                if busy_replies > 0 {
+                    self.attempt.mark_contended();
                 }
-                Some(Ok(Some((grant, questions.max(self.claim.attempts())))))
+                Some(Ok(Some((grant, requests.max(self.attempt.replies())))))
             }
-            Attempt::Queued(view, ticket) => {
-                let delay = self.call.schedule().retry_delay();
-                let (key, waiter) = (self.claim.key(), self.claim.waiter());
-                waiting.add_entry(key, self.claim.order(), waiter, (&view, ticket), delay);
-                self.with(|call, callers| call.queued(&mut callers.local, now));
+            Outcome::Queued(view, ticket) => {
+                let delay = self.state.schedule().retry_delay();
+                let (key, waiter) = (self.attempt.key(), self.attempt.waiter());
+                waiters.add_entry(key, sequence, waiter, (&view, ticket), delay);
+                self.with_queues(|state, queues| state.on_queued(&mut queues.local, now));
                 None
             }
-            Attempt::Busy | Attempt::NoQueue => {
-                let refused = self.with(|call, callers| call.refused(&mut callers.local, now));
-                if refused.is_none() && !waiting.has_no_queue() {
+            Outcome::Busy | Outcome::NoQueue => {
+                let reason =
+                    self.with_queues(|state, queues| state.on_busy(&mut queues.local, now));
+                if reason.is_none() && !waiters.has_no_queue() {
                     self.locker.subscribe();
                 }
-                Some(self.told(refused?))
+                Some(self.give_up(reason?))
             }
         }
     }
 
-    /// Its time is over while it asks. It takes no lock that it was handed meanwhile: its question may still be
-    /// carried out, even after a release, and only a claim that is dropped undoes that.
-    fn gives_up(&self) -> Outcome {
-        let waiting = &self.locker.waiters;
-        self.told(waiting.callers.with(self.claim.key(), |all| {
-            let known = Known { waiting, claim: self.claim, queue: &all.entries };
-            self.call.told(&all.local, &known, Instant::now())
+    fn on_error(&mut self, error: Error) -> Option<GrantResult> {
+        let now = Instant::now();
+        let reason = self.with_queues(|state, queues| {
+            state.on_error(error, &mut queues.local, now, rand::random())
+        });
+        Some(self.give_up(reason?))
+    }
+
+    /// Gives up at the deadline while a request is in flight. The call does not accept a handoff
+    /// that arrived meanwhile: the request may still execute, even after a release, and only
+    /// dropping the attempt rolls it back.
+    fn on_deadline_in_flight(&self) -> GrantResult {
+        let waiters = &self.locker.waiters;
+        self.give_up(waiters.callers.with(self.attempt.key(), |queues| {
+            let status = LiveStatus { waiters, attempt: self.attempt, entries: &queues.entries };
+            self.state.reason_at_deadline(&queues.local, &status, Instant::now())
         }))
     }
 
-    fn told(&self, end: End) -> Outcome {
-        self.locker.tell(self.claim, end).map(|()| None)
+    fn give_up(&self, reason: GiveUpReason) -> GrantResult {
+        self.locker.busy_or_error(self.attempt, reason).map(|()| None)
+    }
+
+    /// Runs `update` with exclusive access to this process's queues for the lock.
+    fn with_queues<T>(
+        &mut self,
+        update: impl FnOnce(&mut AcquireState, &mut KeyWaiters) -> T,
+    ) -> T {
+        self.locker.waiters.callers.with(self.attempt.key(), |queues| update(self.state, queues))
     }
 }
 
-impl<B: Backend> Sight for Known<'_, B> {
-    fn has_queue(&self) -> bool {
-        self.waiting.is_subscribed() && !self.waiting.has_no_queue()
-    }
-
-    fn hears(&self) -> bool {
-        self.waiting.is_subscribed()
-    }
-
-    fn expects_messages(&self) -> bool {
-        self.waiting.subscription.is_expected()
-    }
-
-    fn is_taken(&self) -> bool {
-        self.claim.is_busy()
-    }
-
-    fn trouble(&self) -> Option<Error> {
-        // Who has no place in the queue has to ask, and hears of trouble by itself.
-        let waits = self.queue.has(&self.claim.waiter().id);
-        let in_queue = || self.queue.failure(Instant::now()).filter(|_| waits);
-        self.waiting.grace_period_error().or_else(in_queue)
-    }
-}
-
-impl<B: Backend> Drop for Caller<'_, B> {
+impl<B: Backend> Drop for Driver<'_, B> {
     fn drop(&mut self) {
-        if self.call.standing.is_anywhere() {
-            let id = self.claim.waiter().id.clone();
-            self.with(|call, callers| {
-                call.standing.leave(&mut callers.local);
-                callers.entries.leave(&id);
-                callers.wakers.remove(&call.standing.order);
+        if self.state.is_in_any_queue() {
+            let id = self.attempt.waiter().id.clone();
+            self.with_queues(|state, queues| {
+                state.leave_queues(&mut queues.local);
+                queues.entries.leave(&id);
+                queues.wakers.remove(&state.sequence());
             });
         }
+    }
+}
+
+/// The [`BackendStatus`] of a real backend. Each fact is read only when it is needed.
+struct LiveStatus<'a, B: Backend> {
+    waiters: &'a Waiters<B>,
+    attempt: &'a Attempt<B>,
+    entries: &'a Queue,
+}
+
+impl<B: Backend> BackendStatus for LiveStatus<'_, B> {
+    fn can_queue(&self) -> bool {
+        self.waiters.is_subscribed() && !self.waiters.has_no_queue()
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.waiters.is_subscribed()
+    }
+
+    fn is_subscription_pending(&self) -> bool {
+        self.waiters.subscription.is_expected()
+    }
+
+    fn is_busy(&self) -> bool {
+        self.attempt.is_busy()
+    }
+
+    fn error(&self) -> Option<Error> {
+        // A call without an entry sends its own requests, so it sees failures without the heartbeat.
+        let has_entry = self.entries.has(&self.attempt.waiter().id);
+        let heartbeat_error = || self.entries.failure(Instant::now()).filter(|_| has_entry);
+        self.waiters.grace_period_error().or_else(heartbeat_error)
+    }
+}
+
+impl<B: Backend> Locker<B> {
+    /// A new attempt for `key`, with a new id and the options of `request`.
+    pub(super) fn new_attempt(&self, key: SharedStr, request: &Acquire) -> Attempt<B> {
+        let waiter = request.waiter(id::unique(self.backend().process(), request.group));
+        Attempt::new(self.waiters.clone(), key, waiter, request.schedule.waits())
+    }
+
+    /// Converts `reason` into the caller's result. `Ok` means that the lock is busy.
+    pub(super) fn busy_or_error(&self, attempt: &Attempt<B>, reason: GiveUpReason) -> Result<()> {
+        match reason {
+            GiveUpReason::Busy => Ok(()),
+            // The last request may still be in flight, which makes the outcome unknown.
+            GiveUpReason::Failed(Error::Unreachable(cause)) => {
+                Err(self.waiters.failure(attempt.needs_rollback(), cause))
+            }
+            GiveUpReason::Failed(error) => Err(error),
+            GiveUpReason::TimedOut(_) if self.is_held_in_memory(attempt) => Ok(()),
+            GiveUpReason::TimedOut(waited) => {
+                Err(self.waiters.timeout_error(attempt.needs_rollback(), waited))
+            }
+        }
+    }
+
+    /// Whether the lock is known to be held, for a call that had no time to send a request. Only
+    /// the in-memory backend replies immediately, so this is `false` for every other backend.
+    fn is_held_in_memory(&self, attempt: &Attempt<B>) -> bool {
+        let read = self.waiters.backend().read(attempt.key());
+        !attempt.needs_rollback() && matches!(read.now_or_never(), Some(Ok(Some(_))))
+    }
+}
+
+/// The compact form of a call that only waits in the backend's queue.
+///
+/// Calls spend most of their time like this, and there may be a hundred thousand of them. So a
+/// parked waiter keeps no future, and shares its key and options with other waiters. It has no
+/// `Drop`: only the restored [state](Self::state) and [attempt](Self::into_attempt) remove its entry.
+#[derive(Debug)]
+struct ParkedWaiter {
+    /// A request that differs from this call's only in its key and in the progress of its schedule.
+    template: Arc<Acquire>,
+    key: SharedStr,
+    id: SharedStr,
+    sequence: Sequence,
+    started: Instant,
+    tries: u32,
+    replies: u32,
+}
+
+impl ParkedWaiter {
+    /// Returns `None` if the call could not be restored exactly, for example after a failure.
+    fn new<B: Backend>(
+        locker: &Locker<B>,
+        request: &Acquire,
+        state: &AcquireState,
+        attempt: &Attempt<B>,
+    ) -> Option<Self> {
+        if !attempt.can_park() {
+            return None;
+        }
+        let parked = ParkedWaiter {
+            template: locker.last_request.template_for(request),
+            key: locker.callers().shared(attempt.key()),
+            id: attempt.waiter().id.clone(),
+            sequence: attempt.sequence(),
+            started: state.schedule().started(),
+            tries: state.schedule().tries(),
+            replies: attempt.replies().try_into().ok()?,
+        };
+        (parked.state(locker) == *state).then_some(parked)
+    }
+
+    fn request(&self) -> Acquire {
+        let schedule = self.template.schedule.with_progress(self.started, self.tries);
+        Acquire { key: self.key.clone(), schedule, ..Acquire::clone(&self.template) }
+    }
+
+    fn state<B: Backend>(&self, locker: &Locker<B>) -> AcquireState {
+        self.request().initial_state(self.sequence, locker.retry_limit).unparked()
+    }
+
+    fn into_attempt<B: Backend>(self, locker: &Locker<B>) -> Attempt<B> {
+        let (waiters, waiter) = (locker.waiters.clone(), self.template.waiter(self.id));
+        Attempt::unparked(waiters, self.key, waiter, self.sequence, self.replies.into())
+    }
+}
+
+/// The request of the most recently parked waiter. The next waiter shares it if the options match.
+#[derive(Debug, Default)]
+pub struct LastRequest(Mutex<Weak<Acquire>>);
+
+impl LastRequest {
+    fn template_for(&self, request: &Acquire) -> Arc<Acquire> {
+        let mut last = lock(&self.0);
+        let has_same_options = |last: &Arc<Acquire>| {
+            let schedule =
+                request.schedule.with_progress(last.schedule.started(), last.schedule.tries());
+            Acquire { key: last.key.clone(), schedule, ..request.clone() } == **last
+        };
+        let template =
+            last.upgrade().filter(has_same_options).unwrap_or_else(|| Arc::new(request.clone()));
+        *last = Arc::downgrade(&template);
+        template
     }
 }

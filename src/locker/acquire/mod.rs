@@ -1,4 +1,13 @@
-//! What an acquire asks for, and what it gets.
+//! Acquiring locks: the request ([`Acquire`]), the result ([`Lock`]) and the code in between.
+//!
+//! One acquire consists of three parts:
+//!
+//! - [`state`] decides when to send a request, how long to wait and what to return. It does no I/O.
+//! - [`attempt`] sends the requests, and rolls them back if the caller does not get the lock.
+//! - [`driver`] is the future that connects the two.
+//!
+//! [`schedule`] computes retry times and deadlines. [`multi`] acquires several locks, and `steal`
+//! takes a lock from its holder.
 
 use std::time::Duration;
 
@@ -8,95 +17,103 @@ use crate::lease::SHORTEST_TTL;
 use crate::lease::table::Renewal;
 use crate::waiters::local_queue::Sequence;
 use schedule::Schedule;
-use state::Call;
+use state::AcquireState;
 
 pub mod attempt;
-mod driver;
-pub mod future;
-pub mod leaving;
+pub mod driver;
 pub mod multi;
-pub mod outcome;
-pub mod parked;
-mod report;
 pub mod schedule;
-pub mod sight;
-pub mod standing;
 pub mod state;
 mod steal;
 
-/// What an acquire asks for.
+/// A request for a lock.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Acquire {
-    /// The key in the store, prefixes included.
+    /// The key in the backend, including prefixes.
     pub key: SharedStr,
-    /// Free text that says who holds the lock.
+    /// A free-form description of the holder.
     pub owner: SharedStr,
     /// How long the lock lives unless it is released or extended.
     pub ttl: Duration,
-    /// When to try again and when to stop.
+    /// When to retry and when to give up.
     pub schedule: Schedule,
-    /// How to keep the lock alive, if at all.
+    /// How to renew the lease, if at all.
     pub renewal: Option<Renewal>,
-    /// The group the lock belongs to, see [`Leases::of_group`](crate::lease::table::Leases::of_group).
+    /// The id of the manager that owns the lock, see
+    /// [`Leases::of_group`](crate::lease::table::Leases::of_group).
     pub group: u64,
-    /// Who else may hold the lock at the same time.
+    /// The lock mode, which determines who else may hold the lock at the same time.
     pub mode: LockMode,
-    /// Take the lock from whoever holds it, instead of waiting.
+    /// Take the lock from its current holder instead of waiting.
     pub steal: bool,
-    /// Ask for nothing before messages reach this process. The caller is then in the queue from its
-    /// first step on, so that every later release can hand it the lock.
+    /// Send nothing until the Pub/Sub subscription is active. The very first request then joins the
+    /// backend's queue, so every later release can hand the lock off to this caller.
     pub waits_for_subscription: bool,
 }
 
 impl Acquire {
-    /// An exclusive lock without renewal.
+    /// A request for an exclusive lock without renewal.
     pub fn new(key: SharedStr, owner: SharedStr, ttl: Duration, schedule: Schedule) -> Self {
-        let (renewal, sharing) = (None, LockMode::Exclusive);
-        let (steal, lines_up) = (false, false);
         Acquire {
             key,
             owner,
             ttl,
             schedule,
-            renewal,
+            renewal: None,
             group: 0,
-            mode: sharing,
-            steal,
-            waits_for_subscription: lines_up,
+            mode: LockMode::Exclusive,
+            steal: false,
+            waits_for_subscription: false,
         }
     }
 
-    /// Who asks for it under this id.
-    pub(crate) fn waiter(&self, id: SharedStr) -> Waiter {
-        Waiter { id, owner: self.owner.clone(), ttl: self.first_ttl(), mode: self.mode }
+    /// The waiter that represents this request in the backend under `id`.
+    fn waiter(&self, id: SharedStr) -> Waiter {
+        Waiter { id, owner: self.owner.clone(), ttl: self.initial_ttl(), mode: self.mode }
     }
 
-    /// The call with this number, which bears trouble for as long as `patience`.
-    pub(crate) fn call(&self, order: Sequence, patience: Duration) -> Call {
-        let shares = self.mode != LockMode::Exclusive;
-        Call::new(order, shares, self.schedule.clone(), patience, self.waits_for_subscription)
+    /// The initial state of a call that retries transient errors for up to `retry_limit`.
+    fn initial_state(&self, sequence: Sequence, retry_limit: Duration) -> AcquireState {
+        let (is_shared, schedule) = (self.mode != LockMode::Exclusive, self.schedule.clone());
+        AcquireState::new(sequence, is_shared, schedule, retry_limit, self.waits_for_subscription)
     }
 
-    /// The ttl to ask for: the longest time the lock may be held, if that is less than the caller's.
-    pub(crate) fn first_ttl(&self) -> Duration {
+    /// The TTL to acquire the lock with: `ttl`, capped at the renewal's `max_hold`.
+    fn initial_ttl(&self) -> Duration {
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
-        max_hold.map_or(self.ttl, |most| self.ttl.min(most.max(SHORTEST_TTL)))
+        max_hold.map_or(self.ttl, |max_hold| self.ttl.min(max_hold.max(SHORTEST_TTL)))
     }
 }
 
-/// A lock that was acquired.
+/// An acquired lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lock {
-    /// The proof of who holds it.
+    /// The unique id that proves ownership.
     pub id: SharedStr,
-    /// Larger than the tokens of all earlier holders; without a queue there are none.
+    /// The fencing token, larger than those of all earlier holders. `None` in polling mode.
     pub token: Option<Token>,
-    /// How often the server was asked on this caller's behalf.
+    /// How many requests were sent on this caller's behalf.
     pub attempts: u64,
-    /// Whether others had it at some time since the call began.
+    /// Whether the lock was busy at any time during the call.
     pub was_contended: bool,
-    /// Time from the call to the grant.
+    /// The time from the start of the call to the grant.
     pub waited: Duration,
-    /// The end of its lease, unless that is renewed.
+    /// When the lease expires unless it is renewed.
     pub valid_until: BootInstant,
+}
+
+// TEMPORARY: old paths, until `locker/mod.rs` and `tests/support/known.rs` no longer use them.
+pub(super) mod future {
+    pub use super::driver::AcquireFuture as Acquiring;
+}
+pub(super) use driver as parked;
+#[allow(missing_docs)]
+pub mod sight {
+    pub trait Sight {
+        fn has_queue(&self) -> bool;
+        fn hears(&self) -> bool;
+        fn expects_messages(&self) -> bool;
+        fn is_taken(&self) -> bool;
+        fn trouble(&self) -> Option<crate::error::Error>;
+    }
 }

@@ -1,4 +1,5 @@
-//! When an acquire tries again, and when it stops: as version 2's options say, but on time.
+//! The retry times and the deadline of an acquire. The options mean what they did in version 2, but
+//! a call ends on time.
 
 use std::time::Duration;
 
@@ -8,97 +9,98 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::clock::FAR_FUTURE;
 
-/// How long to wait, after the last try was due, for an answer that is already on its way.
+/// How long to wait for a reply that is in flight after the last try was due.
 ///
 /// Version 2 waited forever. One second is far more than a reply takes, and short enough for a
-/// caller that asked for a bounded wait.
-const LAST_ANSWER: Duration = Duration::from_secs(1);
+/// caller that wants a bounded wait.
+const FINAL_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// With less time left, there may be no answer.
-const NEARLY: Duration = Duration::from_millis(100);
+/// With less time left than this, a reply may not arrive before the deadline.
+const MIN_TIME_LEFT: Duration = Duration::from_millis(100);
 
-/// The tries of one acquire call.
+/// The retry schedule of one acquire.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Schedule {
     started: Instant,
     retry_delay: Duration,
     max_retries: Option<u32>,
     timeout: Option<Duration>,
-    tried: u32,
+    tries: u32,
 }
 
 impl Schedule {
     /// A schedule that starts now.
     ///
-    /// * `retry_delay`: time between two tries.
-    /// * `max_retries`: tries after the first; `None` never stops.
-    /// * `timeout`: end of the whole call, whatever Redis does; zero asks once.
+    /// * `retry_delay`: the time between two tries.
+    /// * `max_retries`: the number of tries after the first; `None` is unlimited.
+    /// * `timeout`: the limit for the whole call, even if Redis hangs; zero means one try.
     pub fn new(retry_delay: Duration, max_retries: Option<u32>, timeout: Option<Duration>) -> Self {
         Schedule::starting(Instant::now(), retry_delay, max_retries, timeout)
     }
 
-    /// [`new`](Self::new) for a call that began at `started`.
+    /// Like [`new`](Self::new), for a call that began at `started`.
     pub fn starting(
         started: Instant,
         retry_delay: Duration,
         max_retries: Option<u32>,
         timeout: Option<Duration>,
     ) -> Self {
-        // A timeout of zero means one try, however long the answer takes.
+        // A timeout of zero means one try, however long the reply takes.
         let once = timeout == Some(Duration::ZERO);
         Schedule {
             started,
             retry_delay,
             max_retries: if once { Some(0) } else { max_retries },
             timeout: timeout.filter(|_| !once),
-            tried: 0,
+            tries: 0,
         }
     }
 
-    /// The same limits for a call that began at `started`, and has made so many `tries`.
-    pub fn at(&self, started: Instant, tries: u32) -> Self {
-        Schedule { started, tried: tries, ..*self }
+    /// A schedule with the same limits, for a call that began at `started` and has made `tries`
+    /// tries.
+    pub fn with_progress(&self, started: Instant, tries: u32) -> Self {
+        Schedule { started, tries, ..*self }
     }
 
-    /// The same for the next of several locks: it starts now, or when the last try was due if their number is
-    /// limited, with the time and the tries that are left.
-    pub fn again(&self) -> Self {
+    /// The schedule for the next lock of a sequential multi-lock call, with the remaining time and
+    /// tries. It starts now or, if retries are limited, when the most recent try was due.
+    pub fn remaining(&self) -> Self {
         let now = Instant::now();
         let (started, max_retries) = match self.max_retries {
             None => (now, None),
-            Some(most) => {
-                let missed = self.missed(now).min(most);
-                (self.started + self.retry_delay * missed, Some(most - missed))
+            Some(max) => {
+                let missed = self.missed(now).min(max);
+                (self.started + self.retry_delay * missed, Some(max - missed))
             }
         };
-        // Without a try that is left, the tries alone would set none.
+        // Keep the deadline as a timeout, because a schedule with no retries left would have none.
         let timeout = self.deadline().map(|end| end.saturating_duration_since(started));
-        Schedule { started, timeout, max_retries, tried: 0, ..*self }
+        Schedule { started, timeout, max_retries, tries: 0, ..*self }
     }
 
-    /// The same for a call that asks once more: if its time is nearly over, it has one try, and a moment at
-    /// least for the answer.
+    /// The schedule for a call that must try again. If its wait has nearly ended, it gets a single
+    /// try and at least `FINAL_REPLY_TIMEOUT` for the reply.
     pub fn or_once(self) -> Self {
         let left = self.wait_end().map(|end| end.saturating_duration_since(Instant::now()));
-        if left.is_none_or(|left| left >= NEARLY) {
+        if left.is_none_or(|left| left >= MIN_TIME_LEFT) {
             return self;
         }
-        let least = self.elapsed() + LAST_ANSWER;
-        let timeout = self.deadline().map(|end| least.max(end - self.started));
-        Schedule { max_retries: Some(0), timeout, tried: 0, ..self }
+        let min_timeout = self.elapsed() + FINAL_REPLY_TIMEOUT;
+        let timeout = self.deadline().map(|end| min_timeout.max(end - self.started));
+        Schedule { max_retries: Some(0), timeout, tries: 0, ..self }
     }
 
-    /// Whether the call waits for a lock that is taken.
+    /// Whether the call waits for a busy lock.
     pub fn waits(&self) -> bool {
         self.max_retries != Some(0)
     }
 
-    /// The time between two tries while nobody tells when the lock is free.
+    /// The time between two tries while the call is polling.
     pub fn retry_delay(&self) -> Duration {
         self.retry_delay
     }
 
-    /// The instant at which a waiter leaves the queue, if it ever gives up.
+    /// When the call stops waiting for a busy lock, if ever.
     pub fn wait_end(&self) -> Option<Instant> {
         let timeout = self.timeout.and_then(|timeout| self.started.checked_add(timeout));
         [timeout, self.last_try()].into_iter().flatten().min()
@@ -111,7 +113,7 @@ impl Schedule {
 
     /// How many tries count as made.
     pub fn tries(&self) -> u32 {
-        self.tried
+        self.tries
     }
 
     /// Time since the call began.
@@ -119,36 +121,36 @@ impl Schedule {
         self.started.elapsed()
     }
 
-    /// The instant at which the call ends whatever Redis does, if the caller set one.
+    /// When the call ends even if Redis hangs, if the caller set a limit.
     pub fn deadline(&self) -> Option<Instant> {
         let timeout = self.timeout.and_then(|timeout| self.started.checked_add(timeout));
         let tries = self.last_try().filter(|last| *last > self.started);
-        let tries = tries.and_then(|last| last.checked_add(LAST_ANSWER));
+        let tries = tries.and_then(|last| last.checked_add(FINAL_REPLY_TIMEOUT));
         [timeout, tries].into_iter().flatten().min()
     }
 
-    /// The instant the last try is due; `None` when tries never end.
+    /// When the last try is due. `None` if retries are unlimited.
     pub fn last_try(&self) -> Option<Instant> {
         let wait = self.retry_delay.checked_mul(self.max_retries?)?;
         self.started.checked_add(wait)
     }
 
-    /// The instant of the next try, if the last answer came at `answered`.
+    /// When the next try is due, given that the last reply arrived at `replied_at`.
     ///
-    /// A bounded number of tries keeps to fixed times, so that the call ends on time. Otherwise the
-    /// delay counts from the last answer, so that a slow server is not asked more often.
-    pub fn next_try(&self, answered: Instant) -> Instant {
+    /// Limited retries keep to fixed times, so that the call ends on time. Otherwise the delay
+    /// counts from the last reply, so that a slow server is not polled more often.
+    pub fn next_try(&self, replied_at: Instant) -> Instant {
         let (from, wait) = match self.max_retries {
-            Some(_) => (self.started, self.retry_delay.saturating_mul(self.tried)),
-            None => (answered, self.retry_delay),
+            Some(_) => (self.started, self.retry_delay.saturating_mul(self.tries)),
+            None => (replied_at, self.retry_delay),
         };
         from.checked_add(wait).unwrap_or(from + FAR_FUTURE)
     }
 
-    /// Counts as made the tries that were due while the caller waited for its turn in line.
+    /// Counts the tries that came due while the call waited in the local queue as made.
     pub fn skip_missed(&mut self, now: Instant) {
         if self.max_retries.is_some() {
-            self.tried = self.tried.max(self.missed(now));
+            self.tries = self.tries.max(self.missed(now));
         }
     }
 
@@ -161,11 +163,11 @@ impl Schedule {
         u32::try_from(missed).unwrap_or(u32::MAX)
     }
 
-    /// Counts a try that was answered. Returns whether it was the last.
-    pub fn tried(&mut self) -> bool {
-        let Some(most) = self.max_retries else { return false };
-        self.tried = self.tried.saturating_add(1);
-        self.tried > most
+    /// Records a try that got a reply. Returns whether it was the last one.
+    pub fn record_try(&mut self) -> bool {
+        let Some(max) = self.max_retries else { return false };
+        self.tries = self.tries.saturating_add(1);
+        self.tries > max
     }
 }
 
@@ -177,7 +179,7 @@ pub fn within<F: Future>(
     match end {
         None => Either::Left(future.map(Some)),
         // Boxed, because most calls have no `end` and need no room for a timer.
-        Some(end) => Either::Right(Box::pin(timeout_at(end, future)).map(|answer| answer.ok())),
+        Some(end) => Either::Right(Box::pin(timeout_at(end, future)).map(|result| result.ok())),
     }
 }
 
@@ -194,15 +196,15 @@ mod tests {
         let mut schedule = Schedule::new(DELAY, Some(2), None);
         let started = Instant::now();
 
-        let mut dues = Vec::new();
+        let mut due_times = Vec::new();
         loop {
-            dues.push(schedule.next_try(started) - started);
-            if schedule.tried() {
+            due_times.push(schedule.next_try(started) - started);
+            if schedule.record_try() {
                 break;
             }
         }
 
-        assert_eq!(dues, [Duration::ZERO, DELAY, DELAY * 2]);
+        assert_eq!(due_times, [Duration::ZERO, DELAY, DELAY * 2]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -214,17 +216,17 @@ mod tests {
 
         assert_eq!(deadline(None, None), None);
         assert_eq!(deadline(None, Some(DELAY)), Some(DELAY));
-        assert_eq!(deadline(Some(4), None), Some(DELAY * 4 + LAST_ANSWER));
+        assert_eq!(deadline(Some(4), None), Some(DELAY * 4 + FINAL_REPLY_TIMEOUT));
         assert_eq!(deadline(Some(4), Some(DELAY)), Some(DELAY));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_next_of_several_locks_has_only_the_time_and_the_tries_that_are_left() {
+    async fn the_next_sequential_lock_gets_only_the_remaining_time_and_tries() {
         for (retries, timeout) in [(Some(5), None), (None, Some(DELAY * 5))] {
             let schedule = Schedule::new(DELAY, retries, timeout);
             sleep(DELAY * 5 / 2).await;
 
-            let next = schedule.again();
+            let next = schedule.remaining();
 
             assert_eq!(next.wait_end(), schedule.wait_end());
             assert_eq!(next.deadline(), schedule.deadline());
@@ -232,19 +234,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_no_try_left_for_the_next_of_several_locks_ends_when_it_would_have_anyway() {
+    async fn the_next_sequential_lock_keeps_the_deadline_when_no_retry_is_left() {
         let schedule = Schedule::new(DELAY, Some(1), None);
         sleep(DELAY * 2).await;
 
-        assert_eq!(schedule.again().deadline(), schedule.deadline());
+        assert_eq!(schedule.remaining().deadline(), schedule.deadline());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_asks_once_more_has_no_less_time_than_before() {
-        let long = 30 * LAST_ANSWER;
-        for (timeout, expected) in
-            [(None, None), (Some(long), Some(long)), (Some(DELAY), Some(DELAY + LAST_ANSWER))]
-        {
+    async fn a_final_try_never_shortens_the_deadline() {
+        let long = 30 * FINAL_REPLY_TIMEOUT;
+        for (timeout, expected) in [
+            (None, None),
+            (Some(long), Some(long)),
+            (Some(DELAY), Some(DELAY + FINAL_REPLY_TIMEOUT)),
+        ] {
             let schedule = Schedule::new(DELAY, Some(0), timeout);
             sleep(DELAY).await;
 
@@ -255,18 +259,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn one_try_ends_with_its_answer_and_not_by_a_deadline() {
+    async fn a_single_try_has_no_deadline() {
         assert_eq!(Schedule::new(DELAY, Some(0), None).deadline(), None);
         assert_eq!(Schedule::new(DELAY, None, Some(Duration::ZERO)).deadline(), None);
-        assert!(Schedule::new(DELAY, None, Some(Duration::ZERO)).tried());
+        assert!(Schedule::new(DELAY, None, Some(Duration::ZERO)).record_try());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn numbers_beyond_the_clock_never_end_instead_of_overflowing() {
+    async fn huge_limits_mean_no_deadline_instead_of_overflowing() {
         let mut schedule = Schedule::new(Duration::MAX, Some(u32::MAX), Some(Duration::MAX));
 
         schedule.skip_missed(Instant::now());
-        schedule.tried();
+        schedule.record_try();
 
         assert_eq!(schedule.deadline(), None);
         assert_eq!(schedule.last_try(), None);

@@ -1,398 +1,601 @@
-//! One call that wants a lock: when it asks, how long it waits, and what it is told.
+//! The state machine of one acquire: when it sends a request, how long it waits, and what it
+//! returns. It does no I/O. [`driver`](super::driver) runs it, and `tests/model/acquire.rs`
+//! model-checks it.
 //!
-//! **"Taken" needs an answer.** At its deadline, a call says "taken" only if the store said so since
-//! the call began and is not failing now; otherwise the call fails. A question that has been open for
-//! a second is a failure, too. And what the store said before the caller may have been handed the
-//! lock does not count. The call also fails while a server that took over is settling: the holder
-//! there may be a caller who was never told about the lock.
+//! A call can wait in two queues: the *local queue* of its process, for its turn to send, and the
+//! *backend's queue*, where its entry waits for a handoff.
 //!
-//! **Only the first of a line polls.** Where there is no queue, a thousand callers in one process
-//! cost one try per `retryDelay`. A release in the same process makes the first of the line try at
-//! once; that try is outside the schedule, so `maxRetries` keeps its meaning. A schedule with a
-//! limit keeps to multiples of `retryDelay` from the start of the call, so it ends on time; its
-//! last answer is awaited for up to a second more, or a slow but healthy Redis would turn the `N +
-//! 1` tries of version 2 into errors.
+//! **"Busy" requires a reply.** At its deadline, a call returns "busy" only if the backend said so
+//! during the call and is not failing now; otherwise it returns an error. A request that has been
+//! in flight for a second counts as a failure. A reply from before a possible handoff to this call
+//! does not count. The call also fails during the failover grace period, because the holder on the
+//! new primary may be a caller that never learned of its grant.
 //!
-//! **A process that messages do not reach polls, too.** The server would pass its waiters over. As
-//! soon as messages do reach it, all who stand in line join the queue, in their order. Once messages stop,
-//! those who have a place there stand in line again, before all later callers, and keep their place for when
-//! messages come back. That none come is no reason to call a lock that is taken an error, since the answers
-//! to other steps still do.
+//! **Only the head of the local queue polls.** In polling mode, a thousand callers in one process
+//! cost one request per `retryDelay`. A release in the same process makes the head try at once.
+//! That try is unscheduled, so `maxRetries` keeps its meaning. A schedule with a retry limit keeps
+//! to multiples of `retryDelay` from the start of the call, so it ends on time. Its last reply is
+//! awaited for up to one more second, or a slow but healthy Redis would turn version 2's `N + 1`
+//! tries into errors.
+//!
+//! **A process without Pub/Sub polls too,** because the backend would skip its waiters. Once the
+//! subscription is active, all calls in the local queue join the backend's queue in order. If the
+//! subscription is lost, calls with an entry return to the local queue ahead of later calls, and
+//! keep the entry for when it is back. A missing subscription does not turn "busy" into an error,
+//! since requests still get replies.
+//!
+//! **A waiter withdraws about one round trip before its deadline.** The operation that removes its
+//! entry also takes the lock if that was just handed off to it. Otherwise, under overload, the head
+//! of the queue would always be about to give up, and the lock would pass from one departed waiter
+//! to the next. For the same reason, a polling call sends no request whose reply would be too late.
 
+use std::mem::{replace, take};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::leaving::{Leaving, begins_at};
-pub use super::outcome::{End, told};
 use super::schedule::Schedule;
-use super::sight::Sight;
-use super::standing::Standing;
 use crate::error::Error;
 use crate::lease::Grant;
 use crate::retry::{Failure, MIN_REPLY_TIMEOUT, RetryBudget};
 use crate::waiters::entries::WaiterEvent;
 use crate::waiters::local_queue::{LocalQueue, RequestKind, Rule, Sequence};
 
-/// How often a caller whose time is over looks whether the store settles.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often an overdue call checks whether a failover grace period has begun.
+const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a call does next.
+/// A call withdraws at most this long before its deadline. A longer measured round trip may have
+/// been caused by a blocked event loop.
+const MAX_WITHDRAWAL_MARGIN: Duration = Duration::from_millis(100);
+
+/// The facts about the backend that the state machine reads.
+pub trait BackendStatus {
+    /// Whether the backend has a queue and this process is subscribed.
+    fn can_queue(&self) -> bool;
+
+    /// Whether this process receives Pub/Sub messages.
+    fn is_subscribed(&self) -> bool;
+
+    /// Whether the subscription is not active yet, but is expected shortly.
+    fn is_subscription_pending(&self) -> bool;
+
+    /// Whether the last reply to this call was "busy" and the backend is still responsive.
+    fn is_busy(&self) -> bool;
+
+    /// The error that keeps the backend from granting the lock or from notifying us, if any.
+    fn error(&self) -> Option<Error>;
+}
+
+/// What the driver must do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Next {
-    /// It puts this question.
-    Ask(RequestKind),
-    /// It waits until somebody wakes it, or until then.
+pub enum Action {
+    /// Send this request.
+    Send(RequestKind),
+    /// Wait for a wake-up, at most until the given instant.
     Wait(Option<Instant>),
-    /// It waits until messages reach this process, or that takes longer than expected.
-    Listen,
-    /// It has the lock.
-    Hold(Grant),
-    /// It ends without the lock.
-    End(End),
+    /// Wait until the subscription is active or takes longer than expected.
+    AwaitSubscription,
+    /// Return the lock.
+    Acquired(Grant),
+    /// Return without the lock.
+    GiveUp(GiveUpReason),
 }
 
-/// One call that wants a lock.
+/// Why a call ends without the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Call {
-    /// Where its caller stands.
-    pub standing: Standing,
-    schedule: Schedule,
-    patience: RetryBudget,
-    /// Whether it asks for nothing before messages reach this process.
-    lines_up: bool,
-    doing: Doing,
-    /// Whether others had their turn before it since it last asked.
-    has_stood: bool,
-    /// Whether it has just heard that the store has handed it the lock.
-    is_handed: bool,
-    leaving: Leaving,
+pub enum GiveUpReason {
+    /// Another caller holds the lock.
+    Busy,
+    /// The backend failed.
+    Failed(Error),
+    /// The backend has not replied for this long.
+    TimedOut(Duration),
 }
 
+impl GiveUpReason {
+    /// The reason for a call that has `waited` until its deadline. `is_busy` means that the backend
+    /// replied "busy" during the call and is still responsive.
+    pub fn at_deadline(error: Option<Error>, is_busy: bool, waited: Duration) -> Self {
+        match error {
+            Some(error) => GiveUpReason::Failed(error),
+            None if is_busy => GiveUpReason::Busy,
+            None => GiveUpReason::TimedOut(waited),
+        }
+    }
+}
+
+/// The state of one call that acquires one lock.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct AcquireState {
+    sequence: Sequence,
+    /// Whether other callers may hold the lock at the same time.
+    is_shared: bool,
+    /// Whether the call sends nothing until the subscription is active.
+    waits_for_subscription: bool,
+    schedule: Schedule,
+    budget: RetryBudget,
+    phase: Phase,
+    withdrawal: Withdrawal,
+    is_in_local_queue: bool,
+    /// Whether the call has an entry in the backend's queue, or an unread event for that entry.
+    has_entry: bool,
+    /// Whether the call has waited behind other calls since its last request.
+    has_waited: bool,
+    /// Whether the call has just learned of a handoff that it must confirm with a request.
+    must_confirm_grant: bool,
+}
+
+/// Where a call is in its cycle of requests and retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Doing {
-    /// It waits for its turn to ask.
-    Stands,
-    /// Its time is over: until then, an answer to anybody's question is enough for it.
-    Listens(Instant),
-    /// It has asked.
-    Asks {
+enum Phase {
+    /// Waiting for its turn to send.
+    Ready,
+    /// A request is in flight.
+    InFlight {
         since: Instant,
-        /// It was called, so this question comes on top of its schedule.
-        is_called: bool,
-        /// It stays in line until there is an answer.
+        /// The request was made for another call, so it does not count as a scheduled try.
+        is_unscheduled: bool,
+        /// The request is on behalf of the whole local queue, which it blocks until the reply.
         for_all: bool,
     },
-    /// The lock was taken; its next try is due then, or once it can have a place in the queue.
-    Rests(Instant),
-    /// It has failed, and tries again then.
-    Pauses(Instant),
+    /// The lock was busy. The next try is due at this instant, or as soon as the call can queue.
+    RetryAt(Instant),
+    /// A request failed. The call backs off until this instant.
+    BackoffUntil(Instant),
+    /// The wait ended before the call's turn came. Until this instant, a reply to any call of the
+    /// local queue decides its result.
+    Overdue(Instant),
 }
 
-impl Call {
-    /// The call with this number. `shares`: others may hold the lock at the same time. `lines_up`: it asks
-    /// for nothing before messages reach this process.
+/// How far a call has withdrawn ahead of its deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Withdrawal {
+    NotStarted,
+    /// The call is making its last request, which removes its queue entry.
+    Started,
+    /// The lock was busy. The call sends nothing more and only waits for its deadline.
+    Done,
+}
+
+impl AcquireState {
+    /// The initial state. `is_shared` means that other callers may hold the lock at the same time.
+    /// Transient errors are retried for up to `retry_limit`.
     pub fn new(
-        order: Sequence,
-        shares: bool,
+        sequence: Sequence,
+        is_shared: bool,
         schedule: Schedule,
-        patience: Duration,
-        lines_up: bool,
+        retry_limit: Duration,
+        waits_for_subscription: bool,
     ) -> Self {
-        Call {
-            standing: Standing::new(order, shares),
+        AcquireState {
+            sequence,
+            is_shared,
+            waits_for_subscription,
             schedule,
-            patience: RetryBudget::new(patience),
-            lines_up,
-            doing: Doing::Stands,
-            has_stood: false,
-            is_handed: false,
-            leaving: Leaving::default(),
+            budget: RetryBudget::new(retry_limit),
+            phase: Phase::Ready,
+            withdrawal: Withdrawal::NotStarted,
+            is_in_local_queue: false,
+            has_entry: false,
+            has_waited: false,
+            must_confirm_grant: false,
         }
     }
 
-    /// The same call once it was given a place in the store's queue, and has stepped out of line.
-    pub fn with_place(mut self) -> Self {
-        self.patience.reset();
-        (self.standing.has_place, self.has_stood) = (true, true);
-        self
+    /// The call's position in the order of this process's calls.
+    pub fn sequence(&self) -> Sequence {
+        self.sequence
     }
 
-    /// What it does now.
-    pub fn next(&mut self, line: &mut LocalQueue, sight: &impl Sight, now: Instant) -> Next {
-        let next = self.look(line, sight, now);
+    /// The call's retry times and deadline.
+    pub fn schedule(&self) -> &Schedule {
+        &self.schedule
+    }
+
+    /// Whether the call is in the local queue.
+    pub fn is_in_local_queue(&self) -> bool {
+        self.is_in_local_queue
+    }
+
+    /// Whether the call has an entry in the backend's queue, or an unread event for that entry.
+    pub fn has_entry(&self) -> bool {
+        self.has_entry
+    }
+
+    /// Whether the call is in either queue, so that other calls can affect it.
+    pub fn is_in_any_queue(&self) -> bool {
+        self.is_in_local_queue || self.has_entry
+    }
+}
+
+/// Choosing the next action.
+impl AcquireState {
+    /// Advances the state machine. No wait that it returns goes past the deadline.
+    pub fn next(
+        &mut self,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        let action = self.transition(local, status, now);
         let deadline = self.schedule.deadline();
-        match next {
-            Next::Wait(_) | Next::Listen if deadline.is_some_and(|end| end <= now) => {
-                Next::End(self.told(line, sight, now))
+        match action {
+            Action::Wait(_) | Action::AwaitSubscription
+                if deadline.is_some_and(|end| end <= now) =>
+            {
+                Action::GiveUp(self.reason_at_deadline(local, status, now))
             }
-            Next::Wait(until) => Next::Wait([until, deadline].into_iter().flatten().min()),
-            next => next,
+            Action::Wait(until) => Action::Wait([until, deadline].into_iter().flatten().min()),
+            action => action,
         }
     }
 
-    fn look(&mut self, line: &mut LocalQueue, sight: &impl Sight, now: Instant) -> Next {
-        if self.leaving.is_done {
-            return self.waits_until(self.schedule.wait_end(), line, sight, now);
+    fn transition(
+        &mut self,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        if self.withdrawal == Withdrawal::Done {
+            return self.wait_or_give_up(self.schedule.wait_end(), local, status, now);
         }
-        // After trouble, it asks whether it still has its place.
-        if self.standing.has_place && sight.hears() && self.patience.failure().is_none() {
-            self.standing.step_out(line);
-            // Whoever has left hears no more of the store's silence.
-            let is_silent = sight.trouble().is_some();
-            let end = self.schedule.wait_end();
-            let leaves = if is_silent { end } else { self.makes_way_at(end, line) };
-            if leaves.is_some_and(|at| at <= now) && end > Some(now) {
-                self.standing.give_up_place(line);
-                self.leaving.has_begun = true;
-                return self.ask(RequestKind::LeaveQueue, false, line, now);
+        // After a failure, the call must send a request to learn whether it still has its entry.
+        if self.has_entry && status.is_subscribed() && self.budget.failure().is_none() {
+            return self.wait_for_handoff(local, status, now);
+        }
+        // Confirming a grant overtakes no other call, and the backend does not reserve the lock
+        // until the next scheduled try.
+        if take(&mut self.must_confirm_grant) && !status.is_subscribed() {
+            return self.send(RequestKind::TryOnce, true, local, now);
+        }
+        match self.phase {
+            Phase::InFlight { .. } => Action::Wait(None),
+            Phase::BackoffUntil(until) if now < until => Action::Wait(Some(until)),
+            Phase::RetryAt(scheduled) => self.retry_when_due(scheduled, local, status, now),
+            Phase::Ready | Phase::BackoffUntil(_) | Phase::Overdue(_) => {
+                self.send_in_order(false, local, status, now)
             }
-            return self.waits_until(leaves, line, sight, now);
         }
-        // It passes nobody, and the lock is not kept for it until its next try.
-        if std::mem::take(&mut self.is_handed) && !sight.hears() {
-            return self.ask(RequestKind::TryOnce, true, line, now);
+    }
+
+    /// Waits in the backend's queue, and leaves it shortly before the wait ends.
+    fn wait_for_handoff(
+        &mut self,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        self.leave_local_queue(local);
+        // While the backend fails, the call stays: without an entry it would no longer see the error.
+        let is_failing = status.error().is_some();
+        let end = self.schedule.wait_end();
+        let leave_at = if is_failing { end } else { self.withdrawal_time(end, local) };
+        if leave_at.is_some_and(|at| at <= now) && end > Some(now) {
+            self.remove_entry(local);
+            self.withdrawal = Withdrawal::Started;
+            return self.send(RequestKind::LeaveQueue, false, local, now);
         }
-        // Whether it tries for others, outside its schedule.
-        let mut is_called = false;
-        match self.doing {
-            Doing::Asks { .. } => return Next::Wait(None),
-            Doing::Pauses(until) if now < until => return Next::Wait(Some(until)),
-            Doing::Rests(own) => {
-                let due = line.next_try(own);
-                if now < due
-                    && !line.is_attempt_requested(self.standing.order)
-                    && !sight.has_queue()
-                {
-                    return Next::Wait(Some(due));
-                }
-                is_called = now < own;
-            }
-            _ => {}
+        self.wait_or_give_up(leave_at, local, status, now)
+    }
+
+    /// Retries at the `scheduled` time, or earlier if another call needs a try or queueing has
+    /// become possible.
+    fn retry_when_due(
+        &mut self,
+        scheduled: Instant,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        let due = local.next_try(scheduled);
+        if now < due && !local.is_attempt_requested(self.sequence) && !status.can_queue() {
+            return Action::Wait(Some(due));
         }
-        let question = self.question(sight);
-        let waits_for_messages =
-            self.lines_up && !self.standing.has_place && sight.expects_messages();
-        let would_pass = !sight.hears() && line.has_queued_before(self.standing.order);
-        let waits = waits_for_messages || would_pass || !line.is_empty();
-        if waits || self.asks_for_all(question, line) {
-            self.stand(line);
+        self.send_in_order(now < scheduled, local, status, now)
+    }
+
+    /// Sends a request if no earlier call comes first. Otherwise waits in the local queue.
+    fn send_in_order(
+        &mut self,
+        is_unscheduled: bool,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        let kind = self.request_kind(status);
+        let awaits_subscription =
+            self.waits_for_subscription && !self.has_entry && status.is_subscription_pending();
+        let would_overtake = !status.is_subscribed() && local.has_queued_before(self.sequence);
+        let may_have_to_wait = awaits_subscription || would_overtake || !local.is_empty();
+        if may_have_to_wait || self.sends_for_all(kind, local) {
+            self.join_local_queue(local);
         }
-        if waits_for_messages {
-            return Next::Listen;
+        if awaits_subscription {
+            return Action::AwaitSubscription;
         }
-        if line.may_send(self.standing.order, question) && !would_pass {
-            let end = self.makes_way_at(self.schedule.deadline(), line);
-            // Who has a place keeps it, so others would pass it there.
-            let polls = question == RequestKind::TryOnce && !self.standing.has_place;
-            if polls && end.is_some_and(|end| end <= now) {
-                // It would be gone before the answer, and what that brings would have to be undone first.
-                let told = self.told(line, sight, now);
-                self.standing.step_out(line);
-                if told != End::Taken {
-                    return Next::End(told);
-                }
-                self.leaving.is_done = true;
-                return self.waits_until(self.schedule.deadline(), line, sight, now);
-            }
-            return self.ask(question, is_called, line, now);
+        if would_overtake || !local.may_send(self.sequence, kind) {
+            return self.wait_for_turn(local, status, now);
         }
-        if !std::mem::replace(&mut self.has_stood, true) && self.schedule.deadline().is_some() {
-            // Its first try, which another makes for it.
-            line.request_attempt();
+        // A call with an entry keeps polling. It keeps the entry, so others would overtake it.
+        let may_stop = kind == RequestKind::TryOnce && !self.has_entry;
+        let stop_at = self.withdrawal_time(self.schedule.deadline(), local);
+        if may_stop && stop_at.is_some_and(|at| at <= now) {
+            return self.stop_polling(local, status, now);
         }
-        if let Some(trouble) = line.blocking_failure(self.standing.order).cloned() {
-            return match self.patience.inherit(trouble, self.schedule.started(), now) {
-                Ok(()) => Next::Wait(Some(now + self.patience.remaining(now))),
-                Err(error) => Next::End(End::Failed(error)),
+        self.send(kind, is_unscheduled, local, now)
+    }
+
+    /// Skips a poll whose reply would arrive after the deadline. A grant in that reply would have
+    /// to be rolled back before the next call could try.
+    fn stop_polling(
+        &mut self,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        let reason = self.reason_at_deadline(local, status, now);
+        self.leave_local_queue(local);
+        if reason != GiveUpReason::Busy {
+            return Action::GiveUp(reason);
+        }
+        self.withdrawal = Withdrawal::Done;
+        self.wait_or_give_up(self.schedule.deadline(), local, status, now)
+    }
+
+    /// Waits in the local queue behind earlier calls and their rollbacks.
+    fn wait_for_turn(
+        &mut self,
+        local: &mut LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        if !replace(&mut self.has_waited, true) && self.schedule.deadline().is_some() {
+            // The head of the local queue makes this call's first try on its behalf.
+            local.request_attempt();
+        }
+        if let Some(failure) = local.blocking_failure(self.sequence).cloned() {
+            return match self.budget.inherit(failure, self.schedule.started(), now) {
+                Ok(()) => Action::Wait(Some(now + self.budget.remaining(now))),
+                Err(error) => Action::GiveUp(GiveUpReason::Failed(error)),
             };
         }
-        match (self.doing, self.schedule.wait_end()) {
-            (Doing::Listens(end), _) => {
-                // What others are told does not say what became of its own question, if that was lost. Its turn
-                // to ask again comes soon, unless those before it poll for good.
-                let is_lost = self.patience.failure().is_some();
-                let asks_again = is_lost && (sight.has_queue() || !sight.hears());
-                let is_answered = line.busy_replies(self.standing.order) > 0;
-                // Whoever asks for all has no answer while the store settles.
-                let end = if is_answered && !asks_again || sight.trouble().is_some() {
-                    now
-                } else if is_answered {
-                    end.min(now + MIN_REPLY_TIMEOUT)
-                } else {
-                    end
-                };
-                self.doing = Doing::Listens(end);
-                match self.waits_until(Some(end), line, sight, now) {
-                    Next::Wait(_) => Next::Wait(Some(end.min(now + LOOK))),
-                    next => next,
-                }
-            }
+        match (self.phase, self.schedule.wait_end()) {
+            (Phase::Overdue(until), _) => self.wait_for_any_reply(until, local, status, now),
             (_, Some(end)) if end <= now => {
-                line.await_any_reply(self.standing.order);
-                self.doing = Doing::Listens(now + self.patience.limit());
-                Next::Wait(Some(now + LOOK))
+                local.await_any_reply(self.sequence);
+                self.phase = Phase::Overdue(now + self.budget.limit());
+                Action::Wait(Some(now + OVERDUE_CHECK_INTERVAL))
             }
-            (_, end) => Next::Wait(end),
+            (_, end) => Action::Wait(end),
         }
     }
 
-    /// When it [makes way](super::leaving) if its time is over at `end`.
-    fn makes_way_at(&self, end: Option<Instant>, line: &LocalQueue) -> Option<Instant> {
-        Some(begins_at(self.schedule.started(), end?, line.round_trip()))
+    /// Lets an overdue call wait, at most `until`, for a reply to any call of the local queue.
+    fn wait_for_any_reply(
+        &mut self,
+        until: Instant,
+        local: &LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        // A reply to another call does not reveal the outcome of this call's own failed request.
+        // Its turn to resend comes soon, unless the calls ahead of it poll indefinitely.
+        let has_failed = self.budget.failure().is_some();
+        let will_resend = has_failed && (status.can_queue() || !status.is_subscribed());
+        let has_reply = local.busy_replies(self.sequence) > 0;
+        // During the failover grace period, the head of the local queue gets no reply either.
+        let until = if has_reply && !will_resend || status.error().is_some() {
+            now
+        } else if has_reply {
+            until.min(now + MIN_REPLY_TIMEOUT)
+        } else {
+            until
+        };
+        self.phase = Phase::Overdue(until);
+        self.wait_or_give_up(Some(until.min(now + OVERDUE_CHECK_INTERVAL)), local, status, now)
     }
 
-    fn question(&self, sight: &impl Sight) -> RequestKind {
-        match self.schedule.waits() && sight.has_queue() {
-            true if self.leaving.has_begun => RequestKind::LeaveQueue,
-            true => RequestKind::JoinQueue,
+    /// Starts a request, unless failures of the calls ahead have used up the retry budget.
+    fn send(
+        &mut self,
+        kind: RequestKind,
+        is_unscheduled: bool,
+        local: &mut LocalQueue,
+        now: Instant,
+    ) -> Action {
+        if take(&mut self.has_waited) {
+            self.schedule.skip_missed(now);
+            if let Some(failure) = local.failure().cloned()
+                && let Err(error) = self.budget.inherit(failure, self.schedule.started(), now)
+            {
+                return Action::GiveUp(GiveUpReason::Failed(error));
+            }
+        }
+        let for_all = self.sends_for_all(kind, local);
+        self.phase = Phase::InFlight { since: now, is_unscheduled, for_all };
+        Action::Send(kind)
+    }
+
+    /// Waits until `end`, or gives up if `end` has passed.
+    fn wait_or_give_up(
+        &self,
+        end: Option<Instant>,
+        local: &LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> Action {
+        match end {
+            Some(end) if end <= now => Action::GiveUp(self.reason_at_deadline(local, status, now)),
+            end => Action::Wait(end),
+        }
+    }
+
+    /// The result of a call whose time has run out.
+    pub fn reason_at_deadline(
+        &self,
+        local: &LocalQueue,
+        status: &impl BackendStatus,
+        now: Instant,
+    ) -> GiveUpReason {
+        let inherited = local.failure().cloned().map(Failure::into_shared_error);
+        // The backend's error comes first: nothing is sent during the failover grace period, so the
+        // error of the last request may be long out of date.
+        let error = status.error().or_else(|| self.budget.error()).or(inherited);
+        let in_flight = local.in_flight_since().map(|since| now - since);
+        let stalled = in_flight.filter(|in_flight| *in_flight >= MIN_REPLY_TIMEOUT);
+        let has_busy_reply = self.withdrawal == Withdrawal::Done
+            || status.is_busy()
+            || local.busy_replies(self.sequence) > 0;
+        let waited = stalled.unwrap_or(now - self.schedule.started());
+        GiveUpReason::at_deadline(error, has_busy_reply && stalled.is_none(), waited)
+    }
+
+    fn request_kind(&self, status: &impl BackendStatus) -> RequestKind {
+        match self.schedule.waits() && status.can_queue() {
+            true if self.withdrawal == Withdrawal::NotStarted => RequestKind::JoinQueue,
+            true => RequestKind::LeaveQueue,
             false => RequestKind::TryOnce,
         }
     }
 
-    /// Whether it stays in line while it asks, and holds up all behind it.
-    fn asks_for_all(&self, question: RequestKind, line: &LocalQueue) -> bool {
-        let polls = self.schedule.waits() && question == RequestKind::TryOnce;
-        (polls && line.keeps(Rule::OneForAll))
-            || (line.failure().is_some() && line.keeps(Rule::Failure))
+    /// Whether the call stays in the local queue during a request, and blocks the calls behind it.
+    fn sends_for_all(&self, kind: RequestKind, local: &LocalQueue) -> bool {
+        let polls = self.schedule.waits() && kind == RequestKind::TryOnce;
+        (polls && local.keeps(Rule::OneForAll))
+            || (local.failure().is_some() && local.keeps(Rule::Failure))
     }
 
-    fn ask(
-        &mut self,
-        question: RequestKind,
-        is_called: bool,
-        line: &mut LocalQueue,
-        now: Instant,
-    ) -> Next {
-        if std::mem::take(&mut self.has_stood) {
-            self.schedule.skip_missed(now);
-            let began = self.schedule.started();
-            if let Some(trouble) = line.failure().cloned()
-                && let Err(error) = self.patience.inherit(trouble, began, now)
-            {
-                return Next::End(End::Failed(error));
+    /// When to withdraw from a wait that lasts until `end`.
+    fn withdrawal_time(&self, end: Option<Instant>, local: &LocalQueue) -> Option<Instant> {
+        let end = end?;
+        let wait = end - self.schedule.started();
+        Some(end - (2 * local.round_trip()).min(wait / 4).min(MAX_WITHDRAWAL_MARGIN))
+    }
+}
+
+/// Events that the driver reports.
+impl AcquireState {
+    /// The request was sent. The next call may now send, unless this request is on behalf of all.
+    pub fn on_sent(&mut self, local: &mut LocalQueue) {
+        match self.phase {
+            Phase::InFlight { since, for_all: true, .. } => {
+                local.sent_for_all(self.sequence, since)
             }
-        }
-        let for_all = self.asks_for_all(question, line);
-        self.doing = Doing::Asks { since: now, is_called, for_all };
-        Next::Ask(question)
-    }
-
-    /// Waits until `end`, if there is one, and then is told.
-    fn waits_until(
-        &self,
-        end: Option<Instant>,
-        line: &LocalQueue,
-        sight: &impl Sight,
-        now: Instant,
-    ) -> Next {
-        match end {
-            Some(end) if end <= now => Next::End(self.told(line, sight, now)),
-            end => Next::Wait(end),
+            _ => self.leave_local_queue(local),
         }
     }
 
-    /// Its question is on its way: the next caller may ask, unless this one asks for all.
-    pub fn sent(&mut self, line: &mut LocalQueue) {
-        match self.doing {
-            Doing::Asks { since, for_all: true, .. } => {
-                line.sent_for_all(self.standing.order, since)
-            }
-            _ => self.standing.step_out(line),
-        }
+    /// The backend added an entry for this call to its queue.
+    pub fn on_queued(&mut self, local: &mut LocalQueue, now: Instant) {
+        self.record_busy_reply(local, now);
+        local.queued(self.sequence);
+        (self.has_entry, self.has_waited, self.phase) = (true, true, Phase::Ready);
     }
 
-    /// It has a place in the store's queue.
-    pub fn queued(&mut self, line: &mut LocalQueue, now: Instant) {
-        self.is_answered(line, now);
-        self.standing.take_place(line);
-        (self.has_stood, self.doing) = (true, Doing::Stands);
-    }
-
-    /// It was told that the lock is taken. Returns what its caller is told, if that was its last try.
-    pub fn refused(&mut self, line: &mut LocalQueue, now: Instant) -> Option<End> {
-        self.is_answered(line, now);
-        let is_called = matches!(self.doing, Doing::Asks { is_called: true, .. });
-        if self.leaving.has_begun {
-            // Its caller is told so only when its time is over.
-            self.standing.step_out(line);
-            self.leaving.is_done = true;
+    /// The backend replied "busy". Returns the call's result if that was its last try.
+    pub fn on_busy(&mut self, local: &mut LocalQueue, now: Instant) -> Option<GiveUpReason> {
+        self.record_busy_reply(local, now);
+        if self.withdrawal != Withdrawal::NotStarted {
+            // The caller gets the result only when its wait ends.
+            self.leave_local_queue(local);
+            self.withdrawal = Withdrawal::Done;
             return None;
         }
-        if !is_called && self.schedule.tried() {
-            return Some(End::Taken);
+        let is_unscheduled = matches!(self.phase, Phase::InFlight { is_unscheduled: true, .. });
+        if !is_unscheduled && self.schedule.record_try() {
+            return Some(GiveUpReason::Busy);
         }
-        self.stand(line);
-        self.doing = Doing::Rests(self.schedule.next_try(line.last_reply().unwrap_or(now)));
+        self.join_local_queue(local);
+        self.phase = Phase::RetryAt(self.schedule.next_try(local.last_reply().unwrap_or(now)));
         None
     }
 
-    fn is_answered(&mut self, line: &mut LocalQueue, now: Instant) {
-        self.patience.reset();
-        line.found_busy(self.standing.order, self.schedule.waits(), now - self.asked(now), now);
-    }
-
-    /// When it asked, if it did.
-    fn asked(&self, now: Instant) -> Instant {
-        if let Doing::Asks { since, .. } = self.doing { since } else { now }
-    }
-
-    /// Its question has failed. Returns what its caller is told, if another try is useless. From now on the
-    /// callers of this process try one after the other, until one is answered.
-    pub fn failed(
+    /// The request failed. Returns the call's result if it must not retry. From now on, this
+    /// process sends one request for the lock at a time, until one of them gets a reply.
+    pub fn on_error(
         &mut self,
         error: Error,
-        line: &mut LocalQueue,
+        local: &mut LocalQueue,
         now: Instant,
         jitter: f64,
-    ) -> Option<End> {
-        let borne = self.patience.record(error, self.asked(now), now);
-        self.stand(line);
-        line.failed(self.standing.order, self.patience.failure().cloned());
-        self.doing =
-            Doing::Pauses(now + self.patience.next_delay(now, self.schedule.deadline(), jitter));
-        borne.err().map(End::Failed)
+    ) -> Option<GiveUpReason> {
+        let recorded = self.budget.record(error, self.sent_at().unwrap_or(now), now);
+        self.join_local_queue(local);
+        local.failed(self.sequence, self.budget.failure().cloned());
+        let delay = self.budget.next_delay(now, self.schedule.deadline(), jitter);
+        self.phase = Phase::BackoffUntil(now + delay);
+        recorded.err().map(GiveUpReason::Failed)
     }
 
-    /// There is news from the queue, where it has no place any more. `must_ask`: too little is left of the
-    /// grant, or it is not proven. Then the caller asks again, which renews the lock if it is still its own.
-    pub fn hears(
+    /// An event has ended the call's entry in the backend's queue. Returns an action if the event
+    /// decides the call.
+    ///
+    /// `must_confirm` means that a grant is nearly expired or not yet safe to use. The call then
+    /// sends another request, which renews the lock if the call still owns it.
+    pub fn on_waiter_event(
         &mut self,
-        news: WaiterEvent,
-        must_ask: bool,
-        line: &mut LocalQueue,
-    ) -> Option<Next> {
-        self.standing.give_up_place(line);
-        match news {
-            WaiterEvent::Granted(grant) if !must_ask => Some(Next::Hold(grant)),
+        event: WaiterEvent,
+        must_confirm: bool,
+        local: &mut LocalQueue,
+    ) -> Option<Action> {
+        self.remove_entry(local);
+        match event {
+            WaiterEvent::Granted(grant) if !must_confirm => Some(Action::Acquired(grant)),
             WaiterEvent::Granted(_) | WaiterEvent::Provisional => {
-                self.is_handed = true;
+                self.must_confirm_grant = true;
                 None
             }
             WaiterEvent::Requeue => None,
-            WaiterEvent::Failed(error) => Some(Next::End(End::Failed(error))),
+            WaiterEvent::Failed(error) => Some(Action::GiveUp(GiveUpReason::Failed(error))),
         }
     }
 
-    /// What its caller is told now that its time is over.
-    pub fn told(&self, line: &LocalQueue, sight: &impl Sight, now: Instant) -> End {
-        let of_another = line.failure().cloned().map(Failure::into_shared_error);
-        // Nobody asks while the store settles, so what went wrong with the last question may be long past.
-        let trouble = sight.trouble().or_else(|| self.patience.error()).or(of_another);
-        let silence = line.in_flight_since().map(|since| now - since);
-        let silence = silence.filter(|silence| *silence >= MIN_REPLY_TIMEOUT);
-        let is_told =
-            self.leaving.is_done || sight.is_taken() || line.busy_replies(self.standing.order) > 0;
-        let is_taken = is_told && silence.is_none();
-        told(trouble, is_taken, silence.unwrap_or(now - self.schedule.started()))
+    fn record_busy_reply(&mut self, local: &mut LocalQueue, now: Instant) {
+        self.budget.reset();
+        let round_trip = now - self.sent_at().unwrap_or(now);
+        local.found_busy(self.sequence, self.schedule.waits(), round_trip, now);
     }
 
-    fn stand(&mut self, line: &mut LocalQueue) {
-        self.standing.join(line, self.schedule.retry_delay());
+    fn sent_at(&self) -> Option<Instant> {
+        if let Phase::InFlight { since, .. } = self.phase { Some(since) } else { None }
+    }
+}
+
+/// Queue membership.
+impl AcquireState {
+    /// Leaves both queues, because the call has the lock or has given up.
+    pub fn leave_queues(&mut self, local: &mut LocalQueue) {
+        self.leave_local_queue(local);
+        self.remove_entry(local);
     }
 
-    /// When it tries, and when it ends.
-    pub fn schedule(&self) -> &Schedule {
-        &self.schedule
+    /// Transfers the queue entry to a parked waiter, so that ending this state does not remove it.
+    pub fn park(&mut self) {
+        self.has_entry = false;
+    }
+
+    /// Turns an initial state into that of a call that only waits in the backend's queue.
+    pub fn unparked(mut self) -> Self {
+        self.budget.reset();
+        (self.has_entry, self.has_waited) = (true, true);
+        self
+    }
+
+    fn join_local_queue(&mut self, local: &mut LocalQueue) {
+        if !replace(&mut self.is_in_local_queue, true) {
+            local.join(self.sequence, self.is_shared, self.schedule.retry_delay());
+        }
+    }
+
+    fn leave_local_queue(&mut self, local: &mut LocalQueue) {
+        if take(&mut self.is_in_local_queue) {
+            local.leave(self.sequence);
+        }
+    }
+
+    fn remove_entry(&mut self, local: &mut LocalQueue) {
+        if take(&mut self.has_entry) {
+            local.unqueued(self.sequence);
+        }
     }
 }

@@ -1,47 +1,48 @@
-//! Taking a lock away from whoever holds it.
+//! Stealing: taking a lock from its current holder.
 
 use tokio::time::Instant;
 
-use super::attempt::Claim;
+use super::attempt::Attempt;
 use super::schedule::{Schedule, within};
-use super::state::told;
+use super::state::GiveUpReason;
 use crate::backend::Backend;
 use crate::error::Result;
 use crate::lease::Grant;
 use crate::locker::Locker;
 
 impl<B: Backend> Locker<B> {
-    /// Takes the lock of `claim` from whoever holds it. If that does not succeed by the deadline of
-    /// `schedule`, it is an error, since no holder can be in the way.
-    pub(crate) async fn steal(
+    /// Takes the lock of `attempt` from its current holder. Missing the deadline of `schedule` is
+    /// always an error and never "busy", because no holder can block a steal.
+    pub(super) async fn steal(
         &self,
-        claim: &mut Claim<B>,
+        attempt: &mut Attempt<B>,
         schedule: &Schedule,
-        lines_up: bool,
+        waits_for_subscription: bool,
     ) -> Result<Grant> {
         let mut budget = self.retry_budget();
         let stolen = async {
-            if self.awaits_subscription(lines_up) {
+            if self.awaits_subscription(waits_for_subscription) {
                 self.subscription_ready().await;
             }
-            // Not `RetryBudget::retry`, whose attempts cannot borrow mutably.
+            // `RetryBudget::retry` does not fit, because its closure cannot lend out `attempt`
+            // mutably.
             let grant = loop {
                 let sent_at = Instant::now();
-                match claim.steal().await {
+                match attempt.steal().await {
                     Ok(grant) => break grant,
                     Err(error) => budget.back_off(error, sent_at).await?,
                 }
             };
-            self.leases().revoke_key(claim.key(), grant.token);
+            self.leases().revoke_key(attempt.key(), grant.token);
             Ok(grant)
         };
         match within(schedule.deadline(), stolen).await {
             Some(stolen) => stolen,
             None => {
-                let trouble = budget.error().or_else(|| self.waiters.grace_period_error());
+                let error = budget.error().or_else(|| self.waiters.grace_period_error());
                 let waited = schedule.elapsed();
-                self.tell(claim, told(trouble, false, waited))?;
-                Err(self.waiters.timeout_error(claim.is_open(), waited))
+                self.busy_or_error(attempt, GiveUpReason::at_deadline(error, false, waited))?;
+                Err(self.waiters.timeout_error(attempt.needs_rollback(), waited))
             }
         }
     }

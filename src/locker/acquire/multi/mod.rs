@@ -1,4 +1,5 @@
-//! Several locks at once, or none of them: carries out what the [rules](crate::locker::acquire::multi::state) say.
+//! Atomic multi-lock acquisition: the driver for the [state machine](state) that gets all locks or
+//! none. `sequential` acquires them one after another instead.
 
 use std::collections::HashMap;
 
@@ -6,29 +7,27 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::attempt::Claim;
-use super::attempt::multi::Attempts;
-use super::driver::Caller;
+use super::attempt::{Attempt, MultiOutcome};
+use super::driver::Driver;
 use super::schedule::within;
-use super::state::{Call, End};
+use super::state::{AcquireState, GiveUpReason};
 use crate::backend::{Backend, Mode, SharedStr};
 use crate::error::{Error, Result};
-use crate::id;
 use crate::lease::Grant;
 use crate::locker::{Acquire, Lock, Locker};
 use crate::retry::MIN_REPLY_TIMEOUT;
 use crate::waiters::RollbackDone;
 use crate::waiters::local_queue::RequestKind;
 use crate::waiters::table::KeyWaiters;
-use state::{Next, Several, Sight};
+use state::{Action, LockStatus, MultiAcquireState};
 
 mod sequential;
 pub mod state;
 
 impl<B: Backend> Locker<B> {
-    /// Acquires the locks of all `keys`, waiting for them as the schedule says; `request` says
-    /// everything but the keys. All have the same token. Returns `None` if some were taken all that
-    /// time.
+    /// Acquires the locks of all `keys` atomically, with one fencing token for all. `request`
+    /// supplies every option except the key. Returns `None` if the locks were never all available
+    /// within its schedule.
     ///
     /// Dropping the future gives up, as with [`Locker::acquire`].
     pub async fn acquire_all(
@@ -36,102 +35,111 @@ impl<B: Backend> Locker<B> {
         keys: Vec<SharedStr>,
         request: Acquire,
     ) -> Result<Option<Vec<Lock>>> {
-        let claim = |key: SharedStr| {
-            let waiter = request.waiter(id::unique(self.backend().process(), request.group));
-            Claim::new(self.waiters.clone(), key, waiter, request.schedule.waits())
-        };
-        let mut in_order = keys.clone();
-        in_order.sort();
-        let mut claims: Vec<Claim<B>> = in_order.into_iter().map(claim).collect();
-        let mut several = Several::new(request.schedule.clone(), self.retry_limit);
-        let deadline = several.schedule().deadline();
-        let granted = match within(deadline, self.granted_all(&mut claims, &mut several)).await {
+        let attempt = |key| self.new_attempt(key, &request);
+        let mut sorted_keys = keys.clone();
+        sorted_keys.sort();
+        let mut attempts: Vec<Attempt<B>> = sorted_keys.into_iter().map(attempt).collect();
+        let mut state = MultiAcquireState::new(request.schedule.clone(), self.retry_limit);
+        let deadline = state.schedule().deadline();
+        let granted = match within(deadline, self.run_multi(&mut attempts, &mut state)).await {
             Some(granted) => granted?,
             None => {
-                several.time_is_over(self.waiters.grace_period_error(), Instant::now());
-                self.granted_all(&mut claims, &mut several).await?
+                state.on_deadline(self.waiters.grace_period_error(), Instant::now());
+                self.run_multi(&mut attempts, &mut state).await?
             }
         };
-        Ok(granted.map(|(grant, attempts)| {
-            let keep = |claim| self.keep(claim, &request, grant, attempts);
-            let mut locks: HashMap<SharedStr, Lock> =
-                claims.into_iter().map(|claim| (claim.key().clone(), keep(claim))).collect();
+        Ok(granted.map(|(grant, requests)| {
+            let keep = |attempt| self.keep(attempt, &request, grant, requests);
+            let mut locks: HashMap<SharedStr, Lock> = attempts
+                .into_iter()
+                .map(|attempt| (attempt.key().clone(), keep(attempt)))
+                .collect();
             keys.iter().filter_map(|key| locks.remove(key)).collect()
         }))
     }
 
-    /// The grant for all locks, and how often all were asked for.
-    async fn granted_all(
+    /// Runs the state machine. Returns the grant and the number of multi-lock requests.
+    async fn run_multi(
         &self,
-        claims: &mut [Claim<B>],
-        several: &mut Several,
+        attempts: &mut [Attempt<B>],
+        state: &mut MultiAcquireState,
     ) -> Result<Option<(Grant, u64)>> {
-        let mut attempts = 1;
-        let mut given_back = FuturesUnordered::<RollbackDone>::new();
-        let mut locks: Vec<Sight> = Vec::new();
-        while !claims.is_empty() {
+        let mut requests = 1;
+        let mut rollbacks = FuturesUnordered::<RollbackDone>::new();
+        let mut locks: Vec<LockStatus> = Vec::new();
+        while !attempts.is_empty() {
             if locks.is_empty() {
-                locks.extend(claims.iter().map(|claim| self.sight(claim)));
+                locks.extend(attempts.iter().map(|attempt| self.lock_status(attempt)));
             }
-            match several.next(&locks, Instant::now()) {
-                Next::Ask => {
-                    undone(&mut given_back).await;
-                    match Claim::attempt_all(claims).await {
-                        Ok(Attempts::Held(grant)) => return Ok(Some((grant, attempts))),
-                        Ok(Attempts::Taken(number)) => {
-                            attempts += 1;
-                            several.refused(number, Instant::now());
+            match state.next(&locks, Instant::now()) {
+                Action::Send => {
+                    await_rollbacks(&mut rollbacks).await;
+                    match Attempt::acquire_all(attempts).await {
+                        Ok(MultiOutcome::Granted(grant)) => return Ok(Some((grant, requests))),
+                        Ok(MultiOutcome::Busy(index)) => {
+                            requests += 1;
+                            state.on_busy(index, Instant::now());
                         }
-                        Err(error) => several.failed(error, Instant::now(), rand::random()),
+                        Err(error) => state.on_error(error, Instant::now(), rand::random()),
                     }
                 }
-                Next::GiveBack(number) => {
-                    given_back.push(claims[number].roll_back());
-                    // There may be thousands: to look at all of them again for each would take seconds.
-                    locks[number].may_be_ours = false;
+                Action::RollBack(index) => {
+                    rollbacks.push(attempts[index].roll_back());
+                    // Update only this status. Rereading thousands of them after each rollback
+                    // would take seconds.
+                    locks[index].may_be_ours = false;
                     continue;
                 }
-                // Where there is no queue, the store refuses this at once, whoever else is in line.
-                Next::WaitFor(number)
-                    if attempts == 1 && self.has_no_queue(claims[number].key()).await =>
+                // A backend in polling mode rejects multi-lock requests, so get that error now
+                // instead of waiting in the local queue.
+                Action::WaitFor(index)
+                    if requests == 1 && self.has_no_queue(attempts[index].key()).await =>
                 {
-                    several.handed(number, false);
+                    state.on_granted(index, false);
                 }
-                // Nor does it take locks that lie apart.
-                Next::WaitFor(_) if self.lie_apart(claims) => return Err(Error::CrossSlot),
-                Next::WaitFor(number) => {
-                    let (claim, mut schedule) = (&mut claims[number], several.schedule().clone());
+                // The backend would also reject keys in different hash slots.
+                Action::WaitFor(_) if self.spans_slots(attempts) => return Err(Error::CrossSlot),
+                Action::WaitFor(index) => {
+                    let (attempt, mut schedule) = (&mut attempts[index], state.schedule().clone());
                     schedule.skip_missed(Instant::now());
-                    if several.is_taken() {
-                        claim.was_refused_another();
+                    if state.is_busy() {
+                        attempt.mark_busy();
                     }
-                    let mut call =
-                        Call::new(claim.order(), false, schedule, self.retry_limit, false);
-                    let mut waiter = Caller::new(self, claim, &mut call);
-                    if Box::pin(waiter.granted()).await?.is_none() {
+                    let mut single = AcquireState::new(
+                        attempt.sequence(),
+                        false,
+                        schedule,
+                        self.retry_limit,
+                        false,
+                    );
+                    let mut driver = Driver::new(self, attempt, &mut single);
+                    if Box::pin(driver.run()).await?.is_none() {
                         return Ok(None);
                     }
-                    drop(waiter);
-                    several.handed(number, claims[number].was_contended());
+                    drop(driver);
+                    state.on_granted(index, attempts[index].was_contended());
                 }
-                Next::Pause(until) => sleep_until(until).await,
-                // Or its caller's next try would stand behind this one, be handed that lock alone, and so on for ever.
-                Next::End(End::Taken) if !several.schedule().waits() => {
-                    let held = claims.iter_mut().filter(|claim| claim.is_open());
-                    given_back.extend(held.map(Claim::roll_back));
-                    undone(&mut given_back).await;
+                Action::Sleep(until) => sleep_until(until).await,
+                // Finish the rollback first. Otherwise the caller's next try would queue behind
+                // this one, be handed only that lock, and so on forever.
+                Action::GiveUp(GiveUpReason::Busy) if !state.schedule().waits() => {
+                    let held = attempts.iter_mut().filter(|attempt| attempt.needs_rollback());
+                    rollbacks.extend(held.map(Attempt::roll_back));
+                    await_rollbacks(&mut rollbacks).await;
                     return Ok(None);
                 }
-                Next::End(end) => return self.tell(&claims[0], end).map(|()| None),
+                Action::GiveUp(reason) => {
+                    return self.busy_or_error(&attempts[0], reason).map(|()| None);
+                }
             }
             locks.clear();
         }
         Ok(None)
     }
 
-    fn lie_apart(&self, claims: &[Claim<B>]) -> bool {
-        let part = |claim: &Claim<B>| self.backend().slot_of(claim.key());
-        claims.windows(2).any(|two| part(&two[0]) != part(&two[1]))
+    fn spans_slots(&self, attempts: &[Attempt<B>]) -> bool {
+        let slot = |attempt: &Attempt<B>| self.backend().slot_of(attempt.key());
+        attempts.windows(2).any(|pair| slot(&pair[0]) != slot(&pair[1]))
     }
 
     async fn has_no_queue(&self, key: &SharedStr) -> bool {
@@ -142,16 +150,18 @@ impl<B: Backend> Locker<B> {
         self.waiters.has_no_queue()
     }
 
-    fn sight(&self, claim: &Claim<B>) -> Sight {
-        let may_ask =
-            |callers: &mut KeyWaiters| callers.local.may_send(claim.order(), RequestKind::TryOnce);
-        let may_ask =
-            self.waiters.has_no_queue() || self.waiters.callers.with(claim.key(), may_ask);
-        Sight { may_be_ours: claim.is_open(), may_ask }
+    fn lock_status(&self, attempt: &Attempt<B>) -> LockStatus {
+        let may_send = |callers: &mut KeyWaiters| {
+            callers.local.may_send(attempt.sequence(), RequestKind::TryOnce)
+        };
+        let may_send =
+            self.waiters.has_no_queue() || self.waiters.callers.with(attempt.key(), may_send);
+        LockStatus { may_be_ours: attempt.needs_rollback(), may_send }
     }
 }
 
-/// Waits until these are given back; not for long, since a store that says nothing will answer no question either.
-async fn undone(given_back: &mut FuturesUnordered<RollbackDone>) {
-    let _ = timeout(MIN_REPLY_TIMEOUT, async { while given_back.next().await.is_some() {} }).await;
+/// Waits for `rollbacks`, but only briefly: a backend that does not reply to them will not reply to
+/// the next request either.
+async fn await_rollbacks(rollbacks: &mut FuturesUnordered<RollbackDone>) {
+    let _ = timeout(MIN_REPLY_TIMEOUT, async { while rollbacks.next().await.is_some() {} }).await;
 }

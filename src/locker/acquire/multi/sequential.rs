@@ -1,8 +1,7 @@
-//! Several locks, one after the other.
+//! Sequential multi-lock acquisition: one lock after another.
 //!
-//! All callers take them in the order of their keys, so two that want the same locks never wait for
-//! each other. A caller keeps the locks it has while it waits for the next, so it waits in each queue
-//! only once.
+//! All callers acquire in key order, so two that need the same locks cannot deadlock. A caller
+//! keeps the locks that it has while it waits for the next, so it waits in each queue only once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,76 +21,80 @@ use crate::locker::{Acquire, Lock, Locker};
 use crate::retry::MIN_REPLY_TIMEOUT;
 
 impl<B: Backend> Locker<B> {
-    /// Acquires the locks of all `keys` one after the other, each with the time that is left;
-    /// `request` says everything but the keys. Those it has are renewed while it waits for the next;
-    /// if one is lost all the same, it starts over. Returns `None` if one was taken all that time.
+    /// Acquires the locks of all `keys` one after another, each within the remaining time.
+    /// `request` supplies every option except the key. Acquired locks are renewed during the wait
+    /// for the next; if one is lost anyway, the call starts over. Returns `None` if a lock stayed
+    /// busy.
     ///
-    /// Dropping the future gives up, as with [`Locker::acquire`], and gives back those it has.
+    /// Dropping the future gives up, as with [`Locker::acquire`], and releases the locks acquired
+    /// so far.
     pub async fn acquire_sequentially(
         &self,
         keys: Vec<SharedStr>,
         request: Acquire,
     ) -> Result<Option<Vec<Lock>>> {
-        let waits = Arc::new(());
-        let holder = Arc::downgrade(&waits);
-        let until_all_are_there = Some(Renewal { max_hold: None, holder, is_scoped: false });
-        let mut in_order = keys.clone();
-        in_order.sort();
-        let mut answered: Option<Instant> = None;
-        // Whether others had one of them since the call began.
-        let mut was_taken = false;
-        let mut was_stale = false;
+        let renewal_guard = Arc::new(());
+        let holder = Arc::downgrade(&renewal_guard);
+        let interim_renewal = Some(Renewal { max_hold: None, holder, is_scoped: false });
+        let mut sorted_keys = keys.clone();
+        sorted_keys.sort();
+        let mut last_reply: Option<Instant> = None;
+        // Whether any of the locks was busy during the call.
+        let mut was_contended = false;
+        let mut has_expired_before = false;
         loop {
-            let mut taken = Taken { locker: self, ttl: request.ttl, locks: HashMap::new() };
-            for key in &in_order {
-                let one = Acquire {
+            let mut acquired =
+                PartialLocks { locker: self, ttl: request.ttl, locks: HashMap::new() };
+            for key in &sorted_keys {
+                let single = Acquire {
                     key: key.clone(),
-                    schedule: request.schedule.again(),
-                    renewal: until_all_are_there.clone(),
+                    schedule: request.schedule.remaining(),
+                    renewal: interim_renewal.clone(),
                     ..request.clone()
                 };
-                let answer = self.acquire(one).await;
-                let is_well = answered.is_some_and(|at| at.elapsed() < MIN_REPLY_TIMEOUT);
-                let lock = match answer {
-                    // That is no failure of the store: others took too long.
-                    Err(error) if was_taken && is_well && error.is_timeout() => None,
-                    answer => answer?,
+                let result = self.acquire(single).await;
+                let is_responsive = last_reply.is_some_and(|at| at.elapsed() < MIN_REPLY_TIMEOUT);
+                let lock = match result {
+                    // The backend did not fail: other holders used up the time.
+                    Err(error) if was_contended && is_responsive && error.is_timeout() => None,
+                    result => result?,
                 };
                 let Some(lock) = lock else { return Ok(None) };
-                answered = Some(Instant::now());
-                was_taken |= lock.was_contended;
-                taken.locks.insert(key.clone(), lock);
+                last_reply = Some(Instant::now());
+                was_contended |= lock.was_contended;
+                acquired.locks.insert(key.clone(), lock);
             }
-            // They are held even if there is no time left for the answer.
-            let (deadline, ttl, asked) =
-                (request.schedule.deadline(), request.first_ttl(), BootInstant::now());
-            within(deadline, taken.extend(ttl)).await.transpose()?;
-            if taken.are_held() {
+            // The locks are still held if the deadline passes before the reply.
+            let (deadline, ttl, sent_at) =
+                (request.schedule.deadline(), request.initial_ttl(), BootInstant::now());
+            within(deadline, acquired.extend(ttl)).await.transpose()?;
+            if acquired.are_held() {
                 let waited = request.schedule.elapsed();
-                let locks = keys.iter().filter_map(|key| taken.locks.remove(key));
-                let hand_over = |lock: Lock| {
+                let locks = keys.iter().filter_map(|key| acquired.locks.remove(key));
+                let deliver = |lock: Lock| {
                     self.holds.deliver(&lock.id, request.renewal.clone());
                     Lock { waited, ..lock }
                 };
-                return Ok(Some(locks.map(hand_over).collect()));
+                return Ok(Some(locks.map(deliver).collect()));
             }
-            // Their time was over before we heard that we have them, as it may be each time.
-            let is_stale = BootInstant::now() - asked >= validity(ttl);
-            if is_stale && std::mem::replace(&mut was_stale, true) {
+            // The leases expired before the reply arrived. That could repeat forever, so retry only
+            // once.
+            let has_expired = BootInstant::now() - sent_at >= validity(ttl);
+            if has_expired && std::mem::replace(&mut has_expired_before, true) {
                 return Err(expired_grant());
             }
         }
     }
 }
 
-/// The locks that a caller has before it has all. If this is dropped, they are given back.
-struct Taken<'a, B: Backend> {
+/// The locks that a call has acquired so far. Dropping this releases them.
+struct PartialLocks<'a, B: Backend> {
     locker: &'a Locker<B>,
     ttl: Duration,
     locks: HashMap<SharedStr, Lock>,
 }
 
-impl<B: Backend> Taken<'_, B> {
+impl<B: Backend> PartialLocks<'_, B> {
     async fn extend(&self, ttl: Duration) -> Result<()> {
         let ttl = ttl.as_millis() as f64;
         let extended = self.locks.iter().map(|(key, lock)| self.locker.extend(key, &lock.id, ttl));
@@ -103,7 +106,7 @@ impl<B: Backend> Taken<'_, B> {
     }
 }
 
-impl<B: Backend> Drop for Taken<'_, B> {
+impl<B: Backend> Drop for PartialLocks<'_, B> {
     fn drop(&mut self) {
         for (key, lock) in self.locks.drain() {
             self.locker.roll_back(key, lock.id, self.ttl);

@@ -1,21 +1,21 @@
-//! One call that wants several locks at once, or none of them: when it asks, which lock it waits for, what
-//! it gives back, and what it is told. `tests/model/multi_lock.rs` goes through every order of events with these
-//! [rules](Rule), and again without each of them.
+//! The state machine of an atomic multi-lock acquire: when it sends a request, which lock it waits
+//! for, what it rolls back, and what it returns. It does no I/O. `tests/model/multi_lock.rs`
+//! model-checks it with all [rules](Rule), and again without each of them.
 //!
-//! While one of them is taken, the caller waits in the queue for that one, like anybody else, and
-//! holds nothing meanwhile. Once it is handed that one, it tries again to get all; if another is
-//! taken then, the first goes to the next waiter. So nobody waits while it holds a lock, and two
-//! callers that want the same locks never wait for each other.
+//! **No hold and wait.** While one lock is busy, the call waits in that lock's queue like any other
+//! waiter, and holds nothing. After the handoff it tries for all locks again. If another one is
+//! busy then, the first goes to its next waiter. So two calls that need the same locks cannot
+//! deadlock.
 //!
-//! **The first of the locks decides.** Callers that were handed one lock each would go on to exchange them, with
-//! nobody getting all. So the locks have an order, the same for all callers. Who has an earlier lock than the one that is
-//! taken tries a few times more before it gives that back; the others give way at once, and all come to wait for the
-//! first.
+//! **The first lock breaks ties.** Calls that were each handed one lock could swap them forever,
+//! with none getting all. So all calls use the same lock order. A call that holds an earlier lock
+//! than the busy one retries a few times before it releases that lock. Other calls release theirs
+//! at once, so all end up waiting for the first lock.
 //!
-//! **A caller that wants several locks at once has no priority.** Where each release hands the lock
-//! on, two contended locks are never both free. To limit the wait, one lock would have to be kept
-//! free while the other is taken, blocking others though nobody uses it. So we document that there
-//! is no limit, and `inTurn`, which keeps the locks it has, gets each in its turn.
+//! **A multi-lock call has no priority.** When every release is a handoff, two contended locks are
+//! never free at the same time. Bounding the wait would mean reserving one lock while the other is
+//! busy, which blocks other callers on an unused lock. So the wait is documented as unbounded.
+//! `inTurn` avoids this, because it keeps the locks that it has.
 
 use std::time::Duration;
 
@@ -23,198 +23,208 @@ use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::locker::acquire::schedule::Schedule;
-use crate::locker::acquire::state::{End, told};
+use crate::locker::acquire::state::GiveUpReason;
 use crate::retry::{MIN_REPLY_TIMEOUT, RetryBudget};
 
-/// How often a caller that has failed looks whether it may ask again.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often a call checks, after a failure, whether it may send again.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How often a caller tries again while it has an earlier lock than the one that is taken: others that have that one,
-/// and not this, give way meanwhile.
-const MORE_TRIES: u32 = 4;
+/// How often a call retries while it holds an earlier lock than the busy one. Meanwhile, calls that
+/// hold only the later lock release it.
+const TIE_BREAK_RETRIES: u32 = 4;
 
-/// Bounds for the pause before each of these, which is as long as an answer takes.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+/// Bounds for the delay before each of the `TIE_BREAK_RETRIES`, which is one round trip.
+const MIN_TIE_BREAK_DELAY: Duration = Duration::from_millis(1);
+const MAX_TIE_BREAK_DELAY: Duration = Duration::from_millis(10);
 
-/// What keeps callers of several locks from harming others, and one another.
+/// The rules that keep multi-lock calls from harming other calls. Tests disable them one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rule {
-    /// It asks for nothing while an earlier caller of its process is in line for one of the locks.
+    /// A call sends nothing while an earlier call is in the local queue of one of its locks.
     Order,
-    /// While it waits for one lock, it has none of the others.
-    EmptyHands,
-    /// "Taken" needs an answer, here, too.
-    Answer,
+    /// While a call waits for one lock, it holds none of the others.
+    NoHoldAndWait,
+    /// A call returns "busy" only if the backend replied so.
+    BusyNeedsReply,
 }
 
-/// What a call knows of one of its locks.
+/// The status of one of a call's locks.
 #[derive(Debug, Clone, Copy)]
-pub struct Sight {
-    /// It may have this lock, or a place in its queue.
+pub struct LockStatus {
+    /// The call may have this lock or an entry in its queue.
     pub may_be_ours: bool,
-    /// No earlier caller of its process is in line for it.
-    pub may_ask: bool,
+    /// No earlier call is in this lock's local queue.
+    pub may_send: bool,
 }
 
-/// What a call does next. Locks are named by their index.
+/// What the driver must do next. Locks are identified by their index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Next {
-    /// It asks for all in one step, once that is done which it gives back: or it would be told that its own
-    /// lock is taken.
-    Ask,
-    /// It gives back what it may have of this lock.
-    GiveBack(usize),
-    /// It waits for this lock, like anybody who wants no other.
+pub enum Action {
+    /// Request all locks atomically. Wait for the call's own rollbacks first, or a lock that it is
+    /// still releasing would look busy.
+    Send,
+    /// Roll back the attempt for this lock.
+    RollBack(usize),
+    /// Wait for this lock like a single-lock call.
     WaitFor(usize),
-    /// It does nothing until then.
-    Pause(Instant),
-    /// It ends without the locks.
-    End(End),
+    /// Sleep until this instant.
+    Sleep(Instant),
+    /// Return without the locks.
+    GiveUp(GiveUpReason),
 }
 
-/// One call that wants several locks at once.
+/// The state of one call that acquires several locks atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Several {
+pub struct MultiAcquireState {
     schedule: Schedule,
-    patience: RetryBudget,
-    doing: Doing,
-    /// The lock that it has because it waited for it, and how often it tries again before it gives that back.
-    handed: Option<(usize, u32)>,
-    /// Since when its question for all has had no answer.
-    asked: Option<Instant>,
-    /// Whether the store has said that some are taken.
-    is_taken: bool,
-    /// The rule that is left out, to show what it is there for.
+    budget: RetryBudget,
+    phase: Phase,
+    /// The lock that the call waited for and got, and the retries left before it releases that
+    /// lock.
+    held_lock: Option<(usize, u32)>,
+    /// When the oldest multi-lock request since the last reply was sent.
+    awaiting_reply_since: Option<Instant>,
+    /// Whether the backend has replied "busy" for any of the locks.
+    is_busy: bool,
+    /// A rule that a test has disabled, to show that it is needed.
     without: Option<Rule>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Doing {
-    /// It asks for all, unless somebody comes first.
-    Tries,
-    /// One of them is taken.
-    Waits(usize),
-    /// It tries again then.
-    Pauses(Instant),
-    Ends(End),
+enum Phase {
+    /// About to request all locks, unless an earlier call comes first.
+    Ready,
+    /// Waiting for the busy lock with this index.
+    WaitingFor(usize),
+    /// Waiting to retry at this instant.
+    RetryAt(Instant),
+    Finished(GiveUpReason),
 }
 
-impl Several {
-    /// A call that tries and ends as `schedule` says, and bears trouble for as long as `patience`.
-    pub fn new(schedule: Schedule, patience: Duration) -> Self {
-        let patience = RetryBudget::new(patience);
-        Several {
+impl MultiAcquireState {
+    /// The initial state. Transient errors are retried for up to `retry_limit`.
+    pub fn new(schedule: Schedule, retry_limit: Duration) -> Self {
+        let budget = RetryBudget::new(retry_limit);
+        MultiAcquireState {
             schedule,
-            patience,
-            doing: Doing::Tries,
-            handed: None,
-            asked: None,
-            is_taken: false,
+            budget,
+            phase: Phase::Ready,
+            held_lock: None,
+            awaiting_reply_since: None,
+            is_busy: false,
             without: None,
         }
     }
 
-    /// The same call, for which one rule does not hold.
+    /// Disables one rule, for the model checker.
     pub fn without(self, without: Option<Rule>) -> Self {
-        Several { without, ..self }
+        MultiAcquireState { without, ..self }
     }
 
     fn keeps(&self, rule: Rule) -> bool {
         self.without != Some(rule)
     }
 
-    /// What it does now. `locks` are in the order that all callers give them.
-    pub fn next(&mut self, locks: &[Sight], now: Instant) -> Next {
-        if matches!(self.doing, Doing::Pauses(until) if until <= now) {
-            self.doing = Doing::Tries;
+    /// Advances the state machine. `locks` must be in the lock order that all calls share.
+    pub fn next(&mut self, locks: &[LockStatus], now: Instant) -> Action {
+        if matches!(self.phase, Phase::RetryAt(until) if until <= now) {
+            self.phase = Phase::Ready;
         }
-        let is_behind = |lock: &Sight| !lock.may_be_ours && !lock.may_ask;
-        if self.doing == Doing::Tries
-            && let Some(number) = locks.iter().position(is_behind)
+        let is_behind = |lock: &LockStatus| !lock.may_be_ours && !lock.may_send;
+        if self.phase == Phase::Ready
+            && let Some(index) = locks.iter().position(is_behind)
             && self.keeps(Rule::Order)
         {
-            self.doing = self.without_lock(number, Duration::ZERO, now);
+            self.phase = self.phase_when_busy(index, Duration::ZERO, now);
         }
-        // An earlier release may have failed together with its question, and be tried again: the store would say that
-        // the lock is taken.
-        let left = self.patience.remaining(now);
-        let may_be_told_wrong = self.patience.failure().is_some()
+        // An earlier rollback may have failed together with this request, and is being retried.
+        // Until it succeeds, the backend would wrongly reply "busy".
+        let left = self.budget.remaining(now);
+        let may_get_false_busy = self.budget.failure().is_some()
             && !left.is_zero()
-            && locks.iter().any(|lock| !lock.may_ask);
-        match &self.doing {
-            Doing::Tries if may_be_told_wrong => Next::Pause(now + LOOK.min(left)),
-            Doing::Tries => {
-                self.asked.get_or_insert(now);
-                Next::Ask
+            && locks.iter().any(|lock| !lock.may_send);
+        match &self.phase {
+            Phase::Ready if may_get_false_busy => Action::Sleep(now + RECHECK_INTERVAL.min(left)),
+            Phase::Ready => {
+                self.awaiting_reply_since.get_or_insert(now);
+                Action::Send
             }
-            Doing::Waits(taken) => {
-                // One that was handed over, or what attempts without an answer may have got.
-                let mut others = (0..locks.len()).filter(|number| number != taken);
-                let held = others.find(|number| locks[*number].may_be_ours);
-                held.filter(|_| self.keeps(Rule::EmptyHands))
-                    .map_or(Next::WaitFor(*taken), Next::GiveBack)
+            Phase::WaitingFor(busy) => {
+                // Another lock may be ours through a handoff, or through a request that got no
+                // reply.
+                let mut others = (0..locks.len()).filter(|index| index != busy);
+                let held = others.find(|index| locks[*index].may_be_ours);
+                held.filter(|_| self.keeps(Rule::NoHoldAndWait))
+                    .map_or(Action::WaitFor(*busy), Action::RollBack)
             }
-            Doing::Pauses(until) => Next::Pause(*until),
-            Doing::Ends(end) => Next::End(end.clone()),
+            Phase::RetryAt(until) => Action::Sleep(*until),
+            Phase::Finished(reason) => Action::GiveUp(reason.clone()),
         }
     }
 
-    /// It has the lock with this number, for which it waited, and which is worth nothing without the others.
-    /// `was_taken`: the store has said meanwhile that others had it.
-    pub fn handed(&mut self, number: usize, was_taken: bool) {
-        self.patience.reset();
-        self.is_taken |= was_taken;
-        (self.asked, self.doing) = (None, Doing::Tries);
-        self.handed = Some((number, MORE_TRIES));
+    /// The call got the lock that it waited for, and now needs the others. `was_busy` means that
+    /// the backend replied "busy" during that wait.
+    pub fn on_granted(&mut self, index: usize, was_busy: bool) {
+        self.budget.reset();
+        self.is_busy |= was_busy;
+        (self.awaiting_reply_since, self.phase) = (None, Phase::Ready);
+        self.held_lock = Some((index, TIE_BREAK_RETRIES));
     }
 
-    /// It was told that this lock is taken.
-    pub fn refused(&mut self, number: usize, now: Instant) {
-        self.patience.reset();
-        let took = now - self.asked.take().unwrap_or(now);
-        self.is_taken = true;
-        self.doing = match self.schedule.waits() {
-            true => self.without_lock(number, took, now),
-            false => Doing::Ends(End::Taken),
+    /// The backend replied that the lock with this index is busy.
+    pub fn on_busy(&mut self, index: usize, now: Instant) {
+        self.budget.reset();
+        let round_trip = now - self.awaiting_reply_since.take().unwrap_or(now);
+        self.is_busy = true;
+        self.phase = match self.schedule.waits() {
+            true => self.phase_when_busy(index, round_trip, now),
+            false => Phase::Finished(GiveUpReason::Busy),
         };
     }
 
-    /// What it does while it cannot have this lock. `took`: how long it took to hear that.
-    fn without_lock(&mut self, number: usize, took: Duration, now: Instant) -> Doing {
-        match &mut self.handed {
-            Some((handed, tries)) if *handed < number && *tries > 0 => {
+    /// The next phase when the lock with this index is unavailable.
+    fn phase_when_busy(&mut self, index: usize, round_trip: Duration, now: Instant) -> Phase {
+        match &mut self.held_lock {
+            Some((index_held, tries)) if *index_held < index && *tries > 0 => {
                 *tries -= 1;
-                Doing::Pauses(now + took.clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+                Phase::RetryAt(now + round_trip.clamp(MIN_TIE_BREAK_DELAY, MAX_TIE_BREAK_DELAY))
             }
-            _ => Doing::Waits(number),
+            _ => Phase::WaitingFor(index),
         }
     }
 
-    /// Its question for all has failed.
-    pub fn failed(&mut self, error: Error, now: Instant, jitter: f64) {
-        self.doing = match self.patience.record(error, self.asked.unwrap_or(now), now) {
+    /// The multi-lock request failed.
+    pub fn on_error(&mut self, error: Error, now: Instant, jitter: f64) {
+        self.phase = match self.budget.record(error, self.awaiting_reply_since.unwrap_or(now), now)
+        {
             Ok(()) => {
-                Doing::Pauses(now + self.patience.next_delay(now, self.schedule.deadline(), jitter))
+                Phase::RetryAt(now + self.budget.next_delay(now, self.schedule.deadline(), jitter))
             }
-            Err(error) => Doing::Ends(End::Failed(error)),
+            Err(error) => Phase::Finished(GiveUpReason::Failed(error)),
         };
     }
 
-    /// Its time is over. `trouble`: what keeps the store from granting locks, if anything does.
-    pub fn time_is_over(&mut self, trouble: Option<Error>, now: Instant) {
-        let is_silent = self.asked.is_some_and(|asked| now - asked >= MIN_REPLY_TIMEOUT);
-        let is_taken = (self.is_taken && !is_silent) || !self.keeps(Rule::Answer);
-        let trouble = self.patience.error().or(trouble);
-        self.doing = Doing::Ends(told(trouble, is_taken, now - self.schedule.started()));
+    /// The deadline has passed. `error` is what keeps the backend from granting locks, if anything.
+    pub fn on_deadline(&mut self, error: Option<Error>, now: Instant) {
+        let is_stalled = self
+            .awaiting_reply_since
+            .is_some_and(|awaiting_reply_since| now - awaiting_reply_since >= MIN_REPLY_TIMEOUT);
+        let is_busy = (self.is_busy && !is_stalled) || !self.keeps(Rule::BusyNeedsReply);
+        let error = self.budget.error().or(error);
+        self.phase = Phase::Finished(GiveUpReason::at_deadline(
+            error,
+            is_busy,
+            now - self.schedule.started(),
+        ));
     }
 
-    /// Whether the store has said that some are taken. That counts while it waits for one, too.
-    pub fn is_taken(&self) -> bool {
-        self.is_taken
+    /// Whether the backend has replied "busy" for any of the locks. That reply still counts while
+    /// the call waits for a single lock.
+    pub fn is_busy(&self) -> bool {
+        self.is_busy
     }
 
-    /// When it tries, and when it ends.
+    /// The call's retry times and deadline.
     pub fn schedule(&self) -> &Schedule {
         &self.schedule
     }
