@@ -1,5 +1,5 @@
-//! Goes through every order of events in small worlds, with the rules of `src/waiters/local_queue.rs` and without
-//! each of them.
+//! Model check of the acquire state machine and the local queue: explores every interleaving of
+//! events in small worlds, with all rules of `src/waiters/local_queue.rs` and again without each.
 
 use std::env;
 use std::time::Duration;
@@ -8,18 +8,19 @@ use dist_lock::waiters::local_queue::{LocalQueue, RequestKind, Rule};
 
 use crate::support::explore;
 
+pub(super) mod status;
 #[path = "acquire/world.rs"]
 mod world;
 
-use world::Hears::{self, FromTheStart, Later, Never};
-use world::{Move, Plan, Scope, Wish, Without, World};
+use world::Subscription::{self, FromTheStart, Later, Never};
+use world::{Move, Options, Plan, Scope, Without, World};
 
-const WAITS: Wish = Wish { retries: None, shares: false, lines_up: false };
-const TRIES: Wish = Wish { retries: Some(0), ..WAITS };
-const TRIES_TWICE: Wish = Wish { retries: Some(1), ..WAITS };
-const LINES_UP: Wish = Wish { lines_up: true, ..WAITS };
-const READS: Wish = Wish { shares: true, ..WAITS };
-const LOOKS: Wish = Wish { retries: Some(0), ..READS };
+const WAITS: Options = Options { retries: None, is_shared: false, waits_for_subscription: false };
+const TRIES_ONCE: Options = Options { retries: Some(0), ..WAITS };
+const TRIES_TWICE: Options = Options { retries: Some(1), ..WAITS };
+const SUBSCRIBES_FIRST: Options = Options { waits_for_subscription: true, ..WAITS };
+const READS: Options = Options { is_shared: true, ..WAITS };
+const TRIES_READ: Options = Options { retries: Some(0), ..READS };
 
 impl explore::World for World {
     type Scope = Scope;
@@ -34,11 +35,11 @@ impl explore::World for World {
     }
 
     fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
-        self.go(scope, next)
+        self.apply(scope, next)
     }
 
     fn is_over(&self) -> bool {
-        self.is_over()
+        self.is_finished()
     }
 
     fn is_fault(next: Move) -> bool {
@@ -46,72 +47,92 @@ impl explore::World for World {
     }
 }
 
-const fn plan(callers: &'static [Wish], hears: Hears) -> Plan {
-    Plan { callers, hears }
+const fn plan(callers: &'static [Options], subscription: Subscription) -> Plan {
+    Plan { callers, subscription }
 }
 
-const CALM: Scope = Scope {
+const NO_FAULTS: Scope = Scope {
     plans: &[],
     aborts: 0,
     breaks: 0,
     losses: 0,
-    stops: 0,
-    lapses: 0,
-    is_read: false,
+    unsubscribes: 0,
+    queue_losses: 0,
+    has_permanent_reader: false,
     without: Without::Nothing,
 };
 
-/// The small ones come first: without a rule, the first fault is enough.
+/// Small worlds come first, because a run with a disabled rule stops at the first violation.
 const WORLDS: [Scope; 18] = [
     Scope {
         plans: &[plan(&[WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
-        lapses: 1,
-        ..CALM
+        queue_losses: 1,
+        ..NO_FAULTS
     },
-    Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], ..CALM },
-    Scope { plans: &[plan(&[TRIES], Never), plan(&[WAITS], FromTheStart)], ..CALM },
-    Scope { plans: &[plan(&[WAITS], FromTheStart)], stops: 1, breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, WAITS], Never)], aborts: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, TRIES], Never)], breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[TRIES_TWICE, WAITS], Later)], ..CALM },
-    Scope { plans: &[plan(&[WAITS, READS, WAITS], Never)], ..CALM },
-    Scope { plans: &[plan(&[LINES_UP, TRIES, WAITS], Later)], ..CALM },
-    Scope { plans: &[plan(&[WAITS, TRIES], Later)], aborts: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS], FromTheStart)], aborts: 1, breaks: 2, ..CALM },
+    Scope { plans: &[plan(&[WAITS, TRIES_ONCE], FromTheStart)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[TRIES_ONCE], Never), plan(&[WAITS], FromTheStart)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS], FromTheStart)], unsubscribes: 1, breaks: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, WAITS], Never)], aborts: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, TRIES_ONCE], Never)], breaks: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[TRIES_TWICE, WAITS], Later)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, READS, WAITS], Never)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[SUBSCRIBES_FIRST, TRIES_ONCE, WAITS], Later)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, TRIES_ONCE], Later)], aborts: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS], FromTheStart)], aborts: 1, breaks: 2, ..NO_FAULTS },
     Scope {
         plans: &[plan(&[WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
         losses: 2,
-        ..CALM
+        ..NO_FAULTS
     },
-    Scope { plans: &[plan(&[WAITS, WAITS], FromTheStart), plan(&[WAITS], FromTheStart)], ..CALM },
-    Scope { plans: &[plan(&[READS, WAITS, LOOKS], Later)], ..CALM },
-    Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS], Later), plan(&[WAITS], FromTheStart)], breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[TRIES, WAITS, TRIES], FromTheStart)], stops: 1, ..CALM },
-    Scope { plans: &[plan(&[TRIES, LOOKS], FromTheStart)], breaks: 1, is_read: true, ..CALM },
+    Scope {
+        plans: &[plan(&[WAITS, WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
+        ..NO_FAULTS
+    },
+    Scope { plans: &[plan(&[READS, WAITS, TRIES_READ], Later)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, TRIES_ONCE], FromTheStart)], breaks: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS], Later), plan(&[WAITS], FromTheStart)], breaks: 1, ..NO_FAULTS },
+    Scope {
+        plans: &[plan(&[TRIES_ONCE, WAITS, TRIES_ONCE], FromTheStart)],
+        unsubscribes: 1,
+        ..NO_FAULTS
+    },
+    Scope {
+        plans: &[plan(&[TRIES_ONCE, TRIES_READ], FromTheStart)],
+        breaks: 1,
+        has_permanent_reader: true,
+        ..NO_FAULTS
+    },
 ];
 
-/// A minute's work or more: `LONG=1 cargo test --release line::in_every_order -- --include-ignored`.
+/// These take a minute or more: `LONG=1 cargo test --release model::acquire -- --include-ignored`.
 const LARGE_WORLDS: [Scope; 10] = [
     Scope {
         plans: &[plan(&[WAITS, WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
-        stops: 1,
-        ..CALM
+        unsubscribes: 1,
+        ..NO_FAULTS
     },
-    Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], stops: 2, aborts: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, READS], FromTheStart)], stops: 2, ..CALM },
-    Scope { plans: &[plan(&[WAITS, WAITS], Later), plan(&[WAITS], FromTheStart)], ..CALM },
-    Scope { plans: &[plan(&[WAITS, TRIES], FromTheStart)], aborts: 1, breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, READS, READS], Later), plan(&[WAITS], FromTheStart)], ..CALM },
-    Scope { plans: &[plan(&[WAITS, WAITS], Later)], aborts: 1, breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, WAITS], Never)], ..CALM },
-    Scope { plans: &[plan(&[WAITS, WAITS], Never)], breaks: 1, ..CALM },
-    Scope { plans: &[plan(&[WAITS, TRIES_TWICE], FromTheStart)], stops: 1, ..CALM },
+    Scope {
+        plans: &[plan(&[WAITS, TRIES_ONCE], FromTheStart)],
+        unsubscribes: 2,
+        aborts: 1,
+        ..NO_FAULTS
+    },
+    Scope { plans: &[plan(&[WAITS, READS], FromTheStart)], unsubscribes: 2, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, WAITS], Later), plan(&[WAITS], FromTheStart)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, TRIES_ONCE], FromTheStart)], aborts: 1, breaks: 1, ..NO_FAULTS },
+    Scope {
+        plans: &[plan(&[WAITS, READS, READS], Later), plan(&[WAITS], FromTheStart)],
+        ..NO_FAULTS
+    },
+    Scope { plans: &[plan(&[WAITS, WAITS], Later)], aborts: 1, breaks: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, WAITS], Never)], ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, WAITS], Never)], breaks: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[WAITS, TRIES_TWICE], FromTheStart)], unsubscribes: 1, ..NO_FAULTS },
 ];
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn in_every_order_of_events_callers_are_served_in_theirs_and_told_the_truth() {
+fn every_interleaving_keeps_fifo_order_and_returns_correct_results() {
     let mut states = 0;
     let large = LARGE_WORLDS.iter().filter(|_| env::var_os("LONG").is_some());
     for scope in WORLDS.iter().chain(large) {
@@ -121,48 +142,48 @@ fn in_every_order_of_events_callers_are_served_in_theirs_and_told_the_truth() {
         println!("{found} states in {:?}: {scope:?}", began.elapsed());
         states += found;
     }
-    assert!(states > 10_000, "{states} states are no test");
+    assert!(states > 10_000, "{states} states are too few");
 }
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn without_any_of_the_rules_somebody_is_passed_or_told_what_is_not_so() {
-    for (without, says) in [
-        (Without::Rule(Rule::Order), "passes"),
-        (Without::Rule(Rule::OneForAll), "passes"),
-        (Without::Rule(Rule::Failure), "asks a store in trouble"),
-        (Without::Rule(Rule::Rollback), "is told that a free lock is taken"),
-        (Without::Rule(Rule::QueueEntry), "passes"),
+fn disabling_any_rule_violates_an_invariant() {
+    for (without, expected) in [
+        (Without::Rule(Rule::Order), "overtakes"),
+        (Without::Rule(Rule::OneForAll), "overtakes"),
+        (Without::Rule(Rule::Failure), "sends to a failing backend"),
+        (Without::Rule(Rule::Rollback), "gets busy for an uncontended lock"),
+        (Without::Rule(Rule::QueueEntry), "overtakes"),
     ] {
         let faults = WORLDS
             .iter()
             .filter_map(|scope| explore::explore::<World>(&Scope { without, ..*scope }).err());
-        let is_found = faults.into_iter().any(|fault| fault.contains(says));
-        assert!(is_found, "nobody notices that {without:?} is missing");
+        let is_found = faults.into_iter().any(|fault| fault.contains(expected));
+        assert!(is_found, "no violation found without {without:?}");
     }
 }
 
 #[test]
-fn who_gave_back_what_it_had_twice_is_waited_for_twice() {
-    let mut line = LocalQueue::default();
-    line.rollback_started(1);
-    line.rollback_started(1);
+fn later_calls_wait_for_every_rollback_of_an_earlier_call() {
+    let mut local = LocalQueue::default();
+    local.rollback_started(1);
+    local.rollback_started(1);
 
-    line.rollback_finished(1);
-    assert!(!line.may_send(2, RequestKind::TryOnce));
+    local.rollback_finished(1);
+    assert!(!local.may_send(2, RequestKind::TryOnce));
 
-    line.rollback_finished(1);
-    assert!(line.may_send(2, RequestKind::TryOnce));
+    local.rollback_finished(1);
+    assert!(local.may_send(2, RequestKind::TryOnce));
 }
 
 #[test]
-fn who_waits_for_one_that_has_a_place_in_the_queue_is_woken_once_that_one_has_none() {
-    let mut line = LocalQueue::default();
-    line.queued(1);
-    line.join(2, false, Duration::ZERO);
-    assert!(line.has_queued_before(2) && line.woken().is_empty());
+fn removing_a_queue_entry_wakes_the_call_behind_it() {
+    let mut local = LocalQueue::default();
+    local.queued(1);
+    local.join(2, false, Duration::ZERO);
+    assert!(local.has_queued_before(2) && local.woken().is_empty());
 
-    line.unqueued(1);
+    local.unqueued(1);
 
-    assert_eq!(line.woken(), [2]);
+    assert_eq!(local.woken(), [2]);
 }

@@ -1,5 +1,5 @@
-//! Goes through every order of events in small worlds with two locks, with the rules of `src/locker/acquire/multi/state.rs`
-//! and without each of them.
+//! Model check of multi-lock acquisition: explores every interleaving of events in small worlds
+//! with two locks, with all rules of `src/locker/acquire/multi/state.rs` and again without each.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use crate::support::explore;
 #[path = "multi_lock/world.rs"]
 mod world;
 
-use world::{Move, Plan, Scope, Wants, Wish, Without, World};
+use world::{Move, Options, Plan, Scope, Wants, Without, World};
 
-const FIRST: Wish = Wish { wants: Wants::One(0), retries: None, limit: None };
-const SECOND: Wish = Wish { wants: Wants::One(1), ..FIRST };
-const BOTH: Wish = Wish { wants: Wants::Both, ..FIRST };
-const IN_TURN: Wish = Wish { wants: Wants::InTurn, ..FIRST };
-const TRIES_BOTH: Wish = Wish { retries: Some(0), ..BOTH };
-const HASTY: Wish = Wish { limit: Some(Duration::from_millis(500)), ..BOTH };
+const FIRST: Options = Options { wants: Wants::One(0), retries: None, timeout: None };
+const SECOND: Options = Options { wants: Wants::One(1), ..FIRST };
+const BOTH: Options = Options { wants: Wants::Both, ..FIRST };
+const SEQUENTIAL: Options = Options { wants: Wants::Sequential, ..FIRST };
+const TRIES_BOTH: Options = Options { retries: Some(0), ..BOTH };
+const WITH_TIMEOUT: Options = Options { timeout: Some(Duration::from_millis(500)), ..BOTH };
 
 impl explore::World for World {
     type Scope = Scope;
@@ -32,53 +32,56 @@ impl explore::World for World {
     }
 
     fn go(&mut self, _: &Scope, next: Move) -> Result<(), String> {
-        self.go(next)
+        self.apply(next)
     }
 
     fn is_over(&self) -> bool {
-        self.is_over()
+        self.is_finished()
     }
 
     fn is_fault(next: Move) -> bool {
-        matches!(next, Move::Abort(..) | Move::Fail(..) | Move::Lose(_))
+        matches!(next, Move::Abort(..) | Move::Fail(..) | Move::LoseMessage(_))
     }
 }
 
-const fn plan(callers: &'static [Wish]) -> Plan {
-    Plan { callers, hears: true }
+const fn plan(callers: &'static [Options]) -> Plan {
+    Plan { callers, is_subscribed: true }
 }
 
-const CALM: Scope =
+const NO_FAULTS: Scope =
     Scope { plans: &[], aborts: 0, failures: 0, losses: 0, without: Without::Nothing };
 
-const OF_ONE_PROCESS: Scope = Scope { plans: &[plan(&[FIRST, BOTH])], ..CALM };
-const OF_TWO: Scope = Scope { plans: &[plan(&[BOTH]), plan(&[BOTH])], ..CALM };
-const WITH_A_DEADLINE: Scope = Scope { plans: &[plan(&[HASTY]), plan(&[FIRST])], ..CALM };
-const POLLING: Scope =
-    Scope { plans: &[Plan { callers: &[FIRST, BOTH], hears: false }, plan(&[FIRST])], ..CALM };
-const AFTER_ANOTHER: Scope = Scope { plans: &[plan(&[BOTH, TRIES_BOTH])], aborts: 1, ..CALM };
+const ONE_PROCESS: Scope = Scope { plans: &[plan(&[FIRST, BOTH])], ..NO_FAULTS };
+const TWO_PROCESSES: Scope = Scope { plans: &[plan(&[BOTH]), plan(&[BOTH])], ..NO_FAULTS };
+const WITH_A_DEADLINE: Scope =
+    Scope { plans: &[plan(&[WITH_TIMEOUT]), plan(&[FIRST])], ..NO_FAULTS };
+const POLLING: Scope = Scope {
+    plans: &[Plan { callers: &[FIRST, BOTH], is_subscribed: false }, plan(&[FIRST])],
+    ..NO_FAULTS
+};
+const AFTER_ANOTHER: Scope = Scope { plans: &[plan(&[BOTH, TRIES_BOTH])], aborts: 1, ..NO_FAULTS };
 
 const WORLDS: [Scope; 15] = [
-    OF_ONE_PROCESS,
-    OF_TWO,
+    ONE_PROCESS,
+    TWO_PROCESSES,
     WITH_A_DEADLINE,
     POLLING,
-    Scope { plans: &[plan(&[FIRST, BOTH, SECOND])], ..CALM },
-    Scope { plans: &[plan(&[BOTH]), plan(&[FIRST, SECOND])], ..CALM },
+    Scope { plans: &[plan(&[FIRST, BOTH, SECOND])], ..NO_FAULTS },
+    Scope { plans: &[plan(&[BOTH]), plan(&[FIRST, SECOND])], ..NO_FAULTS },
     AFTER_ANOTHER,
-    Scope { plans: &[plan(&[HASTY])], failures: 1, ..CALM },
-    Scope { plans: &[plan(&[BOTH]), plan(&[FIRST])], failures: 1, ..CALM },
-    Scope { plans: &[plan(&[FIRST, BOTH])], failures: 1, ..CALM },
-    Scope { plans: &[plan(&[BOTH]), plan(&[IN_TURN])], ..CALM },
-    Scope { plans: &[plan(&[IN_TURN]), plan(&[IN_TURN])], ..CALM },
-    Scope { plans: &[plan(&[BOTH]), plan(&[SECOND])], losses: 1, ..CALM },
-    Scope { plans: &[Plan { callers: &[FIRST, BOTH, SECOND], hears: false }], ..CALM },
-    Scope { plans: &[Plan { callers: &[BOTH], hears: false }, plan(&[BOTH])], ..CALM },
+    Scope { plans: &[plan(&[WITH_TIMEOUT])], failures: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[BOTH]), plan(&[FIRST])], failures: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[FIRST, BOTH])], failures: 1, ..NO_FAULTS },
+    Scope { plans: &[plan(&[BOTH]), plan(&[SEQUENTIAL])], ..NO_FAULTS },
+    Scope { plans: &[plan(&[SEQUENTIAL]), plan(&[SEQUENTIAL])], ..NO_FAULTS },
+    Scope { plans: &[plan(&[BOTH]), plan(&[SECOND])], losses: 1, ..NO_FAULTS },
+    Scope { plans: &[Plan { callers: &[FIRST, BOTH, SECOND], is_subscribed: false }], ..NO_FAULTS },
+    Scope { plans: &[Plan { callers: &[BOTH], is_subscribed: false }, plan(&[BOTH])], ..NO_FAULTS },
 ];
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn in_every_order_of_events_callers_get_all_locks_or_none() {
+fn in_every_interleaving_callers_get_all_locks_or_none() {
     let mut states = 0;
     for scope in WORLDS {
         let began = std::time::Instant::now();
@@ -87,20 +90,20 @@ fn in_every_order_of_events_callers_get_all_locks_or_none() {
         println!("{found} states in {:?}: {scope:?}", began.elapsed());
         states += found;
     }
-    assert!(states > 10_000, "{states} states are no test");
+    assert!(states > 10_000, "{states} states are too few");
 }
 
 #[test]
-fn without_any_of_the_rules_somebody_is_passed_or_held_up_or_told_what_is_not_so() {
-    for (without, scope, says) in [
-        (Without::Rule(Rule::Order), POLLING, "passes one that wants only lock 0"),
-        (Without::Rule(Rule::EmptyHands), OF_TWO, "waits for 1 while it has 0"),
-        (Without::Rule(Rule::Answer), WITH_A_DEADLINE, "is told that free locks are taken"),
-        (Without::Undone, AFTER_ANOTHER, "is told that free locks are taken"),
-        (Without::SendOrder, OF_ONE_PROCESS, "passes one that wants only lock 0"),
+fn disabling_any_rule_violates_an_invariant() {
+    for (without, scope, expected) in [
+        (Without::Rule(Rule::Order), POLLING, "overtakes a caller that wants only lock 0"),
+        (Without::Rule(Rule::NoHoldAndWait), TWO_PROCESSES, "waits for 1 while it holds 0"),
+        (Without::Rule(Rule::BusyNeedsReply), WITH_A_DEADLINE, "gets busy for uncontended locks"),
+        (Without::AwaitRollback, AFTER_ANOTHER, "gets busy for uncontended locks"),
+        (Without::SendOrder, ONE_PROCESS, "overtakes a caller that wants only lock 0"),
     ] {
         let fault = explore::explore::<World>(&Scope { without, ..scope }).err();
-        let is_found = fault.as_ref().is_some_and(|fault| fault.contains(says));
-        assert!(is_found, "{without:?} is missing, and that comes to {fault:?}");
+        let is_found = fault.as_ref().is_some_and(|fault| fault.contains(expected));
+        assert!(is_found, "unexpected result without {without:?}: {fault:?}");
     }
 }

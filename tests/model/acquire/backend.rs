@@ -1,100 +1,106 @@
-//! The store of the small world: one lock and its queue.
+//! The backend of the single-lock model: one lock and its queue.
 
-use super::network::{Answer, Step};
-use super::{Doing, Who, Wish, World};
+use super::network::{Operation, Reply};
+use super::{ClientId, Options, Phase, World};
 use dist_lock::waiters::local_queue::RequestKind;
 
 impl World {
-    /// The store.
-    pub(super) fn carry_out(&mut self, p: usize, step: &Step) -> Answer {
-        match step {
-            Step::Acquire(who, question) => {
-                let me = (p, *who);
-                let wish = self.caller(p, *who).wish;
+    /// Executes an operation atomically.
+    pub(super) fn execute(&mut self, p: usize, operation: &Operation) -> Reply {
+        match operation {
+            Operation::Acquire(c, kind) => {
+                let me = (p, *c);
+                let options = self.caller(p, *c).options;
                 if !self.holders.contains(&me) {
-                    if !self.queue.contains(&me) && *question == RequestKind::JoinQueue {
+                    if !self.queue.contains(&me) && *kind == RequestKind::JoinQueue {
                         self.queue.push(me);
                     }
-                    let first = self.queue.iter().find(|one| **one == me || self.hears(one));
+                    let first =
+                        self.queue.iter().find(|one| **one == me || self.is_subscribed(one));
                     let is_next = first.is_none_or(|first| *first == me);
-                    if !is_next || !self.has_room(wish) {
-                        let queued = *question == RequestKind::JoinQueue;
-                        return if queued { Answer::Queued } else { Answer::Taken };
+                    if !is_next || !self.has_room(options) {
+                        let queued = *kind == RequestKind::JoinQueue;
+                        return if queued { Reply::Queued } else { Reply::Busy };
                     }
                     self.queue.retain(|other| *other != me);
                     self.holders.push(me);
                     self.promote(None);
                 }
-                Answer::Held
+                Reply::Granted
             }
-            Step::Beat(first) => {
+            Operation::Heartbeat(first) => {
                 self.promote(Some((p, *first)));
                 let ours = self.holders.iter().find(|(process, _)| *process == p);
                 let is_known =
                     self.holders.iter().chain(&self.queue).any(|one| *one == (p, *first));
-                Answer::Sees(ours.map(|(_, who)| *who), is_known)
+                Reply::Heartbeat(ours.map(|(_, c)| *c), is_known)
             }
-            Step::Release(who) | Step::Abandon(who) => {
-                self.holders.retain(|other| *other != (p, *who));
-                self.queue.retain(|other| *other != (p, *who));
+            Operation::Release(c) | Operation::Cancel(c) => {
+                self.holders.retain(|other| *other != (p, *c));
+                self.queue.retain(|other| *other != (p, *c));
                 self.promote(None);
-                Answer::Done
+                Reply::Done
             }
         }
     }
 
-    /// Whether messages reach a caller. Otherwise the store passes it over.
-    fn hears(&self, (p, _): &Who) -> bool {
-        self.processes[*p].hears
+    /// Whether a caller's process is subscribed. If not, a handoff skips the caller.
+    fn is_subscribed(&self, (p, _): &ClientId) -> bool {
+        self.processes[*p].is_subscribed
     }
 
-    pub(super) fn has_room(&mut self, wish: Wish) -> bool {
+    pub(super) fn has_room(&mut self, options: Options) -> bool {
         let holder = self.holders.first().copied();
-        (wish.shares || !self.is_read)
-            && holder.is_none_or(|(p, who)| wish.shares && self.caller(p, who).wish.shares)
+        (options.is_shared || !self.has_permanent_reader)
+            && holder.is_none_or(|(p, c)| options.is_shared && self.caller(p, c).options.is_shared)
     }
 
-    /// Hands the lock on. Whoever `asks` learns of it from the answer.
-    fn promote(&mut self, asks: Option<Who>) {
-        let hears = |world: &World, one: &Who| Some(*one) == asks || world.hears(one);
-        while let Some(place) = self.queue.iter().position(|one| hears(self, one))
-            && let (p, who) = self.queue[place]
-            && let wish = self.caller(p, who).wish
-            && self.has_room(wish)
+    /// Hands the lock off. The `requester` learns of its grant from the reply instead of a message.
+    fn promote(&mut self, requester: Option<ClientId>) {
+        let is_subscribed =
+            |world: &World, one: &ClientId| Some(*one) == requester || world.is_subscribed(one);
+        while let Some(position) = self.queue.iter().position(|one| is_subscribed(self, one))
+            && let (p, c) = self.queue[position]
+            && let options = self.caller(p, c).options
+            && self.has_room(options)
         {
-            self.queue.remove(place);
-            self.holders.push((p, who));
-            if asks != Some((p, who)) {
-                self.processes[p].messages.push(who);
+            self.queue.remove(position);
+            self.holders.push((p, c));
+            if requester != Some((p, c)) {
+                self.processes[p].messages.push(c);
             }
         }
     }
 
-    /// Notes who may be told from now on that the lock is taken.
-    pub(super) fn note_contention(&mut self) {
+    /// Records the callers for which "busy" is a correct result from now on.
+    pub(super) fn record_contention(&mut self) {
         let mut wanted = Vec::new();
         for (p, process) in self.processes.iter().enumerate() {
-            for (who, caller) in process.callers.iter().enumerate() {
-                let releases = |step: &Step| *step == Step::Release(who);
-                let is_released = process.connection.steps.iter().any(releases);
-                let is_here = !matches!(caller.doing, Doing::Nothing | Doing::Ended);
-                if is_here || is_released || caller.came_late {
-                    // Neither a reader who has the lock keeps readers out, nor a writer who tries once in vain.
-                    let holds = self.holders.contains(&(p, who));
-                    let bars_readers =
-                        if caller.wish.shares { !holds } else { holds || caller.wish.waits() };
-                    wanted.push(((p, who), bars_readers));
+            for (c, caller) in process.callers.iter().enumerate() {
+                let releases = |operation: &Operation| *operation == Operation::Release(c);
+                let is_released = process.connection.operations.iter().any(releases);
+                let is_active = !matches!(caller.phase, Phase::NotStarted | Phase::Ended);
+                if is_active || is_released || caller.arrived_late {
+                    // Readers are blocked neither by a reader that holds the lock nor by a writer
+                    // whose only try fails.
+                    let is_holder = self.holders.contains(&(p, c));
+                    let blocks_readers = if caller.options.is_shared {
+                        !is_holder
+                    } else {
+                        is_holder || caller.options.waits()
+                    };
+                    wanted.push(((p, c), blocks_readers));
                 }
             }
         }
         for (p, process) in self.processes.iter_mut().enumerate() {
-            for (who, caller) in process.callers.iter_mut().enumerate() {
-                let is_called = !matches!(caller.doing, Doing::Nothing | Doing::Ended);
-                let contends = |&(other, bars_readers): &(Who, bool)| {
-                    other != (p, who) && (bars_readers || !caller.wish.shares)
+            for (c, caller) in process.callers.iter_mut().enumerate() {
+                let is_called = !matches!(caller.phase, Phase::NotStarted | Phase::Ended);
+                let contends = |&(other, blocks_readers): &(ClientId, bool)| {
+                    other != (p, c) && (blocks_readers || !caller.options.is_shared)
                 };
-                let is_barred = self.is_read && !caller.wish.shares;
-                caller.was_contended |= is_called && (is_barred || wanted.iter().any(contends));
+                let is_blocked = self.has_permanent_reader && !caller.options.is_shared;
+                caller.was_contended |= is_called && (is_blocked || wanted.iter().any(contends));
             }
         }
     }

@@ -1,203 +1,221 @@
-//! What the callers of the small world do: what `src/locker/acquire/state.rs` says, as `src/locker/acquire/driver.rs` carries
-//! it out.
+//! The callers of the single-lock model. They run the real state machine of
+//! `src/locker/acquire/state.rs`, and mirror `src/locker/acquire/driver.rs`.
 
-use super::network::{Answer, Connection, Step};
-use super::{Caller, Doing, Id, Process, Wish, World, now, waiter};
-use dist_lock::locker::acquire::state::{Call, End, Next};
+use super::network::{Connection, Operation, Reply};
+use super::{Caller, Id, Options, Phase, Process, World, now, waiter};
+use dist_lock::locker::acquire::state::{AcquireState, Action, GiveUpReason};
 use dist_lock::retry::Failure;
 use dist_lock::waiters::entries::{GrantSource, WaiterEvent};
 use dist_lock::waiters::local_queue::{RequestKind, Sequence};
 use dist_lock::{Cause, Error};
 use tokio::time::Instant;
 
-use crate::support::known::Known;
+use crate::model::acquire::status::FakeStatus;
 
 impl World {
-    /// A caller does what it has to do now.
-    pub(super) fn go_on(&mut self, p: usize, who: Id, now: Instant) -> Result<(), String> {
-        let Process { line, queue, callers, hears, will_hear, .. } = &mut self.processes[p];
-        let caller = &mut callers[who];
-        let Doing::Calls(call) = &mut caller.doing else { return Ok(()) };
+    /// Runs one transition of a caller's state machine.
+    pub(super) fn advance(&mut self, p: usize, c: Id, now: Instant) -> Result<(), String> {
+        let Process { local, queue, callers, is_subscribed, will_subscribe, .. } =
+            &mut self.processes[p];
+        let caller = &mut callers[c];
+        let Phase::Acquiring(call) = &mut caller.phase else { return Ok(()) };
         caller.due = None;
-        let news = if call.standing.has_place { queue.take_event(&waiter(who).id) } else { None };
-        let next = news.and_then(|news| {
-            caller.is_taken = false;
-            call.hears(news, false, line)
+        let event = if call.has_entry() { queue.take_event(&waiter(c).id) } else { None };
+        let next = event.and_then(|event| {
+            caller.is_busy = false;
+            call.on_waiter_event(event, false, local)
         });
-        let known = Known { hears: *hears, will_hear: *will_hear, is_taken: caller.is_taken };
-        match next.unwrap_or_else(|| call.next(line, &known, now)) {
-            Next::Ask(question) => {
-                caller.may_have_it = true;
-                call.sent(line);
-                if question == RequestKind::JoinQueue {
-                    queue.joining(&waiter(who).id);
+        let status = FakeStatus {
+            is_subscribed: *is_subscribed,
+            will_subscribe: *will_subscribe,
+            is_busy: caller.is_busy,
+        };
+        match next.unwrap_or_else(|| call.next(local, &status, now)) {
+            Action::Send(kind) => {
+                caller.needs_rollback = true;
+                call.on_sent(local);
+                if kind == RequestKind::JoinQueue {
+                    queue.joining(&waiter(c).id);
                 }
-                let in_trouble = (0..who).find(|other| {
+                let failing = (0..c).find(|other| {
                     let caller = &self.processes[p].callers[*other];
-                    // What somebody has asked who has left since, nobody can take back.
-                    let asks = matches!(caller.doing, Doing::Calls(_)) && caller.has_failed;
-                    asks && self.has_question(p, *other)
+                    // The request of a caller that has since given up cannot be recalled, so it
+                    // does not count.
+                    let is_retrying =
+                        matches!(caller.phase, Phase::Acquiring(_)) && caller.has_failed;
+                    is_retrying && self.has_request_in_flight(p, *other)
                 });
-                if let Some(other) = in_trouble {
-                    return Err(format!("{who} of {p} asks a store in trouble beside {other}"));
+                if let Some(other) = failing {
+                    return Err(format!(
+                        "{c} of {p} sends to a failing backend at the same time as {other}"
+                    ));
                 }
-                self.send(p, Step::Acquire(who, question));
+                self.send(p, Operation::Acquire(c, kind));
             }
-            Next::Wait(until) => caller.due = until,
-            Next::Listen => {}
-            Next::Hold(_) => self.holds(p, who)?,
-            Next::End(end) => {
-                let fails =
-                    |caller: &Caller| caller.has_failed && matches!(caller.doing, Doing::Calls(_));
-                if end == End::Taken && self.processes[p].callers.iter().any(fails) {
-                    return Err(format!("{who} of {p} is told \"taken\" though the store fails"));
+            Action::Wait(until) => caller.due = until,
+            Action::AwaitSubscription => {}
+            Action::Acquired(_) => self.acquired(p, c)?,
+            Action::GiveUp(reason) => {
+                let fails = |caller: &Caller| {
+                    caller.has_failed && matches!(caller.phase, Phase::Acquiring(_))
+                };
+                if reason == GiveUpReason::Busy && self.processes[p].callers.iter().any(fails) {
+                    return Err(format!("{c} of {p} gets busy while the backend is failing"));
                 }
-                let Process { connection, left, woken, will_hear, .. } = &self.processes[p];
-                let is_idle = left.is_empty()
+                let Process { connection, unsent_rollbacks, woken, will_subscribe, .. } =
+                    &self.processes[p];
+                let is_idle = unsent_rollbacks.is_empty()
                     && woken.is_empty()
-                    && !will_hear
+                    && !will_subscribe
                     && *connection == Connection::default();
-                if matches!(end, End::Silent(_)) && is_idle {
-                    return Err(format!("{who} of {p} is told of a silence without a question"));
+                if matches!(reason, GiveUpReason::TimedOut(_)) && is_idle {
+                    return Err(format!("{c} of {p} times out with nothing in flight"));
                 }
-                self.ends(p, who, &end)?;
+                self.end_without_lock(p, c, &reason)?;
             }
         }
         self.wake(p);
         Ok(())
     }
 
-    /// Notes who has to look again.
+    /// Collects the pending wake-ups of a process.
     pub(super) fn wake(&mut self, p: usize) {
         let process = &mut self.processes[p];
-        for order in process.line.woken().into_iter().chain(process.queue.woken()) {
-            process.woken.extend(process.callers.iter().position(|caller| caller.order == order));
+        for sequence in process.local.woken().into_iter().chain(process.queue.woken()) {
+            process
+                .woken
+                .extend(process.callers.iter().position(|caller| caller.sequence == sequence));
         }
     }
 
-    /// A caller ends without the lock.
-    fn ends(&mut self, p: usize, who: Id, end: &End) -> Result<(), String> {
-        let caller = &self.processes[p].callers[who];
-        match end {
-            End::Taken if !caller.was_contended => {
-                return Err(format!("{who} of {p} is told that a free lock is taken"));
+    /// Checks that `reason` is justified, and ends the call.
+    fn end_without_lock(&mut self, p: usize, c: Id, reason: &GiveUpReason) -> Result<(), String> {
+        let caller = &self.processes[p].callers[c];
+        match reason {
+            GiveUpReason::Busy if !caller.was_contended => {
+                return Err(format!("{c} of {p} gets busy for an uncontended lock"));
             }
-            End::Failed(error) if self.is_calm => {
-                return Err(format!("{who} of {p} fails though nothing did: {error}"));
+            GiveUpReason::Failed(error) if self.is_fault_free => {
+                return Err(format!("{c} of {p} fails without a fault: {error}"));
             }
             _ => {}
         }
-        self.gives_up(p, who);
+        self.give_up(p, c);
         Ok(())
     }
 
-    /// A caller is gone. What it may have got is undone.
-    pub(super) fn gives_up(&mut self, p: usize, who: Id) {
-        let Process { line, queue, callers, .. } = &mut self.processes[p];
-        if let Doing::Calls(call) = &mut callers[who].doing {
-            call.standing.leave(line);
+    /// Ends a call and rolls back whatever it may have in the backend.
+    pub(super) fn give_up(&mut self, p: usize, c: Id) {
+        let Process { local, queue, callers, .. } = &mut self.processes[p];
+        if let Phase::Acquiring(call) = &mut callers[c].phase {
+            call.leave_queues(local);
         }
-        queue.leave(&waiter(who).id);
-        callers[who].doing = Doing::Ended;
-        callers[who].due = None;
-        if callers[who].may_have_it && callers[who].has_queued {
-            self.undo(p, who);
-        } else if callers[who].may_have_it {
-            let order = callers[who].order;
-            self.undo_for(order, p, who);
+        queue.leave(&waiter(c).id);
+        callers[c].phase = Phase::Ended;
+        callers[c].due = None;
+        if callers[c].needs_rollback && callers[c].has_queued {
+            self.roll_back(p, c);
+        } else if callers[c].needs_rollback {
+            let sequence = callers[c].sequence;
+            self.roll_back_in_order(sequence, p, c);
         } else {
-            queue.forget(&waiter(who).id);
+            queue.forget(&waiter(c).id);
         }
         self.wake(p);
     }
 
     /// Sends an operation behind all that are in flight.
-    pub(super) fn send(&mut self, p: usize, step: Step) {
-        self.processes[p].connection.steps.push(step);
+    pub(super) fn send(&mut self, p: usize, operation: Operation) {
+        self.processes[p].connection.operations.push(operation);
     }
 
-    /// `Waiting::undo`.
-    pub(super) fn undo(&mut self, p: usize, who: Id) {
+    /// Mirrors `Waiters::roll_back`.
+    pub(super) fn roll_back(&mut self, p: usize, c: Id) {
         let process = &mut self.processes[p];
-        let order = process.next;
-        process.next += u64::from(!process.leaving.contains_key(&who));
-        self.undo_for(order, p, who);
+        let sequence = process.next;
+        process.next += u64::from(!process.rollbacks.contains_key(&c));
+        self.roll_back_in_order(sequence, p, c);
     }
 
-    /// `Waiting::undo_for`.
-    fn undo_for(&mut self, order: Sequence, p: usize, who: Id) {
+    /// Mirrors `Waiters::roll_back_in_order`.
+    fn roll_back_in_order(&mut self, sequence: Sequence, p: usize, c: Id) {
         let process = &mut self.processes[p];
-        process.left.insert(who);
-        process.leaving.entry(who).or_insert_with(|| {
-            process.line.rollback_started(order);
-            order
+        process.unsent_rollbacks.insert(c);
+        process.rollbacks.entry(c).or_insert_with(|| {
+            process.local.rollback_started(sequence);
+            sequence
         });
     }
 
-    /// A process hears an answer.
-    pub(super) fn hear(&mut self, p: usize, step: &Step, answer: Answer) -> Result<(), String> {
-        let Process { line, queue, callers, leaving, .. } = &mut self.processes[p];
-        let who = match step {
-            Step::Acquire(who, _) => *who,
-            Step::Release(_) => return Ok(()),
-            Step::Beat(first) => {
-                let Answer::Sees(holder, is_known) = answer else { return Ok(()) };
+    /// Delivers a reply to a process.
+    pub(super) fn receive_reply(
+        &mut self,
+        p: usize,
+        operation: &Operation,
+        reply: Reply,
+    ) -> Result<(), String> {
+        let Process { local, queue, callers, rollbacks, .. } = &mut self.processes[p];
+        let c = match operation {
+            Operation::Acquire(c, _) => *c,
+            Operation::Release(_) => return Ok(()),
+            Operation::Heartbeat(first) => {
+                let Reply::Heartbeat(holder, is_known) = reply else { return Ok(()) };
                 if let Some(holder) = holder {
                     queue.seen_as_holder(&waiter(holder).id);
                 }
                 if !is_known && queue.has(&waiter(*first).id) {
                     queue.notify_all(&WaiterEvent::Requeue);
                 }
-                queue.heartbeats.ended(now(), super::DELAY);
+                queue.heartbeats.ended(now(), super::RETRY_DELAY);
                 self.wake(p);
                 return Ok(());
             }
-            Step::Abandon(who) => {
-                queue.forget(&waiter(*who).id);
-                if let Some(place) = leaving.remove(who) {
-                    line.rollback_finished(place);
+            Operation::Cancel(c) => {
+                queue.forget(&waiter(*c).id);
+                if let Some(position) = rollbacks.remove(c) {
+                    local.rollback_finished(position);
                 }
                 self.wake(p);
                 return Ok(());
             }
         };
         let Caller {
-            doing: Doing::Calls(call),
-            is_taken,
-            may_have_it,
+            phase: Phase::Acquiring(call),
+            is_busy,
+            needs_rollback,
             has_queued,
             has_failed,
-            is_lost,
+            may_arrive_late,
             ..
-        } = &mut callers[who]
+        } = &mut callers[c]
         else {
-            // An earlier attempt without a reply may have been executed since the last rollback.
-            if callers[who].is_lost && callers[who].doing == Doing::Ended {
-                self.undo(p, who);
+            // An earlier request without a reply may have executed since the last rollback.
+            if callers[c].may_arrive_late && callers[c].phase == Phase::Ended {
+                self.roll_back(p, c);
             }
             return Ok(());
         };
-        (*is_taken, *has_failed) = (answer != Answer::Held, false);
-        match answer {
-            Answer::Held => {
-                line.reply_received(now());
-                self.holds(p, who)?;
+        (*is_busy, *has_failed) = (reply != Reply::Granted, false);
+        match reply {
+            Reply::Granted => {
+                local.reply_received(now());
+                self.acquired(p, c)?;
             }
-            Answer::Queued => {
-                // The store's order is that of the tickets.
-                let ticket = self.queue.iter().position(|one| *one == (p, who)).unwrap_or(9) as u64;
-                queue.queued(call.standing.order, &waiter(who), ticket, super::DELAY, now(), now());
-                call.queued(line, now());
+            Reply::Queued => {
+                // Tickets follow the order of the backend's queue.
+                let ticket = self.queue.iter().position(|one| *one == (p, c)).unwrap_or(9) as u64;
+                queue.queued(call.sequence(), &waiter(c), ticket, super::RETRY_DELAY, now(), now());
+                call.on_queued(local, now());
                 *has_queued = true;
-                self.go_on(p, who, now())?;
+                self.advance(p, c, now())?;
             }
-            Answer::Taken | Answer::Done | Answer::Sees(..) => {
-                *has_queued &= !matches!(step, Step::Acquire(_, RequestKind::LeaveQueue));
-                *may_have_it = *is_lost || *has_queued;
-                if let Some(end) = call.refused(line, now()) {
-                    self.ends(p, who, &end)?;
+            Reply::Busy | Reply::Done | Reply::Heartbeat(..) => {
+                *has_queued &= !matches!(operation, Operation::Acquire(_, RequestKind::LeaveQueue));
+                *needs_rollback = *may_arrive_late || *has_queued;
+                if let Some(reason) = call.on_busy(local, now()) {
+                    self.end_without_lock(p, c, &reason)?;
                 } else {
-                    self.go_on(p, who, now())?;
+                    self.advance(p, c, now())?;
                 }
             }
         }
@@ -205,83 +223,85 @@ impl World {
         Ok(())
     }
 
-    /// A process hears that a caller of its has the lock: `Waiting::handed`.
-    pub(super) fn is_told(&mut self, p: usize, who: Id) {
+    /// Delivers a Pub/Sub grant message to a process, as `Waiters` handles it.
+    pub(super) fn receive_grant(&mut self, p: usize, c: Id) {
         let Process { queue, callers, .. } = &mut self.processes[p];
-        // Later than any place in the queue.
-        let how = GrantSource::Published(u64::MAX);
-        let is_expected = queue.granted(&waiter(who).id, how);
-        if !is_expected && callers[who].doing != Doing::Holds {
-            self.undo(p, who);
+        // A token larger than every ticket.
+        let source = GrantSource::Published(u64::MAX);
+        let is_expected = queue.granted(&waiter(c).id, source);
+        if !is_expected && callers[c].phase != Phase::Holding {
+            self.roll_back(p, c);
         }
         self.wake(p);
     }
 
-    /// A caller has the lock.
-    fn holds(&mut self, p: usize, who: Id) -> Result<(), String> {
-        if !self.holders.contains(&(p, who)) {
-            return Err(format!("{who} of {p} believes that it has the lock"));
+    /// Checks mutual exclusion and FIFO order, and makes the caller a holder.
+    fn acquired(&mut self, p: usize, c: Id) -> Result<(), String> {
+        if !self.holders.contains(&(p, c)) {
+            return Err(format!("{c} of {p} returns a lock that it does not hold"));
         }
-        let wish = self.processes[p].callers[who].wish;
+        let options = self.processes[p].callers[c].options;
         for (other_process, process) in self.processes.iter().enumerate() {
             for (other, caller) in process.callers.iter().enumerate() {
-                let shares = caller.wish.shares && wish.shares;
-                if caller.doing == Doing::Holds && !shares {
-                    return Err(format!("{who} of {p} has it beside {other} of {other_process}"));
+                let is_shared = caller.options.is_shared && options.is_shared;
+                if caller.phase == Phase::Holding && !is_shared {
+                    return Err(format!(
+                        "{c} of {p} holds the lock together with {other} of {other_process}"
+                    ));
                 }
-                let is_before = other_process == p && other < who && caller.wish.waits();
-                let waits = matches!(caller.doing, Doing::Calls(_));
-                if self.is_calm && is_before && waits && !shares {
-                    return Err(format!("{who} of {p} passes {other}"));
+                let is_before = other_process == p && other < c && caller.options.waits();
+                let waits = matches!(caller.phase, Phase::Acquiring(_));
+                if self.is_fault_free && is_before && waits && !is_shared {
+                    return Err(format!("{c} of {p} overtakes {other}"));
                 }
             }
         }
-        let Process { line, queue, callers, .. } = &mut self.processes[p];
-        if let Doing::Calls(call) = &mut callers[who].doing {
-            call.standing.leave(line);
+        let Process { local, queue, callers, .. } = &mut self.processes[p];
+        if let Phase::Acquiring(call) = &mut callers[c].phase {
+            call.leave_queues(local);
         }
-        queue.forget(&waiter(who).id);
-        callers[who].doing = Doing::Holds;
-        callers[who].due = None;
+        queue.forget(&waiter(c).id);
+        callers[c].phase = Phase::Holding;
+        callers[c].due = None;
         self.wake(p);
         Ok(())
     }
 
-    /// Whether its question has no answer yet.
-    pub(super) fn has_question(&self, p: usize, who: Id) -> bool {
-        let is_its = |step: &Step| matches!(step, Step::Acquire(other, _) if *other == who);
-        let Connection { steps, answers } = &self.processes[p].connection;
-        steps.iter().any(is_its) || answers.iter().any(|(step, _)| is_its(step))
+    /// Whether the caller's acquire request is still waiting for its reply.
+    pub(super) fn has_request_in_flight(&self, p: usize, c: Id) -> bool {
+        let is_own = |operation: &Operation| matches!(operation, Operation::Acquire(other, _) if *other == c);
+        let Connection { operations, replies } = &self.processes[p].connection;
+        operations.iter().any(is_own) || replies.iter().any(|(operation, _)| is_own(operation))
     }
 
-    /// The outcome of a step is unknown.
-    pub(super) fn fail(&mut self, p: usize, step: &Step) -> Result<(), String> {
-        let Process { line, callers, leaving, .. } = &mut self.processes[p];
-        match step {
-            Step::Acquire(who, _) => {
-                (callers[*who].has_failed, callers[*who].is_lost) = (true, true);
-                if let Doing::Calls(call) = &mut callers[*who].doing {
+    /// Fails an operation with an unknown outcome.
+    pub(super) fn fail(&mut self, p: usize, operation: &Operation) -> Result<(), String> {
+        let Process { local, callers, rollbacks, .. } = &mut self.processes[p];
+        match operation {
+            Operation::Acquire(c, _) => {
+                (callers[*c].has_failed, callers[*c].may_arrive_late) = (true, true);
+                if let Phase::Acquiring(call) = &mut callers[*c].phase {
                     let error = Error::Unknown(Cause::new("it broke"));
-                    match call.failed(error, line, now(), 1.0) {
-                        Some(end) => self.ends(p, *who, &end)?,
-                        None => self.go_on(p, *who, now())?,
+                    match call.on_error(error, local, now(), 1.0) {
+                        Some(reason) => self.end_without_lock(p, *c, &reason)?,
+                        None => self.advance(p, *c, now())?,
                     }
                 } else {
-                    self.undo(p, *who);
+                    self.roll_back(p, *c);
                 }
             }
-            Step::Release(_) => self.send(p, step.clone()),
-            Step::Abandon(who) => {
+            Operation::Release(_) => self.send(p, operation.clone()),
+            Operation::Cancel(c) => {
                 let error = Error::Unknown(Cause::new("it broke"));
-                if let Some(order) = leaving.get(who) {
-                    line.rollback_failed(*order, Failure { since: now(), error });
+                if let Some(sequence) = rollbacks.get(c) {
+                    local.rollback_failed(*sequence, Failure { since: now(), error });
                 }
-                self.send(p, step.clone());
+                self.send(p, operation.clone());
             }
-            Step::Beat(_) => {
+            Operation::Heartbeat(_) => {
                 let process = &mut self.processes[p];
-                process.has_missed = true;
-                process.queue.heartbeats.ended(now(), super::DELAY);
+                process.has_missed_message = true;
+                process.queue.heartbeats.ended(now(), super::RETRY_DELAY);
             }
         }
         self.wake(p);
@@ -289,8 +309,14 @@ impl World {
     }
 }
 
-/// The call that a caller makes.
-pub(super) fn call(caller: &Caller) -> Call {
-    let Wish { shares, lines_up, .. } = caller.wish;
-    Call::new(caller.order, shares, caller.wish.schedule(), super::PATIENCE, lines_up)
+/// The initial state of a caller's call.
+pub(super) fn call(caller: &Caller) -> AcquireState {
+    let Options { is_shared, waits_for_subscription, .. } = caller.options;
+    AcquireState::new(
+        caller.sequence,
+        is_shared,
+        caller.options.schedule(),
+        super::RETRY_LIMIT,
+        waits_for_subscription,
+    )
 }

@@ -1,33 +1,33 @@
-//! What can happen next in the small world.
+//! The events that are enabled in a state of the single-lock model.
 
 use super::network::Connection;
-use super::{Doing, Move, World};
+use super::{Move, Phase, World};
 
 impl World {
-    /// All that can happen next.
+    /// All enabled events.
     pub fn moves(&self) -> Vec<Move> {
         let mut moves = Vec::new();
-        if self.lapses > 0 && !self.queue.is_empty() {
-            moves.push(Move::Forget);
+        if self.queue_losses > 0 && !self.queue.is_empty() {
+            moves.push(Move::LoseQueue);
         }
         for (p, process) in self.processes.iter().enumerate() {
-            if process.callers.iter().any(|caller| caller.doing == Doing::Nothing) {
+            if process.callers.iter().any(|caller| caller.phase == Phase::NotStarted) {
                 moves.push(Move::Call(p));
             }
-            moves.extend(process.woken.iter().map(|who| Move::Look(p, *who)));
-            moves.extend(process.left.iter().map(|who| Move::Undo(p, *who)));
-            if process.will_hear {
-                moves.push(Move::Hears(p));
+            moves.extend(process.woken.iter().map(|c| Move::Wake(p, *c)));
+            moves.extend(process.unsent_rollbacks.iter().map(|c| Move::RollBack(p, *c)));
+            if process.will_subscribe {
+                moves.push(Move::Subscribe(p));
             }
-            if self.stops > 0 && process.hears {
-                moves.extend([Move::Stops(p, false), Move::Stops(p, true)]);
+            if self.unsubscribes > 0 && process.is_subscribed {
+                moves.extend([Move::Unsubscribe(p, false), Move::Unsubscribe(p, true)]);
             }
             let connection = &process.connection;
-            if !connection.steps.is_empty() {
-                moves.push(Move::Serve(p));
+            if !connection.operations.is_empty() {
+                moves.push(Move::Execute(p));
             }
-            if !connection.answers.is_empty() {
-                moves.push(Move::Read(p));
+            if !connection.replies.is_empty() {
+                moves.push(Move::Receive(p));
             }
             if self.breaks > 0 && *connection != Connection::default() {
                 moves.push(Move::Break(p));
@@ -35,31 +35,30 @@ impl World {
             if !process.messages.is_empty() {
                 moves.push(Move::Message(p));
                 if self.losses > 0 {
-                    moves.push(Move::Lose(p));
+                    moves.push(Move::LoseMessage(p));
                 }
             }
-            // Any other would say the same as the last one.
-            if process.has_missed && process.queue.next_heartbeat().is_some() {
-                moves.push(Move::Beat(p));
+            // Any other heartbeat would get the same reply as the last one.
+            if process.has_missed_message && process.queue.next_heartbeat().is_some() {
+                moves.push(Move::Heartbeat(p));
             }
-            for (who, caller) in process.callers.iter().enumerate() {
-                if caller.doing == Doing::Holds {
-                    moves.push(Move::Release(p, who));
+            for (c, caller) in process.callers.iter().enumerate() {
+                if caller.phase == Phase::Holding {
+                    moves.push(Move::Release(p, c));
                 }
-                // Any earlier, it would be told the same again.
-                let has_changed = self.holders.is_empty()
-                    || self.holders.contains(&(p, who))
-                    || caller.has_failed;
-                if caller.due.is_some() && (has_changed || caller.wish.retries.is_some()) {
-                    moves.push(Move::Due(p, who));
+                // A retry before anything has changed would get the same reply.
+                let has_changed =
+                    self.holders.is_empty() || self.holders.contains(&(p, c)) || caller.has_failed;
+                if caller.due.is_some() && (has_changed || caller.options.retries.is_some()) {
+                    moves.push(Move::Due(p, c));
                 }
-                if self.aborts > 0 && matches!(caller.doing, Doing::Calls(_)) {
-                    moves.push(Move::Abort(p, who));
+                if self.aborts > 0 && matches!(caller.phase, Phase::Acquiring(_)) {
+                    moves.push(Move::Abort(p, c));
                 }
             }
         }
-        for ghost in 0..self.ghosts.len() {
-            moves.extend([Move::Late(ghost), Move::Never(ghost)]);
+        for index in 0..self.delayed.len() {
+            moves.extend([Move::ExecuteDelayed(index), Move::DropDelayed(index)]);
         }
         moves
     }

@@ -1,92 +1,94 @@
-//! What goes between the processes and the store of the small world, and what gets lost on the way.
+//! The network of the single-lock model: operations, replies, Pub/Sub messages, and their loss.
 
-use super::{Doing, Id, Scope, World};
+use super::{Id, Phase, Scope, World};
 use dist_lock::waiters::local_queue::RequestKind;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Step {
+pub(super) enum Operation {
     Acquire(Id, RequestKind),
     Release(Id),
-    Abandon(Id),
-    Beat(Id),
+    Cancel(Id),
+    Heartbeat(Id),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Answer {
-    Held,
+pub(super) enum Reply {
+    Granted,
     Queued,
-    Taken,
+    Busy,
     Done,
-    /// To a beat: the caller of this process that has the lock, if one has, and whether the store knows the
-    /// one that waits.
-    Sees(Option<Id>, bool),
+    /// The holder, if it belongs to this process, and whether the backend knows the heartbeat's
+    /// waiter.
+    Heartbeat(Option<Id>, bool),
 }
 
-/// What is under way on a connection: steps to the store, and answers from it.
+/// The operations and replies in flight on a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Connection {
-    pub(super) steps: Vec<Step>,
-    pub(super) answers: Vec<(Step, Answer)>,
+    pub(super) operations: Vec<Operation>,
+    pub(super) replies: Vec<(Operation, Reply)>,
 }
 
 impl World {
-    /// From now on messages reach the process.
-    pub(super) fn begins_to_hear(&mut self, scope: &Scope, p: usize) {
+    /// Activates the process's subscription.
+    pub(super) fn subscribe(&mut self, scope: &Scope, p: usize) {
         let process = &mut self.processes[p];
-        (process.hears, process.will_hear) = (true, false);
-        process.has_missed |= scope.stops > 0;
-        process.line.wake_all();
+        (process.is_subscribed, process.will_subscribe) = (true, false);
+        process.has_missed_message |= scope.unsubscribes > 0;
+        process.local.wake_all();
         self.wake(p);
     }
 
-    /// Messages stop reaching the process, until they come again or for good.
-    pub(super) fn stops_hearing(&mut self, p: usize, for_now: bool) {
-        self.stops -= 1;
-        // Whoever asks at this moment may still pass those who have a place.
+    /// Ends the process's subscription, temporarily or permanently.
+    pub(super) fn unsubscribe(&mut self, p: usize, is_temporary: bool) {
+        self.unsubscribes -= 1;
+        // A request that is in flight now may still overtake queued waiters.
         let callers = 0..self.processes[p].callers.len();
-        self.is_calm &= !callers.into_iter().any(|who| self.has_question(p, who));
+        self.is_fault_free &= !callers.into_iter().any(|c| self.has_request_in_flight(p, c));
         let process = &mut self.processes[p];
-        (process.hears, process.will_hear) = (false, for_now);
-        process.has_missed = true;
+        (process.is_subscribed, process.will_subscribe) = (false, is_temporary);
+        process.has_missed_message = true;
         process.messages.clear();
         process.queue.wake_all();
         self.wake(p);
     }
 
-    pub(super) fn loses_message(&mut self, p: usize) {
-        (self.losses, self.is_calm) = (self.losses - 1, false);
+    pub(super) fn lose_message(&mut self, p: usize) {
+        (self.losses, self.is_fault_free) = (self.losses - 1, false);
         let process = &mut self.processes[p];
         process.messages.remove(0);
-        process.has_missed = true;
+        process.has_missed_message = true;
     }
 
-    /// A connection breaks, with all that is under way.
-    pub(super) fn breaks_off(&mut self, p: usize) -> Result<(), String> {
-        (self.breaks, self.is_calm) = (self.breaks - 1, false);
+    /// Breaks a connection, which fails everything in flight on it.
+    pub(super) fn break_connection(&mut self, p: usize) -> Result<(), String> {
+        (self.breaks, self.is_fault_free) = (self.breaks - 1, false);
         let lost = std::mem::take(&mut self.processes[p].connection);
-        self.ghosts.extend(lost.steps.iter().map(|step| (p, step.clone())));
-        let answered = lost.answers.into_iter().map(|(step, _)| step);
-        for step in answered.chain(lost.steps) {
-            self.fail(p, &step)?;
+        self.delayed.extend(lost.operations.iter().map(|operation| (p, operation.clone())));
+        let executed = lost.replies.into_iter().map(|(operation, _)| operation);
+        for operation in executed.chain(lost.operations) {
+            self.fail(p, &operation)?;
         }
         Ok(())
     }
 
-    /// A step of a connection that broke is carried out after all.
-    pub(super) fn carries_out_late(&mut self, ghost: usize) {
-        let (p, step) = self.ghosts.remove(ghost);
-        self.carry_out(p, &step);
-        let (Step::Acquire(who, _) | Step::Release(who) | Step::Abandon(who) | Step::Beat(who)) =
-            step;
-        self.comes_late(p, who);
+    /// Executes an operation from a broken connection.
+    pub(super) fn execute_delayed(&mut self, index: usize) {
+        let (p, operation) = self.delayed.remove(index);
+        self.execute(p, &operation);
+        let (Operation::Acquire(c, _)
+        | Operation::Release(c)
+        | Operation::Cancel(c)
+        | Operation::Heartbeat(c)) = operation;
+        self.recheck_rollback(p, c);
     }
 
-    /// A step was carried out that nobody waits for. Whoever it was for looks at it again later, as
-    /// `src/undo.rs` does.
-    pub(super) fn comes_late(&mut self, p: usize, who: Id) {
-        if self.caller(p, who).doing == Doing::Ended {
-            self.caller(p, who).came_late = true;
-            self.undo(p, who);
+    /// Repeats the rollback if a delayed operation executed for a caller that has ended, as
+    /// `Rollback` in `src/retry.rs` does.
+    pub(super) fn recheck_rollback(&mut self, p: usize, c: Id) {
+        if self.caller(p, c).phase == Phase::Ended {
+            self.caller(p, c).arrived_late = true;
+            self.roll_back(p, c);
         }
     }
 }

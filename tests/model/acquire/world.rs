@@ -1,5 +1,5 @@
-//! A small world for the callers of one lock: processes with one connection each, and a store. Every
-//! event is a move.
+//! The model of one lock: a backend, and processes with one connection each. Every event is a
+//! [`Move`]. Throughout, `p` is the index of a process and `c` is the index of a caller in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -7,221 +7,221 @@ use std::time::Duration;
 
 use dist_lock::backend::{LockMode, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
-use dist_lock::locker::acquire::state::Call;
+use dist_lock::locker::acquire::state::AcquireState;
 use dist_lock::waiters::entries::Queue;
 use dist_lock::waiters::local_queue::{LocalQueue, Rule, Sequence};
 use tokio::time::Instant;
 
-mod callers;
-mod network;
-mod moves;
 mod backend;
+mod callers;
+mod moves;
+mod network;
 
-use network::{Connection, Step};
+use network::{Connection, Operation};
 
-/// A rule that is taken out.
+/// The rule that a run disables, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Without {
     Nothing,
-    /// One of a line.
+    /// A rule of the local queue.
     Rule(Rule),
 }
 
-/// For how long callers bear trouble.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long callers retry transient errors.
+const RETRY_LIMIT: Duration = Duration::from_secs(10);
 
 /// The time between two tries.
-const DELAY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What a caller wants.
+/// The options of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Wish {
-    /// How often it tries after the first time, if that is limited.
+pub struct Options {
+    /// The number of retries, if limited.
     pub retries: Option<u32>,
-    /// Others may hold the lock at the same time.
-    pub shares: bool,
-    /// It asks for nothing before messages reach its process.
-    pub lines_up: bool,
+    /// Other callers may hold the lock at the same time.
+    pub is_shared: bool,
+    /// The call sends nothing until its process is subscribed.
+    pub waits_for_subscription: bool,
 }
 
-impl Wish {
+impl Options {
     fn waits(self) -> bool {
         self.retries != Some(0)
     }
 
     fn schedule(self) -> Schedule {
-        Schedule::starting(now(), DELAY, self.retries, None)
+        Schedule::starting(now(), RETRY_DELAY, self.retries, None)
     }
 }
 
-/// What the callers of a process want, in the order of their calls.
+/// The callers of one process, in call order.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    pub callers: &'static [Wish],
-    pub hears: Hears,
+    pub callers: &'static [Options],
+    pub subscription: Subscription,
 }
 
-/// From when on messages reach a process, so that it may queue.
+/// When a process is subscribed to Pub/Sub, which it needs in order to queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hears {
+pub enum Subscription {
     FromTheStart,
     Later,
     Never,
 }
 
-/// How much may go wrong.
+/// The processes of a world, and the number of faults allowed in it.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope {
     pub plans: &'static [Plan],
     pub aborts: u8,
     pub breaks: u8,
-    /// How many messages may be lost.
+    /// How many Pub/Sub messages may be lost.
     pub losses: u8,
-    /// How often messages may stop reaching a process.
-    pub stops: u8,
-    /// How often the store may forget who waits.
-    pub lapses: u8,
-    /// Whether somebody else shares the lock all the time.
-    pub is_read: bool,
+    /// How often a subscription may be lost.
+    pub unsubscribes: u8,
+    /// How often the backend may lose its queue.
+    pub queue_losses: u8,
+    /// Whether an outside reader holds the lock the whole time.
+    pub has_permanent_reader: bool,
     pub without: Without,
 }
 
-/// A caller's number in the plan of its process.
+/// A caller's index in the plan of its process.
 type Id = usize;
 
-/// Who a caller is: its process, and its number there.
-type Who = (usize, Id);
+/// A process index and a caller index.
+type ClientId = (usize, Id);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Doing {
-    /// It has not called yet.
-    Nothing,
-    Calls(Box<Call>),
-    Holds,
-    /// It has an answer, or has left.
+enum Phase {
+    /// The call has not been made yet.
+    NotStarted,
+    Acquiring(Box<AcquireState>),
+    Holding,
+    /// The call has released its lock, or has given up.
     Ended,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Caller {
-    wish: Wish,
-    /// Its place in the order of the calls.
-    order: Sequence,
-    doing: Doing,
-    /// When it looks again though nobody wakes it.
+    options: Options,
+    /// The position in the order of calls.
+    sequence: Sequence,
+    phase: Phase,
+    /// When the call wakes up by its own timer.
     due: Option<Instant>,
-    /// The store said last that others have the lock.
-    is_taken: bool,
-    /// It may have the lock or a place in the queue.
-    may_have_it: bool,
-    /// It was given a place in the queue and has not left it, so the lock may have been handed to it.
+    /// The last reply was "busy".
+    is_busy: bool,
+    /// The call may have the lock or a queue entry.
+    needs_rollback: bool,
+    /// The call has joined the queue and not left it, so the lock may have been handed off to it.
     has_queued: bool,
-    /// Its last question had no answer.
+    /// The last request failed.
     has_failed: bool,
-    /// An attempt had no answer, and may be carried out late.
-    is_lost: bool,
-    /// An attempt was carried out after the caller had given it up. Until that is undone again, the lock
-    /// is taken though nobody has it.
-    came_late: bool,
-    /// Somebody who has not left had the lock or waited for it since the call.
+    /// A request got no reply, and may still execute.
+    may_arrive_late: bool,
+    /// A request executed after the call gave up. Until the next rollback, the lock is busy without
+    /// a real holder.
+    arrived_late: bool,
+    /// Another active caller held or waited for the lock during the call.
     was_contended: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Process {
-    line: LocalQueue,
+    local: LocalQueue,
     queue: Queue,
     callers: Vec<Caller>,
     connection: Connection,
-    /// Grants that the store tells of.
+    /// Pub/Sub grant messages in transit.
     messages: Vec<Id>,
-    /// Whether one was lost, and only a beat tells of it.
-    has_missed: bool,
-    hears: bool,
-    will_hear: bool,
-    /// Who is to look at the line again.
+    /// Whether a message was lost, so that only a heartbeat can reveal the grant.
+    has_missed_message: bool,
+    is_subscribed: bool,
+    will_subscribe: bool,
+    /// The callers with a pending wake-up.
     woken: BTreeSet<Id>,
-    /// Who has left, and what they may have got has to be undone.
-    left: BTreeSet<Id>,
-    /// The places in line of those who left, until that is done.
-    leaving: BTreeMap<Id, Sequence>,
-    /// The place of the next who calls or leaves.
+    /// The callers that gave up and whose rollback has not been sent yet.
+    unsent_rollbacks: BTreeSet<Id>,
+    /// The sequence numbers of unfinished rollbacks.
+    rollbacks: BTreeMap<Id, Sequence>,
+    /// The next sequence number for a call or a rollback.
     next: Sequence,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
     processes: Vec<Process>,
-    holders: Vec<Who>,
-    queue: Vec<Who>,
-    /// Steps of connections that broke: carried out at any time, or never.
-    ghosts: Vec<(usize, Step)>,
+    holders: Vec<ClientId>,
+    queue: Vec<ClientId>,
+    /// Operations from broken connections, which may execute at any time or never.
+    delayed: Vec<(usize, Operation)>,
     aborts: u8,
     breaks: u8,
     losses: u8,
-    stops: u8,
-    lapses: u8,
-    is_read: bool,
-    is_calm: bool,
+    unsubscribes: u8,
+    queue_losses: u8,
+    has_permanent_reader: bool,
+    is_fault_free: bool,
 }
 
 /// One event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Move {
     Call(usize),
-    Look(usize, Id),
-    /// A caller looks again, because its next try is due or its time is over.
+    Wake(usize, Id),
+    /// A caller's timer fires, for its next try or its deadline.
     Due(usize, Id),
-    Hears(usize),
-    /// Messages stop reaching the process: for good, or until they come again.
-    Stops(usize, bool),
-    Serve(usize),
-    Read(usize),
+    Subscribe(usize),
+    /// The process loses its subscription: temporarily if `true`, otherwise permanently.
+    Unsubscribe(usize, bool),
+    Execute(usize),
+    Receive(usize),
     Message(usize),
-    /// A message is lost.
-    Lose(usize),
-    /// The process tells the store that it still waits.
-    Beat(usize),
-    /// The store forgets who waits.
-    Forget,
+    /// A Pub/Sub message is lost.
+    LoseMessage(usize),
+    /// The process sends a heartbeat for its waiters.
+    Heartbeat(usize),
+    /// The backend loses its queue.
+    LoseQueue,
     Release(usize, Id),
     Abort(usize, Id),
-    /// What a caller that has left may have got is undone, a moment later.
-    Undo(usize, Id),
+    /// The rollback of a caller that gave up is sent.
+    RollBack(usize, Id),
     Break(usize),
-    Late(usize),
-    Never(usize),
+    ExecuteDelayed(usize),
+    DropDelayed(usize),
 }
 
 impl World {
     pub fn new(scope: &Scope) -> Self {
         let rule = if let Without::Rule(rule) = scope.without { Some(rule) } else { None };
         let process = |plan: &Plan| {
-            let caller = |wish: &Wish| Caller {
-                wish: *wish,
-                order: 0,
-                doing: Doing::Nothing,
+            let caller = |options: &Options| Caller {
+                options: *options,
+                sequence: 0,
+                phase: Phase::NotStarted,
                 due: None,
-                is_taken: false,
-                may_have_it: false,
+                is_busy: false,
+                needs_rollback: false,
                 has_queued: false,
                 has_failed: false,
-                is_lost: false,
-                came_late: false,
+                may_arrive_late: false,
+                arrived_late: false,
                 was_contended: false,
             };
             Process {
-                line: LocalQueue::without(rule),
+                local: LocalQueue::without(rule),
                 callers: plan.callers.iter().map(caller).collect(),
                 connection: Default::default(),
                 messages: Vec::new(),
-                has_missed: false,
+                has_missed_message: false,
                 queue: Queue::default(),
-                hears: plan.hears == Hears::FromTheStart,
-                will_hear: plan.hears == Hears::Later,
+                is_subscribed: plan.subscription == Subscription::FromTheStart,
+                will_subscribe: plan.subscription == Subscription::Later,
                 woken: BTreeSet::new(),
-                left: BTreeSet::new(),
-                leaving: BTreeMap::new(),
+                unsent_rollbacks: BTreeSet::new(),
+                rollbacks: BTreeMap::new(),
                 next: 0,
             }
         };
@@ -229,119 +229,123 @@ impl World {
             processes: scope.plans.iter().map(process).collect(),
             holders: Vec::new(),
             queue: Vec::new(),
-            ghosts: Vec::new(),
+            delayed: Vec::new(),
             aborts: scope.aborts,
             breaks: scope.breaks,
             losses: scope.losses,
-            stops: scope.stops,
-            lapses: scope.lapses,
-            is_read: scope.is_read,
-            is_calm: true,
+            unsubscribes: scope.unsubscribes,
+            queue_losses: scope.queue_losses,
+            has_permanent_reader: scope.has_permanent_reader,
+            is_fault_free: true,
         }
     }
 
-    /// Whether all callers have ended, and nothing is left of them.
-    pub fn is_over(&self) -> bool {
+    /// Whether all callers have ended and left nothing behind.
+    pub fn is_finished(&self) -> bool {
         let is_idle = |process: &Process| {
-            process.callers.iter().all(|caller| caller.doing == Doing::Ended)
-                && process.line.is_empty()
+            process.callers.iter().all(|caller| caller.phase == Phase::Ended)
+                && process.local.is_empty()
                 && process.queue.is_empty()
                 && process.messages.is_empty()
-                && process.left.is_empty()
+                && process.unsent_rollbacks.is_empty()
                 && process.connection == Connection::default()
         };
         self.holders.is_empty() && self.queue.is_empty() && self.processes.iter().all(is_idle)
     }
 
-    /// Lets something happen. An error says what must not be.
-    pub fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
+    /// Applies one event. An error describes a violated invariant.
+    pub fn apply(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         match next {
             Move::Call(p) => {
                 let process = &mut self.processes[p];
-                let is_new = |caller: &Caller| caller.doing == Doing::Nothing;
-                let who = process.callers.iter().position(is_new).ok_or("all have called")?;
-                process.callers[who].order = process.next;
+                let is_new = |caller: &Caller| caller.phase == Phase::NotStarted;
+                let c = process.callers.iter().position(is_new).ok_or("all have called")?;
+                process.callers[c].sequence = process.next;
                 process.next += 1;
-                let call = callers::call(&process.callers[who]);
-                process.callers[who].doing = Doing::Calls(Box::new(call));
-                self.go_on(p, who, now())?;
+                let call = callers::call(&process.callers[c]);
+                process.callers[c].phase = Phase::Acquiring(Box::new(call));
+                self.advance(p, c, now())?;
             }
-            Move::Look(p, who) => {
-                self.processes[p].woken.remove(&who);
-                self.go_on(p, who, now())?;
+            Move::Wake(p, c) => {
+                self.processes[p].woken.remove(&c);
+                self.advance(p, c, now())?;
             }
-            Move::Due(p, who) => {
-                let due = self.caller(p, who).due.unwrap_or_else(now);
-                // Later than that, there is nothing to wait for but the end.
-                let end = now() + PATIENCE * 2;
-                self.go_on(p, who, if due > now() + 2 * DELAY { end } else { due })?;
+            Move::Due(p, c) => {
+                let due = self.caller(p, c).due.unwrap_or_else(now);
+                // A timer this far away can only be the end of the call.
+                let end = now() + RETRY_LIMIT * 2;
+                self.advance(p, c, if due > now() + 2 * RETRY_DELAY { end } else { due })?;
             }
-            Move::Hears(p) => self.begins_to_hear(scope, p),
-            Move::Stops(p, for_now) => self.stops_hearing(p, for_now),
-            Move::Serve(p) => {
-                let step = self.processes[p].connection.steps.remove(0);
-                let answer = self.carry_out(p, &step);
-                self.processes[p].connection.answers.push((step, answer));
+            Move::Subscribe(p) => self.subscribe(scope, p),
+            Move::Unsubscribe(p, is_temporary) => self.unsubscribe(p, is_temporary),
+            Move::Execute(p) => {
+                let operation = self.processes[p].connection.operations.remove(0);
+                let reply = self.execute(p, &operation);
+                self.processes[p].connection.replies.push((operation, reply));
             }
-            Move::Read(p) => {
-                let (step, answer) = self.processes[p].connection.answers.remove(0);
-                self.hear(p, &step, answer)?;
+            Move::Receive(p) => {
+                let (operation, reply) = self.processes[p].connection.replies.remove(0);
+                self.receive_reply(p, &operation, reply)?;
             }
             Move::Message(p) => {
-                let who = self.processes[p].messages.remove(0);
-                self.is_told(p, who);
+                let c = self.processes[p].messages.remove(0);
+                self.receive_grant(p, c);
             }
-            Move::Lose(p) => self.loses_message(p),
-            Move::Beat(p) => {
+            Move::LoseMessage(p) => self.lose_message(p),
+            Move::Heartbeat(p) => {
                 let queue = &mut self.processes[p].queue;
                 if let Some((first, _)) =
                     queue.next_heartbeat().and_then(|due| queue.start_heartbeat(due))
                 {
-                    self.processes[p].has_missed = false;
-                    self.send(p, Step::Beat(number_of(&first.id)));
+                    self.processes[p].has_missed_message = false;
+                    self.send(p, Operation::Heartbeat(caller_of(&first.id)));
                 }
             }
-            Move::Forget => {
-                (self.lapses, self.is_calm) = (self.lapses - 1, false);
+            Move::LoseQueue => {
+                (self.queue_losses, self.is_fault_free) = (self.queue_losses - 1, false);
                 self.queue.clear();
-                self.processes.iter_mut().for_each(|process| process.has_missed = true);
+                self.processes.iter_mut().for_each(|process| process.has_missed_message = true);
             }
-            Move::Release(p, who) => {
-                self.caller(p, who).doing = Doing::Ended;
-                self.send(p, Step::Release(who));
+            Move::Release(p, c) => {
+                self.caller(p, c).phase = Phase::Ended;
+                self.send(p, Operation::Release(c));
             }
-            Move::Abort(p, who) => {
-                (self.aborts, self.is_calm) = (self.aborts - 1, false);
-                self.gives_up(p, who);
+            Move::Abort(p, c) => {
+                (self.aborts, self.is_fault_free) = (self.aborts - 1, false);
+                self.give_up(p, c);
             }
-            Move::Undo(p, who) => {
-                self.processes[p].left.remove(&who);
-                self.send(p, Step::Abandon(who));
+            Move::RollBack(p, c) => {
+                self.processes[p].unsent_rollbacks.remove(&c);
+                self.send(p, Operation::Cancel(c));
             }
-            Move::Break(p) => self.breaks_off(p)?,
-            Move::Late(ghost) => self.carries_out_late(ghost),
-            Move::Never(ghost) => drop(self.ghosts.remove(ghost)),
+            Move::Break(p) => self.break_connection(p)?,
+            Move::ExecuteDelayed(index) => self.execute_delayed(index),
+            Move::DropDelayed(index) => drop(self.delayed.remove(index)),
         }
-        self.note_contention();
+        self.record_contention();
         Ok(())
     }
 
-    fn caller(&mut self, p: usize, who: Id) -> &mut Caller {
-        &mut self.processes[p].callers[who]
+    fn caller(&mut self, p: usize, c: Id) -> &mut Caller {
+        &mut self.processes[p].callers[c]
     }
 }
 
-/// Who a caller is in the store's queue.
-fn waiter(who: Id) -> Waiter {
-    let sharing = LockMode::Exclusive;
-    Waiter { id: who.to_string().into(), owner: "".into(), ttl: PATIENCE, mode: sharing }
+/// The waiter that represents a caller in the backend's queue.
+fn waiter(c: Id) -> Waiter {
+    Waiter {
+        id: c.to_string().into(),
+        owner: "".into(),
+        ttl: RETRY_LIMIT,
+        mode: LockMode::Exclusive,
+    }
 }
 
-fn number_of(id: &str) -> Id {
+fn caller_of(id: &str) -> Id {
     id.parse().unwrap_or_default()
 }
 
-/// There is no time in this world.
+/// The model has no clock, so this instant is constant.
 fn now() -> Instant {
     static NOW: OnceLock<Instant> = OnceLock::new();
     *NOW.get_or_init(Instant::now)

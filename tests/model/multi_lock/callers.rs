@@ -1,334 +1,367 @@
-//! What the callers of the small world do: what the rules say, as `src/locker/acquire/driver.rs` and
-//! `src/locker/acquire/multi/mod.rs` carry it out.
+//! The callers of the multi-lock model. They run the real state machines, and mirror
+//! `src/locker/acquire/driver.rs` and `src/locker/acquire/multi/mod.rs`.
 
 use std::mem::take;
 
-use super::rollback::{order_of, who_has};
+use super::rollback::{caller_at, sequence_of};
 use super::{
-    Answer, Caller, Claim, DELAY, Doing, Id, Key, KeyWaiters, MOST, PATIENCE, Process, Step, Wants,
-    World, now, waiter,
+    Attempt, Caller, Id, Key, KeyWaiters, MAX_CALLERS, Operation, Phase, Process, RETRY_DELAY,
+    RETRY_LIMIT, Reply, Wants, World, now, waiter,
 };
 use dist_lock::locker::acquire::multi::state;
-use dist_lock::locker::acquire::state::{Call, End, Next};
+use dist_lock::locker::acquire::state::{AcquireState, Action, GiveUpReason};
 use dist_lock::waiters::entries::{GrantSource, WaiterEvent};
 use dist_lock::waiters::local_queue::RequestKind;
 use dist_lock::{Cause, Error};
 use tokio::time::Instant;
 
-use crate::support::known::Known;
+use crate::model::acquire::status::FakeStatus;
 
-impl Claim {
+impl Attempt {
     fn may_be_ours(&self) -> bool {
-        self.asks || self.is_open
+        self.is_in_flight || self.needs_rollback
     }
 }
 
 impl KeyWaiters {
     pub(super) fn is_empty(&self) -> bool {
-        self.line.is_empty() && self.queue.is_empty()
+        self.local.is_empty() && self.queue.is_empty()
     }
 }
 
 impl World {
-    /// A caller waits for this lock alone from now on.
-    pub(super) fn waits_for(&mut self, p: usize, who: usize, key: Key) {
-        let caller = &mut self.processes[p].callers[who];
-        let call = Call::new(order_of(who), false, caller.wish.schedule(), PATIENCE, false);
+    /// Starts a single-lock wait for `key`.
+    pub(super) fn wait_for(&mut self, p: usize, c: usize, key: Key) {
+        let caller = &mut self.processes[p].callers[c];
+        let call =
+            AcquireState::new(sequence_of(c), false, caller.options.schedule(), RETRY_LIMIT, false);
         caller.call = Some((key, Box::new(call)));
     }
 
-    /// A caller does what it has to do now.
-    pub(super) fn go_on(&mut self, p: usize, who: usize, now: Instant) -> Result<(), String> {
-        let Process { of_key, callers, hears, .. } = &mut self.processes[p];
-        let caller = &mut callers[who];
+    /// Runs one transition of a caller's state machine.
+    pub(super) fn advance(&mut self, p: usize, c: usize, now: Instant) -> Result<(), String> {
+        let Process { keys, callers, is_subscribed, .. } = &mut self.processes[p];
+        let caller = &mut callers[c];
         caller.due = None;
-        if caller.doing != Doing::Calls {
+        if caller.phase != Phase::Acquiring {
             return Ok(());
         }
-        let Some((key, call)) = &mut caller.call else { return self.asks_for_all(p, who, now) };
+        let Some((key, call)) = &mut caller.call else { return self.advance_multi(p, c, now) };
         let key = *key;
-        let (KeyWaiters { line, queue, .. }, claim) = (&mut of_key[key], &mut caller.claims[key]);
-        let news =
-            if call.standing.has_place { queue.take_event(&waiter(claim.id).id) } else { None };
-        let next = news.and_then(|news| {
-            claim.is_taken = false;
-            call.hears(news, false, line)
+        let (KeyWaiters { local, queue, .. }, attempt) =
+            (&mut keys[key], &mut caller.attempts[key]);
+        let event = if call.has_entry() { queue.take_event(&waiter(attempt.id).id) } else { None };
+        let next = event.and_then(|event| {
+            attempt.is_busy = false;
+            call.on_waiter_event(event, false, local)
         });
-        let known = Known { hears: *hears, will_hear: false, is_taken: claim.is_taken };
-        match next.unwrap_or_else(|| call.next(line, &known, now)) {
-            Next::Ask(question) => {
-                claim.asks = true;
-                call.sent(line);
-                if question == RequestKind::JoinQueue {
-                    queue.joining(&waiter(claim.id).id);
+        let status = FakeStatus {
+            is_subscribed: *is_subscribed,
+            will_subscribe: false,
+            is_busy: attempt.is_busy,
+        };
+        match next.unwrap_or_else(|| call.next(local, &status, now)) {
+            Action::Send(kind) => {
+                attempt.is_in_flight = true;
+                call.on_sent(local);
+                if kind == RequestKind::JoinQueue {
+                    queue.joining(&waiter(attempt.id).id);
                 }
-                let step = Step::Acquire(key, claim.id, question);
-                self.send(p, step);
+                let operation = Operation::Acquire(key, attempt.id, kind);
+                self.send(p, operation);
             }
-            Next::Wait(until) => caller.due = until,
-            Next::Listen => {}
-            Next::Hold(_) => self.is_handed(p, who, key)?,
-            Next::End(end) => self.ends(p, who, &end)?,
+            Action::Wait(until) => caller.due = until,
+            Action::AwaitSubscription => {}
+            Action::Acquired(_) => self.on_lock_granted(p, c, key)?,
+            Action::GiveUp(reason) => self.end_without_lock(p, c, &reason)?,
         }
         Ok(())
     }
 
-    fn asks_for_all(&mut self, p: usize, who: usize, now: Instant) -> Result<(), String> {
+    fn advance_multi(&mut self, p: usize, c: usize, now: Instant) -> Result<(), String> {
         loop {
-            let is_giving_back = self.is_giving_back(p, who);
-            let Process { of_key, callers, .. } = &mut self.processes[p];
-            let Caller { claims, several, due, .. } = &mut callers[who];
-            let Some(several) = several else { return Ok(()) };
-            if claims.iter().any(|claim| claim.asks) {
+            let is_rolling_back = self.is_rolling_back(p, c);
+            let Process { keys, callers, .. } = &mut self.processes[p];
+            let Caller { attempts, multi, due, .. } = &mut callers[c];
+            let Some(multi) = multi else { return Ok(()) };
+            if attempts.iter().any(|attempt| attempt.is_in_flight) {
                 return Ok(());
             }
-            let sight = |key: Key| state::Sight {
-                may_be_ours: claims[key].may_be_ours(),
-                may_ask: of_key[key].line.may_send(order_of(who), RequestKind::TryOnce),
+            let lock_status = |key: Key| state::LockStatus {
+                may_be_ours: attempts[key].may_be_ours(),
+                may_send: keys[key].local.may_send(sequence_of(c), RequestKind::TryOnce),
             };
-            match several.next(&[sight(0), sight(1)], now) {
-                // It is woken when that is done.
-                state::Next::Ask if is_giving_back => return Ok(()),
-                state::Next::Ask => {
-                    claims.iter_mut().for_each(|claim| claim.asks = true);
-                    let ids = claims.map(|claim| claim.id);
-                    self.send(p, Step::All(ids));
+            match multi.next(&[lock_status(0), lock_status(1)], now) {
+                // The end of the rollback wakes the caller.
+                state::Action::Send if is_rolling_back => return Ok(()),
+                state::Action::Send => {
+                    attempts.iter_mut().for_each(|attempt| attempt.is_in_flight = true);
+                    let ids = attempts.map(|attempt| attempt.id);
+                    self.send(p, Operation::AcquireAll(ids));
                     return Ok(());
                 }
-                state::Next::GiveBack(key) => self.gives_back(p, who, key),
-                state::Next::WaitFor(key) => {
-                    self.waits_for(p, who, key);
-                    return self.go_on(p, who, now);
+                state::Action::RollBack(key) => self.roll_back_lock(p, c, key),
+                state::Action::WaitFor(key) => {
+                    self.wait_for(p, c, key);
+                    return self.advance(p, c, now);
                 }
-                state::Next::Pause(until) => {
+                state::Action::Sleep(until) => {
                     *due = Some(until);
                     return Ok(());
                 }
-                state::Next::End(end) => return self.ends(p, who, &end),
+                state::Action::GiveUp(reason) => return self.end_without_lock(p, c, &reason),
             }
         }
     }
 
-    /// The time of a caller is over.
-    pub(super) fn is_late(&mut self, p: usize, who: usize) -> Result<(), String> {
-        let caller = &mut self.processes[p].callers[who];
-        let end = caller.wish.schedule().deadline().unwrap_or_else(now);
-        if let (None, Some(several)) = (&caller.call, &mut caller.several) {
-            several.time_is_over(None, end);
-            caller.claims.iter_mut().for_each(|claim| claim.is_open |= take(&mut claim.asks));
+    /// Advances a caller to its deadline.
+    pub(super) fn reach_deadline(&mut self, p: usize, c: usize) -> Result<(), String> {
+        let caller = &mut self.processes[p].callers[c];
+        let deadline = caller.options.schedule().deadline().unwrap_or_else(now);
+        if let (None, Some(multi)) = (&caller.call, &mut caller.multi) {
+            multi.on_deadline(None, deadline);
+            caller
+                .attempts
+                .iter_mut()
+                .for_each(|attempt| attempt.needs_rollback |= take(&mut attempt.is_in_flight));
         }
-        self.go_on(p, who, end)
+        self.advance(p, c, deadline)
     }
 
-    /// A caller has the lock that it waited for.
-    fn is_handed(&mut self, p: usize, who: usize, key: Key) -> Result<(), String> {
-        self.stops_waiting(p, who);
-        let caller = &mut self.processes[p].callers[who];
-        (caller.claims[key].asks, caller.claims[key].is_open) = (false, true);
-        match (caller.wish.wants, &mut caller.several) {
-            (Wants::Both, Some(several)) => several.handed(key, false),
-            (Wants::InTurn, _) if key == 0 => self.waits_for(p, who, 1),
-            _ => return self.holds(p, who),
+    /// Continues a call that got the lock that it waited for.
+    fn on_lock_granted(&mut self, p: usize, c: usize, key: Key) -> Result<(), String> {
+        self.leave_queues(p, c);
+        let caller = &mut self.processes[p].callers[c];
+        (caller.attempts[key].is_in_flight, caller.attempts[key].needs_rollback) = (false, true);
+        match (caller.options.wants, &mut caller.multi) {
+            (Wants::Both, Some(multi)) => multi.on_granted(key, false),
+            (Wants::Sequential, _) if key == 0 => self.wait_for(p, c, 1),
+            _ => return self.acquired(p, c),
         }
-        self.go_on(p, who, now())
+        self.advance(p, c, now())
     }
 
-    /// A caller is in line or in the queue no more.
-    fn stops_waiting(&mut self, p: usize, who: usize) {
-        let Process { of_key, callers, .. } = &mut self.processes[p];
-        if let Some((key, mut call)) = callers[who].call.take() {
-            call.standing.leave(&mut of_key[key].line);
-            of_key[key].queue.leave(&waiter(callers[who].claims[key].id).id);
+    /// Removes a caller from the local queue and the backend's queue.
+    fn leave_queues(&mut self, p: usize, c: usize) {
+        let Process { keys, callers, .. } = &mut self.processes[p];
+        if let Some((key, mut call)) = callers[c].call.take() {
+            call.leave_queues(&mut keys[key].local);
+            keys[key].queue.leave(&waiter(callers[c].attempts[key].id).id);
         }
     }
 
-    /// A caller has all that it wants.
-    fn holds(&mut self, p: usize, who: usize) -> Result<(), String> {
-        let Process { of_key, callers, .. } = &mut self.processes[p];
-        callers[who].doing = Doing::Holds;
-        let Caller { wish, claims, .. } = &callers[who];
-        for key in (0..2).filter(|key| wish.wants(*key)) {
-            let id = claims[key].id;
+    /// Checks ownership and FIFO order, and makes the caller a holder.
+    fn acquired(&mut self, p: usize, c: usize) -> Result<(), String> {
+        let Process { keys, callers, .. } = &mut self.processes[p];
+        callers[c].phase = Phase::Holding;
+        let Caller { options, attempts, .. } = &callers[c];
+        for key in (0..2).filter(|key| options.wants(*key)) {
+            let id = attempts[key].id;
             if self.locks[key].holder != Some((p, id)) {
-                return Err(format!("{who} of {p} believes that it has lock {key}"));
+                return Err(format!("{c} of {p} returns lock {key} without holding it"));
             }
-            of_key[key].queue.forget(&waiter(id).id);
-            let is_passed =
-                |other: &Caller| other.doing == Doing::Calls && other.wish.wants == Wants::One(key);
-            if self.is_calm && callers[..who].iter().any(is_passed) {
-                return Err(format!("{who} of {p} passes one that wants only lock {key}"));
+            keys[key].queue.forget(&waiter(id).id);
+            let is_overtaken = |other: &Caller| {
+                other.phase == Phase::Acquiring && other.options.wants == Wants::One(key)
+            };
+            if self.is_fault_free && callers[..c].iter().any(is_overtaken) {
+                return Err(format!("{c} of {p} overtakes a caller that wants only lock {key}"));
             }
         }
         Ok(())
     }
 
-    /// A caller ends without the locks.
-    fn ends(&mut self, p: usize, who: usize, end: &End) -> Result<(), String> {
-        match end {
-            End::Taken if !self.processes[p].callers[who].was_contended => {
-                return Err(format!("{who} of {p} is told that free locks are taken"));
+    /// Checks that `reason` is justified, and ends the call.
+    fn end_without_lock(
+        &mut self,
+        p: usize,
+        c: usize,
+        reason: &GiveUpReason,
+    ) -> Result<(), String> {
+        match reason {
+            GiveUpReason::Busy if !self.processes[p].callers[c].was_contended => {
+                return Err(format!("{c} of {p} gets busy for uncontended locks"));
             }
-            End::Failed(error) if self.is_calm => {
-                return Err(format!("{who} of {p} fails though nothing did: {error}"));
+            GiveUpReason::Failed(error) if self.is_fault_free => {
+                return Err(format!("{c} of {p} fails without a fault: {error}"));
             }
             _ => {}
         }
-        self.gives_up(p, who);
+        self.give_up(p, c);
         Ok(())
     }
 
-    /// A caller is gone. What it may have got is undone.
-    pub(super) fn gives_up(&mut self, p: usize, who: usize) {
-        self.stops_waiting(p, who);
-        let caller = &mut self.processes[p].callers[who];
-        (caller.doing, caller.due) = (Doing::Ended, None);
-        let claims = caller.claims;
-        for (key, claim) in claims.iter().enumerate() {
-            if claim.may_be_ours() {
-                self.undo(p, key, claim.id);
+    /// Ends a call and rolls back whatever it may have in the backend.
+    pub(super) fn give_up(&mut self, p: usize, c: usize) {
+        self.leave_queues(p, c);
+        let caller = &mut self.processes[p].callers[c];
+        (caller.phase, caller.due) = (Phase::Ended, None);
+        let attempts = caller.attempts;
+        for (key, attempt) in attempts.iter().enumerate() {
+            if attempt.may_be_ours() {
+                self.roll_back(p, key, attempt.id);
             } else {
-                self.processes[p].of_key[key].queue.forget(&waiter(claim.id).id);
+                self.processes[p].keys[key].queue.forget(&waiter(attempt.id).id);
             }
         }
     }
 
-    pub(super) fn send(&mut self, p: usize, step: Step) {
-        self.processes[p].steps.push((step, None));
+    pub(super) fn send(&mut self, p: usize, operation: Operation) {
+        self.processes[p].operations.push((operation, None));
     }
 
-    /// Who asks under this id, if anybody does.
-    fn who_asks(&mut self, p: usize, step: Step) -> Option<usize> {
-        let (id, key) = match step {
-            Step::Acquire(key, id, _) => (id, key),
-            Step::All([id, _]) => (id, 0),
-            Step::Release(..) | Step::Abandon(..) | Step::Beat(..) => return None,
+    /// The caller that is still waiting for the reply to this operation, if any.
+    fn requester_of(&mut self, p: usize, operation: Operation) -> Option<usize> {
+        let (id, key) = match operation {
+            Operation::Acquire(key, id, _) => (id, key),
+            Operation::AcquireAll([id, _]) => (id, 0),
+            Operation::Release(..) | Operation::Cancel(..) | Operation::Heartbeat(..) => {
+                return None;
+            }
         };
-        let who = id % MOST;
-        let caller = &self.processes[p].callers[who];
-        let claim = caller.claims[key];
-        (caller.doing == Doing::Calls && claim.asks && claim.id == id).then_some(who)
+        let c = id % MAX_CALLERS;
+        let caller = &self.processes[p].callers[c];
+        let attempt = caller.attempts[key];
+        (caller.phase == Phase::Acquiring && attempt.is_in_flight && attempt.id == id).then_some(c)
     }
 
-    /// A process hears an answer.
-    pub(super) fn hear(&mut self, p: usize, step: Step, answer: Answer) -> Result<(), String> {
-        let asks = self.who_asks(p, step);
-        let Process { of_key, callers, woken, .. } = &mut self.processes[p];
-        match (step, answer) {
-            (Step::Abandon(key, id), _) => {
-                of_key[key].queue.forget(&waiter(id).id);
-                if let Some(place) = of_key[key].leaving.remove(&id) {
-                    of_key[key].line.rollback_finished(place);
+    /// Delivers a reply to a process.
+    pub(super) fn receive_reply(
+        &mut self,
+        p: usize,
+        operation: Operation,
+        reply: Reply,
+    ) -> Result<(), String> {
+        let requester = self.requester_of(p, operation);
+        let Process { keys, callers, woken, .. } = &mut self.processes[p];
+        match (operation, reply) {
+            (Operation::Cancel(key, id), _) => {
+                keys[key].queue.forget(&waiter(id).id);
+                if let Some(position) = keys[key].rollbacks.remove(&id) {
+                    keys[key].local.rollback_finished(position);
                 }
-                let caller = &callers[id % MOST];
-                if caller.call.is_none() && caller.claims.iter().all(|claim| !claim.asks) {
-                    woken.insert(id % MOST);
+                let caller = &callers[id % MAX_CALLERS];
+                if caller.call.is_none()
+                    && caller.attempts.iter().all(|attempt| !attempt.is_in_flight)
+                {
+                    woken.insert(id % MAX_CALLERS);
                 }
             }
-            (Step::Beat(key, first), Answer::Sees(ours, is_known)) => {
-                let queue = &mut of_key[key].queue;
+            (Operation::Heartbeat(key, first), Reply::Heartbeat(ours, is_known)) => {
+                let queue = &mut keys[key].queue;
                 if let Some(holder) = ours {
                     queue.seen_as_holder(&waiter(holder).id);
                 }
                 if !is_known && queue.has(&waiter(first).id) {
                     queue.notify_all(&WaiterEvent::Requeue);
                 }
-                queue.heartbeats.ended(now(), DELAY);
+                queue.heartbeats.ended(now(), RETRY_DELAY);
             }
-            (Step::All(_), _) => {
-                let Some(who) = asks else { return Ok(()) };
-                let Caller { claims, several, .. } = &mut callers[who];
-                claims.iter_mut().for_each(|claim| {
-                    (claim.asks, claim.is_taken) = (false, answer != Answer::Held);
+            (Operation::AcquireAll(_), _) => {
+                let Some(c) = requester else { return Ok(()) };
+                let Caller { attempts, multi, .. } = &mut callers[c];
+                attempts.iter_mut().for_each(|attempt| {
+                    (attempt.is_in_flight, attempt.is_busy) = (false, reply != Reply::Granted);
                 });
-                let Answer::Taken(key) = answer else { return self.holds(p, who) };
-                if let Some(several) = several {
-                    several.refused(key, now());
+                let Reply::Busy(key) = reply else { return self.acquired(p, c) };
+                if let Some(multi) = multi {
+                    multi.on_busy(key, now());
                 }
-                self.go_on(p, who, now())?;
+                self.advance(p, c, now())?;
             }
-            (Step::Acquire(key, id, _), _) => {
-                let Some(who) = asks else { return Ok(()) };
-                let Caller { claims, call, .. } = &mut callers[who];
+            (Operation::Acquire(key, id, _), _) => {
+                let Some(c) = requester else { return Ok(()) };
+                let Caller { attempts, call, .. } = &mut callers[c];
                 let Some((_, call)) = call else { return Ok(()) };
-                let KeyWaiters { line, queue, .. } = &mut of_key[key];
-                let claim = &mut claims[key];
-                (claim.asks, claim.is_taken) = (false, answer != Answer::Held);
-                match answer {
-                    Answer::Held => {
-                        line.reply_received(now());
-                        return self.is_handed(p, who, key);
+                let KeyWaiters { local, queue, .. } = &mut keys[key];
+                let attempt = &mut attempts[key];
+                (attempt.is_in_flight, attempt.is_busy) = (false, reply != Reply::Granted);
+                match reply {
+                    Reply::Granted => {
+                        local.reply_received(now());
+                        return self.on_lock_granted(p, c, key);
                     }
-                    Answer::Queued(ticket) => {
-                        claim.is_open = true;
-                        queue.queued(order_of(who), &waiter(id), ticket, DELAY, now(), now());
-                        call.queued(line, now());
+                    Reply::Queued(ticket) => {
+                        attempt.needs_rollback = true;
+                        queue.queued(
+                            sequence_of(c),
+                            &waiter(id),
+                            ticket,
+                            RETRY_DELAY,
+                            now(),
+                            now(),
+                        );
+                        call.on_queued(local, now());
                     }
                     _ => {
-                        if let Some(end) = call.refused(line, now()) {
-                            return self.ends(p, who, &end);
+                        if let Some(reason) = call.on_busy(local, now()) {
+                            return self.end_without_lock(p, c, &reason);
                         }
                     }
                 }
-                self.go_on(p, who, now())?;
+                self.advance(p, c, now())?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// A process hears that a caller of its has the lock: `Waiting::handed`.
-    pub(super) fn is_told(&mut self, p: usize, key: Key, id: Id) {
-        let Process { of_key, callers, .. } = &mut self.processes[p];
-        // Later than any place in the queue.
-        let how = GrantSource::Published(u64::MAX);
-        let is_expected = of_key[key].queue.granted(&waiter(id).id, how);
-        let Caller { doing, claims, .. } = &callers[id % MOST];
-        if !is_expected && (*doing != Doing::Holds || claims[key].id != id) {
-            self.undo(p, key, id);
+    /// Delivers a Pub/Sub grant message to a process, as `Waiters` handles it.
+    pub(super) fn receive_grant(&mut self, p: usize, key: Key, id: Id) {
+        let Process { keys, callers, .. } = &mut self.processes[p];
+        // A token larger than every ticket.
+        let source = GrantSource::Published(u64::MAX);
+        let is_expected = keys[key].queue.granted(&waiter(id).id, source);
+        let Caller { phase, attempts, .. } = &callers[id % MAX_CALLERS];
+        if !is_expected && (*phase != Phase::Holding || attempts[key].id != id) {
+            self.roll_back(p, key, id);
         }
     }
 
-    /// The outcome of a step is unknown.
-    pub(super) fn fail(&mut self, p: usize, step: Step) -> Result<(), String> {
-        let asks = self.who_asks(p, step);
+    /// Fails an operation with an unknown outcome.
+    pub(super) fn fail(&mut self, p: usize, operation: Operation) -> Result<(), String> {
+        let requester = self.requester_of(p, operation);
         let error = Error::Unknown(Cause::new("it broke"));
-        let Process { of_key, callers, .. } = &mut self.processes[p];
-        match step {
-            Step::Release(..) | Step::Abandon(..) => self.send(p, step),
-            Step::Beat(key, _) => {
-                of_key[key].has_missed = true;
-                of_key[key].queue.heartbeats.ended(now(), DELAY);
+        let Process { keys, callers, .. } = &mut self.processes[p];
+        match operation {
+            Operation::Release(..) | Operation::Cancel(..) => self.send(p, operation),
+            Operation::Heartbeat(key, _) => {
+                keys[key].has_missed_message = true;
+                keys[key].queue.heartbeats.ended(now(), RETRY_DELAY);
             }
-            Step::Acquire(..) | Step::All(_) => {
-                let Some(who) = asks else { return Ok(()) };
-                let Caller { claims, several, call, .. } = &mut callers[who];
-                claims.iter_mut().for_each(|claim| claim.is_open |= take(&mut claim.asks));
-                let end = match (call, several) {
+            Operation::Acquire(..) | Operation::AcquireAll(_) => {
+                let Some(c) = requester else { return Ok(()) };
+                let Caller { attempts, multi, call, .. } = &mut callers[c];
+                attempts
+                    .iter_mut()
+                    .for_each(|attempt| attempt.needs_rollback |= take(&mut attempt.is_in_flight));
+                let reason = match (call, multi) {
                     (Some((key, call)), _) => {
-                        call.failed(error, &mut of_key[*key].line, now(), 1.0)
+                        call.on_error(error, &mut keys[*key].local, now(), 1.0)
                     }
-                    (None, Some(several)) => {
-                        several.failed(error, now(), 1.0);
+                    (None, Some(multi)) => {
+                        multi.on_error(error, now(), 1.0);
                         None
                     }
                     (None, None) => None,
                 };
-                match end {
-                    Some(end) => self.ends(p, who, &end)?,
-                    None => self.go_on(p, who, now())?,
+                match reason {
+                    Some(reason) => self.end_without_lock(p, c, &reason)?,
+                    None => self.advance(p, c, now())?,
                 }
             }
         }
         Ok(())
     }
 
-    /// Notes who has to look again, and forgets what is over.
+    /// Collects pending wake-ups, and resets the state of keys without waiters.
     pub(super) fn tidy(&mut self) {
-        for Process { of_key, woken, .. } in &mut self.processes {
-            for one in of_key {
-                woken.extend(one.line.woken().into_iter().chain(one.queue.woken()).map(who_has));
+        for Process { keys, woken, .. } in &mut self.processes {
+            for one in keys {
+                woken.extend(one.local.woken().into_iter().chain(one.queue.woken()).map(caller_at));
                 if one.is_empty() {
-                    *one = KeyWaiters { leaving: take(&mut one.leaving), ..KeyWaiters::default() };
+                    *one =
+                        KeyWaiters { rollbacks: take(&mut one.rollbacks), ..KeyWaiters::default() };
                 }
             }
         }

@@ -1,56 +1,62 @@
-//! What must be so in every state of the small world.
+//! The invariants of the multi-lock model.
 
-use super::rollback::order_of;
-use super::{Doing, Process, Step, Wants, World};
+use super::rollback::sequence_of;
+use super::{Operation, Phase, Process, Wants, World};
 
 impl World {
-    /// Notes who may be told from now on that its locks are taken.
-    pub(super) fn note_contention(&mut self) {
+    /// Records the callers for which "busy" is a correct result from now on.
+    pub(super) fn record_contention(&mut self) {
         let mut contended = Vec::new();
         for (p, process) in self.processes.iter().enumerate() {
-            for (who, caller) in process.callers.iter().enumerate() {
-                let is_contended = (0..2).any(|key| self.is_wanted(p, who, key));
-                if caller.doing == Doing::Calls && is_contended {
-                    contended.push((p, who));
+            for (c, caller) in process.callers.iter().enumerate() {
+                let is_contended = (0..2).any(|key| self.is_wanted(p, c, key));
+                if caller.phase == Phase::Acquiring && is_contended {
+                    contended.push((p, c));
                 }
             }
         }
-        for (p, who) in contended {
-            self.processes[p].callers[who].was_contended = true;
+        for (p, c) in contended {
+            self.processes[p].callers[c].was_contended = true;
         }
     }
 
-    /// Whether a caller wants a lock that another one has, waits for, or had when it called.
-    fn is_wanted(&self, p: usize, who: usize, key: usize) -> bool {
-        let caller = &self.processes[p].callers[who];
+    /// Whether the caller wants `key` while another caller holds it, waits for it or is releasing
+    /// it.
+    fn is_wanted(&self, p: usize, c: usize, key: usize) -> bool {
+        let caller = &self.processes[p].callers[c];
         let mut others = self.processes.iter().enumerate().flat_map(|(process, one)| {
-            one.callers.iter().enumerate().map(move |(number, other)| (process, number, other))
+            one.callers.iter().enumerate().map(move |(index, other)| (process, index, other))
         });
-        caller.wish.wants(key)
-            && others.any(|(process, number, other)| {
-                let Process { of_key, steps, .. } = &self.processes[process];
-                let id = other.claims[key].id;
-                let is_left = match of_key[key].leaving.get(&id) {
-                    // Who asks once is held up by those who left before.
-                    Some(order) if process == p && !caller.wish.waits() => *order > order_of(who),
-                    left => left.is_some(),
+        caller.options.wants(key)
+            && others.any(|(process, index, other)| {
+                let Process { keys, operations, .. } = &self.processes[process];
+                let id = other.attempts[key].id;
+                let has_rollback = match keys[key].rollbacks.get(&id) {
+                    // A single try waits for earlier rollbacks of its process, so only later ones
+                    // count.
+                    Some(sequence) if process == p && !caller.options.waits() => {
+                        *sequence > sequence_of(c)
+                    }
+                    rollback => rollback.is_some(),
                 };
-                let releases = steps.contains(&(Step::Release(key, id), None));
-                (process, number) != (p, who)
-                    && other.wish.wants(key)
-                    && (matches!(other.doing, Doing::Calls | Doing::Holds) || releases || is_left)
+                let releases = operations.contains(&(Operation::Release(key, id), None));
+                (process, index) != (p, c)
+                    && other.options.wants(key)
+                    && (matches!(other.phase, Phase::Acquiring | Phase::Holding)
+                        || releases
+                        || has_rollback)
             })
     }
 
-    /// Nobody waits while it has a lock, unless it takes them in turn.
+    /// Checks that no atomic multi-lock call holds one lock while it waits for the other.
     pub(super) fn check(&self) -> Result<(), String> {
         for (p, process) in self.processes.iter().enumerate() {
-            for (who, caller) in process.callers.iter().enumerate() {
+            for (c, caller) in process.callers.iter().enumerate() {
                 let Some((awaited, _)) = &caller.call else { continue };
                 let other = 1 - awaited;
-                let has_other = self.locks[other].holder == Some((p, caller.claims[other].id));
-                if caller.wish.wants == Wants::Both && has_other {
-                    return Err(format!("{who} of {p} waits for {awaited} while it has {other}"));
+                let has_other = self.locks[other].holder == Some((p, caller.attempts[other].id));
+                if caller.options.wants == Wants::Both && has_other {
+                    return Err(format!("{c} of {p} waits for {awaited} while it holds {other}"));
                 }
             }
         }

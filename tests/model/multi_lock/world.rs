@@ -1,65 +1,66 @@
-//! A small world with two locks: processes, what is under way between them and the store, and the store. Every
-//! event is a move.
+//! The model of two locks: a backend, processes, and the operations in flight between them. Every
+//! event is a [`Move`]. Throughout, `p` is the index of a process and `c` is the index of a caller
+//! in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use dist_lock::backend::{LockMode, Waiter};
-use dist_lock::locker::acquire::multi::state::{Rule, Several};
+use dist_lock::locker::acquire::multi::state::{MultiAcquireState, Rule};
 use dist_lock::locker::acquire::schedule::Schedule;
-use dist_lock::locker::acquire::state::Call;
+use dist_lock::locker::acquire::state::AcquireState;
 use dist_lock::waiters::entries::Queue;
 use dist_lock::waiters::local_queue::{LocalQueue, RequestKind, Sequence};
 use tokio::time::Instant;
 
-mod callers;
-mod moves;
 mod backend;
+mod callers;
 mod invariants;
+mod moves;
 mod rollback;
 
 use backend::Lock;
 
-/// For how long callers bear trouble.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long callers retry transient errors.
+const RETRY_LIMIT: Duration = Duration::from_secs(10);
 
 /// The time between two tries.
-const DELAY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The most callers in a process.
-const MOST: usize = 4;
+/// The maximum number of callers in a process.
+const MAX_CALLERS: usize = 4;
 
 /// The index of a lock.
 pub type Key = usize;
 
-/// The id under which a caller asks, unique in its process. What it may have got under an earlier one is given back.
+/// An attempt's id, unique in its process. A caller gets a new id after each rollback.
 type Id = usize;
 
-/// Whom the store knows: a process, and an id there.
-type Who = (usize, Id);
+/// A process index and an attempt id, which identify a waiter in the backend.
+type ClientId = (usize, Id);
 
 /// The locks that a caller wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Wants {
     One(Key),
-    /// Both at once.
+    /// Both, atomically.
     Both,
     /// Both, one after the other.
-    InTurn,
+    Sequential,
 }
 
-/// What a caller wants.
+/// The options of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Wish {
+pub struct Options {
     pub wants: Wants,
-    /// How often it tries after the first time, if that is limited.
+    /// The number of retries, if limited.
     pub retries: Option<u32>,
-    /// For how long it waits, if that is limited.
-    pub limit: Option<Duration>,
+    /// How long the call waits, if limited.
+    pub timeout: Option<Duration>,
 }
 
-impl Wish {
+impl Options {
     fn wants(self, key: Key) -> bool {
         !matches!(self.wants, Wants::One(other) if other != key)
     }
@@ -69,324 +70,330 @@ impl Wish {
     }
 
     fn schedule(self) -> Schedule {
-        Schedule::starting(now(), DELAY, self.retries, self.limit)
+        Schedule::starting(now(), RETRY_DELAY, self.retries, self.timeout)
     }
 }
 
-/// What the callers of a process want, in the order of their calls.
+/// The callers of one process, in call order.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
-    pub callers: &'static [Wish],
-    /// Whether messages reach it, so that it may queue.
-    pub hears: bool,
+    pub callers: &'static [Options],
+    /// Whether the process is subscribed to Pub/Sub, which it needs in order to queue.
+    pub is_subscribed: bool,
 }
 
-/// How much may go wrong.
+/// The processes of a world, and the number of faults allowed in it.
 #[derive(Debug, Clone, Copy)]
 pub struct Scope {
     pub plans: &'static [Plan],
     pub aborts: u8,
-    /// How many steps may remain without an answer.
+    /// How many operations may fail with an unknown outcome.
     pub failures: u8,
-    /// How many messages may be lost.
+    /// How many Pub/Sub messages may be lost.
     pub losses: u8,
     pub without: Without,
 }
 
-/// A rule that is taken out.
+/// The rule that a run disables, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Without {
     Nothing,
-    /// One of a call for several locks.
+    /// A rule of the multi-lock state machine.
     Rule(Rule),
     /// A multi-lock attempt may overtake earlier operations for its locks.
     SendOrder,
-    /// It asks for all while it still gives some of them back.
-    Undone,
+    /// A call may request all locks while its own rollbacks are unfinished.
+    AwaitRollback,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Doing {
-    /// It has not called yet.
-    Nothing,
-    Calls,
-    Holds,
-    /// It has an answer, or has left.
+enum Phase {
+    /// The call has not been made yet.
+    NotStarted,
+    Acquiring,
+    Holding,
+    /// The call has released its lock, or has given up.
     Ended,
 }
 
-/// What a caller may have of one lock.
+/// A caller's attempt for one lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Claim {
+struct Attempt {
     id: Id,
-    /// It asks for it.
-    asks: bool,
-    /// It has it or a place in its queue, or an attempt had no answer.
-    is_open: bool,
-    /// The store said last that others have it.
-    is_taken: bool,
+    /// A request for the lock is in flight.
+    is_in_flight: bool,
+    /// The attempt has the lock or a queue entry, or a request got no reply.
+    needs_rollback: bool,
+    /// The last reply was "busy".
+    is_busy: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Caller {
-    wish: Wish,
-    doing: Doing,
-    claims: [Claim; 2],
-    several: Option<Box<Several>>,
-    /// Its call for the one lock that it waits for.
-    call: Option<(Key, Box<Call>)>,
-    /// When it looks again though nobody wakes it.
+    options: Options,
+    phase: Phase,
+    attempts: [Attempt; 2],
+    multi: Option<Box<MultiAcquireState>>,
+    /// The single lock that the caller is waiting for, and the state of that wait.
+    call: Option<(Key, Box<AcquireState>)>,
+    /// When the call wakes up by its own timer.
     due: Option<Instant>,
-    /// Somebody else had one of its locks or waited for it since the call.
+    /// Another caller held or waited for one of the locks during the call.
     was_contended: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Step {
+enum Operation {
     Acquire(Key, Id, RequestKind),
-    All([Id; 2]),
+    AcquireAll([Id; 2]),
     Release(Key, Id),
-    Abandon(Key, Id),
-    Beat(Key, Id),
+    Cancel(Key, Id),
+    Heartbeat(Key, Id),
 }
 
-impl Step {
-    /// Steps for one lock keep their order.
+impl Operation {
+    /// Whether this operation must follow `earlier`. Operations for the same lock keep their order.
     fn is_behind(self, earlier: Self) -> bool {
-        let key = |step| match step {
-            Step::All(_) => None,
-            Step::Acquire(key, ..)
-            | Step::Release(key, _)
-            | Step::Abandon(key, _)
-            | Step::Beat(key, _) => Some(key),
+        let key = |operation| match operation {
+            Operation::AcquireAll(_) => None,
+            Operation::Acquire(key, ..)
+            | Operation::Release(key, _)
+            | Operation::Cancel(key, _)
+            | Operation::Heartbeat(key, _) => Some(key),
         };
         key(self).zip(key(earlier)).is_none_or(|(one, other)| one == other)
     }
 
-    /// Whether it is for this id.
-    fn names(self, id: Id) -> bool {
+    /// Whether the operation refers to this id.
+    fn has_id(self, id: Id) -> bool {
         match self {
-            Step::All(ids) => ids.contains(&id),
-            Step::Acquire(_, other, _)
-            | Step::Release(_, other)
-            | Step::Abandon(_, other)
-            | Step::Beat(_, other) => other == id,
+            Operation::AcquireAll(ids) => ids.contains(&id),
+            Operation::Acquire(_, other, _)
+            | Operation::Release(_, other)
+            | Operation::Cancel(_, other)
+            | Operation::Heartbeat(_, other) => other == id,
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Answer {
-    Held,
-    /// With this ticket.
+enum Reply {
+    Granted,
+    /// Queued with this ticket.
     Queued(u64),
-    Taken(Key),
+    Busy(Key),
     Done,
-    /// To a beat: who of this process has the lock, if one has, and whether the store knows the one that waits.
-    Sees(Option<Id>, bool),
+    /// The holder, if it belongs to this process, and whether the backend knows the heartbeat's
+    /// waiter.
+    Heartbeat(Option<Id>, bool),
 }
 
-/// The callers of a process for one lock.
+/// The waiters of one process for one lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 struct KeyWaiters {
-    line: LocalQueue,
+    local: LocalQueue,
     queue: Queue,
-    /// Whether a message was lost, and only a beat tells of it.
-    has_missed: bool,
-    /// The places in line of ids that were given up, until that is undone.
-    leaving: BTreeMap<Id, Sequence>,
+    /// Whether a message was lost, so that only a heartbeat can reveal the grant.
+    has_missed_message: bool,
+    /// The sequence numbers of unfinished rollbacks, by id.
+    rollbacks: BTreeMap<Id, Sequence>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Process {
-    hears: bool,
+    is_subscribed: bool,
     callers: Vec<Caller>,
-    of_key: [KeyWaiters; 2],
-    /// Steps, with their answers once they were carried out.
-    steps: Vec<(Step, Option<Answer>)>,
-    /// Grants that the store tells of.
+    keys: [KeyWaiters; 2],
+    /// Operations in flight, with their replies once they have executed.
+    operations: Vec<(Operation, Option<Reply>)>,
+    /// Pub/Sub grant messages in transit.
     messages: Vec<(Key, Id)>,
-    /// Who is to look again.
+    /// The callers with a pending wake-up.
     woken: BTreeSet<usize>,
-    /// What is to be undone.
-    left: BTreeSet<(Key, Id)>,
+    /// Rollbacks that have not been sent yet.
+    unsent_rollbacks: BTreeSet<(Key, Id)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct World {
     processes: Vec<Process>,
     locks: [Lock; 2],
-    /// Steps without an answer: carried out at any time, or never.
-    ghosts: Vec<(usize, Step)>,
+    /// Failed operations, which may execute at any time or never.
+    delayed: Vec<(usize, Operation)>,
     aborts: u8,
     failures: u8,
     losses: u8,
-    is_calm: bool,
+    is_fault_free: bool,
     without: Without,
 }
 
-/// One event. The first number is that of a process.
+/// One event. The first field is a process index, or an index into `World::delayed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Move {
     Call(usize),
-    Look(usize, usize),
-    /// A caller looks again, because its next try is due.
+    Wake(usize, usize),
+    /// A caller's timer fires for its next try.
     Due(usize, usize),
-    /// The time of a caller is over.
-    End(usize, usize),
-    Serve(usize, usize),
-    Read(usize, usize),
+    /// A caller's deadline passes.
+    Deadline(usize, usize),
+    Execute(usize, usize),
+    Receive(usize, usize),
     Message(usize),
-    /// A message is lost.
-    Lose(usize),
-    /// The process tells the store that it still waits for this lock.
-    Beat(usize, Key),
+    /// A Pub/Sub message is lost.
+    LoseMessage(usize),
+    /// The process sends a heartbeat for its waiters for this lock.
+    Heartbeat(usize, Key),
     Release(usize, usize),
     Abort(usize, usize),
-    /// What was given up is undone, a moment later.
-    Undo(usize, Key, Id),
-    /// A step remains without an answer.
+    /// A rollback is sent.
+    RollBack(usize, Key, Id),
+    /// An operation fails with an unknown outcome.
     Fail(usize, usize),
-    Late(usize),
-    Never(usize),
+    ExecuteDelayed(usize),
+    DropDelayed(usize),
 }
 
 impl World {
     pub fn new(scope: &Scope) -> Self {
         let rule = if let Without::Rule(rule) = scope.without { Some(rule) } else { None };
-        let caller = |(number, wish): (usize, &Wish)| {
-            let claim = Claim { id: number, asks: false, is_open: false, is_taken: false };
-            let several = || Several::new(wish.schedule(), PATIENCE).without(rule);
+        let caller = |(index, options): (usize, &Options)| {
+            let attempt =
+                Attempt { id: index, is_in_flight: false, needs_rollback: false, is_busy: false };
+            let multi = || MultiAcquireState::new(options.schedule(), RETRY_LIMIT).without(rule);
             Caller {
-                wish: *wish,
-                doing: Doing::Nothing,
-                claims: [claim; 2],
-                several: (wish.wants == Wants::Both).then(|| Box::new(several())),
+                options: *options,
+                phase: Phase::NotStarted,
+                attempts: [attempt; 2],
+                multi: (options.wants == Wants::Both).then(|| Box::new(multi())),
                 call: None,
                 due: None,
                 was_contended: false,
             }
         };
         let process = |plan: &Plan| Process {
-            hears: plan.hears,
+            is_subscribed: plan.is_subscribed,
             callers: plan.callers.iter().enumerate().map(caller).collect(),
-            of_key: Default::default(),
-            steps: Vec::new(),
+            keys: Default::default(),
+            operations: Vec::new(),
             messages: Vec::new(),
             woken: BTreeSet::new(),
-            left: BTreeSet::new(),
+            unsent_rollbacks: BTreeSet::new(),
         };
         World {
             processes: scope.plans.iter().map(process).collect(),
             locks: Default::default(),
-            ghosts: Vec::new(),
+            delayed: Vec::new(),
             aborts: scope.aborts,
             failures: scope.failures,
             losses: scope.losses,
-            is_calm: true,
+            is_fault_free: true,
             without: scope.without,
         }
     }
 
-    /// Lets something happen. An error says what must not be.
-    pub fn go(&mut self, next: Move) -> Result<(), String> {
+    /// Applies one event. An error describes a violated invariant.
+    pub fn apply(&mut self, next: Move) -> Result<(), String> {
         match next {
             Move::Call(p) => {
                 let callers = &mut self.processes[p].callers;
-                let is_new = |caller: &Caller| caller.doing == Doing::Nothing;
-                let who = callers.iter().position(is_new).ok_or("all have called")?;
-                callers[who].doing = Doing::Calls;
-                match callers[who].wish.wants {
-                    Wants::One(key) => self.waits_for(p, who, key),
-                    Wants::InTurn => self.waits_for(p, who, 0),
+                let is_new = |caller: &Caller| caller.phase == Phase::NotStarted;
+                let c = callers.iter().position(is_new).ok_or("all have called")?;
+                callers[c].phase = Phase::Acquiring;
+                match callers[c].options.wants {
+                    Wants::One(key) => self.wait_for(p, c, key),
+                    Wants::Sequential => self.wait_for(p, c, 0),
                     Wants::Both => {}
                 }
-                self.go_on(p, who, now())?;
+                self.advance(p, c, now())?;
             }
-            Move::Look(p, who) => {
-                self.processes[p].woken.remove(&who);
-                self.go_on(p, who, now())?;
+            Move::Wake(p, c) => {
+                self.processes[p].woken.remove(&c);
+                self.advance(p, c, now())?;
             }
-            Move::Due(p, who) => {
-                let due = self.processes[p].callers[who].due.unwrap_or_else(now);
-                self.go_on(p, who, due)?;
+            Move::Due(p, c) => {
+                let due = self.processes[p].callers[c].due.unwrap_or_else(now);
+                self.advance(p, c, due)?;
             }
-            Move::End(p, who) => self.is_late(p, who)?,
-            Move::Serve(p, number) => {
-                let step = self.processes[p].steps[number].0;
-                let answer = self.carry_out(p, &step);
-                let steps = &mut self.processes[p].steps;
-                steps[number].1 = Some(answer);
-                // Nobody waits for the answer.
-                if matches!(step, Step::Release(..)) {
-                    steps.remove(number);
+            Move::Deadline(p, c) => self.reach_deadline(p, c)?,
+            Move::Execute(p, index) => {
+                let operation = self.processes[p].operations[index].0;
+                let reply = self.execute(p, &operation);
+                let operations = &mut self.processes[p].operations;
+                operations[index].1 = Some(reply);
+                // No caller waits for the reply to a release.
+                if matches!(operation, Operation::Release(..)) {
+                    operations.remove(index);
                 }
             }
-            Move::Read(p, number) => {
-                if let (step, Some(answer)) = self.processes[p].steps.remove(number) {
-                    self.hear(p, step, answer)?;
+            Move::Receive(p, index) => {
+                if let (operation, Some(reply)) = self.processes[p].operations.remove(index) {
+                    self.receive_reply(p, operation, reply)?;
                 }
             }
             Move::Message(p) => {
                 let (key, id) = self.processes[p].messages.remove(0);
-                self.is_told(p, key, id);
+                self.receive_grant(p, key, id);
             }
-            Move::Lose(p) => {
-                (self.losses, self.is_calm) = (self.losses - 1, false);
+            Move::LoseMessage(p) => {
+                (self.losses, self.is_fault_free) = (self.losses - 1, false);
                 let (key, _) = self.processes[p].messages.remove(0);
-                self.processes[p].of_key[key].has_missed = true;
+                self.processes[p].keys[key].has_missed_message = true;
             }
-            Move::Beat(p, key) => {
-                let KeyWaiters { queue, has_missed, .. } = &mut self.processes[p].of_key[key];
+            Move::Heartbeat(p, key) => {
+                let KeyWaiters { queue, has_missed_message, .. } = &mut self.processes[p].keys[key];
                 if let Some((first, _)) =
                     queue.next_heartbeat().and_then(|due| queue.start_heartbeat(due))
                 {
-                    *has_missed = false;
-                    self.send(p, Step::Beat(key, first.id.parse().unwrap_or_default()));
+                    *has_missed_message = false;
+                    self.send(p, Operation::Heartbeat(key, first.id.parse().unwrap_or_default()));
                 }
             }
-            Move::Release(p, who) => {
-                let Caller { doing, claims, wish, .. } = &mut self.processes[p].callers[who];
-                *doing = Doing::Ended;
-                let (claims, wish) = (*claims, *wish);
-                for key in (0..2).filter(|key| wish.wants(*key)) {
-                    self.send(p, Step::Release(key, claims[key].id));
+            Move::Release(p, c) => {
+                let Caller { phase, attempts, options, .. } = &mut self.processes[p].callers[c];
+                *phase = Phase::Ended;
+                let (attempts, options) = (*attempts, *options);
+                for key in (0..2).filter(|key| options.wants(*key)) {
+                    self.send(p, Operation::Release(key, attempts[key].id));
                 }
             }
-            Move::Abort(p, who) => {
-                (self.aborts, self.is_calm) = (self.aborts - 1, false);
-                self.gives_up(p, who);
+            Move::Abort(p, c) => {
+                (self.aborts, self.is_fault_free) = (self.aborts - 1, false);
+                self.give_up(p, c);
             }
-            Move::Undo(p, key, id) => {
-                self.processes[p].left.remove(&(key, id));
-                self.send(p, Step::Abandon(key, id));
+            Move::RollBack(p, key, id) => {
+                self.processes[p].unsent_rollbacks.remove(&(key, id));
+                self.send(p, Operation::Cancel(key, id));
             }
-            Move::Fail(p, number) => {
-                (self.failures, self.is_calm) = (self.failures - 1, false);
-                let (step, answer) = self.processes[p].steps.remove(number);
-                self.ghosts.extend(answer.is_none().then_some((p, step)));
-                self.fail(p, step)?;
+            Move::Fail(p, index) => {
+                (self.failures, self.is_fault_free) = (self.failures - 1, false);
+                let (operation, reply) = self.processes[p].operations.remove(index);
+                self.delayed.extend(reply.is_none().then_some((p, operation)));
+                self.fail(p, operation)?;
             }
-            Move::Late(ghost) => {
-                let (p, step) = self.ghosts.remove(ghost);
-                self.carry_out(p, &step);
-                self.comes_late(p, step);
+            Move::ExecuteDelayed(index) => {
+                let (p, operation) = self.delayed.remove(index);
+                self.execute(p, &operation);
+                self.recheck_rollback(p, operation);
             }
-            Move::Never(ghost) => drop(self.ghosts.remove(ghost)),
+            Move::DropDelayed(index) => drop(self.delayed.remove(index)),
         }
         self.tidy();
-        self.note_contention();
+        self.record_contention();
         self.check()
     }
 }
 
-/// Who a caller is in the store's queue.
+/// The waiter that represents a caller in the backend's queue.
 fn waiter(id: Id) -> Waiter {
-    let sharing = LockMode::Exclusive;
-    Waiter { id: id.to_string().into(), owner: "".into(), ttl: PATIENCE, mode: sharing }
+    Waiter {
+        id: id.to_string().into(),
+        owner: "".into(),
+        ttl: RETRY_LIMIT,
+        mode: LockMode::Exclusive,
+    }
 }
 
-/// There is no time in this world.
+/// The model has no clock, so this instant is constant.
 fn now() -> Instant {
     static NOW: OnceLock<Instant> = OnceLock::new();
     *NOW.get_or_init(Instant::now)

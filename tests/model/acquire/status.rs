@@ -1,0 +1,33 @@
+//! The backend status of the acquire models, in which the backend never fails for long.
+
+use dist_lock::Error;
+use dist_lock::locker::acquire::state::BackendStatus;
+
+/// A fixed [`BackendStatus`]. A subscribed process can always queue.
+pub struct FakeStatus {
+    pub is_subscribed: bool,
+    pub will_subscribe: bool,
+    pub is_busy: bool,
+}
+
+impl BackendStatus for FakeStatus {
+    fn can_queue(&self) -> bool {
+        self.is_subscribed
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.is_subscribed
+    }
+
+    fn is_subscription_pending(&self) -> bool {
+        self.will_subscribe
+    }
+
+    fn is_busy(&self) -> bool {
+        self.is_busy
+    }
+
+    fn error(&self) -> Option<Error> {
+        None
+    }
+}
