@@ -106,6 +106,8 @@ pub struct ScriptOptions<'p> {
     pub has_full_script: bool,
     /// Whether it has met version 2.
     pub has_version_2: bool,
+    /// Whether scripts may run `PUBLISH`.
+    pub can_publish: bool,
     /// Whether scripts go with their text, instead of by the name the server cached them under.
     pub uses_eval: bool,
     /// The name under which our waiters queue.
@@ -229,6 +231,7 @@ pub fn command<'s>(
     ScriptOptions {
         has_full_script: queue,
         has_version_2: met_version_2,
+        can_publish,
         uses_eval: in_full,
         process,
     }: ScriptOptions<'_>,
@@ -258,6 +261,9 @@ pub fn command<'s>(
         command.arg(missing).arg(process);
         if met_version_2 {
             command.arg("version-2");
+        }
+        if !can_publish {
+            command.arg("no-publish");
         }
         for run in steps.chunk_by(|one, next| one.shares_header_with(next)) {
             if let Some(first) = run.first() {

@@ -165,6 +165,7 @@ impl Connector {
         ScriptOptions {
             has_full_script: queue,
             has_version_2: met_version_2,
+            can_publish: server.capabilities.publish_refusal().is_none(),
             uses_eval: false,
             process: &self.process,
         }

@@ -10,6 +10,8 @@
 local met_version_2 = ARGV[2] == 'version-2'
 -- Where the first step that is not done yet begins, and the answer to the release if that is done.
 local at, freed = met_version_2 and 3 or 2
+local cannot_publish = ARGV[at] == 'no-publish'
+if cannot_publish then at = at + 1 end
 
 -- What the only step has found so far: who holds the lock, or how many of its keys there are.
 local seen
