@@ -12,6 +12,8 @@ function steps.steal(lock, queue, id, owner, ttl)
     renew(lock, id, ttl)
     return token or next_number()
   end
+  -- Without the `lost` message, the former holder would keep working beside the new one.
+  if id ~= '' and cannot_publish then return { err = 'UNSUPPORTED' } end
   -- Version-2 processes are told nothing, and have no tokens.
   local victims = {}
   if capacity then
