@@ -85,6 +85,8 @@ end
 local function take(lock, id, owner, ttl, token)
   token = token or next_number()
   call('HSET', lock, 'id', id, 'owner', owner, 'fence', token)
+  -- No handoff writes 0, so it marks a holder that cannot publish its release. Waiters then poll.
+  if cannot_publish then redis.pcall('HSET', lock, 'queued', '0') end
   let_end(lock, ttl)
   return token
 end

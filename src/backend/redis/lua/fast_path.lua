@@ -43,6 +43,7 @@ if #KEYS < 5 then
       end
       if not last or type(last) == 'string' and last < number and #last <= #number then
         call('HSET', lock, 'id', ARGV[at + 4], 'owner', ARGV[at + 1], 'fence', number)
+        if cannot_publish then call('HSET', lock, 'queued', '0') end
         if call('PEXPIRE', lock, ARGV[at + 2]) == 1 then return number end
         -- Without an expiry, the lock would stay for ever.
         call('DEL', lock)
@@ -74,6 +75,7 @@ local function usual(met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
     local waiter = ARGV[at + 1] .. ' ' .. process .. ' ' .. ARGV[at + 3] .. ' ' .. ARGV[at + 2]
     -- While one of the others has the lock, there is nothing to mend.
     if not holder[1] or not holder[2] or not holder[3] or holder[1] == ARGV[at + 1] then return end
+    if holder[3] == '0' then return end
     if not call('ZSCORE', queue, process) or not call('ZSCORE', queue, waiter) then return end
     if tonumber(ARGV[at + 4]) > -(call('ZSCORE', queue, 'delay') or 0) then return end
     local time = call('TIME')
@@ -120,6 +122,7 @@ local function usual(met_version_2, seen, OFFER, ALIVE, RECENT, KEPT, LONG)
       return token
     end
     if wait == '0' then return 0 end
+    if turns == '0' then return end
     -- A hash without an expiry is somebody's data.
     left = call('PTTL', lock)
     if left < 0 then return end

@@ -29,9 +29,7 @@ function steps.acquire(lock, queue, id, owner, terms, wait)
     if asked then must_agree(asked, capacity) end
     room = asked and has_room(lock, queued, capacity)
     if room and not first(queue, 0) then
-      token = next_number()
-      add_share(lock, id, owner, ttl, token)
-      return token
+      return take_share(lock, id, owner, ttl)
     end
   end
   if kind == FREE and asked and call('EXISTS', queue) == 0 then
@@ -76,12 +74,10 @@ function steps.acquire(lock, queue, id, owner, terms, wait)
     call('ZREM', queue, member(id, owner, terms))
     return take_ahead(lock, queue, id, owner, ttl, asked)
   end
-  local seen = view(lock, id, kind, left, alone and holder, token)
+  local seen = view(lock, id, kind, left, alone and holder, token, queued)
   if seen[3] == id then return seen[4] end
   if not waits and room and not first(queue, 0) and has_room(lock, queued, capacity) then
-    token = next_number()
-    add_share(lock, id, owner, ttl, token)
-    return token
+    return take_share(lock, id, owner, ttl)
   end
   if ticket then seen[6] = ticket end
   return seen

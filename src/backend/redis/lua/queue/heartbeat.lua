@@ -19,7 +19,7 @@ function steps.beat(lock, queue, id, owner, terms, delay)
   local alone = kind == OURS and not capacity
   local left
   kind, left = mend(lock, queue, id, kind, queued, capacity)
-  local seen = view(lock, id, kind, left, alone and holder, token)
+  local seen = view(lock, id, kind, left, alone and holder, token, queued)
   seen[6] = known and 1 or 0
   return seen
 end

@@ -244,7 +244,16 @@ end
 local function take_or_share(lock, id, owner, ttl, asked)
   if not asked then return take(lock, id, owner, ttl) end
   local token = next_number()
-  open_shares(lock, id, owner, ttl, token, asked)
+  open_shares(lock, id, owner, ttl, token, asked, cannot_publish and 0)
+  return token
+end
+
+-- Take another share of a lock that has room.
+-- returns the token
+local function take_share(lock, id, owner, ttl)
+  local token = next_number()
+  add_share(lock, id, owner, ttl, token)
+  if cannot_publish and call('EXISTS', lock) == 1 then call('HSET', lock, 'queued', 0) end
   return token
 end
 
@@ -342,16 +351,17 @@ end
 -- What the process of `id` is told: the kind of holder, its time left, its id and token, and the
 -- time. If the lock is shared, this is about its own share, or else about when the next share may
 -- end. `holder` and `token` are those of an exclusive holder, if known.
-local function view(lock, id, kind, left, holder, token)
+local function view(lock, id, kind, left, holder, token, queued)
   if kind ~= OURS then return { kind, left or call('PTTL', lock), '', '0', now() } end
   local _, capacity
-  if not holder then _, holder, token, _, capacity = look(lock) end
+  if not holder then _, holder, token, queued, capacity = look(lock) end
   local share = capacity and share_of(lock, id)
   if share then
     local over
     over, token = read_share(share)
     return { OURS, over - now(), id, token, now() }
   end
+  if queued == 0 and holder ~= id then return { FOREIGN, call('PTTL', lock), '', '0', now() } end
   if not capacity then return { OURS, call('PTTL', lock), holder, token, now() } end
   return { SHARED, call('HGET', lock, 'ends') - now(), '', '0', now() }
 end
@@ -361,7 +371,7 @@ end
 local function take_ahead(lock, queue, id, owner, ttl, asked)
   local token = take_or_share(lock, id, owner, ttl, asked)
   if first(queue, 0) then
-    if call('EXISTS', lock) == 1 then call('HSET', lock, 'queued', 1) end
+    if call('EXISTS', lock) == 1 then call('HSET', lock, 'queued', cannot_publish and 0 or 1) end
     -- A window for a long `retryDelay` takes time from those who queue, who get it back.
     local since = 1000 * note(queue, 'theirs')
     local late = since > 0 and now() - since - LATE * DELAY or 0
