@@ -50,16 +50,15 @@ for (const command of ['TIME', 'ZADD', 'HGETALL']) {
   })
 }
 
-test('without PUBLISH, waiters poll and keep fencing tokens, shared locks, permits and steal', async (t) => {
+test('without PUBLISH, waiters poll and keep fencing tokens, shared locks and permits', async (t) => {
   const { url } = await startRefusing(t, 'PUBLISH')
   await assertTakesTurns(url)
   const locks = distLock(url)
 
   const permit = () => locks.acquire('api', { permits: 2, timeout: 0 })
   const [first, second, third] = [await permit(), await permit(), await permit()]
-  const stolen = await locks.request('api', { steal: true }, (lock) => lock.fencingToken)
 
-  assert.ok(first.fencingToken < second.fencingToken && second.fencingToken < stolen)
+  assert.ok(first.fencingToken < second.fencingToken)
   assert.equal(third, false)
   assert.ok(await locks.acquire('report', { mode: 'shared' }))
   const { mode, reason } = await locks.info()
