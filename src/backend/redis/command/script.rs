@@ -61,7 +61,7 @@ static QUEUE: LazyLock<Script> = LazyLock::new(|| {
         include_str!("../lua/release.lua"),
         include_str!("../lua/extend.lua"),
         include_str!("../lua/read.lua"),
-        "make = function()\nlocal steps = {}\n",
+        "create_queue_ops = function()\nlocal ops = {}\n",
         include_str!("../lua/queue/shares.lua"),
         include_str!("../lua/queue/queue.lua"),
         include_str!("../lua/queue/acquire.lua"),
@@ -72,7 +72,7 @@ static QUEUE: LazyLock<Script> = LazyLock::new(|| {
         include_str!("../lua/queue/steal.lua"),
         include_str!("../lua/queue/multi.lua"),
         include_str!("../lua/queue/list.lua"),
-        "return steps\nend\n",
+        "return ops\nend\n",
         include_str!("../lua/batch.lua"),
     ))
 });

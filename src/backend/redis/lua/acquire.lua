@@ -1,6 +1,9 @@
--- Take the lock if it is free and nobody is ahead of us. All other cases are in queue/acquire.lua.
--- returns the token: ours | 0 taken | as queue/acquire.lua
+-- Acquires an exclusive lock that is free and has no queue. queue/acquire.lua handles all other cases.
+--
+-- Keys: lock, queue
+-- Arguments: id, owner, ttl (ms), wait (see queue/acquire.lua)
+-- Returns: the fencing token, or a result of queue/acquire.lua
 local function acquire(lock, queue, id, owner, ttl, wait)
   if call('EXISTS', lock, queue) == 0 then return take(lock, id, owner, ttl) end
-  return queued().acquire(lock, queue, id, owner, ttl, wait)
+  return queue_ops().acquire(lock, queue, id, owner, ttl, wait)
 end

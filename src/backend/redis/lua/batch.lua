@@ -1,66 +1,82 @@
--- Carry out the steps of a batch in order. Each answers, or fails, by itself.
--- KEYS the fence, then for each step its lock and its queue; in a Cluster, last a key that does not exist
--- ARGV our process, `version-2` if the server has met it, then runs of steps that are alike: their
---   number if there are several, their name, what they have in common, then what each takes besides
--- returns the steps' answers
-local answers, number, key = {}, 0, 2
-local locks, values, most = KEYS, ARGV, #KEYS
-local name, left, owner, ttl, wait = nil, 0
--- The number of the last read. Consecutive reads of one lock share their result.
+-- Executes the operations of a batch in order. Each operation succeeds or fails independently.
+--
+-- KEYS: the fencing counter, then the lock and the queue of each operation. In a Cluster, a key that
+--   never exists comes last.
+-- ARGV: the process name; `version-2` if version 2 has used this server; `no-publish` if scripts may
+--   not publish; then runs of similar operations. A run consists of its length (omitted if 1), the
+--   operation name, the common arguments, and the arguments of each operation:
+--
+--   name            common arguments     arguments of each operation
+--   acquire, share  owner, terms, wait   id
+--   release                              id
+--   renew, extend                        id, ttl
+--   abandon                              id, owner, terms
+--   beat                                 id, owner, terms, delay
+--   steal                                id, owner, ttl
+--   all             owner, ttl           one id per lock
+--   list                                 after
+--   read
+--
+-- Returns: an array with one result or error per operation
+local results, index, key = {}, 0, 2
+local keys, args, key_count = KEYS, ARGV, #KEYS
+local name, left_in_run, owner, ttl, wait = nil, 0
+-- The index of the last read. Consecutive reads of one lock share their result.
 local last_read
-if freed then
-  answers, number, key = { freed }, 1, 4
+if release_result then
+  results, index, key = { release_result }, 1, 4
 end
 
-local function go_on()
-  while key < most do
-    if left == 0 then
-      left = tonumber(values[at])
-      if left then at = at + 1 else left = 1 end
-      name, at = values[at], at + 1
+local function run_remaining()
+  while key < key_count do
+    if left_in_run == 0 then
+      left_in_run = tonumber(args[cursor])
+      if left_in_run then cursor = cursor + 1 else left_in_run = 1 end
+      name, cursor = args[cursor], cursor + 1
       if name == 'acquire' or name == 'share' then
-        owner, ttl, wait, at = values[at], values[at + 1], values[at + 2], at + 3
+        owner, ttl, wait, cursor = args[cursor], args[cursor + 1], args[cursor + 2], cursor + 3
       end
     end
-    local lock, queue, first = locks[key], locks[key + 1], at
-    -- Already counted as done: if the step fails, the batch goes on with the next one.
-    key, left, number = key + 2, left - 1, number + 1
+    local lock, queue, first = keys[key], keys[key + 1], cursor
+    -- Advance before executing, so that the batch resumes at the next operation after an error.
+    key, left_in_run, index = key + 2, left_in_run - 1, index + 1
     if name == 'acquire' then
-      at = first + 1
-      answers[number] = acquire(lock, queue, values[first], owner, ttl, wait)
+      cursor = first + 1
+      results[index] = acquire(lock, queue, args[first], owner, ttl, wait)
     elseif name == 'share' then
-      at = first + 1
-      answers[number] = queued().acquire(lock, queue, values[first], owner, ttl, wait)
+      cursor = first + 1
+      results[index] = queue_ops().acquire(lock, queue, args[first], owner, ttl, wait)
     elseif name == 'release' then
-      at = first + 1
-      answers[number] = release(lock, queue, values[first])
+      cursor = first + 1
+      results[index] = release(lock, queue, args[first])
     elseif name == 'renew' or name == 'extend' then
-      at = first + 2
-      answers[number] = extend(lock, queue, values[first], values[first + 1], name == 'renew')
+      cursor = first + 2
+      results[index] = extend(lock, queue, args[first], args[first + 1], name == 'renew')
     elseif name == 'abandon' then
-      at = first + 3
-      answers[number] = queued().abandon(lock, queue, unpack(values, first, at - 1))
+      cursor = first + 3
+      results[index] = queue_ops().cancel(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'beat' then
-      at = first + 4
-      answers[number] = queued().beat(lock, queue, unpack(values, first, at - 1))
+      cursor = first + 4
+      results[index] = queue_ops().heartbeat(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'steal' then
-      at = first + 3
-      answers[number] = queued().steal(lock, queue, unpack(values, first, at - 1))
+      cursor = first + 3
+      results[index] = queue_ops().steal(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'all' then
-      key = most + 1
-      answers[number] = queued().all(values, first)
+      key = key_count + 1
+      results[index] = queue_ops().acquire_all(args, first)
     elseif name == 'list' then
-      at = first + 1
-      answers[number] = queued().list(lock, queue, values[first])
+      cursor = first + 1
+      results[index] = queue_ops().list(lock, queue, args[first])
     else
-      local is_repeated = last_read == number - 1 and locks[key - 4] == lock
-      answers[number], last_read = is_repeated and answers[last_read] or read(lock), number
+      local is_repeated = last_read == index - 1 and keys[key - 4] == lock
+      results[index], last_read = is_repeated and results[last_read] or read(lock), index
     end
   end
 end
 
 repeat
-  local done, failure = pcall(go_on)
-  if not done then answers[number] = refused(failure) end
-until done
-return finish(answers)
+  local ok, failure = pcall(run_remaining)
+  if not ok then results[index] = error_reply(failure) end
+until ok
+save_counter()
+return results

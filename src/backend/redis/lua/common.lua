@@ -1,5 +1,12 @@
--- What the steps of a batch share: one reading of the clock, and the numbers that serve as tokens
--- and tickets. A command that fails ends the step it is in, and only that.
+-- Helpers for all operations of a batch: one reading of the clock, and the counter that provides
+-- fencing tokens and tickets. A command that fails aborts only its own operation.
+--
+-- An exclusive lock is a hash with these fields. For shared locks, see queue/shares.lua.
+--   id, owner  the holder, as in version 2
+--   fence      its fencing token
+--   queued     set once a waiter has queued: the number of handoffs since the last barge window.
+--              0 marks a holder that cannot publish a handoff, so that waiters poll.
+--   polled     set by a process that polls and may not access the queue; see classic/acquire.lua
 local FENCE, PROCESS = KEYS[1], ARGV[1]
 
 local call = redis.call
@@ -10,35 +17,34 @@ local function read_clock()
   seconds, microseconds = time[1], time[2]
 end
 
--- The server's time in milliseconds, the same for the whole batch.
+-- Returns the server's time in milliseconds, which is constant within a batch.
 local function now()
   if not seconds then read_clock() end
   milliseconds = milliseconds or seconds * 1000 + math.floor(microseconds / 1000)
   return milliseconds
 end
 
--- Whether a command was refused because its key holds something else. Any other refusal ends the step.
-local function is_foreign(reply)
+-- Returns whether `reply` is a WRONGTYPE error. Raises any other error.
+local function is_wrong_type(reply)
   if type(reply) ~= 'table' or not reply.err then return false end
   if string.find(reply.err, 'WRONGTYPE', 1, true) then return true end
   error(reply, 0)
 end
 
--- The last number given out, as a string; from the second number on, also its leading digits and
--- its last one.
+-- The last number issued, as a string. From the second number on, also its leading digits and its
+-- last digit.
 local last_number, high, low
 
--- A number larger than all before it: the server's time in microseconds, or the last number plus
--- one if the clock is not past that. So the clock stands in for a counter that was lost. The number
--- is a string of which mostly only the last digit changes, since formatting so large a number is
--- the most expensive part of a step.
+-- Returns a strictly increasing number: the server's time in microseconds, or the last number plus
+-- one if that is larger. The clock thus replaces a lost counter. The number is a string in which
+-- usually only the last digit changes, because formatting it is the costliest part of an operation.
 local function next_number()
   if not last_number then
     if not seconds then read_clock() end
     local number, last = seconds .. string.sub('000000', #microseconds + 1) .. microseconds, redis.pcall('GET', FENCE)
-    -- The clock stands in for a number that was overwritten, but not for one that we may not read.
-    last = not is_foreign(last) and tonumber(last) or 0
-    -- Anything from 2^53 - 1 on was not written here, and could not be counted up.
+    -- The clock replaces a counter that was overwritten, but not a counter that we may not read.
+    last = not is_wrong_type(last) and tonumber(last) or 0
+    -- This script never writes 2^53 - 1 or more, and could not increment such a value.
     if last >= tonumber(number) and last < 2 ^ 53 - 1 then number = string.format('%.0f', last + 1) end
     last_number = number
     return number
@@ -52,41 +58,39 @@ local function next_number()
   return last_number
 end
 
--- The answer of a step that failed with this error.
-local function refused(failure)
+-- Converts a raised error to the result of its operation.
+local function error_reply(failure)
   if type(failure) == 'table' then return failure end
-  -- Errors of commands begin with their code, those of Lua with the place in the script.
+  -- Command errors start with their code. Lua errors start with a position in the script.
   return { err = string.find(failure, '^%u+ ') and failure or 'ERR ' .. failure }
 end
 
--- Return the answers of all steps. The last number given out is kept for 90 days.
-local function finish(answers)
+-- Stores the last number issued, with a TTL of 90 days.
+local function save_counter()
   if last_number then redis.pcall('SET', FENCE, last_number, 'PX', '7776000000') end
-  return answers
 end
 
--- Renew our lock, unless it lasts longer already: a repeated acquire may arrive after an extension, or
--- the server's clock was set back. Write even if that changes nothing: WAIT covers only what its own
--- connection wrote.
+-- Renews the lock, but never shortens it: a repeated acquire may arrive after an extension, and the
+-- clock may have gone backwards. Always writes, because WAIT covers only its own connection's writes.
 local function renew(lock, id, ttl)
   if call('PTTL', lock) < tonumber(ttl) then call('PEXPIRE', lock, ttl) else call('HSET', lock, 'id', id) end
 end
 
--- Let a lock that was just written down end by itself. If that fails, it goes, or it would stay for
--- ever. A server that stands still within any PEXPIRE may delete the key at once, so what is written
--- after that needs an expiry again.
-local function let_end(lock, ttl)
-  local expires = redis.pcall('PEXPIRE', lock, ttl)
-  if expires == 1 then return end
+-- Sets the TTL of a lock that was just written. On failure, deletes the lock, which would otherwise
+-- never expire. A server that stalls inside any PEXPIRE may delete the key at once, so a later write
+-- to the key needs a TTL again.
+local function expire_or_delete(lock, ttl)
+  local reply = redis.pcall('PEXPIRE', lock, ttl)
+  if reply == 1 then return end
   call('DEL', lock)
-  error(expires, 0)
+  error(reply, 0)
 end
 
+-- Writes an exclusive lock. Returns its token, which is a new one unless `token` is given.
 local function take(lock, id, owner, ttl, token)
   token = token or next_number()
   call('HSET', lock, 'id', id, 'owner', owner, 'fence', token)
-  -- No handoff writes 0, so it marks a holder that cannot publish its release. Waiters then poll.
   if cannot_publish then redis.pcall('HSET', lock, 'queued', '0') end
-  let_end(lock, ttl)
+  expire_or_delete(lock, ttl)
   return token
 end

@@ -1,11 +1,13 @@
--- How long a waiter that is granted the lock by message may hold it without confirming (ms).
-local OFFER = 2000
--- A process is assumed to be alive for this long after its last beat (ms).
-local ALIVE = 3000
--- Who joins the queue need not say that its process is alive if that was said no longer ago (ms).
-local RECENT = 250
--- The queue expires this long after the last beat of any process (ms).
-local KEPT = 10000
--- A note without a meaning in each queue. With a member longer than 64 bytes, Redis finds all others without
--- reading those before them: among 100 waiters, a hand-off costs a quarter less.
-local LONG = 'this note is longer than 64 bytes, and makes Redis find all the others sooner'
+-- Constants that the fast path and the queue share.
+
+-- The TTL of a grant that is sent by Pub/Sub, until the waiter confirms it (ms).
+local PROVISIONAL_TTL = 2000
+-- A process counts as alive for this long after its last heartbeat (ms).
+local LIVENESS_TTL = 3000
+-- Joining the queue does not refresh a liveness entry that is younger than this (ms).
+local LIVENESS_SLACK = 250
+-- The queue expires this long after the last heartbeat of any process (ms).
+local QUEUE_TTL = 10000
+-- A member of every queue, whose text is part of the stored format. A member longer than 64 bytes
+-- makes Redis use a skip list instead of a listpack. With 100 waiters, a handoff costs 25 % less.
+local PADDING = 'this note is longer than 64 bytes, and makes Redis find all the others sooner'

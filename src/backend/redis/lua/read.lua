@@ -1,8 +1,10 @@
--- Tell who holds the lock.
--- returns the id, the owner, the token, the time left (ms) and how many may share it, nil for what
---   is missing
+-- Reads the holder of the lock.
+--
+-- Keys: lock
+-- Arguments: none
+-- Returns: { id, owner, token, remaining TTL (ms), capacity }, with nil for a missing field
 local function read(lock)
   local id, owner, token, capacity = unpack(call('HMGET', lock, 'id', 'owner', 'fence', 'capacity'))
-  if token and capacity then return queued().read(lock) end
+  if token and capacity then return queue_ops().read(lock) end
   return { id, owner, token, call('PTTL', lock), false }
 end

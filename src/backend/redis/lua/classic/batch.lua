@@ -1,28 +1,31 @@
--- Carry out the steps of a batch in order. Each answers, or fails, by itself. There is no queue
--- here, so to leave it is to release what may have been granted, and a beat finds nothing.
--- KEYS the key of each step   ARGV for each step its name and what it takes besides the key
--- returns the steps' answers
-local answers, at = {}, 1
-for number = 1, #KEYS do
-  local key, step = KEYS[number], ARGV[at]
-  if step == 'acquire' then
-    answers[number] = acquire(key, ARGV[at + 1], ARGV[at + 2], ARGV[at + 3])
-    at = at + 4
-  elseif step == 'release' then
-    answers[number] = release(key, ARGV[at + 1])
-    at = at + 2
-  elseif step == 'renew' or step == 'extend' then
-    answers[number] = extend(key, ARGV[at + 1], ARGV[at + 2], step == 'renew')
-    at = at + 3
-  elseif step == 'beat' then
-    answers[number] = -1
-    at = at + 1
-  elseif step == 'unsupported' then
-    answers[number] = { err = 'UNSUPPORTED' }
-    at = at + 1
+-- Executes a batch with only the commands of version 2, on the lock keys alone. Each operation
+-- succeeds or fails independently. There is no queue, so a cancel is sent as a release of a possible
+-- grant, and a heartbeat returns -1.
+--
+-- KEYS: the lock of each operation
+-- ARGV: the name and the arguments of each operation
+-- Returns: an array with one result or error per operation
+local results, cursor = {}, 1
+for index = 1, #KEYS do
+  local key, name = KEYS[index], ARGV[cursor]
+  if name == 'acquire' then
+    results[index] = acquire(key, ARGV[cursor + 1], ARGV[cursor + 2], ARGV[cursor + 3])
+    cursor = cursor + 4
+  elseif name == 'release' then
+    results[index] = release(key, ARGV[cursor + 1])
+    cursor = cursor + 2
+  elseif name == 'renew' or name == 'extend' then
+    results[index] = extend(key, ARGV[cursor + 1], ARGV[cursor + 2], name == 'renew')
+    cursor = cursor + 3
+  elseif name == 'beat' then
+    results[index] = -1
+    cursor = cursor + 1
+  elseif name == 'unsupported' then
+    results[index] = { err = 'UNSUPPORTED' }
+    cursor = cursor + 1
   else
-    answers[number] = read(key)
-    at = at + 1
+    results[index] = read(key)
+    cursor = cursor + 1
   end
 end
-return answers
+return results

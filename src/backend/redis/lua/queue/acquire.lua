@@ -1,84 +1,102 @@
--- Acquire a lock that is taken, has a queue, or is to be shared. If we hold it already (a repeated
--- call, a lost reply or message), renew it. Otherwise take it if it is our turn, or join the queue
--- if we wait: `wait` is 1 for that, and more if we try again after that time (ms), as version 2 does. It is -1 if we
--- have waited and go now.
--- returns the token: ours | 0 taken | what we wait for: see view, and our ticket if we are in the
---   queue
-function steps.acquire(lock, queue, id, owner, terms, wait)
-  local ttl, asked = parse(terms)
-  local kind, holder, token, queued, capacity = look(lock)
+-- Acquires a lock that is busy, has a queue, or is requested in shared mode. If `id` already holds it
+-- (after a retry, a lost reply or a lost message), renews it.
+--
+-- Keys: lock, queue
+-- Arguments: id, owner, terms (see queue.lua), and wait, which is one of:
+--    0  try once
+--    1  join the queue
+--   -1  leave the queue, and try one last time
+--   >1  the caller polls at this interval (ms), as version 2 does
+-- Returns: the fencing token | 0 busy | the result of `view`, plus the ticket if the caller is queued
+
+-- Renews a share, with the same rules as `renew`. Returns its token.
+local function renew_share(lock, id, owner, ttl, share)
+  local expires, token = decode_share(share)
+  if now() + ttl > tonumber(expires) then
+    write_share(lock, id, owner, ttl, token)
+  else
+    call('HSET', lock, '=' .. id, share)
+  end
+  return token
+end
+
+-- Records that a process polls, so that it gets barge windows. The record lasts only until its next
+-- attempt, because it may poll just briefly, for example after an outage.
+local function record_poller(queue, delay)
+  local recorded = time_until(queue, 'version-2', VERSION_2_TTL)
+  local duration = math.max(recorded, math.min(delay + LIVENESS_TTL, VERSION_2_TTL))
+  call('ZADD', queue, -(now() + duration), 'version-2', -delay, 'delay')
+end
+
+-- Adds a waiter to the queue, and returns its ticket. `requested` is its capacity, if it shares.
+local function enqueue(queue, waiter, requested)
+  if requested then
+    -- This entry outlives the waiters that wrote it. It only avoids a scan of the queue.
+    local last = get_meta(queue, 'capacity')
+    if last > 0 and last ~= requested + 1 then check_capacity(requested, requested_capacity(queue) or requested) end
+    call('ZADD', queue, -(requested + 1), 'capacity')
+  end
+  local ticket = next_number()
+  -- A repeated acquire keeps its position.
+  if queue_call('ZADD', queue, 'NX', ticket, waiter) == 0 then ticket = call('ZSCORE', queue, waiter) end
+  mark_alive_if_stale(queue)
+  return ticket
+end
+
+function ops.acquire(lock, queue, id, owner, terms, wait)
+  local ttl, requested = decode_terms(terms)
+  local kind, holder, token, queued, capacity = read_state(lock)
   if holder == id then
     renew(lock, id, ttl)
     return token or next_number()
   end
-  local room, ticket
   local share = capacity and share_of(lock, id)
-  if share then
-    local over, its = read_share(share)
-    -- As in `renew`.
-    if now() + ttl > tonumber(over) then write_share(lock, id, owner, ttl, its) else call('HSET', lock, '=' .. id, share) end
-    return its
-  end
+  if share then return renew_share(lock, id, owner, ttl, share) end
+
+  local waiter = encode_waiter(id, owner, terms)
   if wait == '-1' then
-    -- What has become free goes to those who waited, in their order, and we are one of them.
-    pcall(mend, lock, queue, id, kind, queued, capacity)
-    leave(lock, queue, member(id, owner, terms), select(5, look(lock)))
-    return steps.acquire(lock, queue, id, owner, terms, '0')
+    -- A lock that has become available goes to the waiters in order, and the caller is still one.
+    pcall(grant_if_available, lock, queue, id, kind, queued, capacity)
+    dequeue(lock, queue, waiter, select(5, read_state(lock)))
+    return ops.acquire(lock, queue, id, owner, terms, '0')
   end
-  if capacity then
-    if asked then must_agree(asked, capacity) end
-    room = asked and has_room(lock, queued, capacity)
-    if room and not first(queue, 0) then
-      return take_share(lock, id, owner, ttl)
-    end
+
+  if capacity and requested then check_capacity(requested, capacity) end
+  local fits = capacity and requested and has_room(lock, queued, capacity)
+  if fits and not waiter_at(queue, 0) then return take_share(lock, id, owner, ttl) end
+  if kind == FREE and requested and call('EXISTS', queue) == 0 then
+    return take_or_open_shares(lock, id, owner, ttl, requested)
   end
-  if kind == FREE and asked and call('EXISTS', queue) == 0 then
-    return take_or_share(lock, id, owner, ttl, asked)
+
+  local joins, polls = wait == '1', wait ~= '0' and wait ~= '1'
+  if polls and waiter_at(queue, 0) then record_poller(queue, wait) end
+  -- Continue if the lock is free or has room, because the waiters ahead may be dead.
+  if not joins and kind ~= FREE and not fits then return 0 end
+  local ticket = joins and enqueue(queue, waiter, requested)
+  if joins and kind == OURS and not queued then
+    queued = 1
+    call('HSET', lock, 'queued', queued)
   end
-  local waits, polls = wait == '1', wait ~= '0' and wait ~= '1'
-  if polls and first(queue, 0) then
-    -- Until its next try: it may poll only for a moment, as after an outage.
-    local lasts = math.max(left_until(queue, 'version-2', SEEN), math.min(wait + ALIVE, SEEN))
-    call('ZADD', queue, -(now() + lasts), 'version-2', -wait, 'delay')
-  end
-  -- Go on if the lock is free or has room: those ahead of us in the queue may be dead.
-  if not waits and kind ~= FREE and not room then return 0 end
-  if waits then
-    if asked then
-      -- The note outlives those who asked, and only spares a look at all waiters.
-      local last = note(queue, 'capacity')
-      if last > 0 and last ~= asked + 1 then must_agree(asked, capacity_asked(queue) or asked) end
-      call('ZADD', queue, -(asked + 1), 'capacity')
-    end
-    local waiter = member(id, owner, terms)
-    ticket = next_number()
-    -- A waiter that asks again keeps its place.
-    if ask('ZADD', queue, 'NX', ticket, waiter) == 0 then ticket = call('ZSCORE', queue, waiter) end
-    keep_for_a_while(queue)
-    if kind == OURS and not queued then
-      queued = 1
-      call('HSET', lock, 'queued', queued)
-    end
-    if kind == FOREIGN then note_version_2(queue) end
-  end
-  local alone = kind == OURS and not capacity
-  local done, left
-  done, kind, left = pcall(mend, lock, queue, id, kind, queued, capacity)
-  if not done then
-    -- Who is told that this failed does not wait.
-    call('ZREM', queue, member(id, owner, terms))
+  if joins and kind == FOREIGN then record_version_2(queue) end
+
+  local is_exclusive = kind == OURS and not capacity
+  local ok, window_left
+  ok, kind, window_left = pcall(grant_if_available, lock, queue, id, kind, queued, capacity)
+  if not ok then
+    -- A caller that receives an error stops waiting.
+    call('ZREM', queue, waiter)
     error(kind, 0)
   end
-  if kind == FREE and not waits or kind == WINDOW and polls then
-    -- A waiter that messages no longer reach polls, and must not be handed the lock that it has.
-    call('ZREM', queue, member(id, owner, terms))
-    return take_ahead(lock, queue, id, owner, ttl, asked)
+  if kind == FREE and not joins or kind == WINDOW and polls then
+    -- A waiter polls after losing its subscription. Its old entry must not be granted the lock again.
+    call('ZREM', queue, waiter)
+    return take_ahead(lock, queue, id, owner, ttl, requested)
   end
-  local seen = view(lock, id, kind, left, alone and holder, token, queued)
-  if seen[3] == id then return seen[4] end
-  if not waits and room and not first(queue, 0) and has_room(lock, queued, capacity) then
+  local result = view(lock, id, kind, window_left, is_exclusive and holder, token, queued)
+  if result[3] == id then return result[4] end
+  if not joins and fits and not waiter_at(queue, 0) and has_room(lock, queued, capacity) then
     return take_share(lock, id, owner, ttl)
   end
-  if ticket then seen[6] = ticket end
-  return seen
+  if ticket then result[6] = ticket end
+  return result
 end

@@ -1,83 +1,95 @@
--- What is told of a share: its id, owner, token, time left (ms), and how many may have one.
-local function holder_of(lock, id, share, capacity)
-  local over, token, owner = read_share(share)
-  local left = over - now()
-  if over == UNKNOWN then token, left = false, call('PTTL', lock) end
-  return { id, owner, token, left, capacity }
+-- Lists the holders and the waiters of a lock.
+--
+-- Keys: lock, queue
+-- Arguments: after (only waiters with a larger ticket are listed)
+-- Returns: { holders, waiters, next }
+--   holders  each as in ../read.lua
+--   waiters  the live waiters in order, each as { id, owner, capacity or nil, time waited (ms) }
+--   next     the `after` for the next page, or nil
+--   If earlier operations have used up the batch's budget, nothing is read and `next` is `after`.
+
+-- Returns a share in the format of ../read.lua.
+local function describe_share(lock, id, share, capacity)
+  local expires, token, owner = decode_share(share)
+  local ttl_left = expires - now()
+  if expires == UNKNOWN_EXPIRY then token, ttl_left = false, call('PTTL', lock) end
+  return { id, owner, token, ttl_left, capacity }
 end
 
--- The shares of a lock, in any order: there may be thousands, and others wait.
-local function shares_of(lock, capacity)
-  local shares, most = {}, string.format('%.0f', capacity)
+-- Returns the shares unsorted: there may be thousands, and the script blocks the server.
+local function list_shares(lock, capacity)
+  local shares, formatted = {}, string.format('%.0f', capacity)
   for id, share in each_share(lock) do
-    local holder = holder_of(lock, id, share, most)
+    local holder = describe_share(lock, id, share, formatted)
     if holder[4] > 0 or not holder[3] then shares[#shares + 1] = holder end
   end
   return shares
 end
 
--- Tell who holds a lock that has shares.
--- returns as read.lua, for the one that has had its share for the longest time | the error DEFERRED
-function steps.read(lock)
+-- The case of ../read.lua in which the lock is shared. Returns the oldest share, or a DEFERRED error.
+function ops.read(lock)
   if scanned > MAX_SCANNED then return { err = 'DEFERRED' } end
-  local _, _, _, _, capacity = look(lock)
-  local first_id, first_share, least = nil, nil, math.huge
+  local _, _, _, _, capacity = read_state(lock)
+  local oldest_id, oldest_share, min_token = nil, nil, math.huge
   if capacity then
     for id, share in each_share(lock) do
-      local _, its = read_share(share)
-      local token = tonumber(its)
-      if token < least and end_of(share) > now() then first_id, first_share, least = id, share, token end
+      local _, token = decode_share(share)
+      token = tonumber(token)
+      if token < min_token and expiry_of(share) > now() then oldest_id, oldest_share, min_token = id, share, token end
     end
   end
-  if not first_id then return { false, false, false, 0, false } end
-  return holder_of(lock, first_id, first_share, string.format('%.0f', capacity))
+  if not oldest_id then return { false, false, false, 0, false } end
+  return describe_share(lock, oldest_id, oldest_share, string.format('%.0f', capacity))
 end
 
--- How many waiters a batch tells of, and this one still does: each takes as long as a lock.
-local MOST_TOLD = 500
-local left_to_tell = MOST_TOLD
-
--- Tell all there is to know of a lock: who holds it and who waits, from the ticket `after` on.
--- returns the holders, as read.lua; the living waiters in order, each with its id, owner, capacity
---   (nil: alone) and how long it has waited (ms); and, if there are more, the ticket to go on from
---   | nobody, and `after`: not read, since earlier steps of the batch have left no room for its holders or waiters
-function steps.list(lock, queue, after)
-  local members = redis.pcall('ZRANGEBYSCORE', queue, '(' .. after, '+inf', 'WITHSCORES', 'LIMIT', 0, left_to_tell + 1)
-  local is_damaged = is_foreign(members)
-  local has_more = not is_damaged and #members / 2 > left_to_tell
-  if has_more and left_to_tell < MOST_TOLD or scanned > MAX_SCANNED then
-    left_to_tell = 0
-    return { {}, {}, after }
-  end
+local function list_holders(lock)
   local fields = redis.pcall('HMGET', lock, 'id', 'owner', 'fence', 'capacity')
-  if is_foreign(fields) then fields = {} end
-  local id, owner, token, shared = unpack(fields)
-  local holders, waiters, alive = {}, {}, {}
-  if token and shared then
-    local kind, _, _, _, capacity = look(lock)
-    if capacity then
-      holders = shares_of(lock, capacity)
-    elseif kind ~= FREE then
-      holders[1] = { '', DAMAGED, false, call('PTTL', lock), false }
-    end
-  elseif id then
-    holders[1] = { id, owner, token, call('PTTL', lock), false }
-  elseif call('EXISTS', lock) == 1 then
-    holders[1] = { '', false, false, call('PTTL', lock), false }
+  if is_wrong_type(fields) then fields = {} end
+  local id, owner, token, is_shared = unpack(fields)
+  if token and is_shared then
+    local kind, _, _, _, capacity = read_state(lock)
+    if capacity then return list_shares(lock, capacity) end
+    return kind == FREE and {} or { { '', DAMAGED, false, call('PTTL', lock), false } }
   end
-  if is_damaged then return { holders, { { '', DAMAGED, false, 0 } }, false } end
-  local count = math.min(#members / 2, left_to_tell)
-  for at = 1, 2 * count, 2 do
-    local id, process, terms, owner = parts(members[at])
+  if id then return { { id, owner, token, call('PTTL', lock), false } } end
+  return call('EXISTS', lock) == 1 and { { '', false, false, call('PTTL', lock), false } } or {}
+end
+
+-- Describes the first `count` waiters in `members`, a reply with scores. Skips dead processes.
+local function list_waiters(queue, members, count)
+  local waiters, is_alive = {}, {}
+  for index = 1, 2 * count, 2 do
+    local id, process, terms, owner = decode_waiter(members[index])
     if id == '' then
       waiters[#waiters + 1] = { '', DAMAGED, false, 0 }
-    elseif alive[process] == nil then alive[process] = note(queue, process) > now() end
-    if alive[process] then
-      local _, asked = parse(terms)
-      local waits = math.max(0, math.floor(now() - tonumber(members[at + 1]) / 1000))
-      waiters[#waiters + 1] = { id, owner, asked and string.format('%.0f', asked) or false, waits }
+    elseif is_alive[process] == nil then
+      is_alive[process] = get_meta(queue, process) > now()
+    end
+    if is_alive[process] then
+      local _, requested = decode_terms(terms)
+      local waited = math.max(0, math.floor(now() - tonumber(members[index + 1]) / 1000))
+      waiters[#waiters + 1] = { id, owner, requested and string.format('%.0f', requested) or false, waited }
     end
   end
-  left_to_tell = left_to_tell - count
+  return waiters
+end
+
+-- The maximum number of waiters that one batch lists. Each costs about as much as a lock.
+local MAX_LISTED = 500
+local list_budget = MAX_LISTED
+
+function ops.list(lock, queue, after)
+  local members = redis.pcall('ZRANGEBYSCORE', queue, '(' .. after, '+inf', 'WITHSCORES', 'LIMIT', 0, list_budget + 1)
+  local is_damaged = is_wrong_type(members)
+  local has_more = not is_damaged and #members / 2 > list_budget
+  if has_more and list_budget < MAX_LISTED or scanned > MAX_SCANNED then
+    list_budget = 0
+    return { {}, {}, after }
+  end
+  local holders = list_holders(lock)
+  if is_damaged then return { holders, { { '', DAMAGED, false, 0 } }, false } end
+  local count = math.min(#members / 2, list_budget)
+  local waiters = list_waiters(queue, members, count)
+  list_budget = list_budget - count
   return { holders, waiters, has_more and members[2 * count] }
 end

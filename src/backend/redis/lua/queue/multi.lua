@@ -1,27 +1,28 @@
--- Take several locks at once, or none. Each must be free with nobody ahead of us, or ours already
--- (a repeated call, or the queue gave it to us). All get the same token, which a repeated call finds. This
--- step has a script to itself, so all keys are its own. From `at` on, `values` has the owner, the ttl, and the
--- id for each lock.
--- returns the token | −1 − the index, from 0 on, of the first lock that is taken
-function steps.all(values, at)
-  local owner, ttl, most = values[at], values[at + 1], math.floor((#KEYS - 1) / 2)
+-- Acquires several locks atomically. Each must be free with no waiter ahead, or already held by the
+-- caller (after a retry or a handoff). All locks get the same token, and a retry returns it again.
+--
+-- Keys: a lock and a queue for each lock. This operation is never batched, so it uses all of KEYS.
+-- Arguments, from args[first] on: owner, ttl (ms), and one id per lock
+-- Returns: the fencing token | -n if the nth lock is the first that is busy
+function ops.acquire_all(args, first)
+  local owner, ttl, count = args[first], args[first + 1], math.floor((#KEYS - 1) / 2)
   local token
-  for number = 1, most do
-    local lock, queue, found = KEYS[2 * number], KEYS[2 * number + 1]
+  for index = 1, count do
+    local lock, queue, held_token = KEYS[2 * index], KEYS[2 * index + 1]
     if call('EXISTS', lock, queue) > 0 then
-      local kind, holder, fence, queued, capacity = look(lock)
-      local ours = kind ~= FREE and holder == values[at + 1 + number]
-      found = ours and fence
-      if not ours and mend(lock, queue, nil, kind, queued, capacity) ~= FREE then return -number end
+      local kind, holder, fence, queued, capacity = read_state(lock)
+      local is_ours = kind ~= FREE and holder == args[first + 1 + index]
+      held_token = is_ours and fence
+      if not is_ours and grant_if_available(lock, queue, nil, kind, queued, capacity) ~= FREE then return -index end
     end
-    token = (number == 1 or token == found) and found
+    token = (index == 1 or token == held_token) and held_token
   end
   token = token or next_number()
-  for number = 1, most do
-    local lock = KEYS[2 * number]
-    -- A lock that is ours already may last longer.
-    local left = call('PTTL', lock)
-    take(lock, values[at + 1 + number], owner, left > tonumber(ttl) and left or ttl, token)
+  for index = 1, count do
+    local lock = KEYS[2 * index]
+    -- Never shorten a lock that the caller already holds.
+    local ttl_left = call('PTTL', lock)
+    take(lock, args[first + 1 + index], owner, ttl_left > tonumber(ttl) and ttl_left or ttl, token)
   end
   return token
 end

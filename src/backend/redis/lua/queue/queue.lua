@@ -1,78 +1,84 @@
--- The queue of one lock: a sorted set, so that all of it expires together.
+-- The queue of one lock, and the handoff to its waiters.
 --
--- A waiter is a member "id process terms owner" whose score is its ticket. Its terms are its ttl
--- and, if it would share the lock, a colon and the capacity. All other members are notes, with
--- minus these values as scores:
--- - the name of a process: the time (ms) until which it is known to be alive
--- - "version-2": the time until which such processes are assumed to compete for the lock
--- - "window": the end of the barge window
--- - "delay": the longest `retryDelay` of those who wait or poll, which those processes may have, too; a barge window is
---   a little longer
--- - "theirs": the time (s) since which the lock has been left to them
--- - "shut": the time before which there is no barge window
--- - "pause": how long the next window was put off because nobody used the last one
--- - "capacity": one more than the capacity that the last waiter asked for who would share the lock
--- - LONG: nothing, see constants.lua
+-- The queue is a single sorted set, so that all of it expires together. A waiter is the member
+-- "id process terms owner", with its ticket as the score. The terms are "ttl", or "ttl:capacity" for
+-- a shared lock. All other members are metadata, and their scores are the negated values:
+--   <process>  the time (ms) until which that process counts as alive
+--   version-2  the time until which pollers, such as version 2, are assumed to compete for the lock
+--   window     the end of the current barge window
+--   delay      the longest `retryDelay` of any waiter or poller. Version 2 processes may use the same,
+--              so a barge window is slightly longer.
+--   theirs     the time (s) since which the lock has been left to pollers
+--   shut       the time before which no barge window opens
+--   pause      the backoff after the last unused barge window
+--   capacity   1 + the capacity that the latest shared waiter requested
+--   <PADDING>  no value; see ../constants.lua
+--
+-- Pollers receive no messages, and would starve if every release were a handoff. A barge window is a
+-- short time in which the lock is left free for them.
 
--- Version-2 processes are assumed to compete for this long after one held the lock (ms).
-local SEEN = 300000
--- While version-2 processes compete, a barge window opens after every TURNS hand-offs, but not
--- before we have had the lock for half as long again as they had it, or for LONGEST_TURN (ms). If
--- none of them uses a window, that counts as if they had; but the next is put off for PAUSE (ms) at
--- least if they were seen to hold the lock, or for UNSEEN_PAUSE if it is only known that there were
--- some, then for twice as long each time, up to LONGEST_PAUSE.
-local TURNS, LONGEST_TURN, PAUSE, UNSEEN_PAUSE, LONGEST_PAUSE = 4, 3000, 100, 1000, 60000
--- The `retryDelay` that version-2 processes are assumed to have until a beat says more: its default
--- (ms).
-local DELAY = 50
--- A barge window is made for a `retryDelay` between DELAY and this (ms): callers may have set any,
--- and while the window is open, nobody has the lock.
-local LONGEST_DELAY = 1000
--- A process that just tried in vain tries again within this many delays, even if its timer is a
--- little late.
-local LATE = 1.25
--- How many waiters one step gives a share to at most, or finds dead or silent. Others of the same process do not count.
-local MOST = 64
+-- Version 2 processes are assumed to compete for this long after one of them held the lock (ms).
+local VERSION_2_TTL = 300000
+-- While pollers compete, a barge window opens after this many handoffs.
+local HANDOFFS_PER_WINDOW = 4
+-- Between two windows, the queue keeps the lock 1.5 times as long as the pollers had it, up to this
+-- limit (ms). An unused window counts as time that they had it.
+local MAX_QUEUE_TURN = 3000
+-- Each unused window doubles the delay of the next one (ms). The minimum is higher if no poller was
+-- seen on this lock, and it is only known that version 2 has used the server.
+local MIN_WINDOW_BACKOFF, MIN_UNSEEN_WINDOW_BACKOFF, MAX_WINDOW_BACKOFF = 100, 1000, 60000
+-- The default `retryDelay` of version 2, which is assumed until a heartbeat reports a longer one (ms).
+local DEFAULT_RETRY_DELAY = 50
+-- The longest `retryDelay` that a barge window covers (ms). Callers may set any value, and the lock is
+-- idle while the window is open.
+local MAX_RETRY_DELAY = 1000
+-- The length of a barge window, in retry delays. The excess allows for late timers.
+local WINDOW_FACTOR = 1.25
+-- The maximum number of waiters that one operation grants a share to, or finds dead or unreachable.
+-- Further waiters of a dead or unreachable process do not count.
+local MAX_PROMOTIONS = 64
 
+-- The kinds of holder. They correspond to `Held` in src/backend/mod.rs.
 local FREE, OURS, FOREIGN, WINDOW, SHARED = 0, 1, 2, 3, 4
 local DEAD = 'dead'
 
--- Ask something of the queue. What others have written under its key keeps nobody from the lock: it goes,
--- as the last token would.
-local function ask(command, queue, ...)
+-- Runs a command on the queue. A value of another type under the queue's key must not block the lock,
+-- so it is deleted, just as a corrupt fencing counter is overwritten.
+local function queue_call(command, queue, ...)
   local reply = redis.pcall(command, queue, ...)
-  if not is_foreign(reply) then return reply end
-  -- Without a prefix, a lock may have this name, and somebody relies on it.
+  if not is_wrong_type(reply) then return reply end
+  -- With an empty prefix, the key may be a lock that its holder relies on.
   local fields = redis.pcall('HMGET', queue, 'id', 'capacity')
   if fields[1] or fields[2] then error(reply, 0) end
   call('DEL', queue)
   return call(command, queue, ...)
 end
 
-local function note(queue, name)
-  return -(tonumber(ask('ZSCORE', queue, name)) or 0)
+-- Returns the value of a metadata member, or 0 if it is missing.
+local function get_meta(queue, name)
+  return -(tonumber(queue_call('ZSCORE', queue, name)) or 0)
 end
 
--- What is left (ms) until the time in a note, which never was further ahead than `longest`. If it is
--- now, the server's clock was set back, and nothing is left.
-local function left_until(queue, name, longest)
-  local left = note(queue, name) - now()
-  return left > 0 and left <= longest and left or 0
+-- Returns the time (ms) until the deadline in a metadata member. No deadline is written more than `max`
+-- ahead. A later one means that the clock went backwards, and counts as expired.
+local function time_until(queue, name, max)
+  local remaining = get_meta(queue, name) - now()
+  return remaining > 0 and remaining <= max and remaining or 0
 end
 
--- Who holds the lock. A hash without an expiry is somebody's data, which waiters must not modify: it is
--- FOREIGN, unless `allows_persistent` is set.
--- returns its kind; its id, '' if it is free or shared; and if it is ours the token, the number of
---   hand-offs since a barge window (nil until somebody queues), and the capacity if it is shared
-local function look(lock, allows_persistent)
+-- Reads the state of the lock. A hash without a TTL is application data, which waiters must not
+-- modify. It counts as FOREIGN, unless `allows_persistent` is set.
+-- Returns the kind of holder and its id ('' if free or shared). For OURS, also returns the token,
+--   the `queued` field or nil, and the capacity if the lock is shared.
+local function read_state(lock, allows_persistent)
   local fields = redis.pcall('HMGET', lock, 'id', 'fence', 'queued', 'capacity', 'ends')
-  if is_foreign(fields) then return FOREIGN, '' end
-  local id, fence, queued, capacity, ends = unpack(fields)
-  -- Without a token and a holder, it is somebody's data, in which a field may have any name.
+  if is_wrong_type(fields) then return FOREIGN, '' end
+  local id, fence, queued, capacity, next_scan = unpack(fields)
+  -- Application data may use any field name, so a lock must have both a token and a holder.
   local is_held = id
   if fence and not allows_persistent and call('PTTL', lock) == -1 then return FOREIGN, id or '' end
   if fence and capacity then
-    is_held = forget_ended(lock, ends)
+    is_held = remove_expired_shares(lock, next_scan)
     if is_held == false then return FREE, '' end
   end
   if fence and is_held then return OURS, id or '', fence, tonumber(queued), tonumber(capacity) end
@@ -80,176 +86,187 @@ local function look(lock, allows_persistent)
   return FREE, ''
 end
 
--- Note that the process of this batch is alive, and keep the queue for it.
-local function keep(queue)
-  if ask('ZADD', queue, -(now() + ALIVE), PROCESS, -1, LONG) > 0 then
-    -- It is new here: forget the times that are over, such as those of dead processes. Notes that
-    -- are not times in milliseconds are smaller than 1e12.
+-- Records that the calling process is alive, and refreshes the TTL of the queue.
+local function mark_alive(queue)
+  if queue_call('ZADD', queue, -(now() + LIVENESS_TTL), PROCESS, -1, PADDING) > 0 then
+    -- The process is new to this queue. Remove expired deadlines, such as those of dead processes.
+    -- Metadata that is not a time in milliseconds is below 1e12.
     call('ZREMRANGEBYSCORE', queue, '(' .. -now(), '(-1e12')
   end
-  call('PEXPIRE', queue, KEPT)
+  call('PEXPIRE', queue, QUEUE_TTL)
 end
 
--- The same for a process that has just joined the queue, unless that is known already.
-local function keep_for_a_while(queue)
-  local left = note(queue, PROCESS) - now()
-  if left <= ALIVE - RECENT or left > ALIVE then keep(queue) end
+-- Calls `mark_alive`, unless the liveness entry of this process is recent.
+local function mark_alive_if_stale(queue)
+  local remaining = get_meta(queue, PROCESS) - now()
+  if remaining <= LIVENESS_TTL - LIVENESS_SLACK or remaining > LIVENESS_TTL then mark_alive(queue) end
 end
 
-local function member(id, owner, terms)
+local function encode_waiter(id, owner, terms)
   return id .. ' ' .. PROCESS .. ' ' .. terms .. ' ' .. owner
 end
 
-local function parts(waiter)
+-- Returns the id, the process, the terms and the owner of a waiter.
+local function decode_waiter(waiter)
   local id, process, terms, owner = string.match(waiter, '^(%S+) (%S+) (%S+) (.*)$')
   if id then return id, process, terms, owner end
-  -- What others have put into the queue has no process that lives.
+  -- A malformed member is treated as a waiter of a dead process.
   return '', '', '0', ''
 end
 
-local function first(queue, after)
-  return ask('ZRANGEBYSCORE', queue, 0, '+inf', 'LIMIT', after, 1)[1]
+-- Returns the waiter at a zero-based position, or nil.
+local function waiter_at(queue, position)
+  return queue_call('ZRANGEBYSCORE', queue, 0, '+inf', 'LIMIT', position, 1)[1]
 end
 
--- The first waiter after `passed` others whose process is not one of the `silent`, and how many are
--- before it. Those on the way whose process is silent because it is DEAD leave the queue.
-local function first_heard(queue, passed, silent)
-  local count = next(silent) and MOST or 1
+-- Returns the first waiter from `position` on whose process is not in `unreachable`, and its position.
+-- Removes the waiters of DEAD processes on the way.
+local function first_reachable(queue, position, unreachable)
+  local count = next(unreachable) and MAX_PROMOTIONS or 1
   while true do
-    local waiters = ask('ZRANGEBYSCORE', queue, 0, '+inf', 'LIMIT', passed, count)
+    local waiters = queue_call('ZRANGEBYSCORE', queue, 0, '+inf', 'LIMIT', position, count)
     for _, waiter in ipairs(waiters) do
-      local _, process = parts(waiter)
-      if not silent[process] then return waiter, passed end
-      if silent[process] == DEAD then call('ZREM', queue, waiter) else passed = passed + 1 end
+      local _, process = decode_waiter(waiter)
+      if not unreachable[process] then return waiter, position end
+      if unreachable[process] == DEAD then call('ZREM', queue, waiter) else position = position + 1 end
     end
-    if #waiters < count then return nil, passed end
-    -- Redis goes through all that are passed each time.
+    if #waiters < count then return nil, position end
+    -- Redis walks over all skipped members for each page, so the pages grow.
     count = 2 * count
   end
 end
 
--- The capacity that the first living shared waiter asked for; nil if there is none.
-local function capacity_asked(queue)
+-- Returns the capacity that the first live shared waiter requested, or nil.
+local function requested_capacity(queue)
   for _, waiter in ipairs(call('ZRANGEBYSCORE', queue, 0, '+inf')) do
-    local _, process, terms = parts(waiter)
-    local _, asked = parse(terms)
-    if asked and (process == PROCESS or note(queue, process) > now()) then return asked end
+    local _, process, terms = decode_waiter(waiter)
+    local _, requested = decode_terms(terms)
+    if requested and (process == PROCESS or get_meta(queue, process) > now()) then return requested end
   end
 end
 
--- Send a process news that it would find out later, so a refusal does not end the step.
--- returns how many hear it
-local function tell(process, message)
-  local heard = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
-  return type(heard) == 'table' and 0 or heard
+-- Publishes a message, and returns the number of receivers. Errors are ignored, because the process
+-- would discover the change later anyway.
+local function publish(process, message)
+  local receivers = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
+  return type(receivers) == 'table' and 0 or receivers
 end
 
--- Send a process a grant, of which it has to hear. Replicas do not pass the message on. A process whose subscription
--- is still at the former primary is not counted, so the lock goes to somebody else, and it must not hear otherwise.
--- returns how many hear it | the refusal
-local function tell_here(process, message)
+-- Publishes a grant on this server only. A process that still listens on a former primary is not
+-- counted as a receiver, so the lock goes to another waiter. That process must not receive the grant
+-- through replication.
+-- Returns the number of receivers, or the error.
+local function publish_unreplicated(process, message)
   redis.set_repl(redis.REPL_NONE)
-  local heard = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
+  local receivers = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
   redis.set_repl(redis.REPL_ALL)
-  return heard
+  return receivers
 end
 
--- Tell the process of the first waiter after `passed` others to beat now, or ours if that one is
--- dead or silent.
-local function tell_first(lock, queue, passed)
-  local waiter = first(queue, passed)
+-- Notifies a holder that its lock was revoked. The first 13 characters of an id name its process.
+local function publish_lost(id, token)
+  publish(string.sub(id, 1, 13), 'lost ' .. id .. ' ' .. token)
+end
+
+-- Requests an immediate heartbeat from the process of the waiter at `position`. If that process is
+-- dead or unreachable, requests it from the calling process.
+local function notify_first(lock, queue, position)
+  local waiter = waiter_at(queue, position)
   if not waiter then return end
-  local _, process = parts(waiter)
-  local alive = note(queue, process) > now()
-  if not alive or tell(process, 'look ' .. lock) == 0 then tell(PROCESS, 'look ' .. lock) end
+  local _, process = decode_waiter(waiter)
+  local is_alive = get_meta(queue, process) > now()
+  if not is_alive or publish(process, 'look ' .. lock) == 0 then publish(PROCESS, 'look ' .. lock) end
 end
 
--- Grant a waiter the lock, or another share of it if it is `shared`. `here`: the waiter learns of
--- it from our answer, so it gets its whole ttl and no message.
--- returns whether the waiter hears of it
-local function grant(lock, queued, shared, waiter, token, here)
-  local id, process, terms, owner = parts(waiter)
-  local ttl, capacity = parse(terms)
-  if not here then ttl = math.min(ttl, OFFER) end
-  if shared then
+-- Grants a waiter the lock, or another share if it `is_shared`. A grant that is `in_reply` reaches the
+-- waiter in this script's reply, so it has the full TTL and needs no message.
+-- Returns false if the message had no receiver, and the grant was rolled back.
+local function grant(lock, queued, is_shared, waiter, token, in_reply)
+  local id, process, terms, owner = decode_waiter(waiter)
+  local ttl, capacity = decode_terms(terms)
+  if not in_reply then ttl = math.min(ttl, PROVISIONAL_TTL) end
+  if is_shared then
     add_share(lock, id, owner, ttl, token)
   elseif capacity then
     call('DEL', lock)
     open_shares(lock, id, owner, ttl, token, capacity, queued)
   else
     call('HSET', lock, 'id', id, 'owner', owner, 'fence', token, 'queued', queued)
-    let_end(lock, ttl)
+    expire_or_delete(lock, ttl)
   end
-  if here then return true end
+  if in_reply then return true end
   local message = string.format('granted %s %s %.0f ', id, token, now()) .. lock
   -- If this process may not publish, the grant stands: the waiter finds it with its next heartbeat.
-  if tell_here(process, message) ~= 0 then return true end
-  if shared then call('HDEL', lock, '=' .. id) else call('DEL', lock) end
+  if publish_unreplicated(process, message) ~= 0 then return true end
+  if is_shared then call('HDEL', lock, '=' .. id) else call('DEL', lock) end
   return false
 end
 
--- Grant the lock to the first waiters whose processes are alive and hear of it. It is free or, if
--- `capacity` is given, shared. Waiters of this process that `knows` accepts need no message. Dead
--- waiters leave the queue; once one is silent, all of its process are passed over. A grant is written
--- down before anybody is told, because writing may be refused. What is too much for one step is left
--- to the next beat, which is due at once if the next waiter lives.
--- returns whether anybody was granted the lock, and the ids and tokens of those that need no
---   message
-local function promote(lock, queue, queued, capacity, knows)
-  local passed, silent, unheard, granted, handed = 0, {}, 0, false, {}
-  for turn = 1, MOST do
+-- Grants the lock to the first waiters whose processes are alive and reachable. The lock must be free
+-- or, if `capacity` is given, shared. `gets_reply` selects the local waiters that need no message.
+--
+-- Dead waiters are removed. If a process is unreachable, all of its waiters are skipped. A grant is
+-- written before it is published, because the write may fail. Work beyond MAX_PROMOTIONS is left to
+-- the next heartbeat, which is requested at once if the next waiter is alive.
+-- Returns whether any waiter was granted the lock, and { id, token, ... } of the grants in the reply.
+local function promote(lock, queue, queued, capacity, gets_reply)
+  local position, unreachable, undelivered, has_granted, local_grants = 0, {}, 0, false, {}
+  for attempt = 1, MAX_PROMOTIONS do
     local waiter
-    waiter, passed = first_heard(queue, passed, silent)
+    waiter, position = first_reachable(queue, position, unreachable)
     if not waiter then break end
-    local id, process, terms = parts(waiter)
-    local _, asked = parse(terms)
-    local here = process == PROCESS
-    local left = here and ALIVE or note(queue, process) - now()
-    if left <= 0 then
+    local id, process, terms = decode_waiter(waiter)
+    local _, requested = decode_terms(terms)
+    local is_local = process == PROCESS
+    local alive_for = is_local and LIVENESS_TTL or get_meta(queue, process) - now()
+    if alive_for <= 0 then
       call('ZREM', queue, waiter, process)
-      silent[process] = DEAD
-    elseif left > 2 * ALIVE then
-      -- The server's clock was set back. If the process lives, it says so within a second.
-      silent[process] = true
-    elseif capacity and not (asked == capacity and has_room(lock, true, capacity)) then
+      unreachable[process] = DEAD
+    elseif alive_for > 2 * LIVENESS_TTL then
+      -- The clock went backwards. If the process is alive, it sends a heartbeat within a second.
+      unreachable[process] = true
+    elseif capacity and not (requested == capacity and has_room(lock, true, capacity)) then
       break
     else
       local token = next_number()
-      here = here and knows(id)
-      local done, heard = pcall(grant, lock, queued, capacity, waiter, token, here)
-      if not done and not granted then error(heard, 0) end
-      if not done then break end
-      if heard then
-        -- It relies on the lock now, so no error may take that back.
+      local in_reply = is_local and gets_reply(id)
+      local ok, result = pcall(grant, lock, queued, capacity, waiter, token, in_reply)
+      if not ok and not has_granted then error(result, 0) end
+      if not ok then break end
+      if result then
+        -- The waiter now relies on the lock, so no error may abort the operation.
         redis.pcall('ZREM', queue, waiter)
-        if here then
-          handed[#handed + 1], handed[#handed + 2] = id, token
+        if in_reply then
+          local_grants[#local_grants + 1], local_grants[#local_grants + 2] = id, token
         end
-        granted, capacity = true, asked
-        if not asked then break end
+        has_granted, capacity = true, requested
+        if not requested then break end
       else
-        unheard = unheard + 1
-        -- Another waiter of our own process may learn of its grant without a message.
-        if process == PROCESS then passed = passed + 1 else silent[process] = true end
+        undelivered = undelivered + 1
+        -- Another local waiter may still get its grant in the reply.
+        if is_local then position = position + 1 else unreachable[process] = true end
       end
     end
-    -- The next beat goes on, unless all were silent: then it would find the same.
-    if turn == MOST and unheard < MOST then tell_first(lock, queue, passed) end
+    -- If no grant was delivered, another heartbeat would only repeat the same attempts.
+    if attempt == MAX_PROMOTIONS and undelivered < MAX_PROMOTIONS then notify_first(lock, queue, position) end
   end
-  return granted, handed
+  return has_granted, local_grants
 end
 
--- Take a lock that is free, or the first share of it.
--- returns the token
-local function take_or_share(lock, id, owner, ttl, asked)
-  if not asked then return take(lock, id, owner, ttl) end
+-- The `gets_reply` of a release, whose reply can carry grants for all local waiters.
+local function any_id()
+  return true
+end
+
+-- Takes a free lock, or its first share if `capacity` is given. Returns the token.
+local function take_or_open_shares(lock, id, owner, ttl, capacity)
+  if not capacity then return take(lock, id, owner, ttl) end
   local token = next_number()
-  open_shares(lock, id, owner, ttl, token, asked, cannot_publish and 0)
+  open_shares(lock, id, owner, ttl, token, capacity, cannot_publish and 0)
   return token
 end
 
--- Take another share of a lock that has room.
--- returns the token
+-- Takes another share of a lock that has room. Returns the token.
 local function take_share(lock, id, owner, ttl)
   local token = next_number()
   add_share(lock, id, owner, ttl, token)
@@ -257,133 +274,129 @@ local function take_share(lock, id, owner, ttl)
   return token
 end
 
-local function knows_all()
-  return true
+-- Returns the length (ms) of the barge window to open now, or nil for none. Windows serve version 2,
+-- and processes that may not access the queue (see ../classic/acquire.lua).
+local function barge_window(lock, queue)
+  local has_pollers = has_version_2 or get_meta(queue, 'version-2') > now() or call('HGET', lock, 'polled')
+  if not has_pollers then return end
+  if time_until(queue, 'shut', MAX_WINDOW_BACKOFF) > 0 then return end
+  local delay = math.min(get_meta(queue, 'delay'), MAX_RETRY_DELAY)
+  -- If no poller was seen, there may be none left. The window then grows only after unused windows.
+  if get_meta(queue, 'version-2') <= now() then delay = math.min(delay, get_meta(queue, 'pause') / 16) end
+  return WINDOW_FACTOR * math.max(delay, DEFAULT_RETRY_DELAY)
 end
 
--- Version-2 processes are told nothing, so those that compete need a moment in which the lock is
--- free. The same goes for processes that may not use the queue, see classic/acquire.lua.
--- returns the length of a barge window (ms), nil if there is to be none now
-local function window(lock, queue)
-  local competes = met_version_2 or note(queue, 'version-2') > now() or call('HGET', lock, 'polled')
-  if not competes then return end
-  if left_until(queue, 'shut', LONGEST_PAUSE) > 0 then return end
-  local delay = math.min(note(queue, 'delay'), LONGEST_DELAY)
-  -- If none was seen, there may be none left: then a window is longer only after windows that nobody used.
-  if note(queue, 'version-2') <= now() then delay = math.min(delay, note(queue, 'pause') / 16) end
-  return LATE * math.max(delay, DELAY)
+-- Deletes a queue without waiters, unless it stores the backoff after an unused barge window.
+local function delete_if_empty(queue)
+  if not waiter_at(queue, 0) and time_until(queue, 'shut', MAX_WINDOW_BACKOFF) == 0 then call('DEL', queue) end
 end
 
--- Delete the queue if nobody waits any more, unless it has to remember that version 2 did not use
--- its window.
-local function tidy(queue)
-  if not first(queue, 0) and left_until(queue, 'shut', LONGEST_PAUSE) == 0 then call('DEL', queue) end
+-- Removes a waiter from the queue. `capacity` is that of the lock, if it is shared.
+local function dequeue(lock, queue, waiter, capacity)
+  if queue_call('ZREM', queue, waiter) == 0 then return end
+  delete_if_empty(queue)
+  -- The waiters behind it may now be able to share the lock with its holders.
+  if capacity then notify_first(lock, queue, 0) end
 end
 
--- Take a waiter out of the queue.
-local function leave(lock, queue, waiter, capacity)
-  if ask('ZREM', queue, waiter) == 0 then return end
-  tidy(queue)
-  -- Waiters behind it may now be able to share the lock with its holders.
-  if capacity then tell_first(lock, queue, 0) end
-end
-
--- Give a lock that was released to the first waiters, unless it is the turn of version-2 processes.
--- returns the ids and tokens of waiters of this process that got it, nil if nobody did
-local function give(lock, queue, queued)
-  if queued >= TURNS then
+-- Grants a released lock to the first waiters, or opens a barge window if one is due.
+-- Returns { id, token, ... } of the local grants, or false if it did neither.
+local function try_hand_off(lock, queue, queued)
+  if queued >= HANDOFFS_PER_WINDOW then
     queued = 0
-    local length = first(queue, 0) and window(lock, queue)
+    local length = waiter_at(queue, 0) and barge_window(lock, queue)
     if length then
       call('DEL', lock)
       call('ZADD', queue, -(now() + length), 'window', -now() / 1000, 'theirs')
-      tell_first(lock, queue, 0)
+      notify_first(lock, queue, 0)
       return {}
     end
   end
-  local granted, handed = promote(lock, queue, queued + 1, nil, knows_all)
-  return granted and handed
+  local has_granted, local_grants = promote(lock, queue, queued + 1, nil, any_id)
+  return has_granted and local_grants
 end
 
--- The same, but free the lock if nobody gets it.
-local function hand_on(lock, queue, queued)
-  local done, handed = pcall(give, lock, queue, queued)
-  if done and handed then return handed end
-  -- A server that is full refuses the grant, but not the release, which no error may deny from here on.
+-- Hands a released lock off, or deletes it if no waiter gets it. Returns the local grants.
+local function hand_off(lock, queue, queued)
+  local ok, local_grants = pcall(try_hand_off, lock, queue, queued)
+  if ok and local_grants then return local_grants end
+  -- A server at maxmemory rejects the grant, but not DEL. After DEL, no error may fail the release.
   call('DEL', lock)
-  pcall(tidy, queue)
+  pcall(delete_if_empty, queue)
   return {}
 end
 
--- The answer of a step that has released a lock.
-local function released(handed)
-  return handed[1] and handed or 1
+-- Returns the result of a successful release.
+local function release_reply(local_grants)
+  return local_grants[1] and local_grants or 1
 end
 
--- Hand the lock on if it is free although somebody waits, except in a barge window, or if it has
--- room for another share. The caller, `id`, learns from the answer what it was granted; all others
--- are told by message, even those of its process.
--- returns the kind of holder after that, and what is left of a barge window
-local function mend(lock, queue, id, kind, queued, capacity)
+-- Ends the turn of the pollers, if they had one, and sets the earliest time of the next barge window.
+local function end_poller_turn(queue)
+  local since = 1000 * get_meta(queue, 'theirs')
+  if since <= 0 then return end
+  -- The queue gets a longer turn, because a handoff is slower than a poller's immediate retry. The
+  -- limit keeps one long job from locking out all other pollers.
+  local pause = math.min(1.5 * (now() - since), MAX_QUEUE_TURN)
+  if get_meta(queue, 'window') > 0 then
+    local min = get_meta(queue, 'version-2') > now() and MIN_WINDOW_BACKOFF or MIN_UNSEEN_WINDOW_BACKOFF
+    pause = math.min(math.max(pause, 2 * get_meta(queue, 'pause'), min), MAX_WINDOW_BACKOFF)
+    call('ZADD', queue, -pause, 'pause')
+  end
+  call('ZREM', queue, 'window', 'theirs')
+  call('ZADD', queue, -(now() + pause), 'shut')
+end
+
+-- Grants the lock to waiters if it has room for another share, or is free outside a barge window. The
+-- caller, `id`, gets its grant in the reply. All other waiters get a message, even local ones.
+-- Returns the resulting kind of holder and, for WINDOW, the rest of the window (ms).
+local function grant_if_available(lock, queue, id, kind, queued, capacity)
   if kind == OURS and capacity and queued and has_room(lock, true, capacity) then
     promote(lock, queue, queued, capacity, function(other) return other == id end)
   end
   if kind ~= FREE then return kind end
-  local left = left_until(queue, 'window', LATE * LONGEST_DELAY)
-  if left > 0 then return WINDOW, left end
-  local since = 1000 * note(queue, 'theirs')
-  if since > 0 then
-    -- We get it for longer than they had it, since handing on takes longer than trying again at
-    -- once. But a single long job is no reason to shut out all others.
-    local pause = math.min(1.5 * (now() - since), LONGEST_TURN)
-    if note(queue, 'window') > 0 then
-      local least = note(queue, 'version-2') > now() and PAUSE or UNSEEN_PAUSE
-      pause = math.min(math.max(pause, 2 * note(queue, 'pause'), least), LONGEST_PAUSE)
-      call('ZADD', queue, -pause, 'pause')
-    end
-    call('ZREM', queue, 'window', 'theirs')
-    call('ZADD', queue, -(now() + pause), 'shut')
-  end
-  local granted = promote(lock, queue, 1, nil, function(other) return other == id end)
-  return granted and OURS or FREE
+  local window_left = time_until(queue, 'window', WINDOW_FACTOR * MAX_RETRY_DELAY)
+  if window_left > 0 then return WINDOW, window_left end
+  end_poller_turn(queue)
+  local has_granted = promote(lock, queue, 1, nil, function(other) return other == id end)
+  return has_granted and OURS or FREE
 end
 
--- What the process of `id` is told: the kind of holder, its time left, its id and token, and the
--- time. If the lock is shared, this is about its own share, or else about when the next share may
--- end. `holder` and `token` are those of an exclusive holder, if known.
-local function view(lock, id, kind, left, holder, token, queued)
-  if kind ~= OURS then return { kind, left or call('PTTL', lock), '', '0', now() } end
+-- Returns the lock as the waiter `id` sees it: { kind, remaining time, holder id, token, server time }.
+-- For a shared lock, this describes the waiter's own share, or else the next time that one may expire.
+-- `holder`, `token` and `queued` belong to an exclusive holder. If `holder` is false, they are read.
+local function view(lock, id, kind, window_left, holder, token, queued)
+  if kind ~= OURS then return { kind, window_left or call('PTTL', lock), '', '0', now() } end
   local _, capacity
-  if not holder then _, holder, token, queued, capacity = look(lock) end
+  if not holder then _, holder, token, queued, capacity = read_state(lock) end
   local share = capacity and share_of(lock, id)
   if share then
-    local over
-    over, token = read_share(share)
-    return { OURS, over - now(), id, token, now() }
+    local expires, share_token = decode_share(share)
+    return { OURS, expires - now(), id, share_token, now() }
   end
+  -- The holder cannot publish its handoff, so the waiter must poll, as it does behind version 2.
   if queued == 0 and holder ~= id then return { FOREIGN, call('PTTL', lock), '', '0', now() } end
   if not capacity then return { OURS, call('PTTL', lock), holder, token, now() } end
   return { SHARED, call('HGET', lock, 'ends') - now(), '', '0', now() }
 end
 
--- Take the lock ahead of those in the queue.
--- returns the token
-local function take_ahead(lock, queue, id, owner, ttl, asked)
-  local token = take_or_share(lock, id, owner, ttl, asked)
-  if first(queue, 0) then
+-- Takes a free lock ahead of the waiters. Returns the token.
+local function take_ahead(lock, queue, id, owner, ttl, capacity)
+  local token = take_or_open_shares(lock, id, owner, ttl, capacity)
+  if waiter_at(queue, 0) then
     if call('EXISTS', lock) == 1 then call('HSET', lock, 'queued', cannot_publish and 0 or 1) end
-    -- A window for a long `retryDelay` takes time from those who queue, who get it back.
-    local since = 1000 * note(queue, 'theirs')
-    local late = since > 0 and now() - since - LATE * DELAY or 0
-    if late > 0 then call('ZADD', queue, -(now() + math.min(1.5 * late, LONGEST_TURN)), 'shut') end
+    -- A window for a long `retryDelay` costs the waiters time, so the next window opens later.
+    local since = 1000 * get_meta(queue, 'theirs')
+    local excess = since > 0 and now() - since - WINDOW_FACTOR * DEFAULT_RETRY_DELAY or 0
+    if excess > 0 then call('ZADD', queue, -(now() + math.min(1.5 * excess, MAX_QUEUE_TURN)), 'shut') end
     call('ZREM', queue, 'window', 'theirs', 'pause')
   end
   return token
 end
 
--- Note that a version-2 process holds the lock.
-local function note_version_2(queue)
-  call('ZADD', queue, -(now() + SEEN), 'version-2')
+-- Records that a version 2 process holds the lock.
+local function record_version_2(queue)
+  call('ZADD', queue, -(now() + VERSION_2_TTL), 'version-2')
   call('ZADD', queue, 'NX', -now() / 1000, 'theirs')
   call('ZREM', queue, 'window', 'shut', 'pause')
 end

@@ -1,35 +1,40 @@
--- Tell the process that got this lock that another one releases it.
-function steps.tell_of_release(lock, id)
-  -- Version 2 has no tokens, and is told nothing.
+-- The cases of ../release.lua in which the lock has waiters, is shared, or was acquired by another
+-- process.
+--
+-- Keys: lock, queue
+-- Arguments: id
+-- Returns: as ../release.lua
+
+-- Notifies the process that acquired the lock that another process is releasing it.
+function ops.notify_remote_holder(lock, id)
+  -- Version 2 has no tokens, and receives no messages.
   local token = call('HGET', lock, 'fence')
   if not token then return end
-  -- A server that refuses this does not release the lock either.
+  -- Write before publishing: a server that rejects this write would also reject the release.
   call('HDEL', lock, 'fence')
-  steps.tell_lost(id, token)
+  publish_lost(id, token)
 end
 
--- Release our lock, for which somebody waits.
--- returns 1 released | ids and tokens of waiters of our process that have it now
-function steps.release(lock, queue, queued)
-  return released(hand_on(lock, queue, queued))
+-- Releases an exclusive lock that has waiters. The caller has checked the id.
+function ops.release(lock, queue, queued)
+  return release_reply(hand_off(lock, queue, queued))
 end
 
--- Release our share of a lock.
--- returns 0 not held by us | as release
-function steps.release_share(lock, queue, id)
-  local _, _, _, queued, capacity = look(lock, true)
+-- Releases one share.
+function ops.release_share(lock, queue, id)
+  local _, _, _, queued, capacity = read_state(lock, true)
   local share = capacity and share_of(lock, id)
   if not share then return 0 end
   call('HDEL', lock, '=' .. id)
   if string.sub(id, 1, 13) ~= PROCESS then
-    local _, its = read_share(share)
-    steps.tell_lost(id, its)
+    local _, token = decode_share(share)
+    publish_lost(id, token)
   end
   if count_shares(lock, queued) == 0 then
     call('DEL', lock)
-    return queued and released(hand_on(lock, queue, queued)) or 1
+    return queued and release_reply(hand_off(lock, queue, queued)) or 1
   end
   if not queued or capacity == 0 then return 1 end
-  local done, _, handed = pcall(promote, lock, queue, queued, capacity, knows_all)
-  return done and released(handed) or 1
+  local ok, _, local_grants = pcall(promote, lock, queue, queued, capacity, any_id)
+  return ok and release_reply(local_grants) or 1
 end

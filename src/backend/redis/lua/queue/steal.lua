@@ -1,41 +1,39 @@
--- Tell a holder that its lock was taken away. The first 13 characters of an id of ours are the name of its process.
-function steps.tell_lost(id, token)
-  tell(string.sub(id, 1, 13), 'lost ' .. id .. ' ' .. token)
-end
-
--- Take the lock from whoever holds it, ahead of all waiters; without an id, only free it. The
--- former holders are told.
--- returns the token: ours | without an id: 0 nobody held it | as release
-function steps.steal(lock, queue, id, owner, ttl)
-  local kind, holder, token, queued, capacity = look(lock, true)
+-- Revokes the lock from all holders, notifies them, and acquires it ahead of all waiters. With an
+-- empty id, this is a forced release: the lock goes to the first waiter.
+--
+-- Keys: lock, queue
+-- Arguments: id, owner, ttl (ms)
+-- Returns: the fencing token | an UNSUPPORTED error if this process cannot publish
+--   With an empty id: 0 the lock was free | as ../release.lua
+function ops.steal(lock, queue, id, owner, ttl)
+  local kind, holder, token, queued, capacity = read_state(lock, true)
   if id ~= '' and holder == id then
     renew(lock, id, ttl)
     return token or next_number()
   end
   -- Without the `lost` message, the former holder would keep working beside the new one.
   if id ~= '' and cannot_publish then return { err = 'UNSUPPORTED' } end
-  -- Version-2 processes are told nothing, and have no tokens.
-  local victims = {}
+  -- Tokens by id. Version 2 holders are left out: they have no tokens, and receive no messages.
+  local revoked = {}
   if capacity then
     for other, share in each_share(lock) do
-      local _, its = read_share(share)
-      victims[other] = other ~= id and its or nil
+      local _, share_token = decode_share(share)
+      revoked[other] = other ~= id and share_token or nil
     end
   elseif kind == OURS then
-    victims[holder] = token
+    revoked[holder] = token
   end
   if kind ~= FREE then call('DEL', lock) end
-  local answer
+  local result
   if id == '' then
-    -- Use up a number: the next holder has a larger token, and so has anybody who gets one
-    -- meanwhile.
+    -- Advance the counter, so that the next holder, and any token issued before then, is larger.
     next_number()
-    answer = kind == FREE and 0 or released(hand_on(lock, queue, queued or 0))
+    result = kind == FREE and 0 or release_reply(hand_off(lock, queue, queued or 0))
   else
-    answer = take_ahead(lock, queue, id, owner, ttl)
+    result = take_ahead(lock, queue, id, owner, ttl)
   end
-  for victim, its in pairs(victims) do
-    steps.tell_lost(victim, its)
+  for revoked_id, revoked_token in pairs(revoked) do
+    publish_lost(revoked_id, revoked_token)
   end
-  return answer
+  return result
 end
