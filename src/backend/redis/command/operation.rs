@@ -1,4 +1,4 @@
-//! The steps as the script takes them.
+//! Lock operations, and their encoding as script arguments. `lua/batch.lua` documents the format.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,109 +9,109 @@ use crate::backend::{LockMode, SharedStr, Ticket, Ttl, Wait, Waiter};
 use crate::key;
 use crate::key::Slot;
 
-/// One atomic step, as [`crate::Backend`] describes it, on one key.
+/// One atomic [`crate::Backend`] operation on one key.
 #[derive(Debug, Clone)]
 pub struct Operation {
     /// The lock's key.
     pub key: SharedStr,
-    /// What to do with it.
+    /// The action to perform on the lock.
     pub action: Action,
-    /// How it gets to its key in a Cluster.
+    /// The route to the key in a Cluster.
     pub route: Option<Route>,
 }
 
-/// How a step gets to its key in a Cluster. Only steps of the same route share a script.
+/// How an operation reaches its key in a Cluster. Only operations with the same route are batched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Route {
-    /// The slot of the key, and of all other keys the step touches.
+    /// The hash slot of all keys that the operation uses.
     pub slot: Slot,
-    /// The node is still taking the slot over, and does this step only if it follows an `ASKING`.
+    /// The node is importing the slot, so the operation must follow an `ASKING`.
     pub asking: bool,
-    /// The slot is being moved, key by key: the step touches only the lock's own key.
+    /// The slot is being migrated, so the operation may use only the lock key.
     pub is_migrating: bool,
 }
 
-/// What a step does.
+/// The kind of an operation, and its arguments.
 #[derive(Debug, Clone)]
 pub enum Action {
-    /// Take the lock, or join the queue.
+    /// Acquire the lock, or join the queue.
     Acquire {
-        /// Who asks.
+        /// The caller.
         waiter: Waiter,
-        /// What it does if the lock is taken.
+        /// What to do if the lock is busy.
         wait: Wait,
     },
-    /// Free the lock.
+    /// Release the lock.
     Release {
         /// The lock's id.
         id: SharedStr,
     },
-    /// Change the remaining time of the lock.
+    /// Set the TTL of the lock.
     Extend {
         /// The lock's id.
         id: SharedStr,
-        /// The new time: Redis decides which numbers it takes.
+        /// The new TTL, which Redis validates.
         lasts: Ttl,
     },
     /// Leave the queue.
     Cancel {
-        /// Who waited.
+        /// The waiter to remove.
         waiter: Waiter,
     },
-    /// Say that the process still waits.
+    /// Send a heartbeat, which shows that the process is still waiting.
     Beat {
         /// The first waiter of the process.
         first: Waiter,
-        /// How often the process would poll without a queue.
+        /// The interval at which the process would poll without a queue.
         delay: Duration,
     },
-    /// Take the lock from whoever holds it.
+    /// Revoke the lock from its holders, and acquire it.
     Steal {
-        /// Who asks.
+        /// The new holder.
         waiter: Waiter,
     },
-    /// Free the lock for the first waiter, whoever holds it.
+    /// Revoke the lock from its holders, and hand it off to the first waiter.
     ForceRelease,
-    /// Take several locks or none; the step's own key is that of the first.
+    /// Acquire several locks atomically. The operation's key is that of the first lock.
     AcquireAll {
-        /// The locks, with one owner and ttl.
+        /// The locks, which all have the same owner and TTL.
         wanted: Arc<[(SharedStr, Waiter)]>,
     },
-    /// Ask who holds the lock.
+    /// Read the holder.
     Read,
-    /// Ask who holds the lock and who waits.
+    /// List the holders and the waiters.
     List {
-        /// The ticket of the last waiter that is known already.
+        /// Only waiters with a larger ticket are listed.
         after: Ticket,
     },
-    /// Not a step, but a command of its own.
+    /// A raw Redis command, which is sent outside any batch.
     Command(Cmd),
 }
 
 impl Action {
-    /// Ask who holds the lock and who waits, from the first waiter on.
+    /// Lists the holders and the waiters, starting at the first waiter.
     pub fn list() -> Self {
         Action::List { after: 0 }
     }
 }
 
 impl Operation {
-    /// A step on one server.
+    /// An operation without a Cluster route.
     pub fn new(key: SharedStr, action: Action) -> Self {
         Operation { key, action, route: None }
     }
 
-    /// Whether it asks for locks. It is safe to ask twice.
+    /// Whether this is an acquire of one or several locks, which is safe to repeat.
     pub fn acquires(&self) -> bool {
         matches!(self.action, Action::Acquire { .. } | Action::AcquireAll { .. })
     }
 
-    /// Whether it may change something in the store.
+    /// Whether the operation may write to Redis.
     pub fn writes(&self) -> bool {
         !matches!(self.action, Action::Read | Action::List { .. } | Action::Command(_))
     }
 
-    /// Whether its answer may make the caller believe in a lock.
+    /// Whether a successful reply starts or extends a lease.
     pub fn grants(&self) -> bool {
         matches!(
             self.action,
@@ -122,16 +122,16 @@ impl Operation {
         )
     }
 
-    /// Whether `answer` grants the lock. One of several words tells what the step waits for.
-    pub fn has_granted(&self, answer: &Value) -> bool {
-        let is_granted = match answer {
-            Value::BulkString(words) => !words.contains(&b' '),
-            answer => *answer == Value::Int(1),
+    /// Whether `reply` grants the lock. A string with spaces means that the caller was queued.
+    pub fn has_granted(&self, reply: &Value) -> bool {
+        let is_granted = match reply {
+            Value::BulkString(text) => !text.contains(&b' '),
+            reply => *reply == Value::Int(1),
         };
         self.grants() && is_granted
     }
 
-    /// Whether it may join the queue.
+    /// Whether the operation may join the queue.
     pub fn joins_queue(&self) -> bool {
         matches!(self.action, Action::Acquire { wait: Wait::JoinQueue, .. })
     }
@@ -156,12 +156,12 @@ impl Operation {
             }
     }
 
-    /// Whether it may free the lock.
+    /// Whether the operation may release the lock.
     pub fn may_release(&self) -> bool {
         matches!(self.action, Action::Release { .. } | Action::Cancel { .. } | Action::ForceRelease)
     }
 
-    /// How long a lock may live that this step grants or renews.
+    /// The TTL of a lock that this operation grants or renews.
     pub fn ttl(&self) -> Option<Duration> {
         match &self.action {
             Action::Acquire { waiter, .. }
@@ -173,33 +173,32 @@ impl Operation {
         }
     }
 
-    /// Whether the step is safe to repeat. Only `Force` is not: without an id, it could free the next
-    /// holder's lock.
+    /// Whether the operation is safe to repeat. A forced release is not: it has no id, so it could
+    /// release the next holder's lock.
     pub fn is_idempotent(&self) -> bool {
         !matches!(self.action, Action::ForceRelease)
     }
 
-    /// Whether its caller waits for the lock.
+    /// Whether the caller is waiting for the lock.
     pub fn waits(&self) -> bool {
         self.joins_queue() || matches!(self.action, Action::Beat { .. })
     }
 
-    /// Whether the script can go through this step and `other` in one run, see
-    /// [`Self::write_head_to`].
+    /// Whether this operation and `other` can be in one run. See [`Self::write_header_to`].
     pub fn shares_header_with(&self, other: &Operation) -> bool {
         match (&self.action, &other.action) {
             (
                 Action::Acquire { waiter, wait },
-                Action::Acquire { waiter: others, wait: other_waits },
+                Action::Acquire { waiter: other_waiter, wait: other_wait },
             ) => {
                 (&waiter.owner, waiter.ttl, waiter.mode, wait)
-                    == (&others.owner, others.ttl, others.mode, other_waits)
+                    == (&other_waiter.owner, other_waiter.ttl, other_waiter.mode, other_wait)
             }
             _ => self.name() == other.name(),
         }
     }
 
-    /// The keys of the locks it is about.
+    /// The keys of the locks that the operation uses.
     pub fn keys(&self) -> impl Iterator<Item = &SharedStr> {
         let (wanted, own) = match &self.action {
             Action::AcquireAll { wanted } => (&**wanted, None),
@@ -208,19 +207,19 @@ impl Operation {
         wanted.iter().map(|(key, _)| key).chain(own)
     }
 
-    /// The slot of all these keys; `None` if they lie in several.
+    /// The hash slot of the operation's keys, or `None` if they are in different slots.
     pub fn slot(&self) -> Option<Slot> {
         let mut slots = self.keys().map(|key| key::slot(key));
         let first = slots.next()?;
         slots.all(|slot| slot == first).then_some(first)
     }
 
-    /// Whether it leaves in a script of its own.
+    /// Whether the operation is sent in a command of its own.
     pub fn is_unbatched(&self) -> bool {
         matches!(self.action, Action::AcquireAll { .. } | Action::Command(_))
     }
 
-    /// Appends what a run of `count` steps like this one has in common to the arguments of the script.
+    /// Appends the header of a run of `count` similar operations: their name and common arguments.
     pub fn write_header_to(&self, count: usize, command: &mut Cmd) {
         if count > 1 {
             command.arg(count);
@@ -241,14 +240,14 @@ impl Operation {
         }
     }
 
-    /// Appends what this step takes besides that.
+    /// Appends the arguments that are not part of the run's header.
     pub fn write_to(&self, command: &mut Cmd) {
         match &self.action {
             Action::Acquire { waiter: Waiter { id, .. }, .. } | Action::Release { id } => {
                 command.arg(&**id);
             }
-            Action::Extend { id, lasts } => {
-                command.arg(&**id).arg(lasts.milliseconds().to_string());
+            Action::Extend { id, lasts: ttl } => {
+                command.arg(&**id).arg(ttl.milliseconds().to_string());
             }
             Action::Cancel { waiter } | Action::Steal { waiter } => {
                 write_waiter(command, waiter);
@@ -269,7 +268,8 @@ impl Operation {
         }
     }
 
-    /// Appends the whole step, as the script for servers without a queue takes it.
+    /// Appends the whole operation in the format of `lua/classic/batch.lua` and
+    /// `lua/migrating.lua`.
     pub fn write_classic_to(&self, command: &mut Cmd) {
         match &self.action {
             Action::Acquire { waiter, .. } if waiter.mode == LockMode::Exclusive => {
@@ -318,7 +318,7 @@ fn write_waiter<'c>(command: &'c mut Cmd, waiter: &Waiter) -> &'c mut Cmd {
     write_terms(command.arg(&*waiter.id).arg(&*waiter.owner), waiter)
 }
 
-/// The ttl and, if the lock would be shared, a colon and how many may hold it at once.
+/// Appends the waiter's terms: `ttl`, or `ttl:capacity` for a shared lock.
 fn write_terms<'c>(command: &'c mut Cmd, waiter: &Waiter) -> &'c mut Cmd {
     let ttl = milliseconds(waiter.ttl);
     match waiter.mode.capacity() {
@@ -327,7 +327,7 @@ fn write_terms<'c>(command: &'c mut Cmd, waiter: &Waiter) -> &'c mut Cmd {
     }
 }
 
-/// Whole milliseconds, as many as Redis and Lua can count.
+/// Whole milliseconds, capped at the largest integer that Lua represents exactly.
 pub fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).min(1 << 53)
 }

@@ -1,4 +1,4 @@
-//! What servers answer, understood.
+//! Parsing of Redis replies, script results and Pub/Sub messages.
 
 use std::time::Duration;
 
@@ -11,37 +11,39 @@ use crate::backend::{
 };
 use crate::error::{Error, Result};
 
-/// A reply, or the error the server sent in its place.
+/// Converts an error reply to an `Err`.
 pub fn into_result(value: Value) -> Result<Value> {
     match value {
-        Value::ServerError(error) => Err(refusal(&error)),
+        Value::ServerError(error) => Err(server_error(&error)),
         value => Ok(value),
     }
 }
 
-/// The same where a gateway may have passed the command on, and got no reply.
+/// Like [`into_result`], but returns [`Error::Unknown`] if a proxy may have forwarded the command
+/// without getting a reply.
 pub fn or_unknown(value: Value) -> Result<Value> {
     proxy::failure(&value).map_or_else(|| into_result(value), |cause| Err(Error::Unknown(cause)))
 }
 
-/// How a server refuses what the user may not do in a script, without a code of its own: 7.0 and older, then newer
-/// ones and Valkey.
-const FORBIDDEN: [&str; 2] = ["user executing the script can't", "ACL failure in script"];
+/// The messages of an ACL failure inside a script, which has no error code of its own. The first is
+/// from Redis 7.0 and older, the second from newer versions and Valkey.
+const ACL_FAILURES: [&str; 2] = ["user executing the script can't", "ACL failure in script"];
 
-/// The error that a refusal stands for.
-fn refusal(error: &ServerError) -> Error {
+/// Converts a server error, and normalises the codes of errors raised inside scripts.
+fn server_error(error: &ServerError) -> Error {
     let message = error.details().unwrap_or_default();
-    let (code, message) = raised(message).unwrap_or((error.code(), message));
+    let (code, message) = raised_in_script(message).unwrap_or((error.code(), message));
     match code {
         "PERMITS" => Error::Permits(LockMode::from_capacity(message.parse().unwrap_or_default())),
-        "ERR" if FORBIDDEN.iter().any(|refusal| message.contains(refusal)) => {
+        "ERR" if ACL_FAILURES.iter().any(|text| message.contains(text)) => {
             Error::Redis { code: "NOPERM".into(), message: message.to_owned() }
         }
         // With `cluster-allow-reads-when-down`, a node runs a script until it writes.
         _ if message.contains("while the cluster is down") => {
             Error::Redis { code: "CLUSTERDOWN".into(), message: message.to_owned() }
         }
-        // An earlier step of the script has deleted the key of a slot that is being moved, so the node takes it for gone.
+        // An earlier operation in the script deleted a key of a migrating slot, so the node assumes
+        // that the key has moved.
         _ if message.contains("non local key") => {
             Error::Redis { code: "TRYAGAIN".into(), message: message.to_owned() }
         }
@@ -49,35 +51,35 @@ fn refusal(error: &ServerError) -> Error {
     }
 }
 
-/// The code and the text of an error that a Redis before 7 raised in a script: there, they stand
-/// behind the place in the script and a minus sign.
-fn raised(message: &str) -> Option<(&str, &str)> {
+/// Extracts the code and the message of an error that a script raised before Redis 7. They follow
+/// the position in the script and a minus sign.
+fn raised_in_script(message: &str) -> Option<(&str, &str)> {
     let (_, error) = message.rsplit_once(": -")?;
     let (code, text) = error.split_once(' ')?;
     let is_code = !code.is_empty() && code.bytes().all(|letter| letter.is_ascii_uppercase());
     is_code.then_some((code, text.trim_end()))
 }
 
-/// What we say if the settings are for a single server, but it is a node of a Cluster.
-const OF_CLUSTER: &str = "this server is a node of a Redis Cluster: make the manager from \
+/// The message for a Cluster node that was configured as a standalone server.
+const CLUSTER_NODE_HINT: &str = "this server is a node of a Redis Cluster: make the manager from \
     redis+cluster://host:port or { cluster: [{ host, port }] }";
 
-/// What `error` means if the settings are for a single server.
+/// Adds a remedy to a Cluster redirection from a server that was configured as standalone.
 pub fn explain(error: Error) -> Error {
     match error {
         Error::Redis { code, .. } if matches!(&*code, "MOVED" | "ASK") => {
-            Error::Redis { code, message: OF_CLUSTER.into() }
+            Error::Redis { code, message: CLUSTER_NODE_HINT.into() }
         }
         error => error,
     }
 }
 
-/// Whether the server refuses every script for now, whatever the keys are.
+/// Whether the server temporarily rejects all scripts, regardless of their keys.
 pub fn is_not_ready(error: &Error) -> bool {
     matches!(error.redis_code(), Some("LOADING" | "BUSY" | "MASTERDOWN"))
 }
 
-/// Whether this message says that the server does not know a command.
+/// Whether `message` reports an unknown command.
 pub fn is_unknown_command(message: &str) -> bool {
     message.to_ascii_lowercase().starts_with("unknown command")
 }
@@ -90,13 +92,13 @@ pub fn info(reply: Value) -> Option<String> {
     }
 }
 
-/// Whether this refuses a question about the Cluster because the server is in none.
+/// Whether a `CLUSTER` command failed because the server is not in cluster mode.
 pub fn is_cluster_disabled(error: &Error) -> bool {
     matches!(error, Error::Redis { message, .. } if message.contains("cluster support disabled"))
 }
 
-/// Whether this refuses a script because its keys lie in different slots. Not every gateway says so as
-/// Redis does.
+/// Whether a script was rejected because its keys are in different slots. Some proxies use another
+/// error code than Redis.
 pub fn is_cross_slot(reply: &Value) -> bool {
     match reply {
         Value::ServerError(error) => {
@@ -107,29 +109,29 @@ pub fn is_cross_slot(reply: &Value) -> bool {
     }
 }
 
-/// A message without our script, which some servers repeat.
+/// Removes the script text that some servers echo in an error message.
 pub fn without_script(message: &str) -> &str {
-    message.split_once(", with args").map_or(message, |(said, _)| said)
+    message.split_once(", with args").map_or(message, |(start, _)| start)
 }
 
-/// The answers to a batch of `count` steps. The answer to a single one may come without a list.
+/// Splits the reply to a batch of `count` operations. A single result may arrive without an array.
 pub fn batch_results(value: Value, count: usize) -> Result<Vec<Result<Value>>> {
     match or_unknown(value)? {
-        answer @ (Value::Int(_) | Value::BulkString(_)) if count == 1 => Ok(vec![Ok(answer)]),
-        Value::Array(answers) if answers.len() == count => {
-            Ok(answers.into_iter().map(into_result).collect())
+        result @ (Value::Int(_) | Value::BulkString(_)) if count == 1 => Ok(vec![Ok(result)]),
+        Value::Array(results) if results.len() == count => {
+            Ok(results.into_iter().map(into_result).collect())
         }
         other => Err(unexpected(&other)),
     }
 }
 
-/// The answer to [`super::step::Action::Acquire`].
+/// Parses the result of [`super::operation::Action::Acquire`].
 pub fn acquired(value: Value) -> Result<Acquired> {
     match value {
         Value::Int(0) => Ok(Acquired::Busy),
         Value::Int(-1) => Ok(Acquired::NoQueue),
         Value::Int(1) => Ok(Acquired::Held(None)),
-        Value::BulkString(words) if words.contains(&b' ') => joined(&words),
+        Value::BulkString(words) if words.contains(&b' ') => enqueued(&words),
         Value::BulkString(token) => Ok(Acquired::Held(Some(number(&token)?))),
         Value::Array(mut fields) if fields.len() == 5 || fields.len() == 6 => {
             let ticket = match fields.drain(5..).next() {
@@ -143,50 +145,54 @@ pub fn acquired(value: Value) -> Result<Acquired> {
     }
 }
 
-/// What who joined the queue for a lock with one holder is told by `src/backend/redis/lua/fast_path.lua`: the lock's time
-/// left, its holder, the holder's token, the server's time in microseconds and, if that is another number,
-/// the ticket.
-fn joined(words: &[u8]) -> Result<Acquired> {
+/// Parses the result of `enqueue` in `lua/fast_path.lua`: the lock's remaining TTL, its holder, the
+/// holder's token, the server time in microseconds, and the ticket if it differs from that time.
+fn enqueued(words: &[u8]) -> Result<Acquired> {
     let fields: Vec<_> = words.split(|byte| *byte == b' ').collect();
-    let (left, id, token, ticket) = match *fields {
-        [left, id, token, ticket] | [left, id, token, _, ticket] => (left, id, token, ticket),
+    let (ttl_left, id, token, ticket) = match *fields {
+        [ttl_left, id, token, ticket] | [ttl_left, id, token, _, ticket] => {
+            (ttl_left, id, token, ticket)
+        }
         _ => return Err(unexpected(&Value::BulkString(words.to_vec()))),
     };
     // Lua writes numbers beyond 10^14 with an exponent.
-    let left = std::str::from_utf8(left).ok().and_then(|left| left.parse::<f64>().ok());
-    let left = left.filter(|left| *left >= 0.0).map(|left| Duration::from_millis(left as u64));
-    let view = View { held: Held::Ours(handed(id, token)?), ttl_left: left };
+    let ttl_left =
+        std::str::from_utf8(ttl_left).ok().and_then(|ttl_left| ttl_left.parse::<f64>().ok());
+    let ttl_left = ttl_left
+        .filter(|ttl_left| *ttl_left >= 0.0)
+        .map(|ttl_left| Duration::from_millis(ttl_left as u64));
+    let view = View { held: Held::Ours(handoff(id, token)?), ttl_left };
     Ok(Acquired::Waiting(view, Some(number(ticket)?)))
 }
 
-/// The answer to [`super::step::Action::All`] for `count` locks.
+/// Parses the result of [`super::operation::Action::AcquireAll`] for `count` locks.
 pub fn acquired_all(value: Value, count: usize) -> Result<AcquiredAll> {
     match value {
         Value::BulkString(token) => Ok(AcquiredAll::Held(number(&token)?)),
-        Value::Int(taken) => match usize::try_from(-1 - taken) {
+        Value::Int(busy) => match usize::try_from(-1 - busy) {
             Ok(number) if number < count => Ok(AcquiredAll::Busy(number)),
-            _ => Err(unexpected(&Value::Int(taken))),
+            _ => Err(unexpected(&Value::Int(busy))),
         },
         other => Err(unexpected(&other)),
     }
 }
 
-/// The answer to a step that releases a lock, or sets its remaining time.
+/// Parses the result of an operation that releases or extends a lock.
 pub fn released(value: Value) -> Result<Released> {
     match value {
         Value::Int(0) => Ok(Released::No),
         Value::Int(1) => Ok(Released::Yes),
-        // A lock with one holder goes to one waiter.
+        // The fast path hands an exclusive lock off to one waiter.
         Value::BulkString(words) => {
             let mut fields = words.split(|byte| *byte == b' ');
             match (fields.next(), fields.next()) {
-                (Some(id), Some(token)) => Ok(Released::HandedOff(vec![handed(id, token)?])),
+                (Some(id), Some(token)) => Ok(Released::HandedOff(vec![handoff(id, token)?])),
                 _ => Err(unexpected(&Value::BulkString(words))),
             }
         }
         Value::Array(fields) => {
             let pairs = fields.chunks(2).map(|pair| match pair {
-                [Value::BulkString(id), Value::BulkString(token)] => handed(id, token),
+                [Value::BulkString(id), Value::BulkString(token)] => handoff(id, token),
                 _ => Err(unexpected(&Value::Array(pair.to_vec()))),
             });
             Ok(Released::HandedOff(pairs.collect::<Result<_>>()?))
@@ -195,7 +201,7 @@ pub fn released(value: Value) -> Result<Released> {
     }
 }
 
-/// The answer to [`super::step::Action::Beat`].
+/// Parses the result of [`super::operation::Action::Beat`].
 pub fn heartbeat(value: Value) -> Result<Heartbeat> {
     match value {
         Value::Int(-1) => Ok(Heartbeat::NoQueue),
@@ -208,25 +214,26 @@ pub fn heartbeat(value: Value) -> Result<Heartbeat> {
     }
 }
 
-/// What `view` in `src/backend/redis/lua/queue/queue.lua` returns: the kind of holder, its time left, its id, its
-/// token and the server's time.
+/// Parses the result of `view` in `lua/queue/queue.lua`: the kind of holder, its remaining time,
+/// its id, its token and the server time.
 fn view(fields: Vec<Value>) -> Result<View> {
-    let [Value::Int(kind), Value::Int(left), Value::BulkString(id), token, _] = fields.as_slice()
+    let [Value::Int(kind), Value::Int(ttl_left), Value::BulkString(id), token, _] =
+        fields.as_slice()
     else {
         return Err(unexpected(&Value::Array(fields)));
     };
     let held = match (kind, token) {
         (0, _) => Held::Free,
-        (1, Value::BulkString(token)) => Held::Ours(handed(id, token)?),
+        (1, Value::BulkString(token)) => Held::Ours(handoff(id, token)?),
         (2, _) => Held::Foreign,
         (4, _) => Held::Shared,
         _ => Held::Window,
     };
-    let left = u64::try_from(*left).ok().map(Duration::from_millis);
-    Ok(View { held, ttl_left: left })
+    let ttl_left = u64::try_from(*ttl_left).ok().map(Duration::from_millis);
+    Ok(View { held, ttl_left })
 }
 
-fn handed(id: &[u8], token: &[u8]) -> Result<Handoff> {
+fn handoff(id: &[u8], token: &[u8]) -> Result<Handoff> {
     Ok(Handoff { id: String::from_utf8_lossy(id).into(), token: number(token)? })
 }
 
@@ -235,7 +242,7 @@ fn number(digits: &[u8]) -> Result<Token> {
     number.ok_or_else(|| unexpected(&Value::BulkString(digits.to_vec())))
 }
 
-/// Reads a message as the scripts in `src/backend/redis/lua/queue` send it.
+/// Parses a Pub/Sub message from the scripts. Returns `None` for an unknown or malformed one.
 pub fn message(payload: &[u8]) -> Option<Message> {
     let text = String::from_utf8_lossy(payload);
     let (kind, rest) = text.split_once(' ')?;
@@ -243,7 +250,7 @@ pub fn message(payload: &[u8]) -> Option<Message> {
         "granted" => {
             let mut words = rest.splitn(4, ' ');
             let (id, token) = (words.next()?.into(), words.next()?.parse().ok()?);
-            // Released versions date the grant by the server's time, which comes next.
+            // The next word is the server time, which only released versions use.
             Some(Message::Granted(words.nth(1)?.into(), Handoff { id, token }))
         }
         "look" => Some(Message::Check(rest.into())),
@@ -252,13 +259,13 @@ pub fn message(payload: &[u8]) -> Option<Message> {
     }
 }
 
-/// An id and a token.
+/// Parses the id and the token of a `lost` message.
 fn lost(lock: &str) -> Option<Handoff> {
     let (id, token) = lock.split_once(' ')?;
     Some(Handoff { id: id.into(), token: token.parse().ok()? })
 }
 
-/// The answer to [`super::step::Action::Read`].
+/// Parses the result of [`super::operation::Action::Read`].
 pub fn holder(value: Value) -> Result<Option<Holder>> {
     match value {
         Value::Array(fields) if fields.len() == 2 || fields.len() == 5 => Ok(holder_of(fields)),
@@ -266,26 +273,28 @@ pub fn holder(value: Value) -> Result<Option<Holder>> {
     }
 }
 
-/// A holder from its id, its owner and, where there is a queue, its token, time left and capacity.
+/// Parses an id and an owner, followed by the token, the remaining TTL and the capacity if the full
+/// script ran.
 fn holder_of(fields: Vec<Value>) -> Option<Holder> {
     let mut fields = fields.into_iter();
     let id = fields.next().and_then(text)?;
     let owner = fields.next().and_then(text);
     let token = fields.next().and_then(text).and_then(|token| token.parse().ok());
-    let left = match fields.next() {
-        Some(Value::Int(left)) => u64::try_from(left).ok().map(Duration::from_millis),
+    let ttl_left = match fields.next() {
+        Some(Value::Int(ttl_left)) => u64::try_from(ttl_left).ok().map(Duration::from_millis),
         _ => None,
     };
-    Some(Holder { id, owner, token, ttl_left: left, mode: sharing(fields.next()) })
+    Some(Holder { id, owner, token, ttl_left, mode: mode(fields.next()) })
 }
 
-fn sharing(capacity: Option<Value>) -> LockMode {
+fn mode(capacity: Option<Value>) -> LockMode {
     let capacity = capacity.and_then(text).and_then(|capacity| capacity.parse().ok());
     capacity.map_or(LockMode::Exclusive, LockMode::from_capacity)
 }
 
-/// The answer to [`super::step::Action::List`] about `key`, and the ticket to go on from if there
-/// are more waiters. That is 0 if the script had no room for them, and has not read the holders either.
+/// Parses the result of [`super::operation::Action::List`], and returns the cursor for the next
+/// page of waiters, if any. A cursor of 0 means that the script reached its work limit and read
+/// nothing.
 pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)> {
     let Value::Array(parts) = value else { return Err(unexpected(&value)) };
     let Ok([Value::Array(holders), Value::Array(waiters), last]) = <[Value; 3]>::try_from(parts)
@@ -296,25 +305,25 @@ pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)
         Value::BulkString(ticket) => Some(number(&ticket)?),
         _ => None,
     };
-    let row = |value| match value {
+    let fields_of = |value| match value {
         Value::Array(fields) => fields,
         _ => Vec::new(),
     };
-    let mut holders: Vec<_> = holders.into_iter().map(row).filter_map(holder_of).collect();
+    let mut holders: Vec<_> = holders.into_iter().map(fields_of).filter_map(holder_of).collect();
     holders.sort_by_key(|holder| holder.token);
-    let waiters = waiters.into_iter().map(row).filter_map(queued).collect();
+    let waiters = waiters.into_iter().map(fields_of).filter_map(queued).collect();
     Ok((Listing { key, holders, waiters }, last))
 }
 
-/// A waiter from its id, its owner, its capacity and the time it has waited.
+/// Parses a waiter: its id, its owner, its capacity and the time it has waited.
 fn queued(fields: Vec<Value>) -> Option<Queued> {
     let mut fields = fields.into_iter();
     let id = fields.next().and_then(text)?;
     let owner = fields.next().and_then(text)?;
-    let sharing = sharing(fields.next());
+    let mode = mode(fields.next());
     let Some(Value::Int(waited)) = fields.next() else { return None };
     let waited = Duration::from_millis(u64::try_from(waited).unwrap_or_default());
-    Some(Queued { id, owner, mode: sharing, waited })
+    Some(Queued { id, owner, mode, waited })
 }
 
 /// The next cursor and the keys in a reply to `SCAN`.
@@ -324,7 +333,7 @@ pub fn scanned(value: Value) -> Result<(Vec<u8>, Vec<SharedStr>)> {
         return Err(unexpected(&Value::Nil));
     };
     let keys = keys.into_iter().filter_map(|key| match key {
-        // A key that is not UTF-8 is none of ours.
+        // Lock keys are always UTF-8.
         Value::BulkString(bytes) => std::str::from_utf8(&bytes).ok().map(SharedStr::from),
         _ => None,
     });
@@ -347,10 +356,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_redis_6_raises_in_a_script_has_the_code_that_redis_7_gives_it() {
+    fn a_script_error_of_redis_6_gets_the_same_code_as_in_redis_7() {
         let text = "You can't write against a read only replica.";
         let expected = Error::Redis { code: "READONLY".into(), message: text.into() };
-        let places = [
+        let positions = [
             "",
             "@user_script: 12: -",
             "ERR @user_script: 12: -",
@@ -358,39 +367,39 @@ mod tests {
             "ERR Error running script (call to f_a219): @user_script:12: @user_script: 12: -",
         ];
 
-        for place in places {
-            let line = format!("-{place}READONLY {text}\r\n");
+        for position in positions {
+            let line = format!("-{position}READONLY {text}\r\n");
             let value = redis::parse_redis_value(line.as_bytes()).unwrap();
-            assert_eq!(into_result(value), Err(expected.clone()), "{place}");
+            assert_eq!(into_result(value), Err(expected.clone()), "{position}");
         }
     }
 
     #[test]
-    fn what_a_user_may_not_do_in_a_script_has_the_code_of_other_commands() {
-        for refusal in [
+    fn an_acl_failure_in_a_script_gets_the_code_noperm() {
+        for line in [
             "ERR The user executing the script can't run this command or subcommand",
             "ERR Error running script (call to f_a219): @user_script:12: The user executing the script can't run \
              this command or subcommand",
             "ERR ACL failure in script: User ada has no permissions to run the 'pexpire' command",
         ] {
-            let value = redis::parse_redis_value(format!("-{refusal}\r\n").as_bytes()).unwrap();
-            assert_eq!(into_result(value).unwrap_err().redis_code(), Some("NOPERM"), "{refusal}");
+            let value = redis::parse_redis_value(format!("-{line}\r\n").as_bytes()).unwrap();
+            assert_eq!(into_result(value).unwrap_err().redis_code(), Some("NOPERM"), "{line}");
         }
     }
 
     #[test]
-    fn a_payload_is_understood_or_ignored() {
-        let handed = Handoff { id: "c1".into(), token: 1_795_445_887_480_303 };
-        let granted = Message::Granted("lock:a b".into(), handed.clone());
+    fn messages_are_parsed_and_malformed_ones_are_ignored() {
+        let handoff = Handoff { id: "c1".into(), token: 1_795_445_887_480_303 };
+        let granted = Message::Granted("lock:a b".into(), handoff.clone());
 
         let payload = b"granted c1 1795445887480303 1795445887480 lock:a b";
         assert_eq!(message(payload), Some(granted));
-        assert_eq!(message(b"lost c1 1795445887480303"), Some(Message::Revoked(handed)));
+        assert_eq!(message(b"lost c1 1795445887480303"), Some(Message::Revoked(handoff)));
         assert_eq!(message(b"look lock:a b"), Some(Message::Check("lock:a b".into())));
-        for nonsense in
+        for malformed in
             [&b""[..], b"granted", b"granted c1", b"granted c1 1 1", b"lost c1", b"other c1 1"]
         {
-            assert_eq!(message(nonsense), None);
+            assert_eq!(message(malformed), None);
         }
     }
 }

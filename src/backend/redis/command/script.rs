@@ -1,32 +1,31 @@
-//! The Lua that makes the decisions: scripts that carry out a batch of steps.
+//! The Lua scripts in `../lua`, and the commands that run them. A script executes a batch of
+//! operations, each of which is one atomic decision.
 //!
-//! **The queue is one sorted set**: waiters by ticket, and notes with scores below zero. With one
-//! key beside the lock's instead of three, a step has two keys fewer, and everything about a lock's
-//! queue expires together. A waiter's member contains all that a grant needs to write.
+//! **The queue is one sorted set.** Waiters are scored by ticket, and metadata has negative scores.
+//! One key instead of three saves two keys per operation, and the whole queue expires together. A
+//! waiter's member contains everything that a grant has to write.
 //!
-//! **What is done often costs little**, because Redis carries out one script at a time, whoever waits.
-//! The usual scripts are carried out at the top of the text (`fast_path.lua`), before the functions are created
-//! that only others need. Everything else goes on below. There, the functions for the queue are created only
-//! when somebody waits, since that alone takes 85,000 instructions.
+//! **Frequent operations are cheap**, because a script blocks the server. `fast_path.lua` handles
+//! them at the top of the script, before the other closures are created. The closures for the queue
+//! are created only for a contended or shared lock, because they alone cost 85,000 instructions.
 //!
-//! Measured in Redis 7.0.15, as the instructions that callgrind counts from reading a command to writing
-//! the reply, and the commands within a script, on average:
+//! Average costs in Redis 7.0.15. Instructions are counted by callgrind, from reading the command to
+//! writing the reply. Commands are those inside the script.
 //!
-//! | what                                                                   | instructions | commands |
-//! | ---------------------------------------------------------------------- | -----------: | -------: |
-//! | version 2 takes a lock and lets go of it; it has no tokens              |       60,000 |        5 |
-//! | the same with a token                                                  |      106,000 |        7 |
-//! | a caller hands the lock on and joins the queue again, in one script     |      129,000 |      8.5 |
-//! | one joins the queue and another hands it the lock, in a script each     |      204,000 |     14.5 |
-//! | the same in two processes, so that a message is published               |      230,000 |     16.5 |
-//! | one that waits says so, as each process does once a second              |      113,000 |        8 |
+//! | Operation                                      | Instructions | Commands |
+//! | ---------------------------------------------- | -----------: | -------: |
+//! | acquire and release in version 2, no token     |       60,000 |        5 |
+//! | acquire and release, with a fencing token      |      106,000 |        7 |
+//! | hand off and rejoin the queue, in one script   |      129,000 |      8.5 |
+//! | join the queue and hand off, in two scripts    |      204,000 |     14.5 |
+//! | the same across two processes, with a message  |      230,000 |     16.5 |
+//! | heartbeat, once a second per waiting process   |      113,000 |        8 |
 //!
-//! Every fourth hand-off takes two commands more than others, to find out whether it is the turn of
-//! version 2.
+//! Every fourth handoff takes two more commands, to check whether a barge window is due.
 //!
-//! What a lone lock costs beyond version 2's is the token, 22,000 instructions (7,000 for the time, the rest to keep
-//! the last one), and two more keys and their arguments in each script. A script of nothing but the seven commands
-//! takes 101,000.
+//! An uncontended lock costs more than in version 2 because of the token (22,000 instructions: 7,000
+//! for `TIME`, the rest for the counter), and two more keys and their arguments per script. A script
+//! with nothing but the seven commands takes 101,000.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -37,7 +36,7 @@ use super::operation::Operation;
 use crate::key;
 use crate::key::Slot;
 
-/// A script, and the name Redis caches it under.
+/// A script, and the SHA-1 under which Redis caches it.
 struct Script {
     text: &'static str,
     sha: String,
@@ -49,9 +48,10 @@ impl Script {
     }
 }
 
-/// In this order: the short way of the usual scripts, what all steps share, a file per step, the steps
-/// for locks that somebody waits for or shares, and the loop over a batch.
-static QUEUE: LazyLock<Script> = LazyLock::new(|| {
+/// The full script: the fast path, shared helpers, the uncontended operations, the lazily created
+/// operations for contended and shared locks, and the batch loop. The order matters, because a Lua
+/// function can only use the locals defined before it.
+static FULL: LazyLock<Script> = LazyLock::new(|| {
     Script::new(concat!(
         include_str!("../lua/constants.lua"),
         include_str!("../lua/fast_path.lua"),
@@ -77,7 +77,8 @@ static QUEUE: LazyLock<Script> = LazyLock::new(|| {
     ))
 });
 
-/// The same steps for servers without a queue: version 2's commands, on the lock's key alone.
+/// The script for servers that cannot run the full one. It uses only the commands of version 2, and
+/// only the lock keys.
 static CLASSIC: LazyLock<Script> = LazyLock::new(|| {
     Script::new(concat!(
         include_str!("../lua/classic/acquire.lua"),
@@ -88,94 +89,96 @@ static CLASSIC: LazyLock<Script> = LazyLock::new(|| {
     ))
 });
 
-/// The steps that can make do with the lock's own key while its slot is being moved. They are
-/// rarely needed, so they are not loaded in advance.
-static ALONE: LazyLock<Script> =
+/// The script for a slot that is being migrated, which uses only the lock keys. It is rarely
+/// needed, so it is not preloaded.
+static MIGRATING: LazyLock<Script> =
     LazyLock::new(|| Script::new(include_str!("../lua/migrating.lua")));
 
-/// Does what the steps do, to find out whether the server lets us.
+/// Checks whether the server allows every command of the full script.
 const PROBE: &str = include_str!("../lua/probe.lua");
 
-/// Says which run of a server it is.
-const RUN: &str = include_str!("../lua/server_id.lua");
+/// Returns the server's run id.
+const SERVER_ID: &str = include_str!("../lua/server_id.lua");
 
-/// How scripts are sent.
+/// Selects the script for a batch, and how it is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScriptOptions<'p> {
-    /// Whether the server can keep queues for us.
+    /// Whether the server can run the full script.
     pub has_full_script: bool,
-    /// Whether it has met version 2.
+    /// Whether version 2 has used this server.
     pub has_version_2: bool,
     /// Whether scripts may run `PUBLISH`.
     pub can_publish: bool,
-    /// Whether scripts go with their text, instead of by the name the server cached them under.
+    /// Whether to send the script's text with `EVAL`, instead of its SHA-1 with `EVALSHA`.
     pub uses_eval: bool,
-    /// The name under which our waiters queue.
+    /// The name of this process in queues.
     pub process: &'p str,
 }
 
-/// The most arguments a step takes: two keys and, if it makes a run of its own, the name, the count
-/// and up to four more.
-const MOST_ARGUMENTS: usize = 8;
+/// The maximum number of arguments per operation: two keys, the length and name of its run, and up
+/// to four values.
+const MAX_ARGUMENTS: usize = 8;
 
-/// The bytes of these arguments, unless names are long.
-const MOST_BYTES: usize = 192;
+/// The expected size of one operation's arguments in bytes. Long names exceed it.
+const EXPECTED_BYTES: usize = 192;
 
-/// The commands that put the scripts into the server's cache.
+/// The commands that preload the scripts.
 pub fn load() -> [Cmd; 2] {
-    [&QUEUE, &CLASSIC].map(|script| {
+    [&FULL, &CLASSIC].map(|script| {
         let mut command = redis::cmd("SCRIPT");
         command.arg("LOAD").arg(script.text);
         command
     })
 }
 
-/// The command that tries out what a queue takes, on a queue that only `process` uses. In a
-/// Cluster, its key is in `slot`, which must be one of the server's.
+/// The capability probe, which uses a queue private to `process`. In a Cluster, `slot` must belong
+/// to the probed node.
 pub fn probe(process: &str, slot: Option<Slot>) -> Cmd {
     let mut command = redis::cmd("EVAL");
     command.arg(PROBE).arg(2).arg(&*fence(slot)).arg(key::probe_key(slot, process)).arg(process);
     command
 }
 
-/// The command that asks which run of a server has the key that [`probe`] tries out; a replica refuses it. A script
-/// hears that from the server itself, whatever stands in front of it and answers `INFO`, or hangs up on it.
+/// The command that returns the run id of the server that owns the key of [`probe`]. A replica
+/// rejects it. Inside a script, `INFO` reaches the server itself, even if a proxy intercepts that
+/// command or disconnects on it.
 pub fn server_id(process: &str, slot: Option<Slot>) -> Cmd {
     let mut command = redis::cmd("EVAL");
-    command.arg(RUN).arg(1).arg(key::probe_key(slot, process));
+    command.arg(SERVER_ID).arg(1).arg(key::probe_key(slot, process));
     command
 }
 
-/// A command that does nothing and is refused: it asks for a script that there is not.
+/// A command that always fails and has no effect: `EVALSHA` of an unknown script.
 pub fn no_op() -> Cmd {
     let mut command = redis::cmd("EVALSHA");
     command.arg("0".repeat(40)).arg(0);
     command
 }
 
-/// The key of the last token; in a Cluster, each slot has one.
+/// The key of the fencing counter. In a Cluster, each slot has its own.
 fn fence(slot: Option<Slot>) -> Cow<'static, str> {
     slot.map_or(Cow::Borrowed(key::FENCE), |slot| Cow::Owned(key::fence(slot)))
 }
 
-/// The name under which Redis caches the script that takes a lock for version 2.
-const VERSION_2: &str = "68c369c9caadc07bd3c92dfbf3f41b7c6d2b035d";
+/// The SHA-1 of version 2's acquire script.
+const VERSION_2_SHA: &str = "68c369c9caadc07bd3c92dfbf3f41b7c6d2b035d";
 
-/// The command that tells whether the server has met version 2.
+/// The command that checks whether version 2 has used this server.
 pub fn detect_version_2() -> Cmd {
     let mut command = redis::cmd("SCRIPT");
-    command.arg("EXISTS").arg(VERSION_2);
+    command.arg("EXISTS").arg(VERSION_2_SHA);
     command
 }
 
-/// The channel of a process, as `src/backend/redis/lua/queue/queue.lua` names it.
+/// The Pub/Sub channel of a process. It must match `publish` in `lua/queue/queue.lua`.
 pub fn channel(process: &str) -> String {
     format!("dist-lock:process:{process}")
 }
 
-/// The command that counts who hears the messages for this process. If nobody does though it is
-/// subscribed, that is at another server: a former primary keeps the connections that it had, but
-/// publishes nothing on them that we have to know. In a Cluster, the node that has `slot` counts.
+/// The command that counts the subscribers to this process's channel. If the process is subscribed
+/// and the count is zero, the subscription is on another server: a former primary keeps its
+/// connections, but no longer publishes grants. In a Cluster, the count comes from the node that
+/// owns `slot`.
 pub fn count_subscribers(process: &str, slot: Option<Slot>) -> Cmd {
     match slot {
         None => {
@@ -192,28 +195,29 @@ pub fn count_subscribers(process: &str, slot: Option<Slot>) -> Cmd {
     }
 }
 
-/// The command that asks who holds a key, which takes no more rights than version 2 needed.
+/// The command that reads the holder of a key. It needs no more ACL permissions than version 2.
 pub fn read_holder(key: &str) -> Cmd {
     let mut command = redis::cmd("HMGET");
     command.arg(key).arg("id").arg("owner");
     command
 }
 
-/// How the script for servers without a queue refuses a step that needs one.
+/// The error code of an operation that needs the full script, or needs `PUBLISH`, where that is
+/// unavailable.
 pub const UNSUPPORTED: &str = "UNSUPPORTED";
 
-/// The error code with which a script that has done enough work leaves a read to the next one.
+/// The error code with which a script that has reached its work limit defers a read to the next
+/// one.
 pub const DEFERRED: &str = "DEFERRED";
 
-/// The command that continues at `cursor` to list the keys that begin with `prefix`, and looks at
-/// about `count` keys.
+/// One `SCAN` call for the keys that start with `prefix`.
 pub fn scan(cursor: &[u8], prefix: &str, count: usize) -> Cmd {
     let mut command = redis::cmd("SCAN");
     command.arg(cursor).arg("MATCH").arg(format!("{}*", escape(prefix))).arg("COUNT").arg(count);
     command
 }
 
-/// Escapes `text`, so that as a pattern it matches only itself.
+/// Escapes the glob characters in `text`.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -225,61 +229,62 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-/// The command that carries out `steps`, which in a Cluster all have the same route.
+/// The command that executes `operations`. In a Cluster, they must all have the same route.
 pub fn command<'s>(
-    steps: impl Iterator<Item = &'s Operation>,
+    operations: impl Iterator<Item = &'s Operation>,
     ScriptOptions {
-        has_full_script: queue,
-        has_version_2: met_version_2,
+        has_full_script,
+        has_version_2,
         can_publish,
-        uses_eval: in_full,
+        uses_eval,
         process,
     }: ScriptOptions<'_>,
 ) -> Cmd {
-    let steps: Vec<_> = steps.collect();
-    let route = steps.first().and_then(|step| step.route);
-    let is_alone = queue && route.is_some_and(|route| route.is_migrating);
-    let script = match queue {
-        true if is_alone => &ALONE,
-        true => &QUEUE,
+    let operations: Vec<_> = operations.collect();
+    let route = operations.first().and_then(|operation| operation.route);
+    let is_migrating = has_full_script && route.is_some_and(|route| route.is_migrating);
+    let script = match has_full_script {
+        true if is_migrating => &MIGRATING,
+        true => &FULL,
         false => &CLASSIC,
     };
-    let name = if in_full { script.text } else { &script.sha };
-    let size = name.len() + MOST_BYTES * steps.len();
-    let mut command = Cmd::with_capacity(6 + MOST_ARGUMENTS * steps.len(), size);
-    command.arg(if in_full { "EVAL" } else { "EVALSHA" }).arg(name);
-    if queue && !is_alone {
-        let keys = || steps.iter().flat_map(|step| step.keys());
+    let name = if uses_eval { script.text } else { &script.sha };
+    let size = name.len() + EXPECTED_BYTES * operations.len();
+    let mut command = Cmd::with_capacity(6 + MAX_ARGUMENTS * operations.len(), size);
+    command.arg(if uses_eval { "EVAL" } else { "EVALSHA" }).arg(name);
+    if has_full_script && !is_migrating {
+        let keys = || operations.iter().flat_map(|operation| operation.keys());
         let slot = route.map(|route| route.slot);
-        // A node that moves the slot would fail the script halfway, at the first command for a key that it has deleted.
-        // With a key that never exists, it refuses all of it (`cluster/alone.rs`).
+        // During a slot migration, the script would fail halfway, at the first command on a key
+        // that it has deleted. A key that never exists makes the node reject the whole script
+        // instead (see `cluster/migrating.rs`).
         let missing = slot.map(|slot| key::probe_key(Some(slot), ""));
         command.arg(1 + 2 * keys().count() + missing.iter().count()).arg(&*fence(slot));
         for key in keys() {
             command.arg(&**key).arg(key::queue(key));
         }
         command.arg(missing).arg(process);
-        if met_version_2 {
+        if has_version_2 {
             command.arg("version-2");
         }
         if !can_publish {
             command.arg("no-publish");
         }
-        for run in steps.chunk_by(|one, next| one.shares_header_with(next)) {
+        for run in operations.chunk_by(|one, next| one.shares_header_with(next)) {
             if let Some(first) = run.first() {
                 first.write_header_to(run.len(), &mut command);
             }
-            run.iter().for_each(|step| step.write_to(&mut command));
+            run.iter().for_each(|operation| operation.write_to(&mut command));
         }
     } else {
-        command.arg(steps.len());
-        for step in &steps {
-            command.arg(&*step.key);
+        command.arg(operations.len());
+        for operation in &operations {
+            command.arg(&*operation.key);
         }
-        for step in &steps {
-            step.write_classic_to(&mut command);
+        for operation in &operations {
+            operation.write_classic_to(&mut command);
         }
-        command.arg(is_alone.then_some(process));
+        command.arg(is_migrating.then_some(process));
     }
     command
 }

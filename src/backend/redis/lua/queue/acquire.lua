@@ -31,7 +31,7 @@ end
 -- Adds a waiter to the queue, and returns its ticket. `requested` is its capacity, if it shares.
 local function enqueue(queue, waiter, requested)
   if requested then
-    -- This entry outlives the waiters that wrote it. It only avoids a scan of the queue.
+    -- This entry outlives the waiters that wrote it. It only avoids reading the whole queue.
     local last = get_meta(queue, 'capacity')
     if last > 0 and last ~= requested + 1 then check_capacity(requested, requested_capacity(queue) or requested) end
     call('ZADD', queue, -(requested + 1), 'capacity')

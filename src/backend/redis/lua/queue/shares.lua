@@ -3,7 +3,7 @@
 -- The hash has no `id`. Its fields are:
 --   =<id>     one per holder: "expiry token owner", with the expiry in ms
 --   capacity  the maximum number of holders, or 0 for unlimited
---   ends      the time (ms) before which no scan for expired shares is needed
+--   ends      the time (ms) before which nobody checks for expired shares
 --   fence     the latest token
 --   queued    optional; see ../common.lua
 
@@ -54,7 +54,7 @@ local function expiry_of(share)
 end
 
 -- Removes expired shares. A replica or a server at maxmemory rejects the writes, and the next
--- operation then repeats the scan.
+-- operation then repeats the check.
 -- Returns true if shares remain | false if the lock is now free | nil if the hash has no shares, and
 --   so is not a lock
 local function remove_expired_shares(lock, next_scan)
