@@ -1,15 +1,18 @@
-//! How a lock goes to those who wait for it.
+//! Handoff: granting a lock to its waiters.
 //!
-//! **Version-2 processes get no messages, so they get a barge window.** We know them by a lock
-//! without `fence`, or because the server knows their script: while the queue is never empty, we
-//! would never meet their lock. Then, every few hand-offs, the lock is left free for a little
-//! longer than their `retryDelay`, but for no more than 1.25 seconds. After they had the lock, we
-//! have it for one and a half times as long, since a hand-off between processes takes longer than
-//! their trying again at once; but for no more than 3 seconds, or one long job would shut out all
-//! others of its version. A window that nobody used counts like a turn, and each further one puts off
-//! the next for longer. Processes of version 3 that have to poll are left their turns in the same way.
-//! They say so when they ask: in the queue, with their `retryDelay`, or, if they may not touch it, in
-//! the hash of the lock that they find taken.
+//! **Version 2 processes receive no messages, so they get barge windows.** They are detected by a
+//! lock without `fence`, or by their script in the server's cache. The second check is needed
+//! because they never get the lock while the queue is never empty.
+//!
+//! - Every few handoffs, the lock is left free for slightly longer than their `retryDelay`, up to
+//!   1.25 seconds.
+//! - After their turn, the queue keeps the lock 1.5 times as long, because a handoff between
+//!   processes is slower than their immediate retry. The limit is 3 seconds, so that one long job
+//!   does not lock out all other version 2 processes.
+//! - An unused window counts as their turn, and each further one delays the next window longer.
+//!
+//! Version 3 processes that poll get the same windows. Each attempt records them in the queue, with
+//! their `retryDelay`, or in the hash of the busy lock if they may not access the queue.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -19,40 +22,38 @@ use tokio::time::Instant;
 use super::expiry::after;
 use super::locks::{Entry, Lock};
 use super::operation::Operation;
-use super::queue::{LONGEST_TURN, tidy, window};
+use super::queue::{MAX_QUEUE_TURN, barge_window, delete_if_empty};
 use crate::backend::{Handoff, Held, Message, PROVISIONAL_TTL, Released, SharedStr};
 
-const TURNS: u64 = 4;
-const PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-const MOST: usize = 64;
+const HANDOFFS_PER_WINDOW: u64 = 4;
+const MIN_WINDOW_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_WINDOW_BACKOFF: Duration = Duration::from_secs(60);
+const MAX_PROMOTIONS: usize = 64;
 
 impl Operation<'_> {
-    /// Gives a lock that was released to the first waiters, unless it is the turn of version-2
-    /// processes.
+    /// Grants a released lock to the first waiters, or opens a barge window if one is due.
     pub fn hand_off(&mut self, key: &SharedStr, mut queued: u64) -> Released {
-        if queued >= TURNS {
+        if queued >= HANDOFFS_PER_WINDOW {
             queued = 0;
             if let Some(queue) = &mut self.locks.entry(key).queue
                 && !queue.is_empty()
-                && let Some(length) = window(queue)
+                && let Some(length) = barge_window(queue)
             {
                 queue.window = after(length);
-                queue.theirs = after(Duration::ZERO);
+                queue.pollers_since = after(Duration::ZERO);
                 self.notify_first(key, 0);
                 return Released::Yes;
             }
         }
-        let (granted, handed) = self.promote(key, queued + 1, None, |_| true);
+        let (granted, local_grants) = self.promote(key, queued + 1, None, |_| true);
         if !granted {
-            tidy(&mut self.locks.entry(key).queue);
+            delete_if_empty(&mut self.locks.entry(key).queue);
         }
-        handed.into()
+        local_grants.into()
     }
 
-    /// Hands the lock on if it is free although somebody waits, except in a barge window, or if it
-    /// has room for another share. Returns who holds it then. The caller, `id`, learns from the
-    /// answer what it was granted.
+    /// Grants the lock to waiters if it has room for another share, or is free outside a barge
+    /// window. Returns the resulting holder. The caller, `id`, gets its grant in the reply.
     pub fn grant_if_available(&mut self, key: &SharedStr, id: Option<&SharedStr>) -> Held {
         let now = Instant::now();
         let Entry { lock, queue } = self.locks.entry(key);
@@ -71,13 +72,15 @@ impl Operation<'_> {
         if queue.window.is_some_and(|until| until > now) {
             return Held::Window;
         }
-        if let Some(since) = queue.theirs.take() {
-            let mut pause = ((now - since) * 3 / 2).min(LONGEST_TURN);
+        if let Some(since) = queue.pollers_since.take() {
+            let mut window_backoff = ((now - since) * 3 / 2).min(MAX_QUEUE_TURN);
             if queue.window.take().is_some() {
-                pause = pause.max(2 * queue.pause).clamp(PAUSE, LONGEST_PAUSE);
-                queue.pause = pause;
+                window_backoff = window_backoff
+                    .max(2 * queue.window_backoff)
+                    .clamp(MIN_WINDOW_BACKOFF, MAX_WINDOW_BACKOFF);
+                queue.window_backoff = window_backoff;
             }
-            queue.shut = Some(now + pause);
+            queue.next_window = Some(now + window_backoff);
         }
         let (granted, _) = self.promote(key, 1, None, |other| Some(other) == id);
         match &self.locks.entry(key).lock {
@@ -88,38 +91,41 @@ impl Operation<'_> {
         }
     }
 
-    /// Grants the lock to the first waiters whose processes are alive and hear of it; once one does
-    /// not, all of its process are passed over. The lock must be free or, if `capacity` is given,
-    /// shared. Waiters of this process that `knows` accepts need no message. What is too much for one
-    /// step is left to the next beat, which is due at once if the next waiter lives. Returns whether anybody was granted
-    /// the lock, and the grants that need no message.
+    /// Grants the lock to the first waiters whose processes are alive and reachable. The lock must
+    /// be free or, if `capacity` is given, shared. `gets_reply` selects the local waiters that need
+    /// no message.
+    ///
+    /// If a process is unreachable, all of its waiters are skipped. Work beyond [`MAX_PROMOTIONS`]
+    /// is left to the next heartbeat, which is requested at once if the next waiter is alive.
+    ///
+    /// Returns whether any waiter was granted the lock, and the grants that go in the reply.
     pub fn promote(
         &mut self,
         key: &SharedStr,
         queued: u64,
         mut capacity: Option<u32>,
-        knows: impl Fn(&SharedStr) -> bool,
+        gets_reply: impl Fn(&SharedStr) -> bool,
     ) -> (bool, Vec<Handoff>) {
-        let (mut passed, mut silent, mut unheard) = (0, HashSet::new(), 0);
-        let (mut granted, mut handed) = (false, Vec::new());
+        let (mut position, mut unreachable, mut undelivered) = (0, HashSet::new(), 0);
+        let (mut granted, mut local_grants) = (false, Vec::new());
         let mut dead = HashSet::new();
-        for turn in 0.. {
-            // The next beat goes on, unless all were silent: then it would find the same.
-            if turn == MOST && unheard < MOST {
-                self.notify_first(key, passed);
+        for attempt in 0.. {
+            // If no grant was delivered, another heartbeat would only repeat the same attempts.
+            if attempt == MAX_PROMOTIONS && undelivered < MAX_PROMOTIONS {
+                self.notify_first(key, position);
             }
-            if turn == MOST {
+            if attempt == MAX_PROMOTIONS {
                 break;
             }
             let token = self.locks.next_number();
             let Entry { lock, queue } = self.locks.entry(key);
             let Some(queue) = queue else { break };
-            let Some((waiter, process)) = queue.first_subscribed(&mut passed, &silent, &dead)
+            let Some((waiter, process)) = queue.first_reachable(&mut position, &unreachable, &dead)
             else {
                 break;
             };
-            let here = process == *self.process;
-            if !here && !queue.is_alive(&process) {
+            let is_local = process == *self.process;
+            if !is_local && !queue.is_alive(&process) {
                 queue.remove(&waiter);
                 queue.alive.remove(&process);
                 dead.insert(process);
@@ -129,18 +135,18 @@ impl Operation<'_> {
             if capacity.is_some() && !(waiter.mode.capacity() == capacity && has_room) {
                 break;
             }
-            let here = here && knows(&waiter.id);
-            let given = Handoff { id: waiter.id.clone(), token };
-            let message = || Message::Granted(key.clone(), given.clone());
-            if !here && !(self.publish)(&process, message()) {
-                unheard += 1;
-                // Another waiter of our own process may learn of its grant without a message.
+            let in_reply = is_local && gets_reply(&waiter.id);
+            let grant = Handoff { id: waiter.id.clone(), token };
+            let message = || Message::Granted(key.clone(), grant.clone());
+            if !in_reply && !(self.publish)(&process, message()) {
+                undelivered += 1;
+                // Another local waiter may still get its grant in the reply.
                 if process == *self.process {
-                    passed += 1;
+                    position += 1;
                 } else {
-                    silent.insert(process);
+                    unreachable.insert(process);
                 }
-                // As in Lua, the share is written down before its holder is told, and taken back.
+                // The Lua script writes the share before publishing it, and then rolls it back.
                 if let (Some(lock), Some(_)) = (lock, capacity) {
                     lock.write_share(&waiter, token, waiter.ttl.min(PROVISIONAL_TTL));
                     lock.revoke_grant(&waiter.id);
@@ -148,30 +154,30 @@ impl Operation<'_> {
                 continue;
             }
             queue.remove(&waiter);
-            let ttl = if here { waiter.ttl } else { waiter.ttl.min(PROVISIONAL_TTL) };
+            let ttl = if in_reply { waiter.ttl } else { waiter.ttl.min(PROVISIONAL_TTL) };
             match lock {
                 Some(lock) if capacity.is_some() => lock.write_share(&waiter, token, ttl),
                 _ => *lock = Some(Lock::held_by(&waiter, token, Some(queued), ttl)),
             }
-            handed.extend(here.then_some(given));
+            local_grants.extend(in_reply.then_some(grant));
             granted = true;
             capacity = waiter.mode.capacity();
             if capacity.is_none() {
                 break;
             }
         }
-        (granted, handed)
+        (granted, local_grants)
     }
 
-    /// Tells the process of the first waiter after `passed` others to beat now, or this process if
-    /// that one is dead or silent.
-    pub fn notify_first(&mut self, key: &SharedStr, passed: usize) {
-        let look = Message::Check(key.clone());
+    /// Requests an immediate heartbeat from the process of the waiter at `position`. If that
+    /// process is dead or unreachable, requests it from this process.
+    pub fn notify_first(&mut self, key: &SharedStr, position: usize) {
+        let check = Message::Check(key.clone());
         if let Some(queue) = &self.locks.entry(key).queue
-            && let Some((_, process)) = queue.first(passed)
-            && !(queue.is_alive(&process) && (self.publish)(&process, look.clone()))
+            && let Some((_, process)) = queue.waiter_at(position)
+            && !(queue.is_alive(&process) && (self.publish)(&process, check.clone()))
         {
-            (self.publish)(self.process, look);
+            (self.publish)(self.process, check);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Who waits for a key, and what is known of the waiters' processes and of version-2 processes.
+//! The queue of one lock: its waiters, the liveness of their processes, and the state of its barge
+//! windows.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -8,40 +9,40 @@ use tokio::time::Instant;
 use super::expiry::after;
 use crate::backend::{SharedStr, Ticket, Waiter};
 
-/// The longest time that those who queue have the lock before version 2 has another window.
-pub const LONGEST_TURN: Duration = Duration::from_secs(3);
-pub const SEEN: Duration = Duration::from_secs(300);
-pub const DELAY: Duration = Duration::from_millis(50);
-const LONGEST_DELAY: Duration = Duration::from_secs(1);
+/// The maximum time for which the queue keeps the lock after the pollers' turn.
+pub const MAX_QUEUE_TURN: Duration = Duration::from_secs(3);
+pub const VERSION_2_TTL: Duration = Duration::from_secs(300);
+pub const DEFAULT_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Who waits for a key.
+/// The waiters of one lock, and the metadata that `lua/queue/queue.lua` stores beside them.
 #[derive(Debug)]
 pub struct Queue {
     /// The waiters and their processes by ticket.
     waiters: BTreeMap<Ticket, (Waiter, SharedStr)>,
     /// The tickets by the waiters' ids.
     tickets: HashMap<SharedStr, Ticket>,
-    /// Until when each process is known to be alive.
+    /// The time until which each process counts as alive.
     pub alive: HashMap<SharedStr, Instant>,
-    /// Until when version-2 processes are assumed to compete for the lock.
+    /// The time until which pollers, such as version 2, are assumed to compete for the lock.
     pub version_2: Option<Instant>,
     /// The end of the barge window.
     pub window: Option<Instant>,
-    /// The `retryDelay` of version-2 processes; a barge window is a little longer.
+    /// The `retryDelay` of the pollers. A barge window is slightly longer.
     pub delay: Duration,
-    /// Since when the lock has been left to version-2 processes.
-    pub theirs: Option<Instant>,
-    /// No barge window opens before this.
-    pub shut: Option<Instant>,
-    /// How long the next window was put off because nobody used the last one.
-    pub pause: Duration,
-    /// The capacity that the last waiter asked for who would share the lock.
+    /// The time since which the lock has been left to pollers (`theirs` in Redis).
+    pub pollers_since: Option<Instant>,
+    /// The earliest time of the next barge window (`shut` in Redis).
+    pub next_window: Option<Instant>,
+    /// The backoff after the last unused barge window (`pause` in Redis).
+    pub window_backoff: Duration,
+    /// The capacity that the latest shared waiter requested.
     pub capacity: Option<u32>,
-    pub ends: Instant,
+    pub expires: Instant,
 }
 
 impl Queue {
-    /// A queue in which nobody waits.
+    /// An empty queue.
     pub fn new() -> Self {
         Queue {
             waiters: BTreeMap::new(),
@@ -50,15 +51,15 @@ impl Queue {
             version_2: None,
             window: None,
             delay: Duration::ZERO,
-            theirs: None,
-            shut: None,
-            pause: Duration::ZERO,
+            pollers_since: None,
+            next_window: None,
+            window_backoff: Duration::ZERO,
             capacity: None,
-            ends: Instant::now(),
+            expires: Instant::now(),
         }
     }
 
-    /// Whether nobody waits.
+    /// Whether the queue has no waiters.
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
     }
@@ -68,55 +69,56 @@ impl Queue {
         self.alive.get(process).is_some_and(|until| *until > Instant::now())
     }
 
-    /// The first waiter after `passed` others, and its process.
-    pub fn first(&self, passed: usize) -> Option<(Waiter, SharedStr)> {
-        self.waiters.values().nth(passed).cloned()
+    /// The waiter at a zero-based position, and its process.
+    pub fn waiter_at(&self, position: usize) -> Option<(Waiter, SharedStr)> {
+        self.waiters.values().nth(position).cloned()
     }
 
-    /// The first waiter after `passed` others whose process is neither `silent` nor `dead`, and its process. On the way
-    /// there, the silent are passed, and the dead leave.
-    pub fn first_subscribed(
+    /// The first waiter from `position` on whose process is neither `unreachable` nor `dead`.
+    /// Advances `position` past unreachable waiters, and removes dead ones.
+    pub fn first_reachable(
         &mut self,
-        passed: &mut usize,
-        silent: &HashSet<SharedStr>,
+        position: &mut usize,
+        unreachable: &HashSet<SharedStr>,
         dead: &HashSet<SharedStr>,
     ) -> Option<(Waiter, SharedStr)> {
-        let (mut heard, mut gone) = (None, Vec::new());
-        for (waiter, process) in self.waiters.values().skip(*passed) {
+        let (mut reachable, mut dead_waiters) = (None, Vec::new());
+        for (waiter, process) in self.waiters.values().skip(*position) {
             if dead.contains(process) {
-                gone.push(waiter.clone());
-            } else if silent.contains(process) {
-                *passed += 1;
+                dead_waiters.push(waiter.clone());
+            } else if unreachable.contains(process) {
+                *position += 1;
             } else {
-                heard = Some((waiter.clone(), process.clone()));
+                reachable = Some((waiter.clone(), process.clone()));
                 break;
             }
         }
-        for waiter in &gone {
+        for waiter in &dead_waiters {
             self.remove(waiter);
         }
-        heard
+        reachable
     }
 
-    /// The capacity that the first living waiter asked for who would share the lock, as `process`
-    /// sees it.
+    /// The capacity that the first live shared waiter requested. `process` itself counts as alive.
     pub fn requested_capacity(&self, process: &SharedStr) -> Option<u32> {
-        let mut living =
-            self.waiters.values().filter(|(_, its)| its == process || self.is_alive(its));
-        living.find_map(|(waiter, _)| waiter.mode.capacity())
+        let mut live = self
+            .waiters
+            .values()
+            .filter(|(_, other_process)| other_process == process || self.is_alive(other_process));
+        live.find_map(|(waiter, _)| waiter.mode.capacity())
     }
 
-    /// The living waiters, in order, with their tickets.
+    /// The live waiters in order, with their tickets.
     pub fn waiters(&self) -> impl Iterator<Item = (Ticket, &Waiter)> {
-        let living = self.waiters.iter().filter(|(_, (_, process))| self.is_alive(process));
-        living.map(|(ticket, (waiter, _))| (*ticket, waiter))
+        let live = self.waiters.iter().filter(|(_, (_, process))| self.is_alive(process));
+        live.map(|(ticket, (waiter, _))| (*ticket, waiter))
     }
 
     /// The ticket of a waiter of `process`, if it is in the queue.
     pub fn ticket_of(&self, waiter: &Waiter, process: &SharedStr) -> Option<Ticket> {
         let ticket = self.tickets.get(&waiter.id)?;
-        let (other, its) = self.waiters.get(ticket)?;
-        (other == waiter && its == process).then_some(*ticket)
+        let (other, other_process) = self.waiters.get(ticket)?;
+        (other == waiter && other_process == process).then_some(*ticket)
     }
 
     /// Whether a waiter of `process` is in the queue.
@@ -124,39 +126,39 @@ impl Queue {
         self.ticket_of(waiter, process).is_some()
     }
 
-    /// Adds a waiter that is not there yet.
+    /// Adds a waiter, which must not be in the queue yet.
     pub fn add(&mut self, ticket: Ticket, waiter: Waiter, process: SharedStr) {
         self.tickets.insert(waiter.id.clone(), ticket);
         self.waiters.insert(ticket, (waiter, process));
     }
 
-    /// Removes a waiter. `false`: it is not there.
+    /// Removes a waiter, and returns whether it was in the queue.
     pub fn remove(&mut self, waiter: &Waiter) -> bool {
         let ticket = self.tickets.remove(&waiter.id);
         ticket.and_then(|ticket| self.waiters.remove(&ticket)).is_some()
     }
 }
 
-/// Removes the queue if nobody waits any more, unless it has to remember that version 2 did not use
-/// its window.
-pub fn tidy(queue: &mut Option<Queue>) {
+/// Deletes a queue without waiters, unless it stores the backoff after an unused barge window.
+pub fn delete_if_empty(queue: &mut Option<Queue>) {
     let now = Instant::now();
-    queue.take_if(|queue| queue.is_empty() && queue.shut.is_none_or(|until| until <= now));
+    queue.take_if(|queue| queue.is_empty() && queue.next_window.is_none_or(|until| until <= now));
 }
 
-/// The length of the barge window, if there is to be one now.
-pub fn window(queue: &Queue) -> Option<Duration> {
+/// The length of the barge window to open now, or `None` if none is due.
+pub fn barge_window(queue: &Queue) -> Option<Duration> {
     let now = Instant::now();
-    let contends = queue.version_2.is_some_and(|until| until > now);
-    let shut = queue.shut.is_some_and(|until| until > now);
-    (contends && !shut).then(|| queue.delay.clamp(DELAY, LONGEST_DELAY) * 5 / 4)
+    let has_pollers = queue.version_2.is_some_and(|until| until > now);
+    let is_too_early = queue.next_window.is_some_and(|until| until > now);
+    (has_pollers && !is_too_early)
+        .then(|| queue.delay.clamp(DEFAULT_RETRY_DELAY, MAX_RETRY_DELAY) * 5 / 4)
 }
 
-/// Notes that a version-2 process holds the lock.
-pub fn note_version_2(queue: &mut Queue) {
-    queue.version_2 = after(SEEN);
-    queue.theirs.get_or_insert_with(Instant::now);
+/// Records that a version 2 process holds the lock.
+pub fn record_version_2(queue: &mut Queue) {
+    queue.version_2 = after(VERSION_2_TTL);
+    queue.pollers_since.get_or_insert_with(Instant::now);
     queue.window = None;
-    queue.shut = None;
-    queue.pause = Duration::ZERO;
+    queue.next_window = None;
+    queue.window_backoff = Duration::ZERO;
 }

@@ -1,14 +1,13 @@
-//! A lock that several hold at once, and who they are.
+//! Shared locks and semaphores. A share is one holder's part of such a lock.
 //!
-//! **Shares are fields of the lock's hash.** A lock that is shared or has permits has no `id`, but
-//! one field per holder, with the end of its share, its token and its owner. So one look at one key
-//! still tells who has the lock, version 2 sees a key that exists, and the key lives as long as the
-//! longest share. A share that is over is removed by whoever looks next. A shared lock (`mode:
-//! 'shared'`) is one with any number of permits.
+//! **In Redis, shares are fields of the lock's hash.** The hash has no `id`, but one field per
+//! holder, with its expiry, token and owner. So one read of one key still returns the holders,
+//! version 2 sees that the key exists, and the key lives as long as the longest share. The next
+//! operation removes expired shares. `mode: 'shared'` is a semaphore with unlimited permits.
 //!
-//! **All modes share one queue, so a shared caller never passes an exclusive waiter.** Shares are
-//! granted at once only while nobody waits. A release grants them to the waiters in order, up to
-//! the first for whom there is no room. Otherwise readers who keep coming would starve a writer.
+//! **All modes use one queue, so a shared caller never overtakes an exclusive waiter.** A share is
+//! granted immediately only if the queue is empty. A release grants shares in order, and stops at
+//! the first waiter that does not fit. Otherwise a stream of readers would starve a writer.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +16,16 @@ use tokio::time::Instant;
 use crate::backend::{LockMode, SharedStr, Token};
 use crate::error::{Error, Result};
 
-/// On average, no more than this many shares are checked per millisecond.
-pub const PACE: usize = 20;
+/// Limits the average cost of scans for expired shares, each of which reads all shares.
+pub const SHARES_SCANNED_PER_MS: usize = 20;
 
-/// Who holds a lock that several hold at once.
+/// The holders of a shared lock.
 #[derive(Debug)]
 pub struct Shares {
-    /// How many may hold it; 0 for any number.
+    /// The maximum number of holders, or 0 for unlimited.
     pub capacity: u32,
     pub by_id: BTreeMap<SharedStr, Share>,
-    /// Nobody looks for ended shares before this.
+    /// The time before which nobody checks for expired shares (`ends` in Redis).
     pub earliest: Option<Instant>,
 }
 
@@ -40,12 +39,12 @@ pub struct Share {
 
 impl Share {
     pub fn is_expired(&self) -> bool {
-        self.expires.is_some_and(|ends| ends <= Instant::now())
+        self.expires.is_some_and(|expires| expires <= Instant::now())
     }
 }
 
 impl Shares {
-    /// The share of `id`, if it has one that is not over.
+    /// The share of `id`, unless it has expired.
     pub fn of(&self, id: &SharedStr) -> Option<&Share> {
         self.by_id.get(id).filter(|share| !share.is_expired())
     }
@@ -56,7 +55,7 @@ impl Shares {
     }
 }
 
-/// Fails unless the two are equal: all who share a lock must agree on how many may.
-pub fn must_agree(capacity: u32, other: u32) -> Result<()> {
+/// Fails if the capacities differ. All users of a lock must request the same one.
+pub fn check_capacity(capacity: u32, other: u32) -> Result<()> {
     if capacity == other { Ok(()) } else { Err(Error::Permits(LockMode::from_capacity(other))) }
 }

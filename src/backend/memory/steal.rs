@@ -1,4 +1,4 @@
-//! Locks that are taken from their holders.
+//! Revocation: steal, forced release, and the notification of former holders.
 
 use super::locks::Lock;
 use super::operation::Operation;
@@ -6,44 +6,44 @@ use crate::backend::{Acquired, Handoff, Message, Released, SharedStr, Waiter};
 use crate::id;
 
 impl Operation<'_> {
-    /// Takes the lock from whoever holds it.
+    /// Revokes the lock from its holders, and acquires it ahead of all waiters.
     pub fn steal(&mut self, key: &SharedStr, waiter: &Waiter) -> Acquired {
         if let Some(held) = self.renew(key, waiter) {
             return held;
         }
-        let victims = self.take_away(key);
+        let revoked = self.revoke(key);
         let taken = self.take_ahead(key, waiter);
-        self.publish_lost(victims);
+        self.publish_lost(revoked);
         taken
     }
 
-    /// Frees the lock for the first waiter, whoever holds it.
-    pub fn force(&mut self, key: &SharedStr) -> Released {
+    /// Revokes the lock from its holders, and hands it off to the first waiter.
+    pub fn force_release(&mut self, key: &SharedStr) -> Released {
         let lock = &self.locks.entry(key).lock;
         let queued = lock.as_ref().map(|lock| lock.queued.unwrap_or(0));
-        let victims = self.take_away(key);
+        let revoked = self.revoke(key);
         self.locks.next_number();
         let released = match queued {
             None => Released::No,
             Some(queued) => self.hand_off(key, queued),
         };
-        self.publish_lost(victims);
-        self.locks.tidy(key);
+        self.publish_lost(revoked);
+        self.locks.delete_if_empty(key);
         released
     }
 
-    /// Removes the lock and returns its holders, except version-2 processes, which have no tokens
-    /// and are told nothing.
-    fn take_away(&mut self, key: &SharedStr) -> Vec<Handoff> {
+    /// Removes the lock, and returns the holders to notify. Version 2 holders are left out: they
+    /// have no tokens, and receive no messages.
+    fn revoke(&mut self, key: &SharedStr) -> Vec<Handoff> {
         let lock = self.locks.entry(key).lock.take();
         let holders = lock.iter().flat_map(Lock::holders);
-        let handed = holders
+        let revoked = holders
             .filter_map(|holder| Some(Handoff { id: holder.id.into(), token: holder.token? }));
-        handed.collect()
+        revoked.collect()
     }
 
-    /// The lock with this id, if another process holds it and is to be told of its release.
-    pub fn of_another(&mut self, key: &SharedStr, id: &SharedStr) -> Option<Handoff> {
+    /// The holder `id`, if it belongs to another process, which must be notified of a release.
+    pub fn remote_holder(&mut self, key: &SharedStr, id: &SharedStr) -> Option<Handoff> {
         let lock = self
             .locks
             .entry(key)
@@ -54,9 +54,9 @@ impl Operation<'_> {
         Some(Handoff { id: id.clone(), token })
     }
 
-    /// Tells the processes of these locks that they were taken away.
-    pub fn publish_lost(&self, victims: impl IntoIterator<Item = Handoff>) {
-        for lock in victims {
+    /// Notifies these holders that their locks were revoked.
+    pub fn publish_lost(&self, revoked: impl IntoIterator<Item = Handoff>) {
+        for lock in revoked {
             (self.publish)(&id::process_of(&lock.id).into(), Message::Revoked(lock));
         }
     }
