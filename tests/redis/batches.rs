@@ -1,4 +1,4 @@
-//! Steps that leave together answer what they would have answered one after the other.
+//! A batch of operations returns the same results as the same operations sent one at a time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,47 +14,47 @@ use futures_util::future::join_all;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-/// No lock ends by itself.
+/// Long enough that no lock expires during the test.
 const TTLS: [Duration; 2] = [Duration::from_secs(600), Duration::from_secs(900)];
 const OWNERS: [&str; 2] = ["", "ann"];
 
 #[derive(Debug, Clone)]
-enum Step {
+enum Operation {
     Acquire { wait: Wait },
     Release,
     Extend(Ttl),
-    Abandon,
-    Beat,
+    Cancel,
+    Heartbeat,
     Read,
 }
 
-/// A step, on a key, by a caller.
-type Asked = (Step, usize, usize);
+/// An operation, the index of its key, and the index of its caller.
+type Request = (Operation, usize, usize);
 
-fn asked() -> impl Strategy<Value = Asked> {
-    // What a number that is not whole asks for fails.
-    let lasts = prop_oneof![
+fn any_request() -> impl Strategy<Value = Request> {
+    // A fractional TTL makes the operation fail.
+    let ttl = prop_oneof![
         Just(Ttl::Exactly(900_000.0)),
         Just(Ttl::Exactly(1.5)),
         Just(Ttl::AtLeast(TTLS[0]))
     ];
-    let step = prop_oneof![
-        40 => prop_oneof![3 => Just(Wait::JoinQueue), 7 => Just(Wait::No)].prop_map(|wait| Step::Acquire { wait }),
-        30 => Just(Step::Release),
-        10 => lasts.prop_map(Step::Extend),
-        5 => Just(Step::Abandon),
-        5 => Just(Step::Beat),
-        5 => Just(Step::Read),
+    let operation = prop_oneof![
+        40 => prop_oneof![3 => Just(Wait::JoinQueue), 7 => Just(Wait::No)].prop_map(|wait| Operation::Acquire { wait }),
+        30 => Just(Operation::Release),
+        10 => ttl.prop_map(Operation::Extend),
+        5 => Just(Operation::Cancel),
+        5 => Just(Operation::Heartbeat),
+        5 => Just(Operation::Read),
     ];
-    (step, 0..30usize, 0..3usize)
+    (operation, 0..30usize, 0..3usize)
 }
 
-/// What came of a step: words, and the token of a lock with its id.
-type Said = (String, Option<(SharedStr, Token)>);
+/// The outcome of an operation: a description, and the id and token of the holder.
+type Outcome = (String, Option<(SharedStr, Token)>);
 
-async fn take(store: &impl Backend, (step, key, caller): &Asked) -> Said {
+async fn execute(backend: &impl Backend, (operation, key, caller): &Request) -> Outcome {
     let key = SharedStr::from(format!("k{key}"));
-    // Of one who calls often the owner and the ttl are the same.
+    // Each caller always uses the same owner and TTL.
     let waiter = Waiter {
         id: format!("{key}-{caller}").into(),
         owner: OWNERS[caller % 2].into(),
@@ -62,48 +62,53 @@ async fn take(store: &impl Backend, (step, key, caller): &Asked) -> Said {
         mode: LockMode::Exclusive,
     };
     let id = &waiter.id;
-    let said = match step {
-        Step::Acquire { wait } => store.acquire(&key, &waiter, *wait).await.map(|it| match it {
-            Acquired::Held(token) => ("held".into(), token.map(|token| (id.clone(), token))),
-            Acquired::Waiting(seen, _) => view("waits", seen),
-            other => (format!("{other:?}"), None),
-        }),
-        Step::Release => store.release(&key, id).await.map(released),
-        Step::Extend(lasts) => store.extend(&key, id, *lasts).await.map(released),
-        Step::Abandon => store.cancel(&key, &waiter).await.map(released),
-        Step::Beat => store.heartbeat(&key, &waiter, TTLS[0]).await.map(|it| match it {
-            Heartbeat::Known(seen) => view("known", seen),
-            Heartbeat::Lost(seen) => view("lost", seen),
-            Heartbeat::NoQueue => ("no queue".into(), None),
-        }),
-        Step::Read => store
+    let outcome = match operation {
+        Operation::Acquire { wait } => {
+            backend.acquire(&key, &waiter, *wait).await.map(|it| match it {
+                Acquired::Held(token) => ("held".into(), token.map(|token| (id.clone(), token))),
+                Acquired::Waiting(state, _) => view("waits", state),
+                other => (format!("{other:?}"), None),
+            })
+        }
+        Operation::Release => backend.release(&key, id).await.map(released),
+        Operation::Extend(ttl) => backend.extend(&key, id, *ttl).await.map(released),
+        Operation::Cancel => backend.cancel(&key, &waiter).await.map(released),
+        Operation::Heartbeat => {
+            backend.heartbeat(&key, &waiter, TTLS[0]).await.map(|it| match it {
+                Heartbeat::Known(state) => view("known", state),
+                Heartbeat::Lost(state) => view("lost", state),
+                Heartbeat::NoQueue => ("no queue".into(), None),
+            })
+        }
+        Operation::Read => backend
             .read(&key)
             .await
             .map(|holder| (format!("{:?}", holder.map(|holder| (holder.id, holder.owner))), None)),
     };
-    said.unwrap_or_else(|error| (error.code().into(), None))
+    outcome.unwrap_or_else(|error| (error.code().into(), None))
 }
 
-fn released(released: Released) -> Said {
+fn released(released: Released) -> Outcome {
     match released {
         Released::HandedOff(mut to) => {
-            ("handed on".into(), to.pop().map(|handed| (handed.id, handed.token)))
+            ("handed off".into(), to.pop().map(|grant| (grant.id, grant.token)))
         }
         other => (format!("{other:?}"), None),
     }
 }
 
-fn view(place: &str, View { held, ttl_left: left, .. }: View) -> Said {
+fn view(status: &str, View { held, ttl_left: left, .. }: View) -> Outcome {
     let minutes = left.map(|left| (left.as_secs_f64() / 60.0).round());
     match held {
-        Held::Ours(by) => (format!("{place}, held for {minutes:?}"), Some((by.id, by.token))),
-        other => (format!("{place}, {other:?} for {minutes:?}"), None),
+        Held::Ours(by) => (format!("{status}, held for {minutes:?}"), Some((by.id, by.token))),
+        other => (format!("{status}, {other:?} for {minutes:?}"), None),
     }
 }
 
-/// The words, and the number of the token among those of its lock; a new one is larger than all
-/// before it.
-fn numbered(said: impl IntoIterator<Item = Said>) -> Vec<(String, Option<(SharedStr, usize)>)> {
+/// Replaces each token by its index among the tokens of its id. Asserts that new tokens increase.
+fn normalise(
+    outcomes: impl IntoIterator<Item = Outcome>,
+) -> Vec<(String, Option<(SharedStr, usize)>)> {
     let mut known: HashMap<SharedStr, Vec<Token>> = HashMap::new();
     let mut largest = 0;
     let mut number = |(id, token): (SharedStr, Token)| {
@@ -115,28 +120,28 @@ fn numbered(said: impl IntoIterator<Item = Said>) -> Vec<(String, Option<(Shared
         }
         (id, tokens.len())
     };
-    said.into_iter().map(|(words, token)| (words, token.map(&mut number))).collect()
+    outcomes.into_iter().map(|(description, token)| (description, token.map(&mut number))).collect()
 }
 
 #[test]
-fn what_leaves_together_is_carried_out_in_order_and_a_failure_ends_only_its_own_step() {
+fn a_batch_runs_in_order_and_a_failure_affects_only_its_own_operation() {
     let server = Server::start();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let redis = Redis::new(server.settings()).unwrap();
 
     let mut runner =
         TestRunner::new(Config { cases: 200, failure_persistence: None, ..Config::default() });
-    let outcome = runner.run(&prop::collection::vec(asked(), 1..300), |steps| {
+    let outcome = runner.run(&prop::collection::vec(any_request(), 1..300), |requests| {
         server.ask::<()>(&["FLUSHDB"]);
         let memory = Arc::<Memory>::default().client();
-        let (together, in_turn) = runtime.block_on(async {
-            let mut in_turn = Vec::new();
-            for step in &steps {
-                in_turn.push(take(&memory, step).await);
+        let (batched, sequential) = runtime.block_on(async {
+            let mut sequential = Vec::new();
+            for request in &requests {
+                sequential.push(execute(&memory, request).await);
             }
-            (join_all(steps.iter().map(|step| take(&redis, step))).await, in_turn)
+            (join_all(requests.iter().map(|request| execute(&redis, request))).await, sequential)
         });
-        prop_assert_eq!(numbered(together), numbered(in_turn));
+        prop_assert_eq!(normalise(batched), normalise(sequential));
         Ok(())
     });
     outcome.unwrap();

@@ -1,5 +1,6 @@
-//! The memory store is the specification: the same steps of the same processes on it and on Redis,
-//! every answer and every message compared. The clock of the memory store follows that of Redis: see `Stage`.
+//! Conformance of the Lua scripts to the memory backend, which is the specification. Both execute
+//! the same operations, and every reply and message is compared. The memory backend's clock follows
+//! that of Redis; see `Stage`.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -14,47 +15,47 @@ use dist_lock::backend::{LockMode, Redis, SharedStr, Ttl, Wait, Waiter};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-/// Sequences, and how often one is tried until it went alike.
+/// The number of random sequences, and the number of attempts to get a match for each.
 const CASES: u32 = 120;
 const TRIES: usize = 4;
-/// The same for one that must be clear.
-const TRIES_ALONE: usize = 20;
-/// How much longer each step takes in one try than in the one before.
-const SLOWER: Duration = Duration::from_micros(400);
+/// The number of attempts for a fixed sequence, which must have a conclusive result.
+const FIXED_TRIES: usize = 20;
+/// The extra delay per operation in each further attempt.
+const EXTRA_DELAY: Duration = Duration::from_micros(400);
 
 #[test]
 #[ignore = "npm run test:checker"]
-fn redis_answers_and_tells_in_every_sequence_of_steps_what_the_memory_store_does() {
+fn redis_matches_the_memory_backend_for_random_sequences() {
     let server = Server::start();
     let stage = Stage::new(&server);
-    let (compared, asked) = (Cell::new(0), Cell::new(0));
+    let (compared, total) = (Cell::new(0), Cell::new(0));
 
     let mut runner =
         TestRunner::new(Config { cases: CASES, failure_persistence: None, ..Config::default() });
-    let outcome = runner.run(&prop::collection::vec(any_step(), 1..250), |steps| {
-        let outcome = compare(&stage, &steps, TRIES);
-        asked.set(asked.get() + steps.len());
+    let outcome = runner.run(&prop::collection::vec(any_step(), 1..250), |operations| {
+        let outcome = compare(&stage, &operations, TRIES);
+        total.set(total.get() + operations.len());
         compared.set(
             compared.get()
                 + match &outcome {
                     Outcome::Unclear(number) => *number,
-                    _ => steps.len(),
+                    _ => operations.len(),
                 },
         );
         prop_assert!(!matches!(outcome, Outcome::Differs(_)), "{outcome:?}");
         Ok(())
     });
 
-    println!("{} of {} steps", compared.get(), asked.get());
+    println!("{} of {} operations", compared.get(), total.get());
     outcome.unwrap();
-    assert!(compared.get() > asked.get() / 2, "most of it was unclear");
+    assert!(compared.get() > total.get() / 2, "most operations were inconclusive");
 }
 
-/// Whether it leaves the same however much time lies between it and others. Where somebody polls, there are
+/// Whether the effect of an operation is independent of timing. Polling is not, because it causes
 /// barge windows.
-fn is_timeless(step: &Operation) -> bool {
+fn is_time_independent(operation: &Operation) -> bool {
     !matches!(
-        step,
+        operation,
         Operation::Acquire { wait: Wait::Poll(_), .. }
             | Operation::LoseSubscription { .. }
             | Operation::TakeAsVersion2 { .. }
@@ -65,27 +66,29 @@ fn is_timeless(step: &Operation) -> bool {
 }
 
 #[test]
-fn a_step_that_has_a_script_to_itself_leaves_the_data_that_it_leaves_beside_another() {
+fn the_fast_path_writes_the_same_data_as_the_general_path() {
     let (one, other) = (Server::start(), Server::start());
     let twins = Twins::new([&one, &other]);
 
     let config = Config { cases: CASES / 4, failure_persistence: None, ..Config::default() };
-    let step = any_step().prop_filter("it takes time", is_timeless);
-    let outcome = TestRunner::new(config).run(&prop::collection::vec(step, 1..100), |steps| {
-        twins.compare(&steps).map_err(TestCaseError::fail)
-    });
+    let operation = any_step().prop_filter("depends on timing", is_time_independent);
+    let outcome = TestRunner::new(config)
+        .run(&prop::collection::vec(operation, 1..100), |operations| {
+            twins.compare(&operations).map_err(TestCaseError::fail)
+        });
 
     outcome.unwrap();
 }
 
-/// What came of it. A difference counts if every try has one: what began a little late may be looked at a little
-/// early.
-fn compare(stage: &Stage, steps: &[Operation], tries: usize) -> Outcome {
+/// Runs the sequence on both backends. A difference counts only if every attempt has one, because
+/// timing jitter can move an operation across a deadline.
+fn compare(stage: &Stage, operations: &[Operation], tries: usize) -> Outcome {
     let mut clearest = None;
     for number in 0..tries {
-        // What is computed from the time between two steps may differ at just this pace.
-        let pause = SLOWER * (number % TRIES) as u32;
-        clearest = Some(match (clearest.take(), stage.compare(steps, pause)) {
+        // Vary the pace, because values derived from elapsed time may differ at one particular
+        // pace.
+        let delay = EXTRA_DELAY * (number % TRIES) as u32;
+        clearest = Some(match (clearest.take(), stage.compare(operations, delay)) {
             (_, Outcome::Same) => return Outcome::Same,
             (Some(Outcome::Unclear(one)), Outcome::Unclear(other)) => {
                 Outcome::Unclear(one.max(other))
@@ -97,13 +100,13 @@ fn compare(stage: &Stage, steps: &[Operation], tries: usize) -> Outcome {
     clearest.unwrap_or(Outcome::Same)
 }
 
-/// The same with time between the steps, on a Redis of their own.
-fn compare_alone(steps: &[Operation]) -> Outcome {
+/// Compares a fixed sequence on a server of its own.
+fn compare_fixed(operations: &[Operation]) -> Outcome {
     let server = Server::start();
-    compare(&Stage::new(&server), steps, TRIES_ALONE)
+    compare(&Stage::new(&server), operations, FIXED_TRIES)
 }
 
-fn waits(id: usize) -> Operation {
+fn joins(id: usize) -> Operation {
     Operation::Acquire { process: id / IDS, key: 0, id, wait: Wait::JoinQueue }
 }
 
@@ -111,61 +114,61 @@ fn releases(id: usize) -> Operation {
     Operation::Release { process: id / IDS, key: 0, id }
 }
 
-fn beats(id: usize) -> Operation {
+fn heartbeat(id: usize) -> Operation {
     Operation::Beat { process: id / IDS, key: 0, id, delay: 40 }
 }
 
 #[test]
-fn a_number_that_is_no_time_is_refused_whether_somebody_waits_or_not() {
+fn an_invalid_ttl_is_rejected_with_and_without_waiters() {
     let numbers = [1.5, -1.5, 1e300, -1e300, f64::INFINITY, f64::NEG_INFINITY, f64::NAN];
-    for waits_too in [false, true] {
-        let mut steps = vec![waits(0)];
-        steps.extend(waits_too.then(|| waits(6)));
+    for has_waiter in [false, true] {
+        let mut operations = vec![joins(0)];
+        operations.extend(has_waiter.then(|| joins(6)));
         for lasts in numbers.map(Ttl::Exactly) {
-            steps.push(Operation::Extend { process: 0, key: 0, id: 0, lasts });
-            steps.push(Operation::Read { process: 0, key: 0 });
+            operations.push(Operation::Extend { process: 0, key: 0, id: 0, lasts });
+            operations.push(Operation::Read { process: 0, key: 0 });
         }
 
-        assert_eq!(compare_alone(&steps), Outcome::Same);
+        assert_eq!(compare_fixed(&operations), Outcome::Same);
     }
 }
 
 #[test]
-fn in_redis_too_offers_end_and_silent_processes_are_passed_over() {
-    let steps = [
-        waits(0),
-        // The first process waits behind two of the second.
-        waits(6),
-        waits(8),
-        waits(2),
+fn provisional_grants_expire_and_dead_processes_are_skipped() {
+    let operations = [
+        joins(0),
+        // Process 0 queues behind two waiters of process 1.
+        joins(6),
+        joins(8),
+        joins(2),
         Operation::Wait { milliseconds: 1600 },
-        beats(2),
+        heartbeat(2),
         Operation::Wait { milliseconds: 1600 },
-        // The second has not beaten for more than three seconds.
+        // Process 1 has sent no heartbeat for more than three seconds.
         Operation::List { process: 0, key: 0 },
         releases(0),
         Operation::Read { process: 0, key: 0 },
-        // It comes back, is granted the lock by a message and does not ask for it.
-        waits(6),
-        waits(8),
+        // Process 1 returns, gets a provisional grant, and does not confirm it.
+        joins(6),
+        joins(8),
         releases(2),
-        beats(6),
+        heartbeat(6),
         Operation::Wait { milliseconds: 2100 },
         Operation::Read { process: 0, key: 0 },
-        beats(8),
+        heartbeat(8),
         Operation::Read { process: 0, key: 0 },
     ];
 
-    assert_eq!(compare_alone(&steps), Outcome::Same);
+    assert_eq!(compare_fixed(&operations), Outcome::Same);
 }
 
 #[test]
-fn in_redis_too_a_share_that_is_taken_past_a_silent_process_is_a_reason_to_look_at_the_queue() {
+fn a_share_taken_ahead_of_an_unreachable_waiter_marks_the_lock_as_queued() {
     let shares =
         |process| Operation::Acquire { process, key: 0, id: process * IDS + 4, wait: Wait::No };
-    let steps = [
-        waits(0),
-        waits(6),
+    let operations = [
+        joins(0),
+        joins(6),
         Operation::LoseSubscription { process: 1 },
         releases(0),
         shares(0),
@@ -174,84 +177,84 @@ fn in_redis_too_a_share_that_is_taken_past_a_silent_process_is_a_reason_to_look_
         shares(1),
     ];
 
-    assert_eq!(compare_alone(&steps), Outcome::Same);
+    assert_eq!(compare_fixed(&operations), Outcome::Same);
 }
 
 #[test]
-fn in_redis_too_version_2_processes_are_left_a_window_every_few_hand_offs() {
+fn version_2_gets_a_barge_window_every_few_handoffs() {
     let take = Operation::TakeAsVersion2 { key: 0, id: 0, first: false };
-    let steps = [
+    let operations = [
         take.clone(),
-        waits(0),
-        waits(2),
-        waits(3),
-        beats(0),
+        joins(0),
+        joins(2),
+        joins(3),
+        heartbeat(0),
         Operation::ReleaseAsVersion2 { key: 0 },
-        beats(0),
+        heartbeat(0),
         Operation::Wait { milliseconds: 150 },
         releases(0),
-        waits(0),
+        joins(0),
         releases(2),
-        waits(2),
+        joins(2),
         releases(3),
-        waits(3),
+        joins(3),
         releases(0),
-        // The fourth hand-off: nobody has it for 50 ms.
-        beats(2),
+        // The fourth handoff leaves the lock free for 50 ms.
+        heartbeat(2),
         Operation::Wait { milliseconds: 70 },
-        beats(2),
+        heartbeat(2),
         releases(2),
         releases(3),
     ];
 
-    assert_eq!(compare_alone(&steps), Outcome::Same);
+    assert_eq!(compare_fixed(&operations), Outcome::Same);
 }
 
 #[test]
-fn in_redis_too_no_window_follows_before_the_lock_was_ours_for_half_as_long_again_as_theirs() {
+fn no_barge_window_opens_until_the_queue_has_had_its_turn() {
     for milliseconds in [250, 400] {
-        let steps = [
+        let operations = [
             Operation::TakeAsVersion2 { key: 0, id: 0, first: false },
-            waits(0),
-            waits(2),
-            waits(3),
+            joins(0),
+            joins(2),
+            joins(3),
             Operation::Wait { milliseconds: 200 },
             Operation::ReleaseAsVersion2 { key: 0 },
-            beats(0),
+            heartbeat(0),
             Operation::Wait { milliseconds },
             releases(0),
-            waits(0),
+            joins(0),
             releases(2),
-            waits(2),
+            joins(2),
             releases(3),
             releases(0),
             Operation::Read { process: 0, key: 0 },
         ];
 
-        assert_eq!(compare_alone(&steps), Outcome::Same);
+        assert_eq!(compare_fixed(&operations), Outcome::Same);
     }
 }
 
-/// For how long `key` is held once it was extended and then asked for again, in each way there is.
-async fn left_of_what_was_asked_for_again(store: &impl Backend) -> Vec<u64> {
+/// The remaining TTL of a lock that is extended and then acquired again, for each kind of acquire.
+async fn ttls_after_repeated_acquires(backend: &impl Backend) -> Vec<u64> {
     let mut left = Vec::new();
-    for (way, sharing) in
+    for (kind, mode) in
         [LockMode::Exclusive, LockMode::Shared, LockMode::Exclusive, LockMode::Exclusive]
             .into_iter()
             .enumerate()
     {
-        let (key, asks) =
-            (SharedStr::from(format!("again-{way}")), Waiter { mode: sharing, ..waiter("a", TTL) });
-        let wanted = [(key.clone(), asks.clone())];
-        store.acquire(&key, &asks, Wait::No).await.unwrap();
+        let (key, caller) =
+            (SharedStr::from(format!("again-{kind}")), Waiter { mode, ..waiter("a", TTL) });
+        let wanted = [(key.clone(), caller.clone())];
+        backend.acquire(&key, &caller, Wait::No).await.unwrap();
         for milliseconds in [3 * TTL, TTL / 3].map(|ttl| ttl.as_millis() as f64) {
-            store.extend(&key, &asks.id, Ttl::Exactly(milliseconds)).await.unwrap();
-            match way {
-                2 => drop(store.steal(&key, &asks).await.unwrap()),
-                3 => drop(store.acquire_all(&wanted).await.unwrap()),
-                _ => drop(store.acquire(&key, &asks, Wait::No).await.unwrap()),
+            backend.extend(&key, &caller.id, Ttl::Exactly(milliseconds)).await.unwrap();
+            match kind {
+                2 => drop(backend.steal(&key, &caller).await.unwrap()),
+                3 => drop(backend.acquire_all(&wanted).await.unwrap()),
+                _ => drop(backend.acquire(&key, &caller, Wait::No).await.unwrap()),
             }
-            let holder = store.read(&key).await.unwrap().unwrap();
+            let holder = backend.read(&key).await.unwrap().unwrap();
             left.push((holder.ttl_left.unwrap().as_secs_f64() / TTL.as_secs_f64()).round() as u64);
         }
     }
@@ -259,33 +262,33 @@ async fn left_of_what_was_asked_for_again(store: &impl Backend) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn an_acquire_that_comes_behind_an_extension_makes_no_lock_shorter() {
+async fn a_delayed_acquire_does_not_shorten_an_extended_lock() {
     let server = Server::start();
     let (redis, memory) =
         (Redis::new(server.settings()).unwrap(), Arc::<Memory>::default().client());
 
     let expected = [3, 1].repeat(4);
-    assert_eq!(left_of_what_was_asked_for_again(&memory).await, expected);
-    assert_eq!(left_of_what_was_asked_for_again(&redis).await, expected);
+    assert_eq!(ttls_after_repeated_acquires(&memory).await, expected);
+    assert_eq!(ttls_after_repeated_acquires(&redis).await, expected);
 }
 
-/// Takes two locks twice by one call, in the middle of other tokens, and both once more with a third.
-async fn takes_all_again(store: &impl Backend) {
+/// Acquires two locks twice with another token issued in between, and then both with a third lock.
+async fn repeat_multi_lock(backend: &impl Backend) {
     let wanted = ["all-a", "all-b", "all-c"].map(|key| (SharedStr::from(key), waiter(key, TTL)));
-    let first = store.acquire_all(&wanted[..2]).await.unwrap();
-    store.acquire(&"another".into(), &waiter("a", TTL), Wait::No).await.unwrap();
+    let first = backend.acquire_all(&wanted[..2]).await.unwrap();
+    backend.acquire(&"another".into(), &waiter("a", TTL), Wait::No).await.unwrap();
 
-    let again = store.acquire_all(&wanted[..2]).await.unwrap();
-    let more = store.acquire_all(&wanted).await.unwrap();
+    let again = backend.acquire_all(&wanted[..2]).await.unwrap();
+    let more = backend.acquire_all(&wanted).await.unwrap();
 
     assert_eq!(first, again);
     assert_ne!(first, more);
 }
 
 #[tokio::test]
-async fn several_locks_that_are_asked_for_again_keep_their_token() {
+async fn a_repeated_multi_lock_keeps_its_token() {
     let server = Server::start();
 
-    takes_all_again(&Arc::<Memory>::default().client()).await;
-    takes_all_again(&Redis::new(server.settings()).unwrap()).await;
+    repeat_multi_lock(&Arc::<Memory>::default().client()).await;
+    repeat_multi_lock(&Redis::new(server.settings()).unwrap()).await;
 }

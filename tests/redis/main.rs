@@ -1,4 +1,5 @@
-//! The Redis store on a real server. Other files that need one are in this program, too: it is linked once.
+//! Tests of the Redis backend against a real server. They form one binary, so that it is linked
+//! only once.
 
 mod batches;
 mod conformance;
@@ -23,7 +24,7 @@ use dist_lock::{Backend, Error, Holder, Locker};
 const TTL: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_lock_lies_in_redis_as_version_2_wrote_it() {
+async fn a_lock_is_stored_in_the_format_of_version_2() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
 
@@ -31,14 +32,15 @@ async fn a_lock_lies_in_redis_as_version_2_wrote_it() {
     redis.acquire(&"lock:a".into(), &ann, Wait::No).await.unwrap();
 
     let fields: Vec<String> = server.ask(&["HGETALL", "lock:a"]);
-    let left: u64 = server.ask(&["PTTL", "lock:a"]);
+    let ttl_left: u64 = server.ask(&["PTTL", "lock:a"]);
     assert_eq!(fields[..5], ["id", "c1", "owner", "ann", "fence"]);
-    assert!((1..=30_000).contains(&left), "{left} ms left");
+    assert!((1..=30_000).contains(&ttl_left), "{ttl_left} ms left");
 }
 
-/// Otherwise, a clock that goes wrong as the last token expires, and is set right, would repeat tokens.
+/// Otherwise tokens would repeat if the counter expired while the clock was wrong, and the clock
+/// was then corrected.
 #[tokio::test]
-async fn the_last_token_is_kept_for_as_long_again_after_each_lock() {
+async fn each_grant_refreshes_the_ttl_of_the_fencing_counter() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, fence) = (SharedStr::from("k"), "dist-lock:fence");
@@ -47,13 +49,13 @@ async fn the_last_token_is_kept_for_as_long_again_after_each_lock() {
 
     server.ask::<()>(&["PEXPIRE", fence, "60000"]);
     assert!(takes(&redis, &key, "a", TTL).await);
-    assert!(is_kept(), "by who takes a free lock");
+    assert!(is_kept(), "after an uncontended acquire");
 
     redis.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await.unwrap();
     server.ask::<()>(&["PEXPIRE", fence, "60000"]);
     let released = redis.release(&key, &"a".into()).await.unwrap();
     assert!(matches!(released, Released::HandedOff(_)), "{released:?}");
-    assert!(is_kept(), "by who hands it on");
+    assert!(is_kept(), "after a handoff");
 }
 
 #[tokio::test]
@@ -64,73 +66,73 @@ async fn a_repeated_acquire_renews_the_lock_instead_of_being_locked_out() {
 
     assert!(takes(&redis, "k", "c1", TTL).await);
 
-    let left: u64 = server.ask(&["PTTL", "k"]);
-    assert!(left > 5_000, "{left} ms left");
+    let ttl_left: u64 = server.ask(&["PTTL", "k"]);
+    assert!(ttl_left > 5_000, "{ttl_left} ms left");
 }
 
-/// How much has been written until now.
+/// The number of writes that the server has executed.
 fn writes(server: &Server) -> u64 {
-    let facts: String = server.ask(&["INFO", "persistence"]);
-    let (_, rest) = facts.split_once("rdb_changes_since_last_save:").unwrap();
+    let info: String = server.ask(&["INFO", "persistence"]);
+    let (_, rest) = info.split_once("rdb_changes_since_last_save:").unwrap();
     rest.lines().next().unwrap().parse().unwrap()
 }
 
-/// The proof that replicas have a lock covers only what its own connection wrote.
+/// `WAIT` covers only the writes of its own connection.
 #[tokio::test]
 async fn a_repeated_acquire_writes_even_in_the_millisecond_of_the_first() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let writes = || writes(&server);
     assert!(takes(&redis, "the first, which loads the script", "c1", TTL).await);
-    for sharing in [LockMode::Exclusive, LockMode::Shared] {
-        let asks = Waiter { mode: sharing, ..waiter("c1", TTL) };
-        let [once, twice] = ["once", "twice"].map(|key| format!("{key} {sharing:?}").into());
+    for mode in [LockMode::Exclusive, LockMode::Shared] {
+        let caller = Waiter { mode, ..waiter("c1", TTL) };
+        let [once, twice] = ["once", "twice"].map(|key| format!("{key} {mode:?}").into());
         let before = writes();
-        redis.acquire(&once, &asks, Wait::No).await.unwrap();
+        redis.acquire(&once, &caller, Wait::No).await.unwrap();
         let between = writes();
 
-        // They leave in one script.
-        let again = || redis.acquire(&twice, &asks, Wait::No);
+        // Both acquires are sent in one batch.
+        let again = || redis.acquire(&twice, &caller, Wait::No);
         let (first, second) = tokio::join!(again(), again());
 
         assert_eq!(first, second);
-        assert_eq!(writes() - between, between - before + 1, "{sharing:?}");
+        assert_eq!(writes() - between, between - before + 1, "{mode:?}");
     }
 }
 
-/// As it does if the server's clock was set back since another process handed it on.
+/// This happens if the server's clock went backwards after another process handed the lock off.
 #[tokio::test]
-async fn a_repeated_acquire_writes_though_the_lock_lasts_longer_already() {
+async fn a_repeated_acquire_writes_even_if_the_ttl_is_already_longer() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    for sharing in [LockMode::Exclusive, LockMode::Shared] {
-        let key = format!("{sharing:?}").into();
-        let asks = |ttl| Waiter { mode: sharing, ..waiter("c1", ttl) };
-        let granted = redis.acquire(&key, &asks(2 * TTL), Wait::No).await.unwrap();
+    for mode in [LockMode::Exclusive, LockMode::Shared] {
+        let key = format!("{mode:?}").into();
+        let caller = |ttl| Waiter { mode, ..waiter("c1", ttl) };
+        let granted = redis.acquire(&key, &caller(2 * TTL), Wait::No).await.unwrap();
         let before = writes(&server);
 
-        assert_eq!(redis.acquire(&key, &asks(TTL), Wait::No).await.unwrap(), granted);
+        assert_eq!(redis.acquire(&key, &caller(TTL), Wait::No).await.unwrap(), granted);
 
-        assert!(writes(&server) > before, "{sharing:?}");
-        let left: u128 = server.ask(&["PTTL", &key]);
-        assert!(left > TTL.as_millis(), "{left} ms left");
+        assert!(writes(&server) > before, "{mode:?}");
+        let ttl_left: u128 = server.ask(&["PTTL", &key]);
+        assert!(ttl_left > TTL.as_millis(), "{ttl_left} ms left");
     }
 }
 
 #[tokio::test]
-async fn a_key_of_another_type_is_taken_and_cannot_be_released() {
+async fn a_key_of_another_type_is_busy_and_cannot_be_released() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     server.ask::<()>(&["SET", "k", "text"]);
 
     assert!(!takes(&redis, "k", "c1", TTL).await);
-    let refusal = redis.release(&"k".into(), &"c1".into()).await.unwrap_err();
+    let error = redis.release(&"k".into(), &"c1".into()).await.unwrap_err();
 
-    assert!(matches!(&refusal, Error::Redis { code, .. } if code == "WRONGTYPE"), "{refusal}");
+    assert!(matches!(&error, Error::Redis { code, .. } if code == "WRONGTYPE"), "{error}");
 }
 
 #[tokio::test]
-async fn a_key_of_another_type_is_none_of_the_locks_of_independent_servers() {
+async fn a_quorum_does_not_list_a_key_of_another_type() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let locks = Locker::new(Quorum::new(vec![("one".into(), redis)], TTL), TTL);
@@ -143,7 +145,7 @@ async fn a_key_of_another_type_is_none_of_the_locks_of_independent_servers() {
 }
 
 #[tokio::test]
-async fn scripts_the_server_forgot_are_sent_again() {
+async fn scripts_are_resent_after_script_flush() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     takes(&redis, "k", "c1", TTL).await;
@@ -155,15 +157,15 @@ async fn scripts_the_server_forgot_are_sent_again() {
 }
 
 #[tokio::test]
-async fn all_callers_share_one_connection_and_a_burst_is_answered_in_full() {
+async fn a_burst_of_acquires_succeeds_over_one_connection() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
 
     let keys: Vec<SharedStr> = (0..3000).map(|number| format!("k{number}").into()).collect();
     let id = waiter("c1", TTL);
-    let answers =
+    let replies =
         futures_util::future::join_all(keys.iter().map(|key| redis.acquire(key, &id, Wait::No)));
-    assert!(answers.await.into_iter().all(|answer| matches!(answer, Ok(Acquired::Held(Some(_))))));
+    assert!(replies.await.into_iter().all(|reply| matches!(reply, Ok(Acquired::Held(Some(_))))));
 
     let clients: String = server.ask(&["CLIENT", "LIST"]);
     assert_eq!(clients.matches("name=dist-lock ").count(), 1, "{clients}");
@@ -179,13 +181,13 @@ async fn a_connection_the_server_closed_is_replaced() {
 
     server.ask::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
 
-    // The step that met the broken connection may fail; none after it does.
+    // The operation that finds the connection closed may fail, but later ones succeed.
     let _ = redis.read(&"k".into()).await;
     assert_eq!(redis.release(&"k".into(), &"c1".into()).await, Ok(Released::Yes));
 }
 
 #[tokio::test]
-async fn a_server_that_does_not_answer_is_given_up_in_time() {
+async fn a_command_to_an_unresponsive_server_times_out() {
     let server = Server::start();
     let settings = dist_lock::backend::redis::Settings {
         command_timeout: Duration::from_secs(1),
@@ -197,13 +199,11 @@ async fn a_server_that_does_not_answer_is_given_up_in_time() {
     server.ask::<()>(&["CLIENT", "PAUSE", "60000"]);
     let error = redis.read(&"k".into()).await.unwrap_err();
 
-    assert_eq!(
-        error.to_string(),
-        "no answer from Redis, the outcome is unknown: no reply within 1000 ms"
-    );
+    assert!(matches!(error, Error::Unknown(_)), "{error}");
+    assert!(error.to_string().contains("1000 ms"), "{error}");
 }
 
-/// A user who may do no more than that.
+/// A backend whose ACL user has only these rules.
 fn user(server: &Server, rules: &[&str]) -> Redis {
     server.ask::<()>(&[&["ACL", "SETUSER", "ada", "reset", "on", ">secret"], rules].concat());
     let login = Login { username: Some("ada".into()), password: "secret".into() };
@@ -212,41 +212,41 @@ fn user(server: &Server, rules: &[&str]) -> Redis {
 }
 
 #[tokio::test]
-async fn without_a_queue_an_acquire_behind_an_extension_shortens_nothing_either() {
+async fn in_the_classic_script_a_delayed_acquire_does_not_shorten_an_extended_lock() {
     let server = Server::start();
-    let of_version_2 = ["~*", "+eval", "+evalsha", "+exists", "+hmset", "+hget", "+pexpire"];
-    let redis = user(&server, &of_version_2);
-    let (key, asks) = (SharedStr::from("k"), waiter("c1", TTL));
-    assert_eq!(redis.acquire(&key, &asks, Wait::No).await, Ok(Acquired::Held(None)));
-    assert_eq!(redis.extend(&key, &asks.id, Ttl::Exactly(90_000.0)).await, Ok(Released::Yes));
+    let version_2_rules = ["~*", "+eval", "+evalsha", "+exists", "+hmset", "+hget", "+pexpire"];
+    let redis = user(&server, &version_2_rules);
+    let (key, caller) = (SharedStr::from("k"), waiter("c1", TTL));
+    assert_eq!(redis.acquire(&key, &caller, Wait::No).await, Ok(Acquired::Held(None)));
+    assert_eq!(redis.extend(&key, &caller.id, Ttl::Exactly(90_000.0)).await, Ok(Released::Yes));
 
-    assert_eq!(redis.acquire(&key, &asks, Wait::No).await, Ok(Acquired::Held(None)));
+    assert_eq!(redis.acquire(&key, &caller, Wait::No).await, Ok(Acquired::Held(None)));
 
-    let left: f64 = server.ask(&["PTTL", "k"]);
-    assert_eq!((left / 1000.0).round(), 90.0);
+    let ttl_left: f64 = server.ask(&["PTTL", "k"]);
+    assert_eq!((ttl_left / 1000.0).round(), 90.0);
 }
 
 #[tokio::test]
-async fn a_user_who_may_only_look_can_look() {
+async fn a_user_with_only_hmget_can_read_holders() {
     let server = Server::start();
     let redis = user(&server, &["~lock:*", "+hmget"]);
     server.ask::<u64>(&["HSET", "lock:a", "id", "c1", "owner", "ann"]);
 
-    let [alone, other] = ["lock:a", "lock:b"].map(SharedStr::from);
-    let together = futures_util::future::join(redis.read(&alone), redis.read(&other)).await;
+    let [first, other] = ["lock:a", "lock:b"].map(SharedStr::from);
+    let batched = futures_util::future::join(redis.read(&first), redis.read(&other)).await;
     let owner = Some("ann".into());
-    let (token, left, sharing) = (None, None, LockMode::Exclusive);
-    let holder = Holder { id: "c1".into(), owner, token, ttl_left: left, mode: sharing };
+    let (token, ttl_left, mode) = (None, None, LockMode::Exclusive);
+    let holder = Holder { id: "c1".into(), owner, token, ttl_left, mode };
 
-    assert_eq!(together, (Ok(Some(holder.clone())), Ok(None)));
-    assert_eq!(redis.read(&alone).await, Ok(Some(holder)));
+    assert_eq!(batched, (Ok(Some(holder.clone())), Ok(None)));
+    assert_eq!(redis.read(&first).await, Ok(Some(holder)));
 }
 
 #[tokio::test]
-async fn each_lock_costs_one_command_to_take_and_one_to_free() {
+async fn acquire_and_release_cost_one_command_each() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    // The first script goes with its text.
+    // The first call sends the script's text.
     redis.release(&"k".into(), &"none".into()).await.unwrap();
     server.ask::<()>(&["CONFIG", "RESETSTAT"]);
 
@@ -264,48 +264,48 @@ async fn each_lock_costs_one_command_to_take_and_one_to_free() {
 }
 
 #[tokio::test]
-async fn who_has_no_queue_gets_a_lock_that_others_queue_for() {
+async fn a_polling_process_gets_a_lock_that_others_queue_for() {
     let server = Server::start();
-    let queues = Redis::new(server.settings()).unwrap();
-    let polls = user(&server, &["~k", "+@all"]);
+    let queueing = Redis::new(server.settings()).unwrap();
+    let polling = user(&server, &["~k", "+@all"]);
     let key = SharedStr::from("k");
-    // A process in classic mode recognises a lock by the form of its id.
+    // The classic script recognises a lock by the format of its id.
     let ids: Vec<_> = (0..5).map(|number| format!("c{number:024}")).collect();
     for id in &ids {
-        queues.acquire(&key, &waiter(id, TTL), Wait::JoinQueue).await.unwrap();
+        queueing.acquire(&key, &waiter(id, TTL), Wait::JoinQueue).await.unwrap();
     }
 
-    let asks = waiter("polls", TTL);
-    assert_eq!(polls.acquire(&key, &asks, Wait::Poll(TTL)).await, Ok(Acquired::NoQueue));
+    let caller = waiter("polls", TTL);
+    assert_eq!(polling.acquire(&key, &caller, Wait::Poll(TTL)).await, Ok(Acquired::NoQueue));
     for id in &ids[..4] {
-        queues.release(&key, &id.as_str().into()).await.unwrap();
+        queueing.release(&key, &id.as_str().into()).await.unwrap();
     }
 
-    assert_eq!(polls.acquire(&key, &asks, Wait::Poll(TTL)).await, Ok(Acquired::Held(None)));
+    assert_eq!(polling.acquire(&key, &caller, Wait::Poll(TTL)).await, Ok(Acquired::Held(None)));
 }
 
-async fn ticket(store: &impl Backend, id: &str, wait: Wait) -> Option<Ticket> {
-    match store.acquire(&"k".into(), &waiter(id, TTL), wait).await.unwrap() {
+async fn ticket(backend: &impl Backend, id: &str, wait: Wait) -> Option<Ticket> {
+    match backend.acquire(&"k".into(), &waiter(id, TTL), wait).await.unwrap() {
         Acquired::Waiting(_, ticket) => ticket,
         _ => None,
     }
 }
 
-async fn serves_by_ticket(store: &impl Backend) -> bool {
-    assert!(takes(store, "k", "holder", TTL).await);
+async fn orders_by_ticket(backend: &impl Backend) -> bool {
+    assert!(takes(backend, "k", "holder", TTL).await);
     let (first, second) =
-        (ticket(store, "a", Wait::JoinQueue).await, ticket(store, "b", Wait::JoinQueue).await);
+        (ticket(backend, "a", Wait::JoinQueue).await, ticket(backend, "b", Wait::JoinQueue).await);
     let again =
-        [ticket(store, "b", Wait::JoinQueue).await, ticket(store, "a", Wait::JoinQueue).await];
-    let third = ticket(store, "c", Wait::JoinQueue).await;
-    assert_eq!(ticket(store, "d", Wait::No).await, None, "it does not wait");
+        [ticket(backend, "b", Wait::JoinQueue).await, ticket(backend, "a", Wait::JoinQueue).await];
+    let third = ticket(backend, "c", Wait::JoinQueue).await;
+    assert_eq!(ticket(backend, "d", Wait::No).await, None, "it does not wait");
     first.is_some() && first < second && second < third && again == [second, first]
 }
 
 #[tokio::test]
-async fn a_ticket_says_who_came_before_whom_also_to_one_who_asks_again_and_in_memory_too() {
+async fn tickets_follow_arrival_order_and_survive_a_retry_in_both_backends() {
     let server = Server::start();
 
-    assert!(serves_by_ticket(&Redis::new(server.settings()).unwrap()).await);
-    assert!(serves_by_ticket(&Arc::<Memory>::default().client()).await);
+    assert!(orders_by_ticket(&Redis::new(server.settings()).unwrap()).await);
+    assert!(orders_by_ticket(&Arc::<Memory>::default().client()).await);
 }

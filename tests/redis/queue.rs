@@ -1,4 +1,4 @@
-//! Waiting in the queue of a real Redis.
+//! The waiter queue on a real server.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 const TTL: Duration = Duration::from_secs(30);
 
-/// Returns when `replica` has everything that `primary` has.
+/// Makes `replica` replicate `primary`, and waits for the initial sync.
 fn follow(replica: &Server, primary: &Server) {
     replica.ask::<()>(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
     while !replica.ask::<String>(&["INFO", "replication"]).contains("master_link_status:up") {
@@ -22,10 +22,10 @@ fn follow(replica: &Server, primary: &Server) {
     }
 }
 
-/// After a failover, a process may still listen to the former primary. The new one does not count
-/// it, and grants the lock to the next.
+/// After a failover, a process may still be subscribed on the former primary. The new primary does
+/// not count it as a receiver, and grants the lock to the next waiter.
 #[tokio::test]
-async fn who_listens_to_a_replica_is_not_told_of_a_grant_that_is_gone_back() {
+async fn a_subscriber_on_a_replica_does_not_receive_a_rolled_back_grant() {
     let [primary, replica] = [Server::start(), Server::start()];
     follow(&replica, &primary);
     let [holder, waiting] =
@@ -41,24 +41,25 @@ async fn who_listens_to_a_replica_is_not_told_of_a_grant_that_is_gone_back() {
     assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
     assert_eq!(holder.release(&key, &"a".into()).await, Ok(Released::Yes));
 
-    assert_eq!(waiting.read(&key).await, Ok(None), "it was taken back");
+    assert_eq!(waiting.read(&key).await, Ok(None), "the grant was rolled back");
     primary.ask::<u64>(&["PUBLISH", &channel, "end"]);
-    let said: Vec<String> = std::iter::repeat_with(|| messages.get_message().unwrap())
+    let payloads: Vec<String> = std::iter::repeat_with(|| messages.get_message().unwrap())
         .map(|message| message.get_payload().unwrap())
         .take_while(|message: &String| message != "end")
         .collect();
-    assert!(!said.iter().any(|message| message.starts_with("granted")), "{said:?}");
+    assert!(!payloads.iter().any(|message| message.starts_with("granted")), "{payloads:?}");
 }
 
-/// Both are one script. Whether a full server refuses the second half depends on what it did before.
+/// The release and the acquire are one batch. Whether a server at `maxmemory` rejects the acquire
+/// depends on the writes before it.
 #[tokio::test]
-async fn a_full_server_lets_go_of_a_lock_for_which_the_same_process_asks_again() {
-    for somebody_waits in [false, true] {
+async fn a_release_batched_with_an_acquire_succeeds_at_maxmemory() {
+    for has_waiter in [false, true] {
         let server = Server::start();
         let [ours, other] = [&server, &server].map(|server| Redis::new(server.settings()).unwrap());
         let key = SharedStr::from("k");
         assert!(takes(&ours, &key, "a", TTL).await);
-        if somebody_waits {
+        if has_waiter {
             let waits = other.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await;
             assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
         }
@@ -70,15 +71,15 @@ async fn a_full_server_lets_go_of_a_lock_for_which_the_same_process_asks_again()
 
         assert_eq!(released, Ok(Released::Yes));
         for key in server.ask::<Vec<String>>(&["KEYS", "*"]) {
-            assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{key} would stay for ever");
+            assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{key} has no TTL");
         }
         server.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
         let first = other.heartbeat(&key, &waiter("b", TTL), TTL).await.unwrap();
-        assert_eq!(matches!(first, Heartbeat::Known(_)), somebody_waits, "{first:?}");
+        assert_eq!(matches!(first, Heartbeat::Known(_)), has_waiter, "{first:?}");
     }
 }
 
-/// Until when the store knows that a process is alive, as its clock says; `None` if nothing is known of it.
+/// Whether a process counts as alive by the server's clock, or `None` if it has no liveness entry.
 fn is_alive(server: &Server, process: &str) -> Option<bool> {
     let (seconds, microseconds): (f64, f64) = server.ask(&["TIME"]);
     let until: Option<f64> = server.ask(&["ZSCORE", "dist-lock:queue:{k}", process]);
@@ -87,7 +88,7 @@ fn is_alive(server: &Server, process: &str) -> Option<bool> {
 
 /// A heartbeat on a connection that failed may be executed after later operations.
 #[tokio::test]
-async fn a_beat_for_a_waiter_that_has_just_left_says_that_its_process_is_alive() {
+async fn a_heartbeat_for_a_cancelled_waiter_keeps_its_process_alive() {
     let server = Server::start();
     let [ours, other] = [&server, &server].map(|server| Redis::new(server.settings()).unwrap());
     let (key, [first, next]) = (SharedStr::from("k"), ["b", "c"].map(|id| waiter(id, TTL)));
@@ -99,81 +100,84 @@ async fn a_beat_for_a_waiter_that_has_just_left_says_that_its_process_is_alive()
     ours.cancel(&key, &first).await.unwrap();
     server.ask::<()>(&["ZADD", "dist-lock:queue:{k}", "-1", ours.process()]);
 
-    let beat = ours.heartbeat(&key, &first, TTL).await;
+    let heartbeat = ours.heartbeat(&key, &first, TTL).await;
 
-    assert!(matches!(beat, Ok(Heartbeat::Lost(_))), "{beat:?}");
-    assert_eq!(is_alive(&server, ours.process()), Some(true), "the next would be passed over");
+    assert!(matches!(heartbeat, Ok(Heartbeat::Lost(_))), "{heartbeat:?}");
+    assert_eq!(is_alive(&server, ours.process()), Some(true), "the next waiter would be skipped");
 }
 
-/// Each waits for less than the second after which its process would say that it still waits.
+/// Each caller waits for less than the heartbeat interval of one second.
 #[tokio::test]
-async fn a_process_counts_as_alive_for_as_long_as_two_of_its_callers_take_turns() {
-    const HOLDS_FOR: Duration = Duration::from_millis(800);
+async fn a_process_stays_alive_while_two_of_its_callers_alternate() {
+    const HOLD_TIME: Duration = Duration::from_millis(800);
     let server = Server::start();
-    let store = Redis::new(server.settings()).unwrap();
-    let process = store.process().to_owned();
-    let locker = Locker::new(store, TTL);
+    let backend = Redis::new(server.settings()).unwrap();
+    let process = backend.process().to_owned();
+    let locker = Locker::new(backend, TTL);
     let key = SharedStr::from("k");
     let take = || async {
         let schedule = Schedule::new(Duration::from_millis(50), None, None);
-        let asked = locker.acquire(Acquire::new(key.clone(), "".into(), TTL, schedule));
-        asked.await.unwrap().expect("it waits for as long as it takes").id
+        let acquired = locker.acquire(Acquire::new(key.clone(), "".into(), TTL, schedule));
+        acquired.await.unwrap().expect("the acquire has no timeout").id
     };
     let take_turns = || async {
         let mut held = take().await;
         for _ in 0..4 {
-            sleep(HOLDS_FOR).await;
+            sleep(HOLD_TIME).await;
             let (released, next) = join(locker.release(&key, &held), take()).await;
             assert_eq!(released, Ok(true));
             held = next;
         }
         locker.release(&key, &held).await.unwrap();
     };
-    let look = async {
+    let monitor = async {
         loop {
-            sleep(HOLDS_FOR / 20).await;
-            assert_ne!(is_alive(&server, &process), Some(false), "others would pass over it");
+            sleep(HOLD_TIME / 20).await;
+            assert_ne!(
+                is_alive(&server, &process),
+                Some(false),
+                "a handoff would skip this process"
+            );
         }
     };
 
     tokio::select! {
         _ = join(take_turns(), take_turns()) => {}
-        () = look => {}
+        () = monitor => {}
     }
 }
 
-/// The notes of the queue of "k", as they are when the server's clock has been set back by ten
-/// minutes since they were written.
-fn set_back(server: &Server, notes: &[&str]) {
+/// Sets metadata of the queue of "k" as if the server's clock had since gone back ten minutes.
+fn simulate_clock_rollback(server: &Server, names: &[&str]) {
     let mut connection = server.connection();
     let (seconds, _): (f64, f64) = redis::cmd("TIME").query(&mut connection).unwrap();
-    for note in notes {
+    for name in names {
         let score = -1000.0 * (seconds + 600.0);
         let mut add = redis::cmd("ZADD");
-        add.arg("dist-lock:queue:{k}").arg(score).arg(note).exec(&mut connection).unwrap();
+        add.arg("dist-lock:queue:{k}").arg(score).arg(name).exec(&mut connection).unwrap();
     }
 }
 
 async fn joins(process: &Redis, waiter: &Waiter) {
-    let asked = process.acquire(&"k".into(), waiter, Wait::JoinQueue).await;
-    assert!(matches!(asked, Ok(Acquired::Waiting(_, Some(_)))), "{asked:?}");
+    let acquired = process.acquire(&"k".into(), waiter, Wait::JoinQueue).await;
+    assert!(matches!(acquired, Ok(Acquired::Waiting(_, Some(_)))), "{acquired:?}");
 }
 
-/// Whether the lock is the waiter's by the next beat of its process.
-async fn has_it_by_the_next_beat(process: &Redis, waiter: &Waiter) -> bool {
-    let beat = process.heartbeat(&"k".into(), waiter, Duration::from_millis(50)).await;
-    matches!(beat, Ok(Heartbeat::Known(View { held: Held::Ours(Handoff { id, .. }), .. })) if id == waiter.id)
+/// Whether the waiter holds the lock after one heartbeat.
+async fn holds_after_heartbeat(process: &Redis, waiter: &Waiter) -> bool {
+    let heartbeat = process.heartbeat(&"k".into(), waiter, Duration::from_millis(50)).await;
+    matches!(heartbeat, Ok(Heartbeat::Known(View { held: Held::Ours(Handoff { id, .. }), .. })) if id == waiter.id)
 }
 
 #[tokio::test]
-async fn who_came_first_stays_first_though_the_clock_was_set_back() {
+async fn the_queue_keeps_its_order_after_a_clock_rollback() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();
     let [first, second] = ["first", "second"].map(|id| waiter(id, TTL));
     assert!(takes(&process, "k", "holder", TTL).await);
     joins(&process, &first).await;
 
-    // What was written down before is from ten minutes ahead.
+    // Move the stored numbers ten minutes into the future.
     let (queue, later) = ("dist-lock:queue:{k}", "600000000");
     let waiting: Vec<String> = server.ask(&["ZRANGEBYSCORE", queue, "0", "+inf"]);
     server.ask::<f64>(&["ZINCRBY", queue, later, &waiting[0]]);
@@ -186,7 +190,7 @@ async fn who_came_first_stays_first_though_the_clock_was_set_back() {
 }
 
 #[tokio::test]
-async fn a_barge_window_does_not_last_longer_because_the_clock_was_set_back() {
+async fn a_clock_rollback_does_not_prolong_a_barge_window() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();
     let waits = waiter("waits", TTL);
@@ -194,46 +198,46 @@ async fn a_barge_window_does_not_last_longer_because_the_clock_was_set_back() {
     joins(&process, &waits).await;
 
     server.ask::<u64>(&["DEL", "k"]);
-    set_back(&server, &["window", "theirs"]);
+    simulate_clock_rollback(&server, &["window", "theirs"]);
 
-    assert!(has_it_by_the_next_beat(&process, &waits).await);
+    assert!(holds_after_heartbeat(&process, &waits).await);
 }
 
 #[tokio::test]
-async fn the_dead_do_not_stay_in_the_way_because_the_clock_was_set_back() {
+async fn a_dead_process_does_not_block_the_queue_after_a_clock_rollback() {
     let server = Server::start();
-    let [dead, living] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
+    let [dead, live] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
     let shares = |id| Waiter { mode: LockMode::Shared, ..waiter(id, TTL) };
     let (reader, waits) = (shares("reader"), shares("waits"));
-    living.acquire(&"k".into(), &reader, Wait::No).await.unwrap();
+    live.acquire(&"k".into(), &reader, Wait::No).await.unwrap();
     joins(&dead, &waiter("writer", TTL)).await;
-    joins(&living, &waits).await;
+    joins(&live, &waits).await;
 
-    set_back(&server, &[dead.process()]);
+    simulate_clock_rollback(&server, &[dead.process()]);
 
-    assert!(has_it_by_the_next_beat(&living, &waits).await);
+    assert!(holds_after_heartbeat(&live, &waits).await);
 }
 
 #[tokio::test]
-async fn a_release_hands_the_lock_on_past_hundreds_of_a_process_that_is_dead() {
+async fn a_handoff_skips_hundreds_of_waiters_of_a_dead_process() {
     let server = Server::start();
-    let [dead, living] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
-    assert!(takes(&living, "k", "holder", TTL).await);
+    let [dead, live] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
+    assert!(takes(&live, "k", "holder", TTL).await);
     for number in 0..500 {
         joins(&dead, &waiter(&format!("dead-{number}"), TTL)).await;
     }
-    joins(&living, &waiter("waits", TTL)).await;
+    joins(&live, &waiter("waits", TTL)).await;
     let queue = "dist-lock:queue:{k}";
     server.ask::<u64>(&["ZREM", queue, dead.process()]);
 
-    let released = living.release(&"k".into(), &"holder".into()).await.unwrap();
+    let released = live.release(&"k".into(), &"holder".into()).await.unwrap();
 
     assert!(matches!(&released, Released::HandedOff(to) if &*to[0].id == "waits"), "{released:?}");
     assert_eq!(server.ask::<u64>(&["ZCOUNT", queue, "0", "+inf"]), 0);
 }
 
 #[tokio::test]
-async fn who_leaves_the_queue_for_a_key_of_another_type_has_left() {
+async fn a_waiter_for_a_key_of_another_type_can_cancel() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();
     server.ask::<()>(&["SET", "k", "of another program"]);
@@ -246,23 +250,23 @@ async fn who_leaves_the_queue_for_a_key_of_another_type_has_left() {
     assert!(!server.ask::<bool>(&["EXISTS", "dist-lock:queue:{k}"]));
 }
 
-/// It cannot know of the grant, so the lock would be taken until its ttl is over.
+/// The process would never learn of that grant, so the lock would stay busy for its whole TTL.
 #[tokio::test]
-async fn who_polls_with_a_place_in_the_queue_is_not_handed_the_lock_that_it_releases() {
+async fn a_queued_waiter_that_acquires_by_polling_loses_its_queue_entry() {
     let server = Server::start();
-    let [holder, polls] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
-    let (key, asks) = (SharedStr::from("k"), waiter("b", TTL));
+    let [holder, polling] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
+    let (key, caller) = (SharedStr::from("k"), waiter("b", TTL));
     assert!(takes(&holder, &key, "a", TTL).await);
-    let waits = polls.acquire(&key, &asks, Wait::JoinQueue).await;
+    let waits = polling.acquire(&key, &caller, Wait::JoinQueue).await;
     assert!(matches!(waits, Ok(Acquired::Waiting(_, Some(_)))), "{waits:?}");
-    // As in a barge window, which is for those who poll.
+    // Simulate a barge window.
     let (seconds, microseconds): (f64, f64) = server.ask(&["TIME"]);
     let until = (-1000.0 * (seconds + 1.0) - microseconds / 1000.0).to_string();
     server.ask::<u64>(&["ZADD", "dist-lock:queue:{k}", &until, "window"]);
     server.ask::<u64>(&["DEL", "k"]);
 
-    let taken = polls.acquire(&key, &asks, Wait::Poll(TTL)).await;
+    let acquired = polling.acquire(&key, &caller, Wait::Poll(TTL)).await;
 
-    assert!(matches!(taken, Ok(Acquired::Held(Some(_)))), "{taken:?}");
-    assert_eq!(polls.release(&key, &asks.id).await, Ok(Released::Yes));
+    assert!(matches!(acquired, Ok(Acquired::Held(Some(_)))), "{acquired:?}");
+    assert_eq!(polling.release(&key, &caller.id).await, Ok(Released::Yes));
 }

@@ -1,5 +1,5 @@
-//! What is left, and what is said, where Redis refuses one command in the middle of a script. A user's rights
-//! may change at any time.
+//! The stored data and the replies when Redis rejects one command in the middle of a script. ACL
+//! permissions can change at any time.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use futures_util::future::join;
 const TTL: Duration = Duration::from_secs(30);
 const FENCE: &str = "dist-lock:fence";
 
-/// All that a script may have to do for a lock that is handed on.
+/// The commands that a handoff may use.
 const COMMANDS: [&str; 13] = [
     "del",
     "exists",
@@ -40,59 +40,59 @@ fn allow_all(server: &Server) {
     server.ask::<()>(&["ACL", "SETUSER", "default", "+@all"]);
 }
 
-async fn who_holds(store: &Redis) -> Option<String> {
-    store.read(&"k".into()).await.unwrap().map(|holder| holder.id)
+async fn holder_id(backend: &Redis) -> Option<String> {
+    backend.read(&"k".into()).await.unwrap().map(|holder| holder.id)
 }
 
-/// Whether this process was told that it was granted a lock.
+/// Whether the process has received a grant message.
 async fn was_granted(server: &Server, process: &Redis, messages: &mut Messages) -> bool {
-    // Messages keep their order, so this one comes after those before it.
+    // Messages arrive in order, so this marker follows all earlier ones.
     let mark = "look mark";
     let channel = format!("dist-lock:process:{}", process.process());
     server.ask::<()>(&["PUBLISH", &channel, mark]);
     let mut is_granted = false;
     loop {
-        match messages.recv().await.expect("the subscription lasts") {
+        match messages.recv().await.expect("the subscription stays open") {
             Message::Check(key) if *key == *"mark" => return is_granted,
             message => is_granted |= matches!(message, Message::Granted(..)),
         }
     }
 }
 
-/// Releases "a". A step that is asked beside others goes another way than one that is alone, and so does a
-/// release whose process asks for the lock again.
-async fn release(holds: &Redis, way: usize) -> Result<Released> {
+/// Releases "a" through one of three code paths: alone, in a batch, or followed by an acquire of
+/// the same lock.
+async fn release(holding: &Redis, path: usize) -> Result<Released> {
     let (key, id) = (SharedStr::from("k"), SharedStr::from("a"));
     let (other, next) = (SharedStr::from("other"), waiter("c", TTL));
-    let released = holds.release(&key, &id);
-    match way {
+    let released = holding.release(&key, &id);
+    match path {
         0 => released.await,
-        1 => join(released, holds.read(&other)).await.0,
-        _ => join(released, holds.acquire(&key, &next, Wait::JoinQueue)).await.0,
+        1 => join(released, holding.read(&other)).await.0,
+        _ => join(released, holding.acquire(&key, &next, Wait::JoinQueue)).await.0,
     }
 }
 
 #[tokio::test]
-async fn who_hears_of_a_grant_has_the_lock_and_who_let_go_of_it_is_told_so() {
+async fn grant_messages_and_release_replies_match_the_data_if_any_command_is_denied() {
     for command in COMMANDS {
         let server = Server::start();
-        let [holds, waits] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
+        let [holding, waits] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
         let mut messages = waits.subscribe().await.unwrap();
-        // After the fourth, it may be the turn of those who poll.
-        for (way, turns) in (0..3).flat_map(|way| [(way, "1"), (way, "4")]) {
+        // A barge window may be due after the fourth handoff.
+        for (path, handoffs) in (0..3).flat_map(|path| [(path, "1"), (path, "4")]) {
             server.ask::<()>(&["FLUSHALL"]);
-            assert!(takes(&holds, "k", "a", TTL).await);
-            let asked = waits.acquire(&"k".into(), &waiter("b", TTL), Wait::JoinQueue).await;
-            assert!(matches!(asked, Ok(Acquired::Waiting(..))), "{asked:?}");
-            server.ask::<u64>(&["HSET", "k", "queued", turns, "polled", "1"]);
+            assert!(takes(&holding, "k", "a", TTL).await);
+            let acquired = waits.acquire(&"k".into(), &waiter("b", TTL), Wait::JoinQueue).await;
+            assert!(matches!(acquired, Ok(Acquired::Waiting(..))), "{acquired:?}");
+            server.ask::<u64>(&["HSET", "k", "queued", handoffs, "polled", "1"]);
 
             forbid(&server, command);
-            let released = release(&holds, way).await;
+            let released = release(&holding, path).await;
             allow_all(&server);
 
-            let holder = who_holds(&holds).await;
+            let holder = holder_id(&holding).await;
             let case = format!(
-                "without {command}, way {way}, turn {turns}: {released:?}, {holder:?} has it"
+                "without {command}, path {path}, {handoffs} handoffs: {released:?}, {holder:?} has it"
             );
             if was_granted(&server, &waits, &mut messages).await {
                 assert_eq!(holder.as_deref(), Some("b"), "{case}");
@@ -100,28 +100,28 @@ async fn who_hears_of_a_grant_has_the_lock_and_who_let_go_of_it_is_told_so() {
             assert_eq!(released.is_err(), holder.as_deref() == Some("a"), "{case}");
             assert_ne!(released, Ok(Released::No), "{case}");
             for key in server.ask::<Vec<String>>(&["KEYS", "*"]) {
-                assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{case}, {key} for ever");
+                assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{case}, {key} has no TTL");
             }
         }
     }
 }
 
 #[tokio::test]
-async fn an_extension_has_set_the_time_that_is_left_exactly_if_its_holder_is_told_so() {
+async fn an_extend_changes_the_ttl_if_and_only_if_it_reports_success() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let key = SharedStr::from("k");
-    for (sharing, command) in [LockMode::Exclusive, LockMode::Shared]
+    for (mode, command) in [LockMode::Exclusive, LockMode::Shared]
         .into_iter()
         .flat_map(|one| COMMANDS.map(|c| (one, c)))
     {
         server.ask::<()>(&["FLUSHALL"]);
-        let holds = Waiter { mode: sharing, ..waiter("a", TTL) };
-        redis.acquire(&key, &holds, Wait::No).await.unwrap();
+        let holding = Waiter { mode, ..waiter("a", TTL) };
+        redis.acquire(&key, &holding, Wait::No).await.unwrap();
         redis.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await.unwrap();
 
         forbid(&server, command);
-        let extended = redis.extend(&key, &holds.id, Ttl::Exactly(1000.0)).await;
+        let extended = redis.extend(&key, &holding.id, Ttl::Exactly(1000.0)).await;
         allow_all(&server);
 
         let left = redis.read(&key).await.unwrap().unwrap().ttl_left.unwrap();
@@ -131,7 +131,7 @@ async fn an_extension_has_set_the_time_that_is_left_exactly_if_its_holder_is_tol
 }
 
 #[tokio::test]
-async fn who_takes_a_lock_away_has_it_though_its_last_holder_cannot_be_told() {
+async fn a_steal_completes_if_publish_is_denied_after_the_probe() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let key = SharedStr::from("k");
@@ -145,7 +145,7 @@ async fn who_takes_a_lock_away_has_it_though_its_last_holder_cannot_be_told() {
 }
 
 #[tokio::test]
-async fn a_lock_that_cannot_be_given_an_end_goes_to_nobody() {
+async fn a_lock_is_not_granted_if_its_ttl_cannot_be_set() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, waits) = (SharedStr::from("k"), waiter("b", TTL));
@@ -154,80 +154,80 @@ async fn a_lock_that_cannot_be_given_an_end_goes_to_nobody() {
     server.ask::<u64>(&["DEL", "k"]);
     forbid(&server, "pexpire");
 
-    let refused = redis.acquire(&key, &waits, Wait::JoinQueue).await;
+    let result = redis.acquire(&key, &waits, Wait::JoinQueue).await;
 
-    assert!(refused.is_err(), "{refused:?}");
-    assert!(!server.ask::<bool>(&["EXISTS", "k"]), "it would stay for ever");
+    assert!(result.is_err(), "{result:?}");
+    assert!(!server.ask::<bool>(&["EXISTS", "k"]), "the lock would never expire");
 }
 
 #[tokio::test]
-async fn a_token_is_larger_than_the_last_one_also_where_that_cannot_be_replaced() {
+async fn a_token_exceeds_the_counter_even_if_set_is_denied() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     assert!(takes(&redis, "other", "a", TTL).await);
-    // As if the clock had been set back since.
+    // Simulate a clock that has gone backwards.
     let last: u64 = server.ask(&["INCRBY", FENCE, "600000000"]);
     forbid(&server, "set");
 
-    let taken = redis.acquire(&"k".into(), &waiter("b", TTL), Wait::No).await;
+    let acquired = redis.acquire(&"k".into(), &waiter("b", TTL), Wait::No).await;
 
-    assert!(matches!(taken, Ok(Acquired::Held(Some(token))) if token > last), "{taken:?}");
+    assert!(matches!(acquired, Ok(Acquired::Held(Some(token))) if token > last), "{acquired:?}");
 }
 
 #[tokio::test]
-async fn a_last_token_that_somebody_has_overwritten_keeps_nobody_from_a_lock() {
+async fn an_overwritten_fencing_counter_does_not_block_acquires() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    for sharing in [LockMode::Exclusive, LockMode::Shared] {
+    for mode in [LockMode::Exclusive, LockMode::Shared] {
         server.ask::<()>(&["FLUSHALL"]);
         server.ask::<u64>(&["HSET", FENCE, "of", "others"]);
 
-        let asks = Waiter { mode: sharing, ..waiter("a", TTL) };
-        let taken = redis.acquire(&"k".into(), &asks, Wait::No).await;
+        let caller = Waiter { mode, ..waiter("a", TTL) };
+        let acquired = redis.acquire(&"k".into(), &caller, Wait::No).await;
 
-        assert!(matches!(taken, Ok(Acquired::Held(Some(_)))), "{taken:?}");
+        assert!(matches!(acquired, Ok(Acquired::Held(Some(_)))), "{acquired:?}");
     }
 }
 
 #[tokio::test]
-async fn a_refusal_has_the_words_of_redis_and_none_of_a_script() {
+async fn an_error_has_the_message_of_redis_without_a_script_position() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     server.ask::<()>(&["SET", "k", "of another program"]);
 
-    let refused = redis.release(&"k".into(), &"a".into()).await;
+    let result = redis.release(&"k".into(), &"a".into()).await;
 
     let message = "Operation against a key holding the wrong kind of value".into();
-    assert_eq!(refused, Err(Error::Redis { code: "WRONGTYPE".into(), message }));
+    assert_eq!(result, Err(Error::Redis { code: "WRONGTYPE".into(), message }));
 }
 
 #[tokio::test]
-async fn what_others_have_written_in_place_of_a_queue_keeps_nobody_from_a_lock() {
+async fn an_overwritten_queue_key_does_not_block_any_operation() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, [a, b]) = (SharedStr::from("k"), ["a", "b"].map(|id| waiter(id, TTL)));
     let overwrite = || server.ask::<()>(&["SET", "dist-lock:queue:{k}", "of another program"]);
-    let is_held = |answer: &_| matches!(answer, Ok(Acquired::Held(_)));
-    for turns in ["1", "2", "3", "4"] {
+    let is_held = |reply: &_| matches!(reply, Ok(Acquired::Held(_)));
+    for handoffs in ["1", "2", "3", "4"] {
         overwrite();
-        let taken = redis.acquire(&key, &a, Wait::JoinQueue).await;
-        assert!(is_held(&taken), "{taken:?}");
-        server.ask::<u64>(&["HSET", "k", "queued", turns]);
+        let acquired = redis.acquire(&key, &a, Wait::JoinQueue).await;
+        assert!(is_held(&acquired), "{acquired:?}");
+        server.ask::<u64>(&["HSET", "k", "queued", handoffs]);
         overwrite();
-        assert_eq!(redis.release(&key, &a.id).await, Ok(Released::Yes), "turn {turns}");
+        assert_eq!(redis.release(&key, &a.id).await, Ok(Released::Yes), "{handoffs} handoffs");
         assert_eq!(redis.read(&key).await, Ok(None));
     }
-    for sharing in [LockMode::Shared, LockMode::from_capacity(2)] {
-        let [a, b] = [&a, &b].map(|waiter| Waiter { mode: sharing, ..waiter.clone() });
+    for mode in [LockMode::Shared, LockMode::from_capacity(2)] {
+        let [a, b] = [&a, &b].map(|waiter| Waiter { mode, ..waiter.clone() });
         for waiter in [&a, &b] {
             overwrite();
-            let taken = redis.acquire(&key, waiter, Wait::No).await;
-            assert!(is_held(&taken), "{taken:?}");
+            let acquired = redis.acquire(&key, waiter, Wait::No).await;
+            assert!(is_held(&acquired), "{acquired:?}");
         }
         server.ask::<u64>(&["HSET", "k", "queued", "1"]);
         for waiter in [&a, &b] {
             overwrite();
-            assert_eq!(redis.release(&key, &waiter.id).await, Ok(Released::Yes), "{sharing:?}");
+            assert_eq!(redis.release(&key, &waiter.id).await, Ok(Released::Yes), "{mode:?}");
         }
     }
 
@@ -238,8 +238,8 @@ async fn what_others_have_written_in_place_of_a_queue_keeps_nobody_from_a_lock()
     let waits = redis.acquire(&key, &b, Wait::JoinQueue).await;
     assert!(matches!(waits, Ok(Acquired::Waiting(_, Some(_)))), "{waits:?}");
     overwrite();
-    let beat = redis.heartbeat(&key, &b, TTL).await;
-    assert!(matches!(beat, Ok(Heartbeat::Lost(_))), "{beat:?}");
+    let heartbeat = redis.heartbeat(&key, &b, TTL).await;
+    assert!(matches!(heartbeat, Ok(Heartbeat::Lost(_))), "{heartbeat:?}");
     overwrite();
     assert_eq!(redis.extend(&key, &a.id, Ttl::Exactly(1000.0)).await, Ok(Released::Yes));
     overwrite();
@@ -250,7 +250,7 @@ async fn what_others_have_written_in_place_of_a_queue_keeps_nobody_from_a_lock()
 }
 
 #[tokio::test]
-async fn what_others_have_put_into_a_queue_keeps_nobody_from_the_lock() {
+async fn a_malformed_queue_member_does_not_block_a_handoff() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, [a, b]) = (SharedStr::from("k"), ["a", "b"].map(|id| waiter(id, TTL)));
@@ -264,17 +264,17 @@ async fn what_others_have_put_into_a_queue_keeps_nobody_from_the_lock() {
 }
 
 #[tokio::test]
-async fn a_lock_with_the_name_of_a_queue_is_not_taken_from_its_holder_by_those_who_would_queue() {
+async fn a_lock_named_like_a_queue_is_not_deleted_by_waiters() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let name = SharedStr::from("dist-lock:queue:{k}");
-    for sharing in [LockMode::Exclusive, LockMode::Shared] {
-        let holds = Waiter { mode: sharing, ..waiter("a", TTL) };
-        redis.acquire(&name, &holds, Wait::No).await.unwrap();
+    for mode in [LockMode::Exclusive, LockMode::Shared] {
+        let holding = Waiter { mode, ..waiter("a", TTL) };
+        redis.acquire(&name, &holding, Wait::No).await.unwrap();
 
-        let refused = redis.acquire(&"k".into(), &waiter("b", TTL), Wait::JoinQueue).await;
+        let result = redis.acquire(&"k".into(), &waiter("b", TTL), Wait::JoinQueue).await;
 
-        assert!(refused.is_err(), "{refused:?}");
-        assert_eq!(redis.release(&name, &holds.id).await, Ok(Released::Yes), "{sharing:?}");
+        assert!(result.is_err(), "{result:?}");
+        assert_eq!(redis.release(&name, &holding.id).await, Ok(Released::Yes), "{mode:?}");
     }
 }

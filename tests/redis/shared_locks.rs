@@ -1,4 +1,4 @@
-//! Locks that several hold at once, in a Redis.
+//! Shared locks on a real server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,44 +12,46 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_BUDGET: Duration = Duration::from_secs(10);
 const DELAY: Duration = Duration::from_millis(50);
 const KEY: &str = "lock:k";
 const READERS: usize = 1200;
 
 fn locker(server: &Server) -> Arc<Locker<Redis>> {
-    Arc::new(Locker::new(Redis::new(server.settings()).unwrap(), PATIENCE))
+    Arc::new(Locker::new(Redis::new(server.settings()).unwrap(), RETRY_BUDGET))
 }
 
-fn asks(sharing: LockMode) -> Acquire {
+fn request(mode: LockMode) -> Acquire {
     let schedule = Schedule::new(DELAY, None, None);
-    Acquire { mode: sharing, ..Acquire::new(KEY.into(), "".into(), TTL, schedule) }
+    Acquire { mode, ..Acquire::new(KEY.into(), "".into(), TTL, schedule) }
 }
 
-/// Returns when so many are in the queue.
-async fn queued(server: &Server, count: usize) {
+/// Waits until the queue has `count` waiters.
+async fn wait_for_waiters(server: &Server, count: usize) {
     while server.ask::<usize>(&["ZCOUNT", "dist-lock:queue:{lock:k}", "0", "+inf"]) < count {
         sleep(Duration::from_millis(5)).await;
     }
 }
 
 #[tokio::test]
-async fn hundreds_of_readers_in_two_processes_read_once_a_writer_is_done() {
+async fn a_release_promptly_admits_hundreds_of_readers_in_two_processes() {
     let server = Server::start();
     let processes = [locker(&server), locker(&server)];
-    let writer = processes[0].acquire(asks(LockMode::Exclusive)).await.unwrap().unwrap();
+    let writer = processes[0].acquire(request(LockMode::Exclusive)).await.unwrap().unwrap();
     let readers: Vec<_> = (0..READERS)
         .map(|number| {
             let locker = processes[number % 2].clone();
-            tokio::spawn(async move { locker.acquire(asks(LockMode::Shared)).await })
+            tokio::spawn(async move { locker.acquire(request(LockMode::Shared)).await })
         })
         .collect();
-    queued(&server, READERS).await;
+    wait_for_waiters(&server, READERS).await;
 
     assert!(processes[0].release(&KEY.into(), &writer.id).await.unwrap());
 
-    // With 64 at each beat of two processes it would be more than nine seconds.
-    let all = timeout(Duration::from_secs(6), join_all(readers)).await.expect("in a moment");
+    // At 64 grants per heartbeat of two processes, this would take more than nine seconds.
+    let all = timeout(Duration::from_secs(6), join_all(readers))
+        .await
+        .expect("all readers are granted in time");
     let tokens: Vec<_> = all.into_iter().map(|one| one.unwrap().unwrap().unwrap().token).collect();
     assert!(tokens.iter().all(|token| *token > writer.token));
     let listed = survey(&processes[1], "lock:").await;
@@ -59,19 +61,19 @@ async fn hundreds_of_readers_in_two_processes_read_once_a_writer_is_done() {
 }
 
 #[tokio::test]
-async fn a_lock_whose_last_share_is_over_is_free_for_those_who_take_several() {
+async fn a_multi_lock_acquires_a_lock_whose_last_share_has_expired() {
     let server = Server::start();
-    let store = Redis::new(server.settings()).unwrap();
+    let backend = Redis::new(server.settings()).unwrap();
     let (key, reader): (SharedStr, SharedStr) = (KEY.into(), "reader".into());
-    let sharing = LockMode::Shared;
-    let asked = Waiter { mode: sharing, ..waiter(&reader, TTL) };
-    store.acquire(&key, &asked, Wait::No).await.unwrap();
+    let mode = LockMode::Shared;
+    let caller = Waiter { mode, ..waiter(&reader, TTL) };
+    backend.acquire(&key, &caller, Wait::No).await.unwrap();
     let wanted = [(key.clone(), waiter("all", TTL)), ("lock:other".into(), waiter("all", TTL))];
-    assert_eq!(store.acquire_all(&wanted).await.unwrap(), AcquiredAll::Busy(0));
+    assert_eq!(backend.acquire_all(&wanted).await.unwrap(), AcquiredAll::Busy(0));
 
-    // The key would live on for its first ttl.
-    store.extend(&key, &reader, Ttl::Exactly(20.0)).await.unwrap();
+    // The key keeps its original TTL, so it outlives the share.
+    backend.extend(&key, &reader, Ttl::Exactly(20.0)).await.unwrap();
     sleep(Duration::from_millis(30)).await;
 
-    assert!(matches!(store.acquire_all(&wanted).await.unwrap(), AcquiredAll::Held(_)));
+    assert!(matches!(backend.acquire_all(&wanted).await.unwrap(), AcquiredAll::Held(_)));
 }
