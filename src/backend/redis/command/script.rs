@@ -16,10 +16,10 @@
 //! | ---------------------------------------------- | -----------: | -------: |
 //! | acquire and release in version 2, no token     |       60,000 |        5 |
 //! | acquire and release, with a fencing token      |      106,000 |        7 |
-//! | hand off and rejoin the queue, in one script   |      129,000 |      8.5 |
-//! | join the queue and hand off, in two scripts    |      204,000 |     14.5 |
-//! | the same across two processes, with a message  |      230,000 |     16.5 |
-//! | heartbeat, once a second per waiting process   |      113,000 |        8 |
+//! | hand off and rejoin the queue, in one script   |      139,000 |      8.5 |
+//! | join the queue and hand off, in two scripts    |      221,000 |     14.5 |
+//! | the same across two processes, with a message  |      240,000 |     16.5 |
+//! | heartbeat, once a second per waiting process   |      112,000 |        8 |
 //!
 //! Every fourth handoff takes two more commands, to check whether a barge window is due.
 //!
