@@ -163,9 +163,13 @@ impl Connector {
     /// The options for building script commands for this server.
     pub fn script_options(&self) -> ScriptOptions<'_> {
         let server = self.server();
-        let (has_full_script, has_version_2) =
-            (server.capabilities.has_full_script(), server.has_version_2);
-        ScriptOptions { has_full_script, has_version_2, uses_eval: false, process: &self.process }
+        ScriptOptions {
+            has_full_script: server.capabilities.has_full_script(),
+            has_version_2: server.has_version_2,
+            can_publish: server.capabilities.publish_refusal().is_none(),
+            uses_eval: false,
+            process: &self.process,
+        }
     }
 
     /// When the server last rejected a write, if that was recent and Sentinel cannot name another server.
