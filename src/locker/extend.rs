@@ -2,13 +2,53 @@
 
 use std::sync::Arc;
 
-use crate::backend::{Backend, SharedStr, Ttl, Waiter};
+use super::Locker;
+use crate::backend::{Backend, SharedStr, Ttl, Waiter, is_valid_ttl};
 use crate::clock::BootInstant;
 use crate::error::Result;
+use crate::lease::SHORTEST_TTL;
 use crate::lease::expiry::TtlUpdate;
-use crate::lease::state::{Lease, UpdateOutcome};
+use crate::lease::state::{Lease, State, UpdateOutcome};
 use crate::lease::table::Leases;
 use crate::waiters::Waiters;
+
+impl<B: Backend> Locker<B> {
+    /// Sets the ttl of a lock to `milliseconds` from now. Less than any lock can have [releases](Self::release)
+    /// it: nobody could rely on the rest. Returns `false` if `id` does not hold it (any more).
+    pub async fn extend(&self, key: &SharedStr, id: &SharedStr, milliseconds: f64) -> Result<bool> {
+        // The store will refuse such a number, so the hold stays as it is.
+        let is_refused = !is_valid_ttl(milliseconds);
+        if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
+            return self.release(key, id).await;
+        }
+        // What its holder was told stays true.
+        if self.holds.with_lease(key, id, |hold, _| hold.ended()).flatten().is_some() {
+            return Ok(false);
+        }
+        // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
+        self.look_after_holds();
+        let lasts = Ttl::Exactly(milliseconds);
+        let ttl = lasts.duration().unwrap_or_default();
+        // Each attempt is recorded separately, so that the lease is renewed between attempts.
+        let attempt = || async move {
+            if self.holds.with_lease(key, id, |hold, now| hold.state(now)) == Some(State::Released)
+            {
+                return Ok(false);
+            }
+            let sets = |hold: &mut Lease, now| hold.extending(ttl, now);
+            let step = if is_refused { None } else { self.holds.with_lease(key, id, sets) };
+            let extending = PendingExtend {
+                waiters: &self.waiters,
+                leases: &self.holds,
+                key,
+                id,
+                update: step,
+            };
+            extending.execute(lasts).await
+        };
+        self.retry_budget().retry(attempt).await
+    }
+}
 
 /// A step under way that sets the ttl of a lock. If this is dropped, nobody knows whether it was carried out.
 pub struct PendingExtend<'a, B: Backend> {

@@ -10,14 +10,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::runtime::Handle;
 
-use super::extend::PendingExtend;
 use super::{Lock, Locker};
-use crate::backend::{Backend, SharedStr, Ttl, Waiter, is_valid_ttl};
+use crate::backend::{Backend, SharedStr, Waiter};
 use crate::clock::BootInstant;
 use crate::error::{Error, Result};
-use crate::lease::SHORTEST_TTL;
 use crate::lease::state::{Lease, UpdateOutcome};
-use crate::lease::table::{End, LeaseSummary, OnEnd, State};
+use crate::lease::table::{End, LeaseSummary, OnEnd};
 use crate::retry::Failure;
 use crate::retry::{MAX_ROLLBACK_TIME, Rollback};
 use crate::waiters::local_queue::Sequence;
@@ -78,42 +76,6 @@ impl<B: Backend> Locker<B> {
             Some(error @ Error::Unknown(_)) if result != Ok(true) => Err(error),
             _ => result,
         }
-    }
-
-    /// Sets the ttl of a lock to `milliseconds` from now. Less than any lock can have [releases](Self::release)
-    /// it: nobody could rely on the rest. Returns `false` if `id` does not hold it (any more).
-    pub async fn extend(&self, key: &SharedStr, id: &SharedStr, milliseconds: f64) -> Result<bool> {
-        // The store will refuse such a number, so the hold stays as it is.
-        let is_refused = !is_valid_ttl(milliseconds);
-        if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
-            return self.release(key, id).await;
-        }
-        // What its holder was told stays true.
-        if self.holds.with_lease(key, id, |hold, _| hold.ended()).flatten().is_some() {
-            return Ok(false);
-        }
-        // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
-        self.look_after_holds();
-        let lasts = Ttl::Exactly(milliseconds);
-        let ttl = lasts.duration().unwrap_or_default();
-        // Each attempt is recorded separately, so that the lease is renewed between attempts.
-        let attempt = || async move {
-            if self.holds.with_lease(key, id, |hold, now| hold.state(now)) == Some(State::Released)
-            {
-                return Ok(false);
-            }
-            let sets = |hold: &mut Lease, now| hold.extending(ttl, now);
-            let step = if is_refused { None } else { self.holds.with_lease(key, id, sets) };
-            let extending = PendingExtend {
-                waiters: &self.waiters,
-                leases: &self.holds,
-                key,
-                id,
-                update: step,
-            };
-            extending.execute(lasts).await
-        };
-        self.retry_budget().retry(attempt).await
     }
 
     /// Whether the lease of a lock is over by `now`, when its caller is about to get it.

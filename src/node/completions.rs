@@ -21,12 +21,11 @@ use super::outcome::{Completion, Outcome};
 use super::runtime;
 use crate::backend::redis::handshake::credentials::{Login, Shown};
 use crate::diagnostics;
+use crate::diagnostics::{DiagnosticsSink, Event, Warning};
 use crate::error::{Cause, Error, Result};
 use crate::lease::table::End;
 use crate::locker::delivery::Delivery;
 use crate::task::lock;
-
-mod listener;
 
 /// The time before the watchdog's first check; shorter than any grace period.
 const WATCHDOG_DELAY: Duration = Duration::from_secs(1);
@@ -306,5 +305,21 @@ impl CompletionQueue {
                 napi::sys::napi_unref_threadsafe_function(env.raw(), waker)
             };
         }
+    }
+}
+
+/// Warnings and events reach JavaScript through the same queue, although they complete no call.
+impl DiagnosticsSink for CompletionQueue {
+    fn warning(self: Arc<Self>, notice: &Warning) -> bool {
+        let mailbox = lock(&self.contents);
+        let is_open = !mailbox.closed;
+        let outcome = Outcome::Notice(notice.clone());
+        self.post(mailbox, Completion { call: 0, outcome });
+        is_open
+    }
+
+    fn event(self: Arc<Self>, event: &Event) {
+        let outcome = Outcome::Event(event.clone());
+        self.post(lock(&self.contents), Completion { call: 0, outcome });
     }
 }

@@ -18,14 +18,14 @@ pub use super::state::{End, State};
 use super::state::{Lease, UpdateOutcome};
 use crate::backend::{SharedStr, Token};
 use crate::clock::BootInstant;
+use crate::diagnostics;
+use crate::diagnostics::Warning;
 use crate::task::lock;
 
-mod handles;
 mod record;
 mod revocation;
 mod schedule;
 mod stats;
-mod watch;
 
 use record::notify_watchers;
 pub use record::{Due, Entry, LeaseSummary, OnEnd, Renewal};
@@ -267,6 +267,80 @@ impl Leases {
     pub fn rolled_back(&self, key: &SharedStr, id: &SharedStr) {
         self.with_lease(key, id, |hold, now| hold.released(UpdateOutcome::Executed, now));
         self.table().by_id.remove(id);
+    }
+
+    /// Renews a lock no more.
+    pub fn stop_renewal(&self, id: &SharedStr) {
+        self.change(id, |entry, _| entry.hold.renew_until(None));
+    }
+
+    /// [`Entry::hand_over`].
+    pub fn deliver(&self, id: &SharedStr, renewal: Option<Renewal>) {
+        self.change(id, |entry, now| entry.deliver(renewal, now));
+    }
+
+    /// Nobody has the handle of a lock any more: it is not renewed, and need not be remembered. Warns if it
+    /// was held, since the work under it may go on.
+    pub fn forget(&self, id: &SharedStr) {
+        let dropped = self.change(id, |entry, now| {
+            let is_dropped = entry.hold.is_held(now) && entry.hold.is_renewed();
+            entry.deliver(None, now);
+            entry.is_unreferenced = true;
+            is_dropped.then(|| entry.key.clone())
+        });
+        if let Some(key) = dropped.flatten() {
+            diagnostics::warn(Warning::Dropped { key });
+        }
+    }
+
+    /// Tells `on_end` how a lock ends, at once if it has ended already.
+    pub fn watch(&self, id: &SharedStr, on_end: OnEnd) {
+        let mut on_end = Some(on_end);
+        self.change(id, |entry, now| {
+            entry.hold.is_held(now);
+            entry.on_end.extend(on_end.take());
+        });
+        // Nobody remembers how it ended.
+        on_end.into_iter().for_each(|on_end| on_end(End::Expired));
+    }
+
+    /// The connection is closed over which these locks were acquired. Returns the ids of those that are watched, each
+    /// only once, however many connections come later.
+    pub fn detach(&self) -> Vec<SharedStr> {
+        let mut table = self.table();
+        let left = table.by_id.iter_mut().filter_map(|(id, entry)| {
+            let is_new = !std::mem::replace(&mut entry.is_detached, true);
+            (is_new && entry.hold.is_open() && entry.is_watched()).then(|| id.clone())
+        });
+        left.collect()
+    }
+
+    /// Whatever was granted `until` then may have been lost unnoticed, be it held already or about to be.
+    pub fn check_granted_before(&self, until: BootInstant) {
+        let mut table = self.table();
+        table.unsure_until = table.unsure_until.max(Some(until));
+        drop(table);
+        self.schedule_checks(self.open(|entry| entry.hold.known_since() <= until));
+    }
+
+    /// Whether a lock whose revocation would be published has been held for at least `duration`.
+    pub fn has_revocable_older_than(&self, duration: Duration) -> bool {
+        let now = BootInstant::now();
+        self.table().by_id.values().any(|entry| {
+            entry.token.is_some() && entry.age() >= duration && !entry.hold.remaining(now).is_zero()
+        })
+    }
+
+    fn schedule_checks(&self, locks: impl IntoIterator<Item = (SharedStr, SharedStr)>) {
+        for (key, id) in locks {
+            self.table().to_look_up.entry(key).or_default().push(id);
+            self.changed.notify_one();
+        }
+    }
+
+    /// Takes a key, and the ids of the locks to look up there.
+    pub fn next_key_to_check(&self) -> Option<(SharedStr, Vec<SharedStr>)> {
+        self.table().to_look_up.pop_first()
     }
 
     /// Changes an entry, if there is one, plans the next look at it, and tells of its end.
