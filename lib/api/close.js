@@ -36,7 +36,6 @@ function end(manager, release) {
   }
   if (release) waitFor(calls, manager)
   manager.isClosed = true
-  const ofRequests = new Set([...manager.requests].map(({ lock }) => lock?.id))
   // Among them now those that give back what the waiters were granted.
   const asked = [...engine.calls, ...engine.delayed.keys()]
   const begun = asked.filter(
@@ -45,18 +44,10 @@ function end(manager, release) {
   // A second release could overtake the first, whose caller would then hear that the lock was lost.
   const releases = begun.map(outcomeOf)
   const releasing = new Map(begun.map(({ id, name }) => [id, name]))
-  // Several lockers may know the same locks.
-  const known = new Set()
-  for (const locker of manager.lockers) {
-    for (const [key, id] of engine.held(locker.number, manager.number)) {
-      if (known.has(id)) continue
-      known.add(id)
-      if (release || !ofRequests.has(id)) engine.stopRenewal(locker.number, id)
-      // One that is over here may have been extended by another process.
-      if (release && releasing.get(id) !== key && engine.remaining(locker.number, id) > 0) {
-        releases.push(releaseOne(manager, locker, key, id))
-      }
-    }
+  const { lockers } = manager
+  const byNumber = new Map(lockers.map((locker) => [locker.number, locker]))
+  for (const { locker, key, id } of engine.closeGroup(lockers, manager.number, release)) {
+    if (releasing.get(id) !== key) releases.push(releaseOne(manager, byNumber.get(locker), key, id))
   }
   return all([manager.keepOpenFor(all(releases)), finish(manager)])
 }

@@ -7,6 +7,7 @@ const { onExit } = require('../runtime/exit.js')
 const { Float64Array, weakly } = require('../runtime/main-context.js')
 const warnings = require('../diagnostics/warnings.js')
 const { Outbox } = require('./submission-queue.js')
+const { COMPLETION_FIELDS: FIELDS, ENDS, OUTCOMES, STATES } = require('./protocol.js')
 const { callProvider, providerId } = require('./providers.js')
 
 /**
@@ -14,20 +15,11 @@ const { callProvider, providerId } = require('./providers.js')
  * calls that are done. `src/node/outcome.rs` writes what is read here.
  */
 
-/** Numbers per completion: the call, the outcome, three values, the lengths of four texts. */
-const FIELDS = 9
 /** Completions per crossing. Their texts are slices of one string, so one may keep all in memory. */
 const ROOM = 128
 
-/** Outcomes; two others, "nobody holds it" and "cancelled", need no name. */
-const [GRANTED, NO, YES, HELD, FAILED, MODE, TEXT] = [1, 2, 3, 4, 7, 8, 9]
-/**
- * From here on they end no call: credentials are needed, a watched lock ended, a warning, an event, a
- * part of an answer.
- */
-const [ASK, ENDED, NOTICE, PART] = [10, 11, 13, 15]
-
-const STATES = ['held', 'suspect', 'lost', 'unknown', 'released']
+const { GRANTED, NO, YES, HELD, FAILED, MODE, TEXT } = OUTCOMES
+const { FIRST_NOTIFICATION, PROVIDER_REQUEST, ENDED, WARNING, PART } = OUTCOMES
 
 const outbox = new Outbox()
 const numbers = new Float64Array(1 + ROOM * FIELDS)
@@ -114,18 +106,18 @@ function read(at) {
   const number = numbers[at]
   const outcome = numbers[at + 1]
   const value = numbers[at + 2]
-  if (outcome < ASK) {
+  if (outcome < FIRST_NOTIFICATION) {
     const call = calls[number]
     call.answer = outcome
     call.value = valueOf(call, outcome, at)
     return () => complete(number)
   }
   const [first, second, third] = [0, 1, 2].map((index) => text(at, index))
-  if (outcome === ASK) return () => callProvider(native, number, value, first, second)
+  if (outcome === PROVIDER_REQUEST) return () => callProvider(native, number, value, first, second)
   if (outcome === ENDED) return () => ended(number, value)
   if (outcome === PART) return () => calls[number].part(first)
   // Later: a program's own `emitWarning` may throw.
-  if (outcome === NOTICE) return () => nextTick(warnings.warn, first, second, third)
+  if (outcome === WARNING) return () => nextTick(warnings.warn, first, second, third)
   return () => warnings.publishConnectionState(first, value === 1, second)
 }
 
@@ -193,7 +185,7 @@ function watch(locker, id, watcher) {
 function ended(number, reason) {
   const watcher = watchers.get(number)
   watchers.delete(number)
-  watcher(['released', 'gone', 'over'][reason])
+  watcher(ENDS[reason])
 }
 
 /**
@@ -295,6 +287,20 @@ function held(locker, group) {
   return texts.flatMap((key, at) => (at % 2 === 0 ? [[key, texts[at + 1]]] : []))
 }
 
+/**
+ * Stops renewing the locks of a manager that is closing, and returns those to release. Without `release`,
+ * the locks of running Web Locks requests are still renewed.
+ *
+ * @param {{ number: number }[]} lockers
+ * @param {number} group
+ * @param {boolean} release
+ * @returns {{ locker: number, key: string, id: string }[]}
+ */
+function closeGroup(lockers, group, release) {
+  const numbers = lockers.map((locker) => locker.number)
+  return native.closeGroup(numbers, group, release)
+}
+
 /** @returns {{ held: number, lost: number }} the numbers of locks in a group of all these lockers */
 function census(lockers, group) {
   const numbers = lockers.map((locker) => locker.number)
@@ -312,6 +318,7 @@ module.exports = {
   census,
   client,
   close,
+  closeGroup,
   delayed,
   drop,
   finish,

@@ -5,9 +5,6 @@ const engine = require('./engine.js')
 /** A manager that was collected has no locks left: each lock refers to its manager. */
 const collected = new FinalizationRegistry(({ users, number }) => users.delete(number))
 
-/** The ids of the locks of running requests, whichever locker knows them. */
-const ofRequests = new Set()
-
 /** A native locker, which is closed when its last manager is, or the client it was opened for. */
 class Locker {
   isClosed = false
@@ -35,13 +32,11 @@ class Locker {
   }
 
   /** Does the work of a request under its lock, which ends with that, even if the client is closed before. */
-  async during(id, work) {
-    ofRequests.add(id)
+  async during(work) {
     this.#requests += 1
     try {
       return await work()
     } finally {
-      ofRequests.delete(id)
       this.#requests -= 1
       if (this.isClosed) this.#disconnect()
     }
@@ -60,8 +55,7 @@ class Locker {
    * not renewed any more.
    */
   abandon() {
-    const held = [...this.#users.keys()].flatMap((number) => engine.held(this.number, number))
-    for (const [, id] of held) if (!ofRequests.has(id)) engine.stopRenewal(this.number, id)
+    for (const group of this.#users.keys()) engine.closeGroup([this], group, false)
     this.#close()
   }
 

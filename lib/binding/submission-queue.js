@@ -8,32 +8,14 @@
 
 const { nextTick } = require('../runtime/clock.js')
 const { Float64Array } = require('../runtime/main-context.js')
+const { SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
 
-/** Numbers per call: its number, the operation, the locker, seven values, the lengths of two texts. */
-const FIELDS = 12
 /** How many calls can cross together. */
 const ROOM = 64
 /** A batch is sent early once its strings are this long, far below the longest string of V8. */
 const MAX_TEXT_LENGTH = 1 << 20
 /** Smaller halves are not worth a crossing each. */
 const FEWEST = 16
-
-/** What the core can do, by the numbers of `src/node/submission.rs`. */
-const OPERATIONS = {
-  ACQUIRE: 1,
-  RELEASE: 2,
-  EXTEND: 3,
-  READ: 4,
-  MODE: 5,
-  DESCRIBE: 6,
-  FORCE: 7,
-  QUERY: 8,
-  ALL: 9,
-  REQUEST: 10,
-  LIST: 11,
-  IN_TURN: 12,
-  UNDONE: 13,
-}
 
 /** The calls of this tick, which cross into Rust together; `src/node/submission.rs` reads them. */
 class Outbox {
@@ -89,8 +71,8 @@ class Outbox {
     numbers[at] = call
     numbers[at + 1] = operation
     numbers[at + 2] = locker
-    numbers[at + 10] = key.length
-    numbers[at + 11] = other.length
+    numbers[at + FIELDS - 2] = key.length
+    numbers[at + FIELDS - 1] = other.length
     // The NULs keep surrogate halves of two texts from becoming one character.
     this.#texts += key + '\0' + other + '\0'
     return at
@@ -108,4 +90,4 @@ class Outbox {
   }
 }
 
-module.exports = { OPERATIONS, Outbox }
+module.exports = { Outbox }

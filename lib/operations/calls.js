@@ -8,7 +8,7 @@ const engine = require('../binding/engine.js')
 const { LockError } = require('../errors.js')
 const { Lock } = require('./lock.js')
 const { MIN_TTL } = require('../config/options.js')
-const { OPERATIONS } = require('../binding/submission-queue.js')
+const { OPERATIONS } = require('../binding/protocol.js')
 
 /** One call of a manager: what it submits to the core, and how the answer looks to the caller. */
 class Call {
@@ -107,9 +107,7 @@ class Acquire extends Call {
   }
 
   granted(id, attempts, waited, token) {
-    const { autoExtend } = this.request
-    const ttl = autoExtend ? Infinity : this.request.ttl
-    const lock = new Lock(this, id, this.owner, token || undefined, ttl)
+    const lock = new Lock(this, id, this.owner, token || undefined)
     lock.acquiredOnAttempt = attempts
     lock.acquireDelay = waited
     // A request reports the end of its lock itself.
@@ -338,7 +336,7 @@ class Extend extends Change {
 
 /** Frees a lock, no matter who holds it. */
 class ForceRelease extends Call {
-  operation = OPERATIONS.FORCE
+  operation = OPERATIONS.FORCE_RELEASE
 
   done() {
     return true
@@ -347,7 +345,7 @@ class ForceRelease extends Call {
 
 /** Waits until Redis has been told what cancelled calls had. */
 class AwaitRollbacks extends Call {
-  operation = OPERATIONS.UNDONE
+  operation = OPERATIONS.AWAIT_ROLLBACKS
 
   fail() {
     this.resolve()

@@ -5,7 +5,7 @@
 const { Call } = require('./calls.js')
 const { performance } = require('../runtime/clock.js')
 const { Lock } = require('./lock.js')
-const { OPERATIONS } = require('../binding/submission-queue.js')
+const { OPERATIONS } = require('../binding/protocol.js')
 
 /** Finds out who holds a lock. */
 class Read extends Call {
@@ -13,9 +13,8 @@ class Read extends Call {
   asked = performance.now()
 
   held(id, owner, left, token) {
-    const ttl = left - (performance.now() - this.asked)
-    const lock = new Lock(this, id, owner, token || undefined, ttl)
-    Lock.isOfAnother(lock)
+    const lock = new Lock(this, id, owner, token || undefined)
+    Lock.setSnapshot(lock, left - (performance.now() - this.asked))
     return lock
   }
 }

@@ -32,27 +32,27 @@ class Lock {
   #id
   #token
   #isReleased = false
-  #isOfAnother = false
-  /** When its time is over, on a clock that may stand still while the machine sleeps, and on one that may be set. */
-  #ends
-  #endsByDate
-  /** How long that was when it was last set, in milliseconds; Infinity if it is renewed. */
-  #ttl
+  /**
+   * Set only for a snapshot: a lock that `getAcquiredLock` has read from Redis, and for which Rust may
+   * have no lease. Holds its expiry by two clocks, because the monotonic clock may stop during system
+   * sleep and the wall clock may be adjusted.
+   *
+   * @type {{ monotonic: number, wall: number } | undefined}
+   */
+  #snapshot
   #controller
 
   /**
    * @param {import('./calls.js').Call} call   that found it; the reference to its locker keeps that alive
    * @param {number} [token]   its fencing token
-   * @param {number} [ttl]   how long it can be held at most, in milliseconds
    */
-  constructor({ manager, locker, name, resource, key }, id, owner, token, ttl = 0) {
+  constructor({ manager, locker, name, resource, key }, id, owner, token) {
     this.#manager = manager
     this.#locker = locker
     this.#name = name
     this.#resource = resource
     this.#id = id
     this.#token = token
-    this.#left = ttl
     this.key = key
     this.id = id
     this.owner = owner
@@ -83,17 +83,20 @@ class Lock {
     if (milliseconds < MIN_TTL) {
       lock.#isReleased = true
       untrack(lock)
-    } else if (lock.#left < Infinity) {
-      const left = engine.remaining(lock.#locker.number, lock.#id)
-      // One of our own that the core has forgotten stays lost: nobody would tell of its end.
-      if (left > 0) lock.#left = left
-      else if (lock.#isOfAnother) lock.#left = milliseconds - (performance.now() - asked)
+    } else if (lock.#snapshot) {
+      const leased = engine.remaining(lock.#locker.number, lock.#id)
+      Lock.setSnapshot(lock, leased > 0 ? leased : milliseconds - (performance.now() - asked))
     }
   }
 
-  /** Marks a lock that was looked up: only what Redis said then is known, and not how it ends. */
-  static isOfAnother(lock) {
-    lock.#isOfAnother = true
+  /**
+   * Marks a lock as a snapshot from Redis. It has a remaining time, but no state and no signal.
+   *
+   * @param {Lock} lock
+   * @param {number} remaining   in milliseconds
+   */
+  static setSnapshot(lock, remaining) {
+    lock.#snapshot = { monotonic: performance.now() + remaining, wall: Date.now() + remaining }
   }
 
   /** Ends renewal, and lets Rust drop its record, when the lock object is garbage-collected. */
@@ -120,24 +123,27 @@ class Lock {
 
   get remaining() {
     if (this.#isReleased) return 0
-    if (this.#isOfAnother) return Math.max(0, this.#left)
+    if (this.#snapshot) {
+      const { monotonic, wall } = this.#snapshot
+      return Math.max(0, Math.min(monotonic - performance.now(), wall - Date.now()))
+    }
     this.#rely()
     return engine.remaining(this.#locker.number, this.#id)
   }
 
   get state() {
     if (this.#isReleased) return 'released'
-    if (this.#isOfAnother) return undefined
+    if (this.#snapshot) return undefined
     this.#rely()
     const state = engine.state(this.#locker.number, this.#id)
     if (state !== 'unknown') return state
-    // It was released by its id, or it ended so long ago that nobody remembers how: at least for its ttl, a loss is known.
-    this.#isReleased = this.#left > -this.#ttl
-    return this.#isReleased ? 'released' : 'lost'
+    // While this object exists, Rust drops the record only on a release, such as one by id.
+    this.#isReleased = true
+    return 'released'
   }
 
   get signal() {
-    if (this.#isOfAnother) return undefined
+    if (this.#snapshot) return undefined
     this.#controller ??= this.#watch()
     const { signal } = this.#controller
     // The event loop may have been blocked since the lease ended, unnoticed.
@@ -173,17 +179,6 @@ class Lock {
       () => {},
       () => {},
     )
-  }
-
-  /** How many milliseconds it has left, as far as known here; Infinity while it is renewed. */
-  get #left() {
-    return Math.min(this.#ends - performance.now(), this.#endsByDate - Date.now())
-  }
-
-  set #left(milliseconds) {
-    this.#ttl = Math.max(this.#ttl ?? 0, milliseconds)
-    this.#ends = performance.now() + milliseconds
-    this.#endsByDate = Date.now() + milliseconds
   }
 
   /** Has its process hear if it is taken away, also if its client was closed and opened again. */

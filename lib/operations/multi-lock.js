@@ -3,7 +3,7 @@
 const { contextBoundController } = require('./abort.js')
 const { callbackOrPromise, assertCallback } = require('./callback.js')
 const { Acquire } = require('./calls.js')
-const { OPERATIONS } = require('../binding/submission-queue.js')
+const { OPERATIONS } = require('../binding/protocol.js')
 const { describeValue } = require('../format/redact.js')
 
 /** An acquire of a list of resources: all of them, or none. A list of one is sent as a plain acquire, which every backend has. */
@@ -16,7 +16,8 @@ class MultiAcquire extends Acquire {
   /** @param {string[]} resources */
   constructor(manager, resources, owner, request) {
     super(manager, '', owner, request)
-    if (resources.length > 1) this.operation = request.inTurn ? OPERATIONS.IN_TURN : OPERATIONS.ALL
+    if (resources.length > 1)
+      this.operation = request.inTurn ? OPERATIONS.ACQUIRE_SEQUENTIALLY : OPERATIONS.ACQUIRE_ALL
     this.resource = resources
     this.key = resources.map((resource) => manager.keyOf(resource))
   }

@@ -10,7 +10,7 @@ const { closed } = require('../errors.js')
 const { describeValue } = require('../format/redact.js')
 const { limitError } = require('../operations/limits.js')
 const { Lock } = require('../operations/lock.js')
-const { OPERATIONS } = require('../binding/submission-queue.js')
+const { OPERATIONS } = require('../binding/protocol.js')
 const { sanitize } = require('../format/sanitize.js')
 const { End } = require('./loss-monitor.js')
 const { WebLock } = require('./lock.js')
@@ -49,7 +49,7 @@ async function request(manager, args) {
     if (lock !== false) {
       entry.lock = lock
       const work = () => hold(manager, entry, callback)
-      return await Lock.whereIs(lock).locker.during(lock.id, work)
+      return await Lock.whereIs(lock).locker.during(work)
     }
     if (!ifAvailable) throw new DOMException(`'${sanitize(name)}' is still taken`, 'TimeoutError')
   } finally {

@@ -24,6 +24,7 @@ use super::commands;
 use super::commands::Command;
 use super::environment::Environment;
 use super::outcome::Outcome;
+use super::protocol::SUBMISSION_FIELDS;
 use super::runtime;
 use super::submission;
 use super::submission::Submissions;
@@ -73,7 +74,7 @@ impl Bridge {
     /// Starts `count` calls, whose numbers and texts `lib/binding/submission-queue.js` wrote.
     fn submit(&self, env: &Env, count: u32, texts: String) {
         let memory = self.memory.borrow();
-        let numbers = &memory.submitted[..count as usize * submission::FIELDS];
+        let numbers = &memory.submitted[..count as usize * SUBMISSION_FIELDS];
         self.environment.mailbox.expect(env, count);
         if let Err(error) = commands::start() {
             for call in submission::calls(numbers) {

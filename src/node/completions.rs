@@ -36,6 +36,8 @@ pub type Waker = ThreadsafeFunction<(), (), (), Status, false>;
 /// The mailbox of one JavaScript environment.
 pub struct CompletionQueue {
     waker: Waker,
+    /// Dangling once the environment has ended.
+    alive: Weak<()>,
     contents: Mutex<Contents>,
     /// How many calls JavaScript waits for; while there are any, the process stays alive.
     pending: AtomicU32,
@@ -86,9 +88,10 @@ impl Contents {
 
 impl CompletionQueue {
     /// A mailbox whose environment `waker` wakes. The waker alone does not keep its event loop alive.
-    pub fn new(env: &Env, waker: Waker) -> Arc<Self> {
+    pub fn new(env: &Env, waker: Waker, alive: Weak<()>) -> Arc<Self> {
         let mailbox = CompletionQueue {
             waker,
+            alive,
             contents: Mutex::default(),
             pending: AtomicU32::new(0),
             quiet: Notify::new(),
@@ -224,6 +227,10 @@ impl CompletionQueue {
 
     /// Notes how a call ended, for JavaScript to hear of.
     pub fn complete(self: &Arc<Self>, call: u32, outcome: Outcome) {
+        if let Outcome::Granted(grant) = &outcome {
+            // Done here, on the tokio thread, so that it costs the JavaScript thread nothing.
+            grant.retain_for(&self.alive);
+        }
         let mut mailbox = lock(&self.contents);
         let mut outcome = if mailbox.cancelled.remove(&call) {
             outcome.give_back();

@@ -2,10 +2,11 @@
 //! string, because making an object per call costs more than the whole round trip.
 
 use std::iter::{once, zip};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::operation::NativeOperation;
+use super::protocol::{COMPLETION_FIELDS as FIELDS, end_code, outcome as code};
 use super::runtime;
 use crate::backend::redis::handshake::credentials::Shown;
 use crate::backend::{AnyBackend, Holder, Mode, Token};
@@ -16,29 +17,6 @@ use crate::lease::table::{End, LeaseSummary, Renewal};
 use crate::locker::{Lock, Locker};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
-
-/// The numbers of one completion: the call's number, the outcome (from 10 on it ends no call), three
-/// values, and the lengths of four texts in UTF-16 units, −1 for a text that is absent.
-/// `lib/binding/engine.js` reads them.
-pub const FIELDS: usize = 9;
-
-/// The outcomes, as `lib/binding/engine.js` numbers them.
-mod code {
-    pub const GRANTED: u8 = 1;
-    pub const NO: u8 = 2;
-    pub const YES: u8 = 3;
-    pub const HELD: u8 = 4;
-    pub const FREE: u8 = 5;
-    pub const CANCELLED: u8 = 6;
-    pub const FAILED: u8 = 7;
-    pub const MODE: u8 = 8;
-    pub const TEXT: u8 = 9;
-    pub const ASK: u8 = 10;
-    pub const ENDED: u8 = 11;
-    pub const NOTICE: u8 = 13;
-    pub const EVENT: u8 = 14;
-    pub const PART: u8 = 15;
-}
 
 /// The end of one call.
 pub struct Completion {
@@ -123,6 +101,11 @@ impl Granted {
             self.locks().for_each(|lock| self.locker.leases().stop_renewal(&lock.id));
         }
         Granted { renewal, ..self }
+    }
+
+    /// Keeps the lease records for the lock objects that `thread` is going to create.
+    pub fn retain_for(&self, thread: &Weak<()>) {
+        self.locks().for_each(|lock| self.locker.leases().retain_for(&lock.id, thread));
     }
 
     /// JavaScript gets the locks now.
@@ -262,21 +245,13 @@ impl Completion {
                 message = certificates.map(|byte| format!("{byte:02x}")).collect();
                 let certificates = host.map(|_| &*message);
                 let provider = f64::from(*provider);
-                (code::ASK, [provider, 0.0, 0.0], [host, certificates, None, None])
+                (code::PROVIDER_REQUEST, [provider, 0.0, 0.0], [host, certificates, None, None])
             }
-            Outcome::Ended(end) => {
-                // In the order of `ended` in `lib/binding/engine.js`.
-                let kind = match end {
-                    End::Released => 0.0,
-                    End::Revoked => 1.0,
-                    End::Expired => 2.0,
-                };
-                (code::ENDED, [kind, 0.0, 0.0], [None; 4])
-            }
+            Outcome::Ended(end) => (code::ENDED, [f64::from(end_code(*end)), 0.0, 0.0], [None; 4]),
             Outcome::Notice(notice) => {
                 message = notice.to_string();
                 (
-                    code::NOTICE,
+                    code::WARNING,
                     [0.0; 3],
                     [Some(notice.code()), Some(&message), Some(notice.advice()), None],
                 )

@@ -6,7 +6,7 @@
 //! advance.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use rustc_hash::FxBuildHasher;
@@ -44,6 +44,15 @@ const MOMENT: Duration = Duration::from_millis(20);
 
 /// The most locks to look at before the table is unlocked.
 const MOST_LOOKS: usize = 1024;
+
+/// What happens to the locks of a manager when it is closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClosePolicy {
+    /// The locks expire with their TTL. Scoped locks are still renewed, until their work ends.
+    Expire,
+    /// All locks whose lease is still valid are released.
+    Release,
+}
 
 /// The locks this process holds, by id.
 #[derive(Debug, Default)]
@@ -248,8 +257,11 @@ impl Leases {
         let past = self.change(id, |entry, now| {
             (entry.key == *key).then(|| {
                 entry.hold.released(answer, now);
-                // Or else it would be taken for lost.
-                let is_remembered = !answer.is_executed() || entry.seems_expired(now);
+                if answer.is_executed() {
+                    // The lock object is no longer tracked, so `forget` may never be called.
+                    entry.handle = Weak::new();
+                }
+                let is_remembered = !answer.is_executed() || entry.outlives_release(now);
                 (entry.summary(), is_remembered)
             })
         });
@@ -269,6 +281,27 @@ impl Leases {
         self.table().by_id.remove(id);
     }
 
+    /// Keeps the record of a lock for its lock object: until the lock is released, [`forget`](Self::forget)
+    /// is called, or `thread` is dropped. So an object without a record has been released, never lost.
+    pub fn retain_for(&self, id: &str, thread: &Weak<()>) {
+        if let Some(entry) = self.table().by_id.get_mut(id) {
+            entry.handle = thread.clone();
+        }
+    }
+
+    /// Stops renewing the locks of a group whose manager is closing, and returns the keys and ids of
+    /// the locks to release.
+    pub fn close_group(&self, group: u64, policy: ClosePolicy) -> Vec<(SharedStr, SharedStr)> {
+        let releases = policy == ClosePolicy::Release;
+        let mut locks = self.open(|entry| entry.group == group && (releases || !entry.is_scoped()));
+        locks.retain(|(_, id)| {
+            self.stop_renewal(id);
+            // An expired lock is not released: another process may have extended it.
+            releases && !self.remaining(id).is_zero()
+        });
+        locks
+    }
+
     /// Renews a lock no more.
     pub fn stop_renewal(&self, id: &SharedStr) {
         self.change(id, |entry, _| entry.hold.renew_until(None));
@@ -286,6 +319,7 @@ impl Leases {
             let is_dropped = entry.hold.is_held(now) && entry.hold.is_renewed();
             entry.deliver(None, now);
             entry.is_unreferenced = true;
+            entry.handle = Weak::new();
             is_dropped.then(|| entry.key.clone())
         });
         if let Some(key) = dropped.flatten() {

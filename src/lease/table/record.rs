@@ -11,7 +11,7 @@ use crate::backend::{SharedStr, Token};
 use crate::clock::BootInstant;
 use crate::lease::Grant;
 use crate::lease::expiry::TtlUpdate;
-use crate::lease::state::{End, Lease};
+use crate::lease::state::{End, Lease, State};
 
 /// How long the record of an unreferenced lock outlives its lease. Another process may have extended the lock,
 /// and a delayed grant message must not roll it back.
@@ -87,8 +87,8 @@ pub struct Entry {
     pub is_unreferenced: bool,
     /// When its caller got it.
     granted: Instant,
-    /// When the ttl that its caller asked for is over.
-    first_end: BootInstant,
+    /// Alive as long as the thread that has the lock object. Dangling if there is no such object.
+    pub handle: Weak<()>,
     /// How it is renewed, or was.
     renewal: Option<Renewal>,
 }
@@ -113,7 +113,7 @@ impl Entry {
             is_detached: false,
             is_unreferenced: false,
             granted,
-            first_end: grant.since + grant.ttl,
+            handle: Weak::new(),
             renewal,
         }
     }
@@ -180,9 +180,10 @@ impl Entry {
         LeaseSummary { token: self.token, held: Some(self.age()) }
     }
 
-    /// Whether its time is over for whoever has its handle and does not know that it was extended.
-    pub fn seems_expired(&self, now: BootInstant) -> bool {
-        self.renewal.is_none() && self.first_end <= now
+    /// Whether the record outlives a successful release. A lock without renewal that had already
+    /// expired keeps reporting `lost`, although the backend still had it.
+    pub fn outlives_release(&self, now: BootInstant) -> bool {
+        self.renewal.is_none() && self.hold.state(now) == State::Lost
     }
 
     /// Whether its record can be dropped at once: Redis no longer has it, and nobody can read its state.
@@ -190,17 +191,16 @@ impl Entry {
         self.is_unreferenced && self.hold.ended() == Some(End::Revoked)
     }
 
-    /// Whether nobody may ask about it any more. An extension may come in time though the lease is over,
-    /// and an answer may take as long as the ttl. Whoever has its handle takes a lock that nobody remembers
-    /// for released until twice its ttl after they got it, and the event loop may have been busy then. But
-    /// nobody can know in advance how a lock ends that is renewed, so that is remembered while somebody has
-    /// its handle.
+    /// Whether the record can be dropped. It is kept while the program has the lock object, which
+    /// reads its state from here. It is also kept for twice the TTL after the lease: a delayed extension
+    /// may still succeed, and its reply may take as long as the TTL.
     pub fn is_past_retention(&self, now: BootInstant) -> bool {
         let mut retention = 2 * self.hold.longest_ttl();
         if self.is_unreferenced {
             retention = retention.min(UNREFERENCED_RETENTION);
         }
         self.hold.valid_until() + retention <= now
+            && self.handle.strong_count() == 0
             && self.renewal.as_ref().is_none_or(|renewal| renewal.holder.strong_count() == 0)
     }
 }

@@ -78,3 +78,51 @@ async fn whoever_looks_after_the_locks_is_woken_only_by_one_that_is_due_before_t
     add(&holds, "third", short);
     assert!(holds.changed().now_or_never().is_some(), "it is due earlier");
 }
+
+/// Adds a lock with a TTL of one second that is not renewed.
+fn add_unrenewed(holds: &Leases, id: &str) -> SharedStr {
+    let grant = Grant { token: None, since: BootInstant::now(), ttl: Duration::from_secs(1) };
+    holds.add(&id.into(), Entry::new("key".into(), &grant, tokio::time::Instant::now(), 0, None));
+    id.into()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_lock_keeps_its_record_as_long_as_its_object_and_thread_exist() {
+    let (holds, thread, worker) = (Leases::default(), Arc::new(()), Arc::new(()));
+    let ids = ["kept", "collected", "released", "of worker"].map(|id| add_unrenewed(&holds, id));
+    for (id, thread) in ids.iter().zip([&thread, &thread, &thread, &worker]) {
+        holds.retain_for(id, &Arc::downgrade(thread));
+    }
+    tokio::time::advance(Duration::from_secs(3600)).await;
+
+    holds.forget(&ids[1]);
+    holds.with_lease(&"key".into(), &ids[2], Lease::releasing);
+    holds.released(&"key".into(), &ids[2], UpdateOutcome::Executed);
+    drop(worker);
+    holds.table().sweep(BootInstant::now());
+
+    let expected = [State::Lost, State::Unknown, State::Unknown, State::Unknown];
+    assert_eq!(ids.map(|id| holds.state(&id)), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_renews_only_scoped_locks_and_releases_only_valid_ones() {
+    let (holds, thread) = (Leases::default(), Arc::new(()));
+    add_unrenewed(&holds, "expired");
+    let ids = [("plain", false), ("scoped", true)].map(|(id, is_scoped)| {
+        let id = add(&holds, id, Duration::from_secs(30));
+        let holder = Arc::downgrade(&thread);
+        holds.deliver(&id, Some(Renewal { max_hold: None, holder, is_scoped }));
+        id
+    });
+    let renewed = || ids.each_ref().map(|id| holds.table().by_id[id].hold.is_renewed());
+    tokio::time::advance(Duration::from_secs(2)).await;
+
+    assert_eq!(holds.close_group(0, ClosePolicy::Expire), []);
+    assert_eq!(renewed(), [false, true]);
+
+    let mut released = holds.close_group(0, ClosePolicy::Release);
+    released.sort();
+    assert_eq!(released, ids.clone().map(|id| ("key".into(), id)));
+    assert_eq!(renewed(), [false, false]);
+}

@@ -1,0 +1,30 @@
+// @ts-check
+'use strict'
+
+// The numbers that JavaScript and Rust exchange. `src/node/protocol.rs` defines them.
+
+const { NativeEngine } = require('./native.js')
+
+/** @typedef {'held' | 'suspect' | 'lost' | 'released' | 'unknown'} State */
+/** @typedef {'released' | 'gone' | 'over'} End   released by the holder, revoked, or expired */
+
+/**
+ * @type {{
+ *   submissionFields: number,
+ *   completionFields: number,
+ *   operations: Record<string, number>,
+ *   outcomes: Record<string, number>,
+ *   states: State[],
+ *   ends: End[],
+ * }}
+ */
+const protocol = NativeEngine.protocol()
+
+module.exports = {
+  SUBMISSION_FIELDS: protocol.submissionFields,
+  COMPLETION_FIELDS: protocol.completionFields,
+  OPERATIONS: protocol.operations,
+  OUTCOMES: protocol.outcomes,
+  STATES: protocol.states,
+  ENDS: protocol.ends,
+}

@@ -1,0 +1,127 @@
+//! The numbers that Rust and JavaScript exchange. They are defined only here: JavaScript reads them
+//! once, through `NativeEngine.protocol()`.
+
+use std::collections::HashMap;
+
+use napi_derive::napi;
+
+use crate::lease::table::{End, State};
+
+/// Fields per submitted call: the call number, the operation, the locker number, seven values, and the
+/// lengths of two strings in UTF-16 units. `lib/binding/submission-queue.js` writes them.
+pub const SUBMISSION_FIELDS: usize = 12;
+
+/// Fields per completion: the call number, the outcome, three values, and the lengths of four strings
+/// in UTF-16 units (−1 for an absent string). `lib/binding/engine.js` reads them.
+pub const COMPLETION_FIELDS: usize = 9;
+
+/// Defines a module of constants, and a table `ALL` of their names and values.
+macro_rules! codes {
+    ($(#[$doc:meta])* mod $module:ident { $($name:ident = $value:literal,)* }) => {
+        $(#[$doc])*
+        pub mod $module {
+            $(pub const $name: u8 = $value;)*
+            pub(super) const ALL: &[(&str, u8)] = &[$((stringify!($name), $name)),*];
+        }
+    };
+}
+
+codes! {
+    /// What a submitted call does.
+    mod operation {
+        ACQUIRE = 1,
+        RELEASE = 2,
+        EXTEND = 3,
+        READ = 4,
+        MODE = 5,
+        DESCRIBE = 6,
+        FORCE_RELEASE = 7,
+        QUERY = 8,
+        ACQUIRE_ALL = 9,
+        REQUEST = 10,
+        LIST = 11,
+        ACQUIRE_SEQUENTIALLY = 12,
+        AWAIT_ROLLBACKS = 13,
+    }
+}
+
+codes! {
+    /// What a completion reports. Only the outcomes below `FIRST_NOTIFICATION` complete a call.
+    mod outcome {
+        GRANTED = 1,
+        NO = 2,
+        YES = 3,
+        HELD = 4,
+        FREE = 5,
+        CANCELLED = 6,
+        FAILED = 7,
+        MODE = 8,
+        TEXT = 9,
+        FIRST_NOTIFICATION = 10,
+        PROVIDER_REQUEST = 10,
+        ENDED = 11,
+        WARNING = 12,
+        EVENT = 13,
+        PART = 14,
+    }
+}
+
+/// The states of a lease with their names in JavaScript. The index is the number.
+const STATES: [(State, &str); 5] = [
+    (State::Held, "held"),
+    (State::Suspect, "suspect"),
+    (State::Lost, "lost"),
+    (State::Released, "released"),
+    (State::Unknown, "unknown"),
+];
+
+/// The ways in which a lease ends, with their names in JavaScript. The index is the number.
+const ENDS: [(End, &str); 3] =
+    [(End::Released, "released"), (End::Revoked, "gone"), (End::Expired, "over")];
+
+/// The number of a state: its index in [`Protocol::states`].
+pub fn state_code(state: State) -> u32 {
+    index_of(&STATES, state)
+}
+
+/// The number of an end: its index in [`Protocol::ends`].
+pub fn end_code(end: End) -> u32 {
+    index_of(&ENDS, end)
+}
+
+fn index_of<T: PartialEq>(table: &[(T, &str)], value: T) -> u32 {
+    table.iter().position(|(one, _)| *one == value).expect("every variant is listed") as u32
+}
+
+/// The definitions of this module, for JavaScript.
+#[napi(object)]
+pub struct Protocol {
+    /// [`SUBMISSION_FIELDS`].
+    pub submission_fields: u32,
+    /// [`COMPLETION_FIELDS`].
+    pub completion_fields: u32,
+    /// The [`operation`] numbers, by name.
+    pub operations: HashMap<String, u32>,
+    /// The [`outcome`] numbers, by name.
+    pub outcomes: HashMap<String, u32>,
+    /// The names of the lease states, by number.
+    pub states: Vec<String>,
+    /// The names of the ways in which a lease ends, by number.
+    pub ends: Vec<String>,
+}
+
+impl Default for Protocol {
+    fn default() -> Self {
+        let by_name = |codes: &[(&str, u8)]| {
+            codes.iter().map(|&(name, code)| (name.to_owned(), u32::from(code))).collect()
+        };
+        Protocol {
+            submission_fields: SUBMISSION_FIELDS as u32,
+            completion_fields: COMPLETION_FIELDS as u32,
+            operations: by_name(operation::ALL),
+            outcomes: by_name(outcome::ALL),
+            states: STATES.map(|(_, name)| name.to_owned()).into(),
+            ends: ENDS.map(|(_, name)| name.to_owned()).into(),
+        }
+    }
+}
