@@ -103,12 +103,13 @@ ${reasons.join('\n')}
 
 function advice({ code, message }) {
   if (code === 'ERR_DLOPEN_DISABLED') {
-    return 'Node needs --allow-addons beside --permission, and no --no-addons.'
+    return 'Node needs --allow-addons together with --permission, and must not be run with --no-addons.'
   }
-  if (named) return 'NAPI_RS_NATIVE_LIBRARY_PATH names it; without that, dist-lock takes its own.'
+  if (named)
+    return 'NAPI_RS_NATIVE_LIBRARY_PATH points to it; unset that to use the addon of dist-lock.'
   return /GLIBC_/.test(message)
     ? 'It was built on a newer system: build it here, or with "npm run package", for glibc 2.17 or newer.'
-    : 'It may be from another machine, image or version: install dist-lock anew, here.'
+    : 'It may be from another machine, image or version: reinstall dist-lock on this machine.'
 }
 
 function missing() {
@@ -124,8 +125,8 @@ function missing() {
   if (optionalDependencies?.[name]) {
     return `${looked}
 - It is an optional dependency: install without --no-optional and --omit=optional.
-- node_modules from another system (Alpine is musl, Debian is gnu) lacks it, and so may, by a fault
-  of npm, what is installed with a package-lock.json from there: delete both, and npm install here.
+- node_modules from another system (Alpine is musl, Debian is gnu) lacks it. Because of an npm bug,
+  so may an install from that system's package-lock.json: delete both, and npm install here.
 - Or add it by name: npm install ${name}@${version}`
   }
   if (peerDependencies?.[name]) {

@@ -33,7 +33,8 @@ function callProvider(native, request, number, host, certificates) {
 async function askForCredentials(native, request, number) {
   try {
     const credentials = providers.get(number)?.deref()
-    if (!credentials) throw new Error('the manager whose function gave them is gone')
+    if (!credentials)
+      throw new Error('the manager that owns the credentials provider no longer exists')
     const said = (await credentials()) ?? {}
     // Without this, a password alone would mean to log in as nobody.
     if (typeof said !== 'object') {
@@ -52,7 +53,7 @@ function askAbout(native, request, number, host, certificates) {
   let refusal
   try {
     const judge = providers.get(number)?.deref()
-    if (!judge) throw new Error('the client that judges certificates is gone')
+    if (!judge) throw new Error('the client that owns `checkServerIdentity` no longer exists')
     judge(host, Buffer.from(certificates, 'hex'))
   } catch (error) {
     refusal = messageOf(error)

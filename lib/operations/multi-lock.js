@@ -152,13 +152,13 @@ function settled(promises) {
 
 /** Throws a `TypeError` unless these are distinct names. */
 function checkResources(resources) {
-  const expected = 'Expected the resources to be names, each once'
+  const expected = 'Expected the resources to be distinct names'
   if (resources.length === 0) throw new TypeError(`${expected}; got none`)
   const wrong = resources.find((resource) => typeof resource !== 'string' || resource === '')
   if (resources.includes(wrong)) throw new TypeError(`${expected}; got ${describeValue(wrong)}`)
   // As UTF-8, which has no halves of characters: names that differ only in those are one key.
   const names = new Set(resources.map((resource) => Buffer.from(resource).toString()))
-  if (names.size < resources.length) throw new TypeError(`${expected}; got one twice`)
+  if (names.size < resources.length) throw new TypeError(`${expected}; got a duplicate`)
 }
 
 module.exports = { MultiAcquire, all, checkResources, settled }

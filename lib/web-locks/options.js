@@ -31,9 +31,9 @@ function requestOptions(manager, options) {
   }
 
   if (steal && ifAvailable) throw notSupported('`steal` and `ifAvailable` exclude each other')
-  if (steal && mode !== 'exclusive') throw notSupported("`steal` takes `mode: 'exclusive'`")
+  if (steal && mode !== 'exclusive') throw notSupported("`steal` requires `mode: 'exclusive'`")
   if (signal && (steal || ifAvailable)) {
-    throw notSupported('`signal` is for requests that may have to wait')
+    throw notSupported('`signal` cannot be combined with `steal` or `ifAvailable`')
   }
   const isLimited = permits !== undefined
   if (isLimited && (steal || givenMode !== undefined)) {

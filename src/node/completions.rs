@@ -199,7 +199,7 @@ impl CompletionQueue {
         provider: u32,
         shown: Option<Shown>,
     ) -> Result<Option<Login>> {
-        let gone = || Error::Unreachable(Cause::new("the thread that has to be asked ended"));
+        let gone = || Error::Unreachable(Cause::new("the thread that owns the callback has ended"));
         self.request(provider, shown).await.unwrap_or_else(|_| Err(gone()))
     }
 

@@ -166,7 +166,7 @@ impl ConnectionSettings {
             (_, _, None, Some(host), Some(port)) => {
                 Target::Server(Address { host, port, family: self.family }.read())
             }
-            _ => return Err(napi::Error::from_reason("neither `path` nor `host` and `port`")),
+            _ => return Err(napi::Error::from_reason("expected `path`, or `host` and `port`")),
         };
         let redis = Redis {
             target,
@@ -248,7 +248,7 @@ fn version(name: Option<String>) -> napi::Result<Option<Version>> {
         None => Ok(None),
         Some("TLSv1.2") => Ok(Some(Version::Tls12)),
         Some("TLSv1.3") => Ok(Some(Version::Tls13)),
-        Some(other) => Err(napi::Error::from_reason(format!("no version of TLS: {other:?}"))),
+        Some(other) => Err(napi::Error::from_reason(format!("unknown TLS version: {other:?}"))),
     }
 }
 
@@ -279,9 +279,9 @@ impl Callback for Asked {
         Box::pin(async move {
             match mailbox {
                 Some(mailbox) => mailbox.ask(provider, shown).await,
-                None => {
-                    Err(Error::Unreachable(Cause::new("the thread that has to be asked ended")))
-                }
+                None => Err(Error::Unreachable(Cause::new(
+                    "the thread that owns the callback has ended",
+                ))),
             }
         })
     }
