@@ -1,159 +1,191 @@
-//! When the store may end a lock. Steps that set its ttl may overlap, fail, or lose their answer, so there can
-//! be several possible ends.
+//! Expiry bounds: the times at which the backend may expire a lock. TTL updates can overlap, fail
+//! or lose their reply, so several expiry times may be possible at once.
 //!
-//! Each step adds a possible end before it is sent. A refusal, or a request that was never sent, takes it back; a
-//! lost answer does not. An answer leaves only its own end, and those of steps that overlapped, since nobody knows
-//! which came last. If one of those did, it came after the answered step was sent, and its end counts from then.
-//! The same goes for a step whose connection broke a moment before: a proxy may hold it, and pass it on. Where most of
-//! several stores decide, it goes for every step, since one of them may have lost it.
+//! Invariants:
+//!
+//! - Each update adds a possible expiry before it is sent. The expiry is removed if the update is
+//!   rejected or never sent, but not if its reply is lost.
+//! - A reply leaves only the expiry of its own update and those of overlapping updates, whose order
+//!   of execution is unknown. If an overlapping update ran last, it ran after the confirmed update
+//!   was sent, so its TTL counts from that time.
+//! - An update whose connection broke shortly before also counts as overlapping, because a proxy
+//!   may still forward it. With a quorum, this applies to every update, because one node may have
+//!   lost its connection.
 
 use std::time::Duration;
 
 use crate::clock::BootInstant;
 
-/// How much later a step may be carried out whose connection has broken.
-const LATE: Duration = Duration::from_secs(1);
+/// How long after its connection broke an update may still be executed.
+const MAX_EXECUTION_DELAY: Duration = Duration::from_secs(1);
 
-/// The possible ends of a lock in the store.
+/// The possible expiry times of one lock in the backend.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ExpiryBounds {
-    /// Of the steps that were surely carried out, the one that was sent last.
-    known: Sent,
-    /// Those that may have been carried out after it, or may be yet.
-    others: Vec<Sent>,
-    /// Counts the steps and their answers.
+    /// The confirmed update that was sent last.
+    confirmed: SentUpdate,
+    /// The updates that may have been executed after `confirmed`, or may still be.
+    others: Vec<SentUpdate>,
+    /// A logical clock that numbers the updates and their completions.
     events: u32,
 }
 
-/// A step that sets the ttl in the store.
+/// A request that sets the TTL of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TtlUpdate {
-    /// Larger than the numbers of all earlier steps for the same lock.
+    /// Larger than the numbers of all earlier updates of the same lock.
     pub number: u32,
-    /// The new ttl.
+    /// The new TTL.
     pub ttl: Duration,
-    /// A moment before it is sent.
+    /// A time just before the request is sent.
     pub sent_at: BootInstant,
-    /// Why it is sent.
+    /// Why the update is sent.
     pub purpose: Purpose,
 }
 
-/// Why the ttl is set.
+/// Why the TTL is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// The holder asked for this ttl.
+    /// The holder requested this TTL.
     Extends,
-    /// The lock is to last so long at least. However late this step is carried out, it undoes no extension.
+    /// Sets a minimum TTL, so a delayed renewal can never undo an extension.
     Renews,
-    /// The holder has asked for a shorter ttl, and a step with the longer one may have come last: that is taken back.
+    /// Restores a shorter TTL that the holder requested, because an update with a longer TTL may
+    /// have run last.
     Corrects,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Sent {
-    step: TtlUpdate,
-    /// The number of its answer; zero while it is under way.
-    answer: u32,
-    /// When it was clear that it has none.
+struct SentUpdate {
+    update: TtlUpdate,
+    /// The logical time at which the update completed; zero while it is in flight.
+    completed: u32,
+    /// When its reply was found to be lost.
     lost: Option<BootInstant>,
-    /// Whether most of several stores have carried it out, so that only the others may do so yet.
-    is_done_by_most: bool,
+    /// Whether a quorum has executed it, so that only the remaining nodes may still do so.
+    is_executed_by_quorum: bool,
 }
 
-impl Sent {
-    /// Whether it may be carried out after a `later` step that was answered.
-    fn may_be_late(&self, later: &TtlUpdate) -> bool {
-        self.lost.is_some_and(|lost| later.sent_at < lost + LATE)
+impl SentUpdate {
+    /// Whether this update may still be executed after the confirmed update `later`.
+    fn may_run_after(&self, later: &TtlUpdate) -> bool {
+        self.lost.is_some_and(|lost| later.sent_at < lost + MAX_EXECUTION_DELAY)
     }
 }
 
 impl ExpiryBounds {
-    /// A lock that was granted for `ttl`, no earlier than `since`.
+    /// The bounds of a lock that was granted for `ttl`, no earlier than `since`.
     pub fn new(ttl: Duration, since: BootInstant) -> Self {
-        let step = TtlUpdate { number: 0, ttl, sent_at: since, purpose: Purpose::Extends };
+        let update = TtlUpdate { number: 0, ttl, sent_at: since, purpose: Purpose::Extends };
         ExpiryBounds {
-            known: Sent { step, answer: 1, lost: None, is_done_by_most: false },
+            confirmed: SentUpdate {
+                update,
+                completed: 1,
+                lost: None,
+                is_executed_by_quorum: false,
+            },
             others: Vec::new(),
             events: 1,
         }
     }
 
-    /// The earliest moment that is so long after the step that counts.
+    /// The minimum of start time plus `after(update)` over all updates that may have run last.
     pub fn earliest(&self, after: impl Fn(&TtlUpdate) -> Duration) -> BootInstant {
-        let known = self.known.step;
-        // If another one counts, it was carried out after the known one was sent.
-        let other = |other: &Sent| other.step.sent_at.max(known.sent_at) + after(&other.step);
-        self.others.iter().map(other).fold(known.sent_at + after(&known), BootInstant::min)
+        let confirmed = self.confirmed.update;
+        // If another update ran last, it ran after the confirmed one was sent.
+        let other =
+            |other: &SentUpdate| other.update.sent_at.max(confirmed.sent_at) + after(&other.update);
+        self.others.iter().map(other).fold(confirmed.sent_at + after(&confirmed), BootInstant::min)
     }
 
-    /// A moment after which it was surely ours.
+    /// When the last confirmed update was sent. The lock was certainly ours at some point after
+    /// that.
     pub fn known_since(&self) -> BootInstant {
-        self.known.step.sent_at
+        self.confirmed.update.sent_at
     }
 
-    /// From when on another step can tell if the lock has this `ttl`, if only that can.
+    /// The time from which a new update can establish that the lock has this `ttl`. Returns `None`
+    /// if no such update is needed.
     pub fn unsure_until(&self, ttl: Duration) -> Option<BootInstant> {
-        let TtlUpdate { number, sent_at: sent, ttl: known, .. } = self.known.step;
-        // A few of several stores cannot make it last longer.
-        let is_harmless =
-            |other: &Sent| other.is_done_by_most && other.answer <= number && other.step.ttl > ttl;
-        let differs = |other: &&Sent| other.step.ttl != ttl && !is_harmless(other) || known != ttl;
-        let others = self.others.iter().filter(|other| other.answer > 0).filter(differs);
-        let lost = |other: &Sent| other.lost.filter(|_| other.answer <= number);
-        others.map(|other| lost(other).map_or(sent, |lost| lost + LATE)).min()
+        let TtlUpdate { number, sent_at: sent, ttl: confirmed, .. } = self.confirmed.update;
+        // A minority of quorum nodes cannot make the lock last longer.
+        let is_harmless = |other: &SentUpdate| {
+            other.is_executed_by_quorum && other.completed <= number && other.update.ttl > ttl
+        };
+        let differs = |other: &&SentUpdate| {
+            other.update.ttl != ttl && !is_harmless(other) || confirmed != ttl
+        };
+        let others = self.others.iter().filter(|other| other.completed > 0).filter(differs);
+        let lost = |other: &SentUpdate| other.lost.filter(|_| other.completed <= number);
+        others.map(|other| lost(other).map_or(sent, |lost| lost + MAX_EXECUTION_DELAY)).min()
     }
 
-    /// When the renewal was sent that has no answer yet.
+    /// When the renewal in flight was sent, if there is one.
     pub fn renewing_since(&self) -> Option<BootInstant> {
-        let renews = |other: &&Sent| other.answer == 0 && other.step.purpose != Purpose::Extends;
-        self.others.iter().find(renews).map(|renewal| renewal.step.sent_at)
+        let renews =
+            |other: &&SentUpdate| other.completed == 0 && other.update.purpose != Purpose::Extends;
+        self.others.iter().find(renews).map(|renewal| renewal.update.sent_at)
     }
 
-    /// Whether a step may have set more than this `ttl`, other than an extension after the one with this `number`.
+    /// Whether an update may have set a TTL above `ttl`. Extensions after the update with this
+    /// `number` are ignored.
     pub fn may_exceed(&self, ttl: Duration, number: u32) -> bool {
-        let is_wanted = |step: &TtlUpdate| step.purpose == Purpose::Extends && step.number > number;
-        let mut steps = self.others.iter().chain([&self.known]).map(|sent| &sent.step);
-        steps.any(|step| step.ttl > ttl && !is_wanted(step))
+        let is_wanted =
+            |update: &TtlUpdate| update.purpose == Purpose::Extends && update.number > number;
+        let mut updates = self.others.iter().chain([&self.confirmed]).map(|sent| &sent.update);
+        updates.any(|update| update.ttl > ttl && !is_wanted(update))
     }
 
-    /// A step that sets the ttl is sent at `sent`.
+    /// Records an update that is about to be sent, at the time `sent`.
     pub fn sending(&mut self, ttl: Duration, sent: BootInstant, purpose: Purpose) -> TtlUpdate {
-        let step = TtlUpdate { number: self.next(), ttl, sent_at: sent, purpose };
-        self.others.push(Sent { step, answer: 0, lost: None, is_done_by_most: false });
-        step
+        let update = TtlUpdate { number: self.next(), ttl, sent_at: sent, purpose };
+        self.others.push(SentUpdate {
+            update,
+            completed: 0,
+            lost: None,
+            is_executed_by_quorum: false,
+        });
+        update
     }
 
-    /// The step was carried out. `lost`: but one of several stores may do so yet, of which that is clear since then.
-    pub fn executed(&mut self, step: TtlUpdate, lost: Option<BootInstant>) {
-        self.not_executed(step);
-        let mut other = Sent { step, answer: self.next(), lost, is_done_by_most: lost.is_some() };
-        if step.sent_at >= self.known.step.sent_at {
-            std::mem::swap(&mut self.known, &mut other);
+    /// Records that `update` was executed. `lost` is set if a quorum node has not replied and may
+    /// still execute it, and is the time at which that was noticed.
+    pub fn executed(&mut self, update: TtlUpdate, lost: Option<BootInstant>) {
+        self.not_executed(update);
+        let mut other = SentUpdate {
+            update,
+            completed: self.next(),
+            lost,
+            is_executed_by_quorum: lost.is_some(),
+        };
+        if update.sent_at >= self.confirmed.update.sent_at {
+            std::mem::swap(&mut self.confirmed, &mut other);
         }
         self.others.push(other);
-        // What was answered before this step was sent, this step has changed. Of steps that
-        // overlapped, nobody knows which one came last.
+        // This update supersedes those that completed before it was sent. Overlapping updates stay,
+        // because their order is unknown.
         self.others.retain(|other| {
-            other.answer == 0 || other.answer > step.number || other.may_be_late(&step)
+            other.completed == 0 || other.completed > update.number || other.may_run_after(&update)
         });
     }
 
-    /// The step was carried out or not, or may be yet: it is clear `now` that there is no answer.
-    pub fn maybe_executed(&mut self, step: TtlUpdate, now: BootInstant) {
-        let answer = self.next();
-        let sent = self.others.iter_mut().find(|other| other.step == step);
-        sent.into_iter().for_each(|sent| (sent.answer, sent.lost) = (answer, Some(now)));
+    /// Records that the reply to `update` was lost at `now`. It may have been executed, or may
+    /// still be.
+    pub fn maybe_executed(&mut self, update: TtlUpdate, now: BootInstant) {
+        let completed = self.next();
+        let sent = self.others.iter_mut().find(|other| other.update == update);
+        sent.into_iter().for_each(|sent| (sent.completed, sent.lost) = (completed, Some(now)));
     }
 
-    /// The store has said that the step that was known to be carried out lasts only until this `end`.
+    /// Shortens the confirmed update, because the backend reported that the lock expires at `end`.
     pub fn shorten(&mut self, end: BootInstant) {
-        let step = &mut self.known.step;
-        step.ttl = step.ttl.min(end - step.sent_at);
+        let update = &mut self.confirmed.update;
+        update.ttl = update.ttl.min(end - update.sent_at);
     }
 
-    /// The step was refused or never sent.
-    pub fn not_executed(&mut self, step: TtlUpdate) {
-        self.others.retain(|other| other.step != step);
+    /// Records that `update` was rejected or never sent.
+    pub fn not_executed(&mut self, update: TtlUpdate) {
+        self.others.retain(|other| other.update != update);
     }
 
     fn next(&mut self) -> u32 {

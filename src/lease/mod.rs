@@ -1,4 +1,10 @@
-//! How long a holder may believe that it has the lock.
+//! Lease tracking: how long a holder may assume that it still owns a lock.
+//!
+//! A lease starts when the request is *sent* and ends 1 % + 2 ms before the TTL, so it always
+//! expires before the key does in Redis.
+//!
+//! [`state`] is the state machine of one lease, [`expiry`] computes its expiry bounds, and
+//! [`table`] keeps the leases of all locks and schedules their renewal.
 
 use std::time::Duration;
 
@@ -9,39 +15,38 @@ pub mod expiry;
 pub mod state;
 pub mod table;
 
-/// The share of the ttl by which two clocks may drift apart while a lock is held (1 %), as in
-/// the Redlock description, and two milliseconds for the granularity of Redis's expiry.
+/// The margin for clock drift is 1 % of the TTL, as in the Redlock description. Two more
+/// milliseconds cover the granularity of key expiry in Redis.
 const DRIFT: f64 = 0.01;
 const GRANULARITY: Duration = Duration::from_millis(2);
 
-/// The shortest ttl, in whole milliseconds, that leaves a lease.
+/// The shortest TTL, in whole milliseconds, whose lease is not empty.
 pub const SHORTEST_TTL: Duration = Duration::from_millis(3);
 
 /// A lock as it was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Grant {
-    /// Its fencing token; without a queue there are none.
+    /// The fencing token. Polling mode has none.
     pub token: Option<Token>,
-    /// A moment no later than the grant, such as when the request for it was sent.
+    /// A time no later than the grant, such as when the request was sent.
     pub since: BootInstant,
-    /// How long the store keeps the lock from then on.
+    /// How long the backend keeps the lock after `since`.
     pub ttl: Duration,
 }
 
 impl Grant {
-    /// Until when the lock is certainly held.
+    /// The time until which the lock is certainly held.
     pub fn valid_until(&self) -> BootInstant {
         self.since + validity(self.ttl)
     }
 
-    /// Whether too little of it is left for a caller to start working.
+    /// Whether too little of the lease is left for a caller to start working.
     pub fn is_nearly_expired(&self) -> bool {
         self.valid_until().remaining() <= self.ttl / 4
     }
 }
 
-/// How long a holder may believe in its lock: the ttl less a margin for clocks that run at
-/// different speeds.
+/// The duration of a lease: the TTL minus a margin for clock drift.
 pub fn validity(ttl: Duration) -> Duration {
     ttl.saturating_sub(ttl.mul_f64(DRIFT) + GRANULARITY)
 }
@@ -51,14 +56,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_shorter_than_its_ttl_by_a_hundredth_and_two_milliseconds() {
+    fn validity_is_the_ttl_minus_one_percent_and_two_milliseconds() {
         assert_eq!(validity(Duration::from_secs(30)), Duration::from_millis(29_698));
         assert_eq!(validity(Duration::from_millis(2)), Duration::ZERO);
         assert!(validity(SHORTEST_TTL) > Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_grant_is_stale_before_it_is_over() {
+    async fn a_grant_is_nearly_expired_before_it_expires() {
         let ttl = Duration::from_secs(4);
         let grant = Grant { token: None, since: BootInstant::now(), ttl };
 

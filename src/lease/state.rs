@@ -1,19 +1,24 @@
-//! What the holder of a lock may believe, and what the store is told meanwhile. `tests/model/lease.rs` goes through every
-//! order of events with these rules, and again without each of them:
+//! The state machine of one lease: what the holder may assume, and which TTL updates to send.
 //!
-//! 1. **The earliest end.** A holder relies on the earliest of all possible ends of its lock (`ends.rs`).
-//! 2. **What was told stays true.** Once somebody was told that the lease is over, no late answer brings it back.
-//! 3. **Giving back.** If a late answer says that the lock was kept all the same, it is given back; unless its
-//!    id was given out: another process may have extended it, too, and rely on that.
-//! 4. **Once more.** Where only another step can tell when the lock ends, the store is told its ttl once more.
-//! 5. **Letting go.** From when its holder releases it, nobody believes in it, and the store is told no ttl. A
-//!    release without an answer goes on in the background, so the lock counts as released.
-//! 6. **Not ours.** The store's word that the lock is not ours ends it, unless a release may be the reason.
-//! 7. **Never shorter.** A renewal takes no time away, since it may be carried out after a longer extension. Only
-//!    what its holder has shortened is shortened once more.
+//! `tests/model/lease.rs` checks every order of events with these invariants, and again with each
+//! one disabled:
 //!
-//! Those rules rely on a store that forgets nothing. What a server says that took over is [`Lease::seen`], which
-//! `tests/core/watch.rs` tests by example.
+//! 1. **Earliest expiry.** A holder relies on the earliest possible expiry of its lock
+//!    (`expiry.rs`).
+//! 2. **Expiry is final.** Once a lease was reported as expired, no delayed reply revives it.
+//! 3. **Rollback.** If a delayed reply shows that the backend kept an expired lock, the lock is
+//!    rolled back. A lock whose id was exposed is not: another process may have extended it and
+//!    rely on that.
+//! 4. **Resend.** If only a new update can establish when the lock expires, the TTL is sent again.
+//! 5. **Release.** Once a release begins, the lease is invalid and no more TTL updates are sent. A
+//!    release without a reply continues in the background, so the lock counts as released.
+//! 6. **Revocation.** A "not held" reply ends the lease, unless our own release may have caused it.
+//! 7. **Renewals never shorten.** A renewal may run after a longer extension, so it only sets a
+//!    minimum TTL. A TTL is shortened again only if the holder has shortened it.
+//!
+//! These invariants assume a backend that loses no writes. After a failover,
+//! [`Lease::finish_check`] applies what the new primary reports; `tests/core/watch.rs` tests that
+//! by example.
 
 use std::time::Duration;
 
@@ -23,43 +28,43 @@ use crate::clock::BootInstant;
 use crate::error::Result;
 use crate::retry::Backoff;
 
-/// The pause after a failed renewal; each further failure doubles it.
+/// The backoff after a failed renewal.
 const RENEWAL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 
-/// What a holder may know about its lock.
+/// The state of a lock, as its holder sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// Known to be ours.
+    /// The lock is known to be ours.
     Held,
     /// The last renewal failed or is overdue, but the lease has time left.
     Suspect,
-    /// Somebody else has it, or its lease is over.
+    /// The lock was revoked, or its lease has expired.
     Lost,
-    /// Its holder has released it, or is about to, whether the store knows that or not.
+    /// The holder has begun or finished a release. The backend may not have executed it yet.
     Released,
-    /// Not among the locks held here: released, or lost some time ago.
+    /// The table has no record of the lock: it was released, or it ended and nothing refers to it.
     Unknown,
 }
 
-/// What became of a step for a lock.
+/// The outcome of a TTL update or a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum UpdateOutcome {
-    /// It was carried out.
+    /// The request was executed.
     Executed,
-    /// Most of several stores have carried it out, and the others may do so yet.
+    /// A quorum has executed the request, and the remaining nodes may still do so.
     ExecutedByQuorum,
     /// The lock is not ours.
     NotHeld,
-    /// It was refused, or never sent.
+    /// The request was rejected or never sent.
     NotExecuted,
-    /// It was carried out, or not, or may be yet.
+    /// The request may have been executed, or may still be.
     Unknown,
 }
 
 impl UpdateOutcome {
-    /// What an answer of the store says, or the lack of one.
-    pub fn of(answer: &Result<bool>) -> Self {
-        match answer {
+    /// Classifies the result of a backend request.
+    pub fn of(result: &Result<bool>) -> Self {
+        match result {
             Ok(true) => UpdateOutcome::Executed,
             Ok(false) => UpdateOutcome::NotHeld,
             Err(error) if error.is_wrong_type() => UpdateOutcome::NotHeld,
@@ -68,61 +73,63 @@ impl UpdateOutcome {
         }
     }
 
-    /// Whether it was carried out, for all that its caller has to know.
+    /// Whether the request counts as executed for its caller.
     pub fn is_executed(self) -> bool {
         matches!(self, UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum)
     }
 }
 
-/// How a hold ended.
+/// How a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum End {
-    /// Its holder released it.
+    /// The holder released the lock.
     Released,
-    /// It is no longer ours in the store: somebody else has the lock, or nobody.
+    /// The backend reports that the lock is no longer ours: it has another holder, or none.
     Revoked,
-    /// Its lease is over.
+    /// The lease ran out.
     Expired,
 }
 
-/// A look at a lock in the store that is under way.
+/// A holder check in flight, which reads the lock from the backend.
 #[derive(Debug, Clone, Copy)]
 pub struct HolderCheck {
-    asked: BootInstant,
-    /// [`Lease::known_since`] at that moment.
+    sent_at: BootInstant,
+    /// [`Lease::known_since`] when the check was sent.
     known_since: BootInstant,
 }
 
-/// One lock that is held, or was.
+/// The lease of one lock, which may have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lease {
-    ends: ExpiryBounds,
-    /// The ttl that its holder has last set.
+    expiry: ExpiryBounds,
+    /// The TTL that the holder set last.
     ttl: Duration,
-    /// The number of the extension that set it.
+    /// The number of the extension that set `ttl`.
     extended: u32,
-    /// The longest ttl that it may have had.
+    /// The longest TTL that the lock may have had.
     longest_ttl: Duration,
-    /// Until when it is renewed, or was to be: no renewal makes it last longer.
+    /// The renewal deadline: no renewal makes the lock last beyond it. It is kept when renewal
+    /// stops.
     renewed_until: Option<BootInstant>,
-    /// Whether an extension makes it last longer than that, so that a renewal would shorten it.
+    /// Whether an extension lasts beyond `renewed_until`, so that a renewal would shorten the
+    /// lease.
     outlasts_renewal: bool,
     is_stopped: bool,
-    /// By how much its first renewal comes early.
+    /// How much earlier than usual the first renewal is due.
     early: Duration,
-    /// The pause after the last renewal, if that failed, and when it ends.
+    /// If the last renewal failed: the current backoff, and the time of the retry.
     failed: Option<(Duration, BootInstant)>,
-    /// How many releases are under way: it may be somebody else's already.
+    /// The number of releases in flight. During a release, the lock may already have a new holder.
     releases: u32,
-    /// How it ended, once somebody was told.
+    /// How the lease ended. Set when the end is first observed, and never changed.
     ended: Option<End>,
 }
 
 impl Lease {
-    /// A lock as it was granted. It is renewed until then, if at all.
+    /// The lease of a new grant. It is renewed until `renewed_until`, if that is given.
     pub fn new(grant: &Grant, renewed_until: Option<BootInstant>) -> Self {
         Lease {
-            ends: ExpiryBounds::new(grant.ttl, grant.since),
+            expiry: ExpiryBounds::new(grant.ttl, grant.since),
             ttl: grant.ttl,
             extended: 0,
             longest_ttl: grant.ttl,
@@ -136,17 +143,17 @@ impl Lease {
         }
     }
 
-    /// Until when its holder may believe in it, unless it has ended.
+    /// When the lease expires, unless it ends earlier.
     pub fn valid_until(&self) -> BootInstant {
-        self.ends.earliest(|step| validity(step.ttl))
+        self.expiry.earliest(|update| validity(update.ttl))
     }
 
-    /// For how long its holder may still believe in it.
+    /// The remaining validity; zero once the lease has ended or a release has begun.
     pub fn remaining(&self, now: BootInstant) -> Duration {
         if self.is_open() { self.valid_until() - now } else { Duration::ZERO }
     }
 
-    /// What its holder may know about it.
+    /// The state of the lock at `now`.
     pub fn state(&self, now: BootInstant) -> State {
         match self.ended {
             Some(End::Revoked | End::Expired) => State::Lost,
@@ -160,43 +167,48 @@ impl Lease {
         }
     }
 
-    /// Whether a renewal has had no answer for half the time until the next.
+    /// Whether a renewal has been in flight for half the renewal interval.
     fn is_overdue(&self, now: BootInstant) -> bool {
-        self.ends.renewing_since().is_some_and(|sent| now - sent >= period(self.ttl) / 2)
+        self.expiry
+            .renewing_since()
+            .is_some_and(|sent| now - sent >= renewal_interval(self.ttl) / 2)
     }
 
-    /// The ttl that its holder has last set, and with which it is renewed.
+    /// The TTL that the holder set last, which renewals also use.
     pub fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// How long the store may keep it at most after a step.
+    /// The longest time for which the backend may keep the lock after any update.
     pub fn longest_ttl(&self) -> Duration {
         self.longest_ttl
     }
 
-    /// A moment after which it was surely ours.
+    /// When the last confirmed request was sent. The lock was certainly ours at some point after
+    /// that.
     pub fn known_since(&self) -> BootInstant {
-        self.ends.known_since()
+        self.expiry.known_since()
     }
 
-    /// Whether its holder still believes in it, as far as the lease allows.
+    /// Whether the lease has not been marked as ended and no release is in flight. Does not check
+    /// the time.
     pub fn is_open(&self) -> bool {
         self.ended.is_none() && self.releases == 0
     }
 
-    /// Whether only another step can tell when it ends, because others overlapped.
-    fn is_unsure(&self) -> bool {
-        self.is_open() && self.ends.unsure_until(self.ttl).is_some()
+    /// Whether overlapping updates have left the expiry uncertain, so that the TTL must be sent
+    /// again.
+    fn is_expiry_uncertain(&self) -> bool {
+        self.is_open() && self.expiry.unsure_until(self.ttl).is_some()
     }
 
-    /// How it ended, once somebody was told.
+    /// How the lease ended, if its end has been observed.
     pub fn ended(&self) -> Option<End> {
         self.ended
     }
 
-    /// Somebody is told now whether its end was not told yet: if its lease is over, that is final. Whoever waits for
-    /// the end need not wait for the answer to a release.
+    /// Returns whether the lease has not ended, and marks it as expired for good if its time has
+    /// run out. This also applies during a release, so that watchers need not wait for the reply.
     pub fn is_held(&mut self, now: BootInstant) -> bool {
         if self.ended.is_none() && self.valid_until() <= now {
             self.end(End::Expired);
@@ -204,46 +216,49 @@ impl Lease {
         self.ended.is_none()
     }
 
-    /// Its `end` is certain, unless another one was told: nobody may believe in it any more.
+    /// Ends the lease. If it has already ended, the first reason is kept.
     pub fn end(&mut self, end: End) {
         self.ended.get_or_insert(end);
     }
 
-    /// The store says that it is not ours. Unless a release is under way, which may be the reason, it was lost: taken
-    /// away, if its lease is not over.
+    /// Applies a "not held" reply: the lease is revoked, or expired if its time has run out. The
+    /// reply is ignored during a release, which may have caused it.
     pub fn not_held(&mut self, now: BootInstant) {
         if self.is_open() && self.is_held(now) {
             self.end(End::Revoked);
         }
     }
 
-    /// The store is about to be asked for it.
+    /// Starts a holder check. Call this just before the lock is read from the backend.
     pub fn start_check(&self, now: BootInstant) -> HolderCheck {
-        HolderCheck { asked: now, known_since: self.known_since() }
+        HolderCheck { sent_at: now, known_since: self.known_since() }
     }
 
-    /// The store says that it is ours, and has so much time `left`. A server that took over may have missed the
-    /// step on which the lease rests; one that was answered since the look began counts for more.
-    pub fn finish_check(&mut self, look: HolderCheck, left: Duration, now: BootInstant) {
-        if look.known_since == self.known_since() && now + left < self.valid_until() {
-            self.ends.shorten(look.asked + left);
-            self.outlasts_renewal &= self.renewal_ends_before(look.asked + left);
+    /// Applies a holder check that found the lock ours, with the TTL `left`. After a failover, the
+    /// new primary may lack the update on which the lease is based. An update that was confirmed
+    /// since the check began takes precedence.
+    pub fn finish_check(&mut self, check: HolderCheck, left: Duration, now: BootInstant) {
+        if check.known_since == self.known_since() && now + left < self.valid_until() {
+            self.expiry.shorten(check.sent_at + left);
+            self.outlasts_renewal &= self.renewal_ends_before(check.sent_at + left);
         }
     }
 
-    /// Its holder is about to release it: from now on it may be somebody else's. One that is over counts as lost.
+    /// Records the start of a release; from now on the lock may have a new holder. A lease that has
+    /// already expired counts as lost.
     pub fn releasing(&mut self, now: BootInstant) {
         self.is_held(now);
         self.releases += 1;
         self.is_stopped = true;
     }
 
-    /// What became of a release. One without an answer goes on in the background, so the lock counts as released.
-    /// After a refusal it is held as before, but no longer renewed.
-    pub fn released(&mut self, answer: UpdateOutcome, now: BootInstant) {
-        // It may have begun before the lock was known to be held here.
+    /// Applies the outcome of a release. Without a reply, the release continues in the background,
+    /// so the lock counts as released. After a rejection, the lock is still held but no longer
+    /// renewed.
+    pub fn released(&mut self, outcome: UpdateOutcome, now: BootInstant) {
+        // The release may have begun before the lease was added to the table.
         self.releases = self.releases.saturating_sub(1);
-        match answer {
+        match outcome {
             UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum | UpdateOutcome::Unknown => {
                 self.end(End::Released)
             }
@@ -252,19 +267,19 @@ impl Lease {
         }
     }
 
-    /// Its holder is about to set its ttl.
+    /// Records an extension that is about to be sent.
     pub fn extending(&mut self, ttl: Duration, now: BootInstant) -> TtlUpdate {
         self.longest_ttl = self.longest_ttl.max(ttl);
-        self.ends.sending(ttl, now, Purpose::Extends)
+        self.expiry.sending(ttl, now, Purpose::Extends)
     }
 
-    /// Renews it until then, or no more.
+    /// Sets the renewal deadline. `None` stops renewal.
     pub fn renew_until(&mut self, until: Option<BootInstant>) {
         self.is_stopped = until.is_none();
         self.renewed_until = until.or(self.renewed_until);
     }
 
-    /// Whether it is renewed.
+    /// Whether the lease is being renewed automatically.
     pub fn is_renewed(&self) -> bool {
         self.is_open() && !self.is_stopped && self.renewal_ends().is_some()
     }
@@ -277,87 +292,89 @@ impl Lease {
         self.renewed_until.filter(|_| !self.outlasts_renewal)
     }
 
-    /// Brings the first renewal forward by this share of the usual time.
+    /// Brings the first renewal forward by this fraction of the renewal interval.
     pub fn stagger(&mut self, share: f64) {
-        self.early = period(self.ttl).mul_f64(share);
+        self.early = renewal_interval(self.ttl).mul_f64(share);
     }
 
-    /// When to tell the store its ttl next: at once where that alone can tell when the lock ends.
+    /// When the next TTL update is due, if any. It is due early if the expiry is uncertain.
     pub fn next(&self) -> Option<BootInstant> {
-        let unsure = self.ends.unsure_until(self.ttl).filter(|_| self.is_open());
-        if self.ends.renewing_since().is_some() || !(unsure.is_some() || self.is_renewed()) {
+        let unsure = self.expiry.unsure_until(self.ttl).filter(|_| self.is_open());
+        if self.expiry.renewing_since().is_some() || !(unsure.is_some() || self.is_renewed()) {
             return None;
         }
-        // The last renewals have less and less, but come no more often.
-        let is_cut = |step: &TtlUpdate| {
-            self.renewal_ends().is_some_and(|end| end <= step.sent_at + step.ttl)
+        // Renewals near the deadline have shrinking TTLs, but must not become more frequent.
+        let is_truncated = |update: &TtlUpdate| {
+            self.renewal_ends().is_some_and(|end| end <= update.sent_at + update.ttl)
         };
-        let ttl = |step: &TtlUpdate| if is_cut(step) { self.ttl } else { step.ttl };
-        let renewal = self.ends.earliest(|step| period(ttl(step))) - self.early;
+        let ttl = |update: &TtlUpdate| if is_truncated(update) { self.ttl } else { update.ttl };
+        let renewal = self.expiry.earliest(|update| renewal_interval(ttl(update))) - self.early;
         let planned = unsure.map_or(renewal, |until| until.min(renewal));
-        Some(self.failed.map_or(planned, |(_, pause_ends)| pause_ends))
+        Some(self.failed.map_or(planned, |(_, retry_at)| retry_at))
     }
 
-    /// Whether to do so now. It may come up to `early` ahead of time, but no more than a small part of the ttl.
+    /// Whether a TTL update is due. It may be up to `early` ahead of time, but at most a sixteenth
+    /// of the TTL.
     pub fn is_due(&self, now: BootInstant, early: Duration) -> bool {
         self.next().is_some_and(|next| next <= now + early.min(self.ttl / 16))
     }
 
-    /// The step that tells the store its ttl. `None`: it is renewed no more.
+    /// Records a renewal that is about to be sent. Returns `None` if no more renewals are needed.
     pub fn renewing(&mut self, now: BootInstant) -> Option<TtlUpdate> {
         let ttl = self.renewal_ends().map_or(self.ttl, |until| self.ttl.min(until - now));
         if ttl < Duration::from_millis(1) {
             self.renewed_until = None;
             return None;
         }
-        let is_wanted = self.is_unsure() || self.is_renewed();
-        let corrects = self.ends.may_exceed(self.ttl, self.extended);
+        let is_wanted = self.is_expiry_uncertain() || self.is_renewed();
+        let corrects = self.expiry.may_exceed(self.ttl, self.extended);
         let purpose = if corrects { Purpose::Corrects } else { Purpose::Renews };
-        is_wanted.then(|| self.ends.sending(ttl, now, purpose))
+        is_wanted.then(|| self.expiry.sending(ttl, now, purpose))
     }
 
-    /// Whether this renewal may leave no time for another one: its lease is shorter, and the next may be late.
+    /// Whether this renewal may be the last: its TTL is so short that the next one may come too
+    /// late.
     pub fn is_last(&self, renewal: TtlUpdate) -> bool {
         renewal.ttl <= self.ttl / 2
     }
 
-    /// What became of a step that sets its ttl. Returns whether the lock is held. No error is final: a renewal may
-    /// work again before the lease is over.
+    /// Applies the outcome of a TTL update, and returns whether the lock is still held. No error is
+    /// final, because a retry may succeed before the lease expires.
     pub fn update_finished(
         &mut self,
-        step: TtlUpdate,
-        answer: UpdateOutcome,
+        update: TtlUpdate,
+        outcome: UpdateOutcome,
         now: BootInstant,
     ) -> bool {
-        match answer {
-            UpdateOutcome::Executed => self.done(step, None),
-            UpdateOutcome::ExecutedByQuorum => self.done(step, Some(now)),
+        match outcome {
+            UpdateOutcome::Executed => self.confirm(update, None),
+            UpdateOutcome::ExecutedByQuorum => self.confirm(update, Some(now)),
             UpdateOutcome::NotHeld => self.not_held(now),
-            UpdateOutcome::NotExecuted => self.ends.not_executed(step),
-            UpdateOutcome::Unknown => self.ends.maybe_executed(step, now),
+            UpdateOutcome::NotExecuted => self.expiry.not_executed(update),
+            UpdateOutcome::Unknown => self.expiry.maybe_executed(update, now),
         }
-        if !answer.is_executed() && step.purpose != Purpose::Extends {
-            let pause =
-                RENEWAL_BACKOFF.next(self.failed.map_or(Duration::ZERO, |(pause, _)| pause));
-            // Towards the end of the lease, the tries come closer again: the store may be back just in time.
+        if !outcome.is_executed() && update.purpose != Purpose::Extends {
+            let backoff =
+                RENEWAL_BACKOFF.next(self.failed.map_or(Duration::ZERO, |(backoff, _)| backoff));
+            // Retry more often as the lease runs out: the backend may recover just in time.
             let longest =
                 ((self.valid_until() - now) / 3).max(RENEWAL_BACKOFF.initial).min(self.ttl / 8);
-            self.failed = Some((pause, now + pause.min(longest)));
+            self.failed = Some((backoff, now + backoff.min(longest)));
         }
         self.is_held(now)
     }
 
-    fn done(&mut self, step: TtlUpdate, lost: Option<BootInstant>) {
-        self.ends.executed(step, lost);
+    fn confirm(&mut self, update: TtlUpdate, lost: Option<BootInstant>) {
+        self.expiry.executed(update, lost);
         (self.failed, self.early) = (None, Duration::ZERO);
-        if step.purpose == Purpose::Extends && step.number > self.extended {
-            (self.extended, self.ttl) = (step.number, step.ttl);
-            self.outlasts_renewal = self.renewal_ends_before(step.sent_at + step.ttl);
+        if update.purpose == Purpose::Extends && update.number > self.extended {
+            (self.extended, self.ttl) = (update.number, update.ttl);
+            self.outlasts_renewal = self.renewal_ends_before(update.sent_at + update.ttl);
         }
     }
 }
 
-/// Locks are renewed often enough that two renewals may fail.
-fn period(ttl: Duration) -> Duration {
+/// The renewal interval. It leaves time for two renewals to fail.
+fn renewal_interval(ttl: Duration) -> Duration {
     ttl / 3
 }

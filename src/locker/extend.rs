@@ -1,4 +1,4 @@
-//! One step that sets the ttl of a lock, for a caller or for a renewal.
+//! Extending locks: `Locker::extend`, and the TTL update that extensions and renewals share.
 
 use std::sync::Arc;
 
@@ -13,80 +13,79 @@ use crate::lease::table::Leases;
 use crate::waiters::Waiters;
 
 impl<B: Backend> Locker<B> {
-    /// Sets the ttl of a lock to `milliseconds` from now. Less than any lock can have [releases](Self::release)
-    /// it: nobody could rely on the rest. Returns `false` if `id` does not hold it (any more).
+    /// Sets the TTL of a lock to `milliseconds` from now. A value below the minimum TTL
+    /// [releases](Self::release) the lock, because it would leave no lease. Returns `false` if `id`
+    /// does not hold the lock.
     pub async fn extend(&self, key: &SharedStr, id: &SharedStr, milliseconds: f64) -> Result<bool> {
-        // The store will refuse such a number, so the hold stays as it is.
-        let is_refused = !is_valid_ttl(milliseconds);
-        if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_refused {
+        // The backend will reject such a number, so the lease stays unchanged.
+        let is_rejected = !is_valid_ttl(milliseconds);
+        if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_rejected {
             return self.release(key, id).await;
         }
-        // What its holder was told stays true.
-        if self.holds.with_lease(key, id, |hold, _| hold.ended()).flatten().is_some() {
+        // The end of a lease is final.
+        if self.leases().with_lease(key, id, |lease, _| lease.ended()).flatten().is_some() {
             return Ok(false);
         }
-        // It may have been acquired over an earlier connection, and has to be renewed if an answer is lost.
+        // The lock may come from an earlier connection, and needs the renewal task if a reply is
+        // lost.
         self.look_after_holds();
-        let lasts = Ttl::Exactly(milliseconds);
-        let ttl = lasts.duration().unwrap_or_default();
+        let new_ttl = Ttl::Exactly(milliseconds);
+        let ttl = new_ttl.duration().unwrap_or_default();
         // Each attempt is recorded separately, so that the lease is renewed between attempts.
         let attempt = || async move {
-            if self.holds.with_lease(key, id, |hold, now| hold.state(now)) == Some(State::Released)
+            if self.leases().with_lease(key, id, |lease, now| lease.state(now))
+                == Some(State::Released)
             {
                 return Ok(false);
             }
-            let sets = |hold: &mut Lease, now| hold.extending(ttl, now);
-            let step = if is_refused { None } else { self.holds.with_lease(key, id, sets) };
-            let extending = PendingExtend {
-                waiters: &self.waiters,
-                leases: &self.holds,
-                key,
-                id,
-                update: step,
-            };
-            extending.execute(lasts).await
+            let start = |lease: &mut Lease, now| lease.extending(ttl, now);
+            let update = if is_rejected { None } else { self.leases().with_lease(key, id, start) };
+            let extending =
+                PendingExtend { waiters: &self.waiters, leases: self.leases(), key, id, update };
+            extending.execute(new_ttl).await
         };
         self.retry_budget().retry(attempt).await
     }
 }
 
-/// A step under way that sets the ttl of a lock. If this is dropped, nobody knows whether it was carried out.
+/// A TTL update in flight. Dropping it records the outcome as unknown.
 pub struct PendingExtend<'a, B: Backend> {
     pub waiters: &'a Arc<Waiters<B>>,
     pub leases: &'a Leases,
     pub key: &'a SharedStr,
     pub id: &'a SharedStr,
-    /// `None`: the lock is not held here, or the store will refuse.
+    /// `None` if this process does not hold the lock, or the backend will reject the TTL.
     pub update: Option<TtlUpdate>,
 }
 
 impl<B: Backend> PendingExtend<'_, B> {
-    /// Sets it. Returns whether that was done, and the lock is held.
-    pub async fn execute(mut self, lasts: Ttl) -> Result<bool> {
-        let sent = self.update.map_or_else(BootInstant::now, |step| step.sent_at);
-        // Another process that has the id may have extended it, too, and rely on that.
-        let gives_back = self.leases.is_scoped(self.id);
-        let answer = self.waiters.extend(self.key, self.id, lasts, sent).await;
-        let is_held = self.hears(self.waiters.outcome_of(&answer));
-        let is_done = answer?;
-        if is_done && !is_held && gives_back {
-            // Its holder was already told that it is lost.
-            let ttl = lasts.duration().unwrap_or_default();
+    /// Sends the update. Returns whether it was executed and the lease is still valid.
+    pub async fn execute(mut self, new_ttl: Ttl) -> Result<bool> {
+        let sent = self.update.map_or_else(BootInstant::now, |update| update.sent_at);
+        // If the id was exposed, another process may have extended the lock too, and rely on that.
+        let rolls_back = self.leases.is_scoped(self.id);
+        let result = self.waiters.extend(self.key, self.id, new_ttl, sent).await;
+        let is_held = self.record(self.waiters.outcome_of(&result));
+        let is_done = result?;
+        if is_done && !is_held && rolls_back {
+            // The lock has already been reported as lost to its holder.
+            let ttl = new_ttl.duration().unwrap_or_default();
             self.waiters.roll_back(self.key, Waiter::with_id(self.id.clone(), ttl), false);
         }
         Ok(is_done && is_held)
     }
 
-    /// Returns whether the lock is held, as far as is known here.
-    fn hears(&mut self, answer: UpdateOutcome) -> bool {
-        let Some(step) = self.update.take() else { return true };
-        let answered = |hold: &mut Lease, now| hold.update_finished(step, answer, now);
-        self.leases.with_lease(self.key, self.id, answered).unwrap_or(false)
+    /// Applies the outcome to the lease. Returns whether the lock is held, as far as this process
+    /// knows.
+    fn record(&mut self, outcome: UpdateOutcome) -> bool {
+        let Some(update) = self.update.take() else { return true };
+        let finish = |lease: &mut Lease, now| lease.update_finished(update, outcome, now);
+        self.leases.with_lease(self.key, self.id, finish).unwrap_or(false)
     }
 }
 
 impl<B: Backend> Drop for PendingExtend<'_, B> {
     fn drop(&mut self) {
-        self.hears(UpdateOutcome::Unknown);
+        self.record(UpdateOutcome::Unknown);
     }
 }

@@ -1,4 +1,4 @@
-//! What people ask about locks and their store, and how they free a lock that is in the way.
+//! Operator commands: inspecting locks and the backend, and force-releasing a lock.
 
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
@@ -11,63 +11,68 @@ use crate::backend::{Backend, Holder, Listing, Mode, SharedStr};
 use crate::error::{Error, Result};
 use crate::retry::MIN_REPLY_TIMEOUT;
 
-/// So many portions of a survey are asked for at a time: the store need not wait for us between two.
-const UNDER_WAY: usize = 3;
+/// The number of chunks of a query that are in flight at once, so that the backend is never idle
+/// between two.
+const CHUNKS_IN_FLIGHT: usize = 3;
 
 impl<B: Backend> Locker<B> {
-    /// Who holds `key` now, if anybody.
+    /// The current holder of `key`, if any.
     pub async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
         self.retry_budget().retry(|| self.backend().read(key)).await
     }
 
-    /// Tells who holds and who waits for the keys that begin with `prefix`, some at a time. Earlier
-    /// calls of this process have asked for their locks by then, and those that were aborted have left.
-    pub async fn query(&self, prefix: &str, mut tell: impl FnMut(Vec<Listing>)) -> Result<()> {
+    /// Lists the holders and waiters of all keys that begin with `prefix`, and passes them to
+    /// `emit` in chunks. It first lets earlier acquires of this process send their requests, and
+    /// aborted ones leave the queue.
+    pub async fn query(&self, prefix: &str, mut emit: impl FnMut(Vec<Listing>)) -> Result<()> {
         self.yield_to_pending_acquires().await;
         self.rollbacks_sent().await;
         let mut keys = self.retry_budget().retry(|| self.backend().names(prefix)).await?;
-        // Those of one part of the store share scripts.
+        // Keys in the same hash slot can share a script call.
         keys.sort_by_cached_key(|key| (self.backend().slot_of(key), key.clone()));
         keys.dedup();
-        let mut under_way = FuturesOrdered::new();
-        for some in chunks(&keys) {
-            under_way.push_back(self.list(some));
-            if under_way.len() == UNDER_WAY
-                && let Some(listings) = under_way.next().await
+        let mut in_flight = FuturesOrdered::new();
+        for chunk in chunks(&keys) {
+            in_flight.push_back(self.list(chunk));
+            if in_flight.len() == CHUNKS_IN_FLIGHT
+                && let Some(listings) = in_flight.next().await
             {
-                tell(listings?);
+                emit(listings?);
             }
         }
-        while let Some(listings) = under_way.next().await {
-            tell(listings?);
+        while let Some(listings) = in_flight.next().await {
+            emit(listings?);
         }
         Ok(())
     }
 
-    /// Waits until the store has been told what callers have given up; not for long, since it may say nothing.
+    /// Waits until pending rollbacks have been sent. The wait is short, because the backend may not
+    /// reply.
     pub async fn rollbacks_sent(&self) {
         let _ = timeout(MIN_REPLY_TIMEOUT, self.callers().unsent_rollbacks().closed()).await;
     }
 
-    /// Who holds and who waits for `keys`, without those for which nobody does.
+    /// The holders and waiters of `keys`. Keys that have neither are omitted.
     pub async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
-        // A majority may be undecided while a lock changes hands, so each name is tried again by itself.
-        let together = if self.backend().is_quorum() { 1 } else { usize::MAX };
-        let list = async |some| self.retry_budget().retry(|| self.backend().list(some)).await;
-        let listings = try_join_all(keys.chunks(together).map(list)).await?.into_iter().flatten();
+        // A quorum may be split while a lock changes hands, so each key is retried separately.
+        let chunk_size = if self.backend().is_quorum() { 1 } else { usize::MAX };
+        let list = async |chunk| self.retry_budget().retry(|| self.backend().list(chunk)).await;
+        let listings = try_join_all(keys.chunks(chunk_size).map(list)).await?.into_iter().flatten();
         Ok(listings.filter(|one| !(one.holders.is_empty() && one.waiters.is_empty())).collect())
     }
 
-    /// Frees a key, whoever holds it, and tells the holders. Returns `false` if nobody holds it.
+    /// Releases a key regardless of who holds it, and notifies the holders. Returns `false` if it
+    /// was free.
     pub async fn force_release(&self, key: &SharedStr) -> Result<bool> {
         let last = self.leases().last_token(key);
         let released = self
             .retry_budget()
             .retry(|| async move {
                 match self.waiters.force_release(key).await {
-                    // A second try might take the lock from the waiter that got it by the first.
+                    // A retry might revoke the lock of the waiter that got it through the first
+                    // attempt.
                     Err(error @ Error::Unknown(_)) => Ok(Err(error)),
-                    answer => answer.map(Ok),
+                    result => result.map(Ok),
                 }
             })
             .await?;
@@ -76,15 +81,16 @@ impl<B: Backend> Locker<B> {
         released
     }
 
-    /// How waiting works here; connects to find out. Fails on a replica, where nobody gets a lock.
+    /// Connects and returns the waiting mode: queue or polling. Fails on a replica, which grants no
+    /// locks.
     pub async fn mode(&self) -> Result<Mode> {
         let mode = self.retry_budget().retry(|| self.backend().mode(None)).await?;
         if mode == Mode::Queue && !self.subscribed().await {
             match self.waiters.subscription_error() {
-                // As that of a server that is full.
+                // For example, the server has reached its client limit.
                 Some(error) if error.is_retryable() && !error.is_transient() => {}
-                refusal => {
-                    let reason = refusal.map(|error| error.to_string());
+                error => {
+                    let reason = error.map(|error| error.to_string());
                     return Ok(Mode::Classic(reason.unwrap_or_default()));
                 }
             }
@@ -92,7 +98,7 @@ impl<B: Backend> Locker<B> {
         Ok(mode)
     }
 
-    /// What the server says about itself, for people; `None` where there is no server.
+    /// The server's description of itself, for diagnostics; `None` for a backend without a server.
     pub async fn describe(&self) -> Result<Option<String>> {
         self.retry_budget().retry(|| self.backend().describe()).await
     }

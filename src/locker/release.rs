@@ -1,8 +1,8 @@
-//! What becomes of locks that are held: they are released, extended or given back.
+//! Releasing locks, and rolling back grants that no caller received.
 //!
-//! **A release whose first reply was lost never answers "not ours".** The second try finds nothing,
-//! and nobody can tell whether the first one freed the lock. So the call fails with
-//! `ERR_LOCK_UNKNOWN`, though the lock is certainly not ours any more.
+//! Invariant: a release whose first reply was lost never returns "not held". The retry finds no
+//! lock, and cannot know whether the first attempt released it. So the call fails with
+//! `ERR_LOCK_UNKNOWN`, although the lock is certainly no longer ours.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,36 +22,37 @@ use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 
 impl<B: Backend> Locker<B> {
-    /// Releases a lock. Returns `false` if `id` does not hold it (any more). If the store cannot be
-    /// reached, or refuses only [for now](Error::is_passing), this goes on in the background for as
-    /// long as the lock may live.
+    /// Releases a lock. Returns `false` if `id` does not hold it. After a
+    /// [retryable](Error::is_retryable) error, the release continues in the background for as long
+    /// as the lock may exist.
     pub async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<bool> {
         Ok(self.release_with_summary(key, id).await?.is_some())
     }
 
-    /// [`release`](Self::release) that returns what is known about the lock it released.
+    /// Like [`release`](Self::release), but returns the statistics of the released lock.
     pub async fn release_with_summary(
         &self,
         key: &SharedStr,
         id: &SharedStr,
     ) -> Result<Option<LeaseSummary>> {
-        self.holds.with_lease(key, id, Lease::releasing);
-        let unfinished = Unfinished { locker: self, key, id, order: next_sequence() };
-        let answer = match self.release_with_retries(key, id, unfinished.order).await {
+        self.leases().with_lease(key, id, Lease::releasing);
+        let pending = PendingRelease { locker: self, key, id, order: next_sequence() };
+        let result = match self.release_with_retries(key, id, pending.order).await {
             Err(error) if error.is_retryable() => return Err(error),
-            answer => answer,
+            result => result,
         };
-        std::mem::forget(unfinished);
-        let past = self.holds.released(key, id, self.waiters.outcome_of(&answer));
-        if answer? {
-            if past.is_none() && id.starts_with(&**self.backend().process()) {
-                // The program may have read the id from Redis while the grant is still on its way to the caller.
-                self.holds.mark_revoked(id, None);
+        std::mem::forget(pending);
+        let summary = self.leases().released(key, id, self.waiters.outcome_of(&result));
+        if result? {
+            if summary.is_none() && id.starts_with(&**self.backend().process()) {
+                // The program may have read the id from Redis before the grant reached its caller.
+                self.leases().mark_revoked(id, None);
             }
             self.waiters.callers.request_attempt(key);
-            // It may have to be released once more, also if this process never acquires anything.
+            // The renewal task replays releases after a failover, even if this process never
+            // acquires a lock.
             self.look_after_holds();
-            return Ok(Some(past.unwrap_or_default()));
+            return Ok(Some(summary.unwrap_or_default()));
         }
         Ok(None)
     }
@@ -78,17 +79,18 @@ impl<B: Backend> Locker<B> {
         }
     }
 
-    /// Whether the lease of a lock is over by `now`, when its caller is about to get it.
+    /// Whether the lease of a lock has expired by `now`, when its caller is about to receive it.
     pub fn has_expired(&self, lock: &Lock, now: BootInstant) -> bool {
-        lock.valid_until <= now && self.holds.remaining(&lock.id).is_zero()
+        lock.valid_until <= now && self.leases().remaining(&lock.id).is_zero()
     }
 
-    /// Releases, in the background, a lock that was granted but that nobody is going to use.
+    /// Releases, in the background, a granted lock that no caller will use.
     pub fn roll_back(&self, key: SharedStr, id: SharedStr, ttl: Duration) {
         self.roll_back_in_order(next_sequence(), key, id, ttl);
     }
 
-    /// The same for the call with this number: all later ones wait until it is done.
+    /// Like [`roll_back`](Self::roll_back), for the call with this sequence number. Later calls for
+    /// the key wait until the rollback is done.
     pub fn roll_back_in_order(
         &self,
         order: Sequence,
@@ -96,7 +98,7 @@ impl<B: Backend> Locker<B> {
         id: SharedStr,
         ttl: Duration,
     ) {
-        self.holds.rolled_back(&key, &id);
+        self.leases().rolled_back(&key, &id);
         self.waiters.roll_back_in_order(
             order,
             &key,
@@ -105,45 +107,46 @@ impl<B: Backend> Locker<B> {
         );
     }
 
-    /// Undoes an attempt for a lock that was never answered, once that lock has ended: it may still be carried
-    /// out, and take the lock again or a place in the queue. But not when only its lease is over: another process may
-    /// have its id, and have extended it.
+    /// Returns a watcher that rolls back an attempt without a reply once the lease has ended. The
+    /// attempt may still be executed, and acquire the lock again or join the queue. Nothing is
+    /// rolled back if the lease merely expired: another process may have the id and have extended
+    /// the lock.
     pub(crate) fn roll_back_at_end(&self, key: &SharedStr, waiter: Waiter) -> OnEnd {
-        let (waiting, key) = (Arc::downgrade(&self.waiters), key.clone());
-        // The end may be noticed by any thread.
+        let (waiters, key) = (Arc::downgrade(&self.waiters), key.clone());
+        // Any thread may observe the end of the lease.
         let runtime = Handle::try_current();
         Box::new(move |end| {
             let _entered = runtime.as_ref().map(Handle::enter);
-            if let Some(waiting) = waiting.upgrade().filter(|_| end != End::Expired) {
-                waiting.roll_back(&key, waiter, true);
+            if let Some(waiters) = waiters.upgrade().filter(|_| end != End::Expired) {
+                waiters.roll_back(&key, waiter, true);
             }
         })
     }
 
-    /// Releases the locks that are held for `holder` and nobody else.
+    /// Releases the scoped locks of `holder`.
     pub async fn release_scoped(&self, holder: &Arc<()>) {
-        let locks = self.holds.scoped_to(holder);
-        // What fails is done in the background.
+        let locks = self.leases().scoped_to(holder);
+        // Failed releases continue in the background.
         join_all(locks.iter().map(|(key, id)| self.release(key, id))).await;
     }
 }
 
-/// A release that has no final answer. If this is dropped, because there is none or because nobody
-/// waits for it any more, the release goes on in the background, and the lock counts as released.
-struct Unfinished<'a, B: Backend> {
+/// A release without a final reply. It is dropped if the retries fail or the call is cancelled. The
+/// release then continues in the background, and the lock counts as released.
+struct PendingRelease<'a, B: Backend> {
     locker: &'a Locker<B>,
     key: &'a SharedStr,
     id: &'a SharedStr,
-    /// Its number in the order of the calls of this process.
+    /// The sequence number of the release among the calls of this process.
     order: Sequence,
 }
 
-impl<B: Backend> Drop for Unfinished<'_, B> {
+impl<B: Backend> Drop for PendingRelease<'_, B> {
     fn drop(&mut self) {
-        let Unfinished { locker, key, id, order } = self;
+        let PendingRelease { locker, key, id, order } = self;
         let ttl = locker
-            .holds
-            .with_lease(key, id, |hold, _| hold.longest_ttl())
+            .leases()
+            .with_lease(key, id, |lease, _| lease.longest_ttl())
             .unwrap_or(MAX_ROLLBACK_TIME);
         locker.waiters.roll_back_in_order(
             *order,
@@ -151,6 +154,6 @@ impl<B: Backend> Drop for Unfinished<'_, B> {
             Waiter::with_id((*id).clone(), ttl),
             Rollback::new(ttl, false),
         );
-        locker.holds.released(key, id, UpdateOutcome::Unknown);
+        locker.leases().released(key, id, UpdateOutcome::Unknown);
     }
 }

@@ -1,17 +1,20 @@
-//! What JavaScript does for each lock: it submits calls and drains their completions.
+//! The hot path of the binding: JavaScript submits calls and drains their completions, both in
+//! batches.
 //!
-//! `submit` is a function made from a closure, since a method made by `#[napi]` spends time on noting
-//! what it borrows in a table of the whole process.
+//! JavaScript numbers its pending calls with small integers. It submits the calls of one tick
+//! together, at the end of the tick or with an extension. Rust wakes JavaScript once for all
+//! available completions. In both directions, numbers are passed in a reused array and all strings
+//! are joined into one.
 //!
-//! **Calls and completions cross in batches.** JavaScript keeps a table of pending calls by small integer.
-//! The calls of a tick cross into Rust together at its end or with an extension, and Rust wakes JavaScript
-//! once for all completions that are there. Either way, that is numbers in a reused array and all texts in
-//! one string. Measured on JavaScript's thread, per acquire and release with 100 in flight: methods of a
-//! native class 3.6 µs, free functions 2.8 µs, one crossing per tick 2.4 µs. The two crossings that every
-//! lock takes are closures over arrays that both sides keep: methods, and arrays as arguments, cost a lone
-//! lock a tenth of its time. Calls are passed on as they came and decoded on the tokio thread,
-//! which saves JavaScript's thread 0.1 µs. After 128 completions, the rest waits for the next turn of the
-//! event loop: 500 callers that never pause kept timers waiting for 2 seconds.
+//! The reasons, measured on the JavaScript thread:
+//!
+//! - Per acquire and release with 100 in flight, methods of a native class cost 3.6 µs, free
+//!   functions 2.8 µs, and one native call per tick 2.4 µs.
+//! - `submit` is a closure over shared arrays, because a `#[napi]` method registers its borrows in
+//!   a process-wide table. Methods and array arguments cost an unbatched lock a tenth of its time.
+//! - Calls are decoded on the tokio thread, which saves 0.1 µs.
+//! - After 128 completions, the rest waits for the next turn of the event loop. Without that limit,
+//!   500 callers that never paused delayed timers by 2 seconds.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::HashMap;
@@ -31,16 +34,16 @@ use super::submission::Submissions;
 use crate::backend::AnyBackend;
 use crate::locker::Locker;
 
-/// The arrays in which JavaScript and Rust write for each other. To pass an array with each call
-/// would cost more than what is in it. Both use them on one thread, so never at the same time.
+/// The arrays that JavaScript and Rust share. Passing an array to each native call would cost more
+/// than processing its contents. Both sides use them on the same thread, so never concurrently.
 pub struct Memory {
-    /// The numbers of the calls that are submitted.
+    /// The fields of the submitted calls.
     pub submitted: Float64Array,
-    /// The numbers of the completions that are drained.
+    /// The fields of the drained completions.
     pub completed: Float64Array,
 }
 
-/// Where calls cross into Rust, and their completions cross back.
+/// Passes calls to Rust and their completions back to JavaScript.
 pub struct Bridge {
     environment: Rc<Environment>,
     lockers: RefCell<HashMap<u32, Arc<Locker<AnyBackend>>>>,
@@ -48,7 +51,7 @@ pub struct Bridge {
 }
 
 impl Bridge {
-    /// The crossing of `environment`, over `memory`.
+    /// A bridge for `environment` that uses the arrays in `memory`.
     pub fn new(environment: Rc<Environment>, memory: Memory) -> Rc<Self> {
         let (lockers, memory) = (RefCell::default(), RefCell::new(memory));
         Rc::new(Bridge { environment, lockers, memory })
@@ -59,26 +62,26 @@ impl Bridge {
         self.lockers.borrow_mut()
     }
 
-    /// [`submit`](Self::submit) for JavaScript.
+    /// Wraps [`submit`](Self::submit) in a JavaScript function.
     pub fn submitter<'e>(
         self: &Rc<Self>,
         env: &'e Env,
     ) -> napi::Result<Function<'e, FnArgs<(u32, String)>, ()>> {
-        let crossing = self.clone();
+        let bridge = self.clone();
         env.create_function_from_closure("submit", move |call| {
-            crossing.submit(call.env, call.get(0)?, call.get(1)?);
+            bridge.submit(call.env, call.get(0)?, call.get(1)?);
             Ok(())
         })
     }
 
-    /// Starts `count` calls, whose numbers and texts `lib/binding/submission-queue.js` wrote.
+    /// Starts `count` calls, which `lib/binding/submission-queue.js` has encoded.
     fn submit(&self, env: &Env, count: u32, texts: String) {
         let memory = self.memory.borrow();
         let numbers = &memory.submitted[..count as usize * SUBMISSION_FIELDS];
-        self.environment.mailbox.expect(env, count);
+        self.environment.completions.expect(env, count);
         if let Err(error) = commands::start() {
             for call in submission::calls(numbers) {
-                self.environment.mailbox.complete(call, Outcome::Failed(error.clone()));
+                self.environment.completions.complete(call, Outcome::Failed(error.clone()));
             }
             return;
         }
@@ -90,14 +93,15 @@ impl Bridge {
         commands::send(self.environment.calls.clone(), Command::Start(calls));
     }
 
-    /// Ends the environment. JavaScript has written down how many completions it has not looked at.
+    /// Shuts the environment down. JavaScript has stored the number of unprocessed completions in
+    /// `completed[0]`.
     pub fn close(&self) {
-        let left = self.memory.borrow().completed[0];
-        self.environment.close(left as usize);
+        let unprocessed = self.memory.borrow().completed[0];
+        self.environment.close(unprocessed as usize);
     }
 
-    /// Writes down the numbers of completions, their count first, and returns their texts. If the
-    /// array is full, there may be more.
+    /// Writes the count and the fields of completions into `completed`, and returns their strings.
+    /// If the array is full, more completions may be queued.
     pub fn drain(&self, env: &Env) -> String {
         let mut memory = self.memory.borrow_mut();
         // SAFETY: this is JavaScript's thread, so JavaScript does not use the array meanwhile.
@@ -107,7 +111,7 @@ impl Bridge {
 }
 
 impl Drop for Bridge {
-    /// A locker whose last user ends still has something to do.
+    /// Dropping the last reference to a locker spawns cleanup tasks, which needs the runtime.
     fn drop(&mut self) {
         let _runtime = runtime::enter();
         self.lockers.get_mut().clear();

@@ -1,10 +1,13 @@
-//! The mailbox of one JavaScript environment: what its calls come to, until JavaScript takes it.
+//! The completion queue of one Node-API env: holds the outcomes of calls until JavaScript drains
+//! them.
 //!
-//! **A cancelled call completes once.** Cancelling and completing take the same lock, so when a grant
-//! crosses a cancellation, one of them sees the other, and the grant goes straight back. A grant that
-//! JavaScript has drained but not yet processed is released by JavaScript.
+//! Invariants:
 //!
-//! **A grant is drained or withdrawn, never both.** That is decided under the same lock, by [`Delivery`].
+//! - A cancelled call completes exactly once. Cancellation and completion take the same mutex, so
+//!   if a grant races with a cancellation, one sees the other and the grant is rolled back.
+//!   JavaScript itself releases a grant that it has drained but not yet processed.
+//! - A grant is either drained or withdrawn, never both. [`Delivery`] decides that under the same
+//!   mutex.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -33,31 +36,32 @@ const WATCHDOG_DELAY: Duration = Duration::from_secs(1);
 /// Wakes the environment's event loop.
 pub type Waker = ThreadsafeFunction<(), (), (), Status, false>;
 
-/// The mailbox of one JavaScript environment.
+/// The completion queue of one Node-API env.
 pub struct CompletionQueue {
     waker: Waker,
     /// Dangling once the environment has ended.
     alive: Weak<()>,
     contents: Mutex<Contents>,
-    /// How many calls JavaScript waits for; while there are any, the process stays alive.
+    /// The number of calls that JavaScript is waiting for. They keep the process alive.
     pending: AtomicU32,
-    /// Notified when an environment that was closed has no calls left.
-    quiet: Notify,
+    /// Notified when the last call of a closed environment has completed.
+    idle: Notify,
 }
 
 #[derive(Default)]
 struct Contents {
     closed: bool,
-    /// JavaScript is about to drain it, and need not be woken.
-    is_watched: bool,
-    full: VecDeque<Completion>,
-    /// The serial number of the first of them, and by call that of its last end: thousands may be cancelled in one go.
+    /// Whether JavaScript will drain again anyway, and so need not be woken.
+    will_drain: bool,
+    queue: VecDeque<Completion>,
+    /// The serial number of the first queued completion, and for each call that of its final
+    /// completion. They make the lookup O(1), because thousands of calls may be cancelled at once.
     first: u32,
     ends: Vec<u32>,
-    /// Calls that were cancelled and have not ended yet.
+    /// The calls that were cancelled and have not completed yet.
     cancelled: HashSet<u32>,
-    /// Requests for credentials that JavaScript has not answered.
-    asked: HashMap<u32, oneshot::Sender<Result<Option<Login>>>>,
+    /// The provider requests to which JavaScript has not replied yet.
+    provider_requests: HashMap<u32, oneshot::Sender<Result<Option<Login>>>>,
     next_request: u32,
     delivery: Delivery,
     /// Whether the task that withdraws overdue grants is running.
@@ -68,133 +72,137 @@ impl Contents {
     fn add(&mut self, completion: Completion) {
         if completion.is_urgent() {
             self.first = self.first.wrapping_sub(1);
-            return self.full.insert(self.full.partition_point(Completion::is_urgent), completion);
+            return self
+                .queue
+                .insert(self.queue.partition_point(Completion::is_urgent), completion);
         }
         if completion.outcome.is_end_of_call() {
             let call = completion.call as usize;
             self.ends.resize(self.ends.len().max(call + 1), 0);
-            self.ends[call] = self.first.wrapping_add(self.full.len() as u32);
+            self.ends[call] = self.first.wrapping_add(self.queue.len() as u32);
         }
-        self.full.push_back(completion);
+        self.queue.push_back(completion);
     }
 
-    /// The completion with which a call has ended, if that is here.
+    /// The final completion of a call, if it is queued.
     fn end_of(&mut self, call: u32) -> Option<&mut Completion> {
         let at = self.ends.get(call as usize)?.wrapping_sub(self.first);
-        let found = self.full.get_mut(at as usize)?;
+        let found = self.queue.get_mut(at as usize)?;
         (found.call == call && found.outcome.is_end_of_call()).then_some(found)
     }
 }
 
 impl CompletionQueue {
-    /// A mailbox whose environment `waker` wakes. The waker alone does not keep its event loop alive.
+    /// A queue that wakes JavaScript through `waker`. The waker alone does not keep the event loop
+    /// alive.
     pub fn new(env: &Env, waker: Waker, alive: Weak<()>) -> Arc<Self> {
-        let mailbox = CompletionQueue {
+        let queue = CompletionQueue {
             waker,
             alive,
             contents: Mutex::default(),
             pending: AtomicU32::new(0),
-            quiet: Notify::new(),
+            idle: Notify::new(),
         };
-        mailbox.keep_alive(env, false);
-        let mailbox = Arc::new(mailbox);
-        let listener: Weak<Self> = Arc::downgrade(&mailbox);
+        queue.keep_alive(env, false);
+        let queue = Arc::new(queue);
+        let listener: Weak<Self> = Arc::downgrade(&queue);
         diagnostics::listen(listener);
-        mailbox
+        queue
     }
 
-    /// Tells JavaScript that the lock it watches under `number` has ended.
+    /// Notifies the JavaScript watcher with this `number` that its lease has ended.
     pub fn ended(self: &Arc<Self>, number: u32, end: End) {
         let completion = Completion { call: number, outcome: Outcome::Ended(end) };
         self.post(lock(&self.contents), completion);
     }
 
-    /// JavaScript waits for the completions of `count` more calls.
+    /// Records that JavaScript is waiting for `count` more calls.
     pub fn expect(&self, env: &Env, count: u32) {
         if self.pending.fetch_add(count, Ordering::Relaxed) == 0 {
             self.keep_alive(env, true);
         }
     }
 
-    /// JavaScript has the completions of `count` calls, for which it waited.
-    pub fn answered(&self, env: &Env, count: u32) {
+    /// Records that JavaScript has drained the final completions of `count` calls.
+    pub fn drained(&self, env: &Env, count: u32) {
         if count > 0 && self.pending.fetch_sub(count, Ordering::Relaxed) == count {
             self.keep_alive(env, false);
         }
     }
 
-    /// Ends a call. It completes with [`Outcome::Cancelled`] or, if it had ended already, as it
-    /// did, except that a lock goes straight back. Returns `false` if it is still under way, and has to be
-    /// ended.
+    /// Cancels a call. It completes with [`Outcome::Cancelled`], or with its queued outcome unless
+    /// that is a grant, which is rolled back. Returns `false` if the call is still in flight and
+    /// the caller must stop it.
     pub fn cancel(&self, call: u32) -> bool {
-        let mut mailbox = lock(&self.contents);
-        let Some(completion) = mailbox.end_of(call) else {
-            mailbox.cancelled.insert(call);
+        let mut contents = lock(&self.contents);
+        let Some(completion) = contents.end_of(call) else {
+            contents.cancelled.insert(call);
             return false;
         };
         if matches!(completion.outcome, Outcome::Granted(_) | Outcome::Withdrawn(_)) {
-            std::mem::replace(&mut completion.outcome, Outcome::Cancelled).give_back();
-            mailbox.delivery.cancel(call);
+            std::mem::replace(&mut completion.outcome, Outcome::Cancelled).roll_back();
+            contents.delivery.cancel(call);
         }
         true
     }
 
-    /// Takes out up to `most` completions. Nobody has to wait while they are written. If there are as many,
-    /// JavaScript drains again.
-    pub fn take(&self, most: usize) -> VecDeque<Completion> {
-        let mut mailbox = lock(&self.contents);
-        let next: VecDeque<Completion> = if mailbox.full.len() <= most {
-            // A burst must not keep its memory.
-            std::mem::take(&mut mailbox.full)
+    /// Takes up to `limit` completions, so that they can be encoded without holding the mutex. If
+    /// the limit is reached, JavaScript drains again.
+    pub fn take(&self, limit: usize) -> VecDeque<Completion> {
+        let mut contents = lock(&self.contents);
+        let next: VecDeque<Completion> = if contents.queue.len() <= limit {
+            // Take the allocation too, so that a burst does not leave a large buffer behind.
+            std::mem::take(&mut contents.queue)
         } else {
-            mailbox.full.drain(..most).collect()
+            contents.queue.drain(..limit).collect()
         };
-        mailbox.first = mailbox.first.wrapping_add(next.len() as u32);
-        mailbox.is_watched = next.len() == most;
+        contents.first = contents.first.wrapping_add(next.len() as u32);
+        contents.will_drain = next.len() == limit;
         let grants = next.iter().filter(|completion| completion.outcome.is_contended_grant());
-        mailbox.delivery.drained(grants.map(|completion| completion.call), Instant::now());
+        contents.delivery.drained(grants.map(|completion| completion.call), Instant::now());
         next
     }
 
-    /// Takes nothing from now on: a lock that is acquired would belong to nobody.
-    pub fn shut(&self) {
+    /// Rejects all further completions, because a lock granted from now on would have no owner.
+    pub fn close(&self) {
         lock(&self.contents).closed = true;
     }
 
-    /// Gives back what nobody will take any more.
-    pub fn empty(&self) {
-        let mut mailbox = lock(&self.contents);
-        mailbox.asked.clear();
-        for completion in mailbox.full.drain(..) {
+    /// Discards the queued completions and rolls back their grants.
+    pub fn discard_all(&self) {
+        let mut contents = lock(&self.contents);
+        contents.provider_requests.clear();
+        for completion in contents.queue.drain(..) {
             self.discard(completion);
         }
     }
 
-    /// Takes a completion that comes after the end.
+    /// Discards a completion that JavaScript will never receive.
     fn discard(&self, completion: Completion) {
         let is_end = completion.outcome.is_end_of_call();
-        completion.outcome.give_back();
+        completion.outcome.roll_back();
         if is_end && self.pending.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.quiet.notify_waiters();
+            self.idle.notify_waiters();
         }
     }
 
-    /// Waits until an environment that was closed has no calls left.
-    pub async fn until_quiet(&self) {
-        let quiet = self.quiet.notified();
+    /// Waits until the last call of a closed environment has completed.
+    pub async fn until_idle(&self) {
+        let idle = self.idle.notified();
         if self.pending.load(Ordering::SeqCst) > 0 {
-            quiet.await;
+            idle.await;
         }
     }
 
     /// Whether an acquire was cancelled, or its environment has ended.
     pub fn is_acquire_cancelled(&self, call: u32) -> bool {
-        let mailbox = lock(&self.contents);
-        mailbox.closed || mailbox.cancelled.contains(&call)
+        let contents = lock(&self.contents);
+        contents.closed || contents.cancelled.contains(&call)
     }
 
-    /// Asks a function of JavaScript: for credentials, or about what a server has shown.
-    pub async fn ask(
+    /// Calls a JavaScript provider, either for credentials or to verify the certificates in
+    /// `shown`.
+    pub async fn call_provider(
         self: &Arc<Self>,
         provider: u32,
         shown: Option<Shown>,
@@ -208,94 +216,97 @@ impl CompletionQueue {
         provider: u32,
         shown: Option<Shown>,
     ) -> oneshot::Receiver<Result<Option<Login>>> {
-        let (answer, answered) = oneshot::channel();
-        let mut mailbox = lock(&self.contents);
-        let request = mailbox.next_request;
-        mailbox.next_request = request.wrapping_add(1);
-        mailbox.asked.insert(request, answer);
-        self.post(mailbox, Completion { call: request, outcome: Outcome::Ask { provider, shown } });
-        answered
+        let (sender, receiver) = oneshot::channel();
+        let mut contents = lock(&self.contents);
+        let request = contents.next_request;
+        contents.next_request = request.wrapping_add(1);
+        contents.provider_requests.insert(request, sender);
+        self.post(
+            contents,
+            Completion { call: request, outcome: Outcome::ProviderRequest { provider, shown } },
+        );
+        receiver
     }
 
-    /// JavaScript's answer.
-    pub fn answer(&self, request: u32, login: Result<Option<Login>>) {
-        if let Some(answer) = lock(&self.contents).asked.remove(&request) {
-            // The caller may have given up.
-            let _ = answer.send(login);
+    /// Delivers JavaScript's reply to a provider request.
+    pub fn reply(&self, request: u32, login: Result<Option<Login>>) {
+        if let Some(sender) = lock(&self.contents).provider_requests.remove(&request) {
+            // The caller may have timed out.
+            let _ = sender.send(login);
         }
     }
 
-    /// Notes how a call ended, for JavaScript to hear of.
+    /// Queues the final outcome of a call.
     pub fn complete(self: &Arc<Self>, call: u32, outcome: Outcome) {
         if let Outcome::Granted(grant) = &outcome {
             // Done here, on the tokio thread, so that it costs the JavaScript thread nothing.
             grant.retain_for(&self.alive);
         }
-        let mut mailbox = lock(&self.contents);
-        let mut outcome = if mailbox.cancelled.remove(&call) {
-            outcome.give_back();
+        let mut contents = lock(&self.contents);
+        let mut outcome = if contents.cancelled.remove(&call) {
+            outcome.roll_back();
             Outcome::Cancelled
         } else {
             outcome
         };
         if outcome.is_contended_grant() {
-            if !mailbox.delivery.post(call, Instant::now()) {
+            if !contents.delivery.post(call, Instant::now()) {
                 outcome.withdraw();
-            } else if !std::mem::replace(&mut mailbox.has_watchdog, true) {
+            } else if !std::mem::replace(&mut contents.has_watchdog, true) {
                 runtime::spawn(CompletionQueue::watchdog(Arc::downgrade(self)));
             }
         }
-        self.post(mailbox, Completion { call, outcome });
+        self.post(contents, Completion { call, outcome });
     }
 
     /// Withdraws overdue grants for as long as any grant is undrained.
-    async fn watchdog(mailbox: Weak<Self>) {
+    async fn watchdog(queue: Weak<Self>) {
         // Checking at once would mostly find the grant drained, and a new task would start for the next one.
         let mut next_check = Some(Instant::now() + WATCHDOG_DELAY);
         while let Some(time) = next_check {
             sleep_until(time).await;
-            next_check = mailbox.upgrade().and_then(|mailbox| mailbox.withdraw_overdue());
+            next_check = queue.upgrade().and_then(|queue| queue.withdraw_overdue());
         }
     }
 
     /// Returns the time of the next check, if one is needed.
     fn withdraw_overdue(&self) -> Option<Instant> {
-        let (mut mailbox, now) = (lock(&self.contents), Instant::now());
-        for call in mailbox.delivery.withdraw_overdue(now) {
+        let (mut contents, now) = (lock(&self.contents), Instant::now());
+        for call in contents.delivery.withdraw_overdue(now) {
             // Still under the lock, so that the rollback is registered before the call can be retried.
-            if let Some(completion) = mailbox.end_of(call) {
+            if let Some(completion) = contents.end_of(call) {
                 completion.outcome.withdraw();
             }
         }
-        let next_check = mailbox.delivery.next_check(now);
-        mailbox.has_watchdog = next_check.is_some();
+        let next_check = contents.delivery.next_check(now);
+        contents.has_watchdog = next_check.is_some();
         next_check
     }
 
-    /// Hands JavaScript a part of a long answer.
-    pub fn tell(self: &Arc<Self>, call: u32, part: String) {
+    /// Queues one part of a long result.
+    pub fn post_part(self: &Arc<Self>, call: u32, part: String) {
         self.post(lock(&self.contents), Completion { call, outcome: Outcome::Part(part) });
     }
 
-    /// Puts a completion into the mailbox and wakes JavaScript if it was empty.
-    fn post(self: &Arc<Self>, mut mailbox: MutexGuard<'_, Contents>, completion: Completion) {
-        if mailbox.closed {
+    /// Queues a completion, and wakes JavaScript if the queue was empty.
+    fn post(self: &Arc<Self>, mut contents: MutexGuard<'_, Contents>, completion: Completion) {
+        if contents.closed {
             return self.discard(completion);
         }
-        mailbox.add(completion);
-        let was_empty = mailbox.full.len() == 1 && !mailbox.is_watched;
-        // Waking takes a while; JavaScript must not wait for it.
-        drop(mailbox);
+        contents.add(completion);
+        let was_empty = contents.queue.len() == 1 && !contents.will_drain;
+        // Waking is slow, and JavaScript must not wait for the mutex meanwhile.
+        drop(contents);
         if !was_empty {
             return;
         }
-        let mailbox = self.clone();
+        let queue = self.clone();
         let wake = move || {
-            mailbox.waker.call((), ThreadsafeFunctionCallMode::NonBlocking);
+            queue.waker.call((), ThreadsafeFunctionCallMode::NonBlocking);
         };
         match runtime::handle() {
-            // This runs after what is ready now, so that all answers of one read cause a single
-            // wake-up.
+            // The task runs after all tasks that are ready now, so the replies from one socket read
+            // cause a single wake-up.
             Some(runtime) => drop(runtime.spawn(async move { wake() })),
             None => wake(),
         }
@@ -317,11 +328,11 @@ impl CompletionQueue {
 
 /// Warnings and events reach JavaScript through the same queue, although they complete no call.
 impl DiagnosticsSink for CompletionQueue {
-    fn warning(self: Arc<Self>, notice: &Warning) -> bool {
-        let mailbox = lock(&self.contents);
-        let is_open = !mailbox.closed;
-        let outcome = Outcome::Notice(notice.clone());
-        self.post(mailbox, Completion { call: 0, outcome });
+    fn warning(self: Arc<Self>, warning: &Warning) -> bool {
+        let contents = lock(&self.contents);
+        let is_open = !contents.closed;
+        let outcome = Outcome::Warning(warning.clone());
+        self.post(contents, Completion { call: 0, outcome });
         is_open
     }
 

@@ -1,4 +1,4 @@
-//! What each kind of [`NativeOperation`] asks of a locker.
+//! Maps each [`NativeOperation`] to a method of the locker, and its result to an [`Outcome`].
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use crate::locker::acquire::attempt;
 use crate::locker::{Acquire, Acquiring, Locker};
 use crate::waiters::table::next_sequence;
 
-/// Makes a call. `mailbox` takes the parts of a long answer.
-pub fn carry_out(
-    mailbox: &Arc<CompletionQueue>,
+/// Creates the task for a call. The parts of a long result go directly to `completions`.
+pub fn execute(
+    completions: &Arc<CompletionQueue>,
     call: u32,
     locker: Arc<Locker<AnyBackend>>,
     work: NativeOperation,
 ) -> Task {
     match work {
         NativeOperation::Acquire(request) => complete(acquire(locker, request)),
-        NativeOperation::AcquireAll { keys, request, in_turn } => {
-            complete(acquire_all(locker, keys, request, in_turn))
+        NativeOperation::AcquireAll { keys, request, is_sequential } => {
+            complete(acquire_all(locker, keys, request, is_sequential))
         }
         NativeOperation::Release { key, id } => complete(async move {
             Ok(locker.release_with_summary(&key, &id).await?.map_or(Outcome::No, Outcome::Yes))
@@ -54,17 +54,20 @@ pub fn carry_out(
             })
         }),
         NativeOperation::List { key } => {
-            let mailbox = mailbox.clone();
+            let completions = completions.clone();
             complete(async move {
-                listing::write(&locker.list(&[key]).await?, |rows| mailbox.tell(call, rows));
+                listing::write(&locker.list(&[key]).await?, |rows| {
+                    completions.post_part(call, rows)
+                });
                 Ok(Outcome::Text(None))
             })
         }
         NativeOperation::Query { prefix } => {
-            let mailbox = mailbox.clone();
+            let completions = completions.clone();
             complete(async move {
-                let tell = |some: Vec<_>| listing::write(&some, |rows| mailbox.tell(call, rows));
-                locker.query(&prefix, tell).await?;
+                let emit =
+                    |some: Vec<_>| listing::write(&some, |rows| completions.post_part(call, rows));
+                locker.query(&prefix, emit).await?;
                 Ok(Outcome::Text(None))
             })
         }
@@ -72,19 +75,21 @@ pub fn carry_out(
         NativeOperation::Describe => {
             complete(async move { Ok(Outcome::Text(locker.describe().await?)) })
         }
-        NativeOperation::Undone => complete(async move {
+        NativeOperation::AwaitRollbacks => complete(async move {
             locker.rollbacks_sent().await;
             Ok(Outcome::Text(None))
         }),
     }
 }
 
-/// A task for this `work` alone, so that it takes no more memory than this kind of work needs.
+/// Boxes each kind of `work` separately, so that a task takes only the memory that its operation
+/// needs.
 fn complete(work: impl Future<Output = Result<Outcome>> + Send + 'static) -> Task {
     Box::pin(work.map(|outcome| outcome.unwrap_or_else(Outcome::Failed)))
 }
 
-/// No `async fn`, which would keep more than a waiter's row for as long as it waits.
+/// Not an `async fn`, whose future would take more memory than the parked waiter for the whole
+/// wait.
 fn acquire(
     locker: Arc<Locker<AnyBackend>>,
     request: Box<Acquire>,
@@ -95,7 +100,8 @@ fn acquire(
             return Poll::Ready(Ok(Outcome::No));
         };
         let (key, ttl, renewal) = (request.key.clone(), request.ttl, request.renewal.clone());
-        let (locker, again) = (acquiring.locker().clone(), Some(NativeOperation::Acquire(request)));
+        let (locker, retry_operation) =
+            (acquiring.locker().clone(), Some(NativeOperation::Acquire(request)));
         let granted = Granted {
             locker,
             key,
@@ -103,10 +109,10 @@ fn acquire(
             lock,
             others: None,
             renewal: None,
-            again,
+            retry_operation,
             follows_expired: false,
         };
-        Poll::Ready(Ok(Outcome::Granted(granted.keep_for(renewal))))
+        Poll::Ready(Ok(Outcome::Granted(granted.defer_renewal(renewal))))
     })
 }
 
@@ -114,21 +120,29 @@ async fn acquire_all(
     locker: Arc<Locker<AnyBackend>>,
     keys: Vec<SharedStr>,
     request: Box<Acquire>,
-    in_turn: bool,
+    is_sequential: bool,
 ) -> Result<Outcome> {
     let (ttl, renewal) = (request.ttl, request.renewal.clone());
-    let locks = if in_turn {
+    let locks = if is_sequential {
         locker.acquire_sequentially(keys.clone(), (*request).clone()).await?
     } else {
         locker.acquire_all(keys.clone(), (*request).clone()).await?
     };
     let mut locks = keys.clone().into_iter().zip(locks.into_iter().flatten());
     let Some((key, lock)) = locks.next() else { return Ok(Outcome::No) };
-    let (others, again) =
-        (Some(locks.collect()), Some(NativeOperation::AcquireAll { keys, request, in_turn }));
-    let granted =
-        Granted { locker, key, ttl, lock, others, renewal: None, again, follows_expired: false };
-    Ok(Outcome::Granted(granted.keep_for(renewal)))
+    let (others, retry_operation) =
+        (Some(locks.collect()), Some(NativeOperation::AcquireAll { keys, request, is_sequential }));
+    let granted = Granted {
+        locker,
+        key,
+        ttl,
+        lock,
+        others,
+        renewal: None,
+        retry_operation,
+        follows_expired: false,
+    };
+    Ok(Outcome::Granted(granted.defer_renewal(renewal)))
 }
 
 /// Releases a lock whose lease ended before JavaScript received it, and acquires it again. If that happens
@@ -136,7 +150,7 @@ async fn acquire_all(
 pub fn replace_expired(mut expired: Granted) -> Task {
     let retry = expired.take_retry().filter(|_| !expired.follows_expired);
     // Not inside the task, which may be cancelled before it starts.
-    expired.undo(next_sequence());
+    expired.start_rollback(next_sequence());
     complete(async move {
         Ok(match acquire_again(retry.ok_or_else(attempt::expired_grant)?).await? {
             Outcome::Granted(grant) => Outcome::Granted(Granted { follows_expired: true, ..grant }),
@@ -158,8 +172,8 @@ async fn acquire_again(Retry { locker, work }: Retry) -> Result<Outcome> {
     };
     match work {
         NativeOperation::Acquire(request) => acquire(locker, with_one_attempt(request)).await,
-        NativeOperation::AcquireAll { keys, request, in_turn } => {
-            acquire_all(locker, keys, with_one_attempt(request), in_turn).await
+        NativeOperation::AcquireAll { keys, request, is_sequential } => {
+            acquire_all(locker, keys, with_one_attempt(request), is_sequential).await
         }
         _ => Err(attempt::expired_grant()),
     }

@@ -1,6 +1,6 @@
-//! Who holds what and who waits, as a text for JavaScript: fields that follow each other, each with
-//! its length in UTF-16 units, a colon and its text. Names may contain any character, so none could
-//! separate them.
+//! Encodes holders and waiters as a string for JavaScript. Each field is its length in UTF-16
+//! units, a colon and its content. A separator would not work, because names may contain any
+//! character.
 
 use std::fmt::{Display, Write};
 use std::time::Duration;
@@ -8,52 +8,59 @@ use std::time::Duration;
 use crate::backend::{Holder, Listing, LockMode, Queued};
 use crate::id;
 
-/// A text of this many bytes is handed over. JavaScript has a limit for texts, and locks have none.
-const FULL: usize = 1 << 20;
+/// A part is emitted once it has this many bytes. JavaScript limits the length of a string, but the
+/// number of locks is unlimited.
+const PART_SIZE: usize = 1 << 20;
 
-/// One row of seven fields for each holder and each waiter: `held` or `waits`, the key (empty: that
-/// of the row before), the name of the manager, the owner, how many may hold the lock at once (0: any
-/// number; empty: one alone), the token, and the milliseconds that are left or that it has waited.
-/// `lib/web-locks/query.js` reads them.
-pub fn write(listings: &[Listing], mut tell: impl FnMut(String)) {
+/// Writes one row per holder and waiter, which `lib/web-locks/query.js` reads. A row has seven
+/// fields:
+///
+/// 1. `held` or `waits`
+/// 2. the key; empty if it is the same as in the previous row
+/// 3. the client id of the manager
+/// 4. the owner
+/// 5. the number of permits; 0 for a shared lock, empty for an exclusive lock
+/// 6. the fencing token
+/// 7. the remaining TTL of a holder, or the waiting time of a waiter, in milliseconds
+pub fn write(listings: &[Listing], mut emit: impl FnMut(String)) {
     let mut text = String::new();
     for Listing { key, holders, waiters } in listings {
         let mut key = &**key;
-        let mut row = |words: [&str; 3], sharing, token, time| {
+        let mut row = |words: [&str; 3], mode, token, time| {
             let [kind, client, owner] = words;
             write_row(
                 &mut text,
                 [kind, std::mem::take(&mut key), client, owner],
-                sharing,
+                mode,
                 token,
                 time,
             );
-            if text.len() >= FULL {
-                tell(std::mem::take(&mut text));
+            if text.len() >= PART_SIZE {
+                emit(std::mem::take(&mut text));
             }
         };
-        for Holder { id, owner, token, ttl_left: left, mode: sharing } in holders {
+        for Holder { id, owner, token, ttl_left: left, mode } in holders {
             let owner = owner.as_deref().unwrap_or_default();
-            row(["held", id::client_of(id), owner], *sharing, *token, *left);
+            row(["held", id::client_of(id), owner], *mode, *token, *left);
         }
-        for Queued { id, owner, mode: sharing, waited } in waiters {
-            row(["waits", id::client_of(id), owner], *sharing, None, Some(*waited));
+        for Queued { id, owner, mode, waited } in waiters {
+            row(["waits", id::client_of(id), owner], *mode, None, Some(*waited));
         }
     }
     if !text.is_empty() {
-        tell(text);
+        emit(text);
     }
 }
 
 fn write_row(
     text: &mut String,
     words: [&str; 4],
-    sharing: LockMode,
+    mode: LockMode,
     token: Option<u64>,
     time: Option<Duration>,
 ) {
     words.iter().for_each(|word| field(text, word));
-    number(text, sharing.capacity());
+    number(text, mode.capacity());
     number(text, token);
     number(text, time.map(|time| time.as_millis()));
 }
@@ -76,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listing_can_be_read_whatever_its_texts_are_made_of() {
+    fn a_listing_is_unambiguous_for_any_strings() {
         let holder = Holder {
             id: "cprocess00000xy123456".into(),
             owner: Some("3:🔒".into()),

@@ -1,29 +1,29 @@
-//! What a call does, as plain data.
+//! The operations that JavaScript can submit, as plain data.
 
 use crate::backend::SharedStr;
 use crate::locker::Acquire;
 
-/// What a call does.
+/// A decoded call. Each variant names the method of `Locker` that executes it.
 pub enum NativeOperation {
-    /// [`Locker::acquire`].
+    /// `Locker::acquire`.
     Acquire(Box<Acquire>),
-    /// [`Locker::acquire_all`] or [`Locker::acquire_in_turn`].
+    /// `Locker::acquire_all` or `Locker::acquire_sequentially`.
     AcquireAll {
         /// The keys of the locks.
         keys: Vec<SharedStr>,
-        /// The rest of what is asked for.
+        /// The options that apply to all keys.
         request: Box<Acquire>,
-        /// Whether to take one after the other.
-        in_turn: bool,
+        /// Whether to acquire the locks one after the other.
+        is_sequential: bool,
     },
-    /// [`Locker::release`].
+    /// `Locker::release`.
     Release {
         /// The lock's key.
         key: SharedStr,
         /// The lock's id.
         id: SharedStr,
     },
-    /// [`Locker::extend`].
+    /// `Locker::extend`.
     Extend {
         /// The lock's key.
         key: SharedStr,
@@ -32,32 +32,32 @@ pub enum NativeOperation {
         /// The new time to live.
         milliseconds: f64,
     },
-    /// [`Locker::read`].
+    /// `Locker::read`.
     Read {
         /// The lock's key.
         key: SharedStr,
     },
-    /// [`Locker::force_release`].
+    /// `Locker::force_release`.
     ForceRelease {
         /// The lock's key.
         key: SharedStr,
     },
-    /// [`Locker::list`], for one key.
+    /// `Locker::list`, for one key.
     List {
         /// The lock's key.
         key: SharedStr,
     },
-    /// [`Locker::survey`].
+    /// `Locker::query`.
     Query {
-        /// What the keys begin with.
+        /// The prefix of the keys to list.
         prefix: SharedStr,
     },
-    /// [`Locker::mode`].
+    /// `Locker::mode`.
     Mode,
-    /// [`Locker::describe`].
+    /// `Locker::describe`.
     Describe,
-    /// [`Locker::undone`].
-    Undone,
+    /// `Locker::rollbacks_sent`.
+    AwaitRollbacks,
 }
 
 impl NativeOperation {

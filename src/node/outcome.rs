@@ -1,5 +1,5 @@
-//! How a call ended, and how that crosses into JavaScript: numbers in one array, texts in one
-//! string, because making an object per call costs more than the whole round trip.
+//! The outcomes of calls, and their encoding for JavaScript. Numbers go into one array and strings
+//! into one string, because creating an object per call costs more than the whole round trip.
 
 use std::iter::{once, zip};
 use std::sync::{Arc, Weak};
@@ -18,55 +18,56 @@ use crate::locker::{Lock, Locker};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 
-/// The end of one call.
+/// One entry of the completion queue.
 pub struct Completion {
-    /// The number JavaScript gave the call.
+    /// The number that JavaScript gave the call or the watcher, or the number of a provider
+    /// request.
     pub call: u32,
-    /// How it ended.
+    /// What is reported.
     pub outcome: Outcome,
 }
 
-/// How a call ended.
+/// The result of a call, or a notification that completes no call.
 pub enum Outcome {
     /// A lock was acquired.
     Granted(Granted),
     /// A lock was acquired and released again, because the event loop hung. The call is retried when this is
     /// drained, so JavaScript never sees it.
     Withdrawn(Retry),
-    /// Somebody else holds the lock, or `id` does not (any more).
+    /// The lock is busy, or `id` does not hold it.
     No,
-    /// It was done, to a lock of which this is known.
+    /// The release or extension succeeded.
     Yes(LeaseSummary),
-    /// Who holds the lock.
+    /// The current holder of the lock.
     Held(Holder),
-    /// Nobody holds it.
+    /// The lock has no holder.
     Free,
     /// The call failed.
     Failed(Error),
-    /// The call was cancelled, and nothing is left of it.
+    /// The call was cancelled, and its effects are rolled back.
     Cancelled,
-    /// How waiting works.
+    /// The waiting mode: queue or polling.
     Mode(Mode),
-    /// An answer in words, if there is one.
+    /// A string result, or no value.
     Text(Option<String>),
-    /// Not the end of a call: a part of its answer, which may be long.
+    /// Notification: one part of a long result.
     Part(String),
-    /// Not the end of a call: a lock that was watched ended.
+    /// Notification: a watched lease has ended.
     Ended(End),
-    /// Not the end of a call: a function is asked, for credentials or about a certificate.
-    Ask {
-        /// The number JavaScript gave the function.
+    /// Notification: JavaScript must call a provider, for credentials or to verify a certificate.
+    ProviderRequest {
+        /// The number that JavaScript gave the provider.
         provider: u32,
-        /// What a server has shown.
+        /// The host and the certificates to verify; `None` for credentials.
         shown: Option<Shown>,
     },
-    /// Not the end of a call: something people should know.
-    Notice(Warning),
-    /// Not the end of a call: something programs may want to hear of.
+    /// Notification: a process warning.
+    Warning(Warning),
+    /// Notification: an event for a diagnostics channel.
     Event(Event),
 }
 
-/// A lock on its way to JavaScript, which may no longer be there to take it.
+/// A grant that has not reached JavaScript yet, and may never do so.
 pub struct Granted {
     /// Where the lock was acquired.
     pub locker: Arc<Locker<AnyBackend>>,
@@ -76,12 +77,13 @@ pub struct Granted {
     pub ttl: Duration,
     /// The lock.
     pub lock: Lock,
-    /// The locks that were taken with it, and their keys; `None` for a call that asked for just one.
+    /// The other locks of a multi-lock, with their keys; `None` for a single lock.
     pub others: Option<Vec<(Arc<str>, Lock)>>,
-    /// How they are renewed once JavaScript has them: what a program that hangs has not even begun to use goes to others.
+    /// The renewal to start when JavaScript receives the locks. Until then they are not renewed, so
+    /// a hung program loses the locks that it has not begun to use.
     pub renewal: Option<Renewal>,
-    /// The work that acquires all of them again; `None` once a [`Retry`] has taken it.
-    pub again: Option<NativeOperation>,
+    /// The operation that acquires the locks again; `None` once a [`Retry`] has taken it.
+    pub retry_operation: Option<NativeOperation>,
     /// Whether the previous grant of this call expired before JavaScript received it.
     pub follows_expired: bool,
 }
@@ -95,8 +97,8 @@ pub struct Retry {
 }
 
 impl Granted {
-    /// The same, but the locks are not renewed yet.
-    pub fn keep_for(self, renewal: Option<Renewal>) -> Self {
+    /// Suspends renewal until [`deliver`](Self::deliver) is called.
+    pub fn defer_renewal(self, renewal: Option<Renewal>) -> Self {
         if renewal.is_some() {
             self.locks().for_each(|lock| self.locker.leases().stop_renewal(&lock.id));
         }
@@ -108,8 +110,8 @@ impl Granted {
         self.locks().for_each(|lock| self.locker.leases().retain_for(&lock.id, thread));
     }
 
-    /// JavaScript gets the locks now.
-    pub fn hand_over(&mut self) {
+    /// Starts renewal, because JavaScript is receiving the locks.
+    pub fn deliver(&mut self) {
         if let Some(renewal) = self.renewal.take() {
             let holds = self.locker.leases();
             self.locks().for_each(|lock| holds.deliver(&lock.id, Some(renewal.clone())));
@@ -122,33 +124,33 @@ impl Granted {
 
     /// Takes what is needed to acquire the locks again.
     pub fn take_retry(&mut self) -> Option<Retry> {
-        Some(Retry { locker: self.locker.clone(), work: self.again.take()? })
+        Some(Retry { locker: self.locker.clone(), work: self.retry_operation.take()? })
     }
 
-    /// [`Locker::is_stale`], for any of the locks.
-    pub fn is_stale(&self, now: BootInstant) -> bool {
+    /// Whether [`Locker::has_expired`] is true for any of the locks.
+    pub fn has_expired(&self, now: BootInstant) -> bool {
         self.locks().any(|lock| self.locker.has_expired(lock, now))
     }
 
-    /// Releases the lock in the background, since nobody is there to take it. Whoever asks for it from now on
-    /// is not told that it is taken.
-    pub fn give_back(self) {
+    /// Rolls the grant back in the background, because no caller will receive it. Later acquires
+    /// wait for the rollback instead of finding the lock busy.
+    pub fn roll_back(self) {
         let keys = once(&self.key).chain(self.others.iter().flatten().map(|(key, _)| key));
         let order = next_sequence();
-        let undo = |key| self.locker.waiters.callers.start_rollback(key, order);
-        let leaving: Vec<_> = keys.clone().map(undo).collect();
-        // Nor is it shown to whoever looks at the locks, or closes its manager.
+        let start_rollback = |key| self.locker.waiters.callers.start_rollback(key, order);
+        let rollbacks: Vec<_> = keys.clone().map(start_rollback).collect();
+        // Remove the leases now, so that neither `stats()` nor `close()` finds them.
         zip(keys, self.locks())
             .for_each(|(key, lock)| self.locker.leases().rolled_back(key, &lock.id));
-        let untried = self.locker.callers().unsent_rollbacks().subscribe();
+        let unsent = self.locker.callers().unsent_rollbacks().subscribe();
         runtime::spawn(async move {
-            self.undo(order);
-            drop((leaving, untried));
+            self.start_rollback(order);
+            drop((rollbacks, unsent));
         });
     }
 
-    /// The same on the tokio thread, for the call with this number.
-    pub fn undo(self, order: Sequence) {
+    /// Starts the rollback with this sequence number. Runs on the tokio thread.
+    pub fn start_rollback(self, order: Sequence) {
         self.locker.roll_back_in_order(order, self.key, self.lock.id, self.ttl);
         for (key, lock) in self.others.into_iter().flatten() {
             self.locker.roll_back_in_order(order, key, lock.id, self.ttl);
@@ -157,10 +159,10 @@ impl Granted {
 }
 
 impl Outcome {
-    /// Nobody will take it: a lock goes back.
-    pub fn give_back(self) {
+    /// Discards an outcome that JavaScript will not receive. A grant is rolled back.
+    pub fn roll_back(self) {
         if let Outcome::Granted(grant) = self {
-            grant.give_back();
+            grant.roll_back();
         }
     }
 
@@ -174,31 +176,34 @@ impl Outcome {
         if let Outcome::Granted(grant) = self
             && let Some(retry) = grant.take_retry()
         {
-            std::mem::replace(self, Outcome::Withdrawn(retry)).give_back();
+            std::mem::replace(self, Outcome::Withdrawn(retry)).roll_back();
         }
     }
 
-    /// Whether a call ends with this.
+    /// Whether this outcome completes a call, as opposed to being a notification.
     pub fn is_end_of_call(&self) -> bool {
         !matches!(
             self,
             Outcome::Part(_)
-                | Outcome::Ask { .. }
+                | Outcome::ProviderRequest { .. }
                 | Outcome::Ended(_)
-                | Outcome::Notice(_)
+                | Outcome::Warning(_)
                 | Outcome::Event(_)
         )
     }
 }
 
 impl Completion {
-    /// Whether it must not wait until JavaScript has worked off thousands of others: a lock is lost, or may be without
-    /// a new connection.
+    /// Whether this must overtake thousands of queued completions: a lock was lost, or may be lost
+    /// unless a new connection can be made.
     pub fn is_urgent(&self) -> bool {
-        matches!(self.outcome, Outcome::Ended(End::Revoked | End::Expired) | Outcome::Ask { .. })
+        matches!(
+            self.outcome,
+            Outcome::Ended(End::Revoked | End::Expired) | Outcome::ProviderRequest { .. }
+        )
     }
 
-    /// Writes the numbers into `record` and appends the texts to `texts`.
+    /// Writes the fields into `record` and appends the strings to `texts`.
     pub fn write(&self, record: &mut [f64], texts: &mut String) {
         let (all, message): (String, String);
         let (outcome, values, written): (u8, [f64; 3], [Option<&str>; 4]) = match &self.outcome {
@@ -209,7 +214,9 @@ impl Completion {
                 (code::GRANTED, values, [Some(&lock.id), None, None, None])
             }
             Outcome::Granted(Granted { lock, others: Some(others), .. }) => {
-                all = others.iter().fold(each(lock), |all, (_, lock)| all + " " + &each(lock));
+                all = others
+                    .iter()
+                    .fold(encode_lock(lock), |all, (_, lock)| all + " " + &encode_lock(lock));
                 let values = [0.0, lock.waited.as_millis() as f64, 0.0];
                 (code::GRANTED, values, [Some(&all), None, None, None])
             }
@@ -239,7 +246,7 @@ impl Completion {
             }
             Outcome::Part(text) => (code::PART, [0.0; 3], [Some(text), None, None, None]),
             Outcome::Text(text) => (code::TEXT, [0.0; 3], [text.as_deref(), None, None, None]),
-            Outcome::Ask { provider, shown } => {
+            Outcome::ProviderRequest { provider, shown } => {
                 let host = shown.as_ref().map(|shown| &*shown.host);
                 let certificates = shown.iter().flat_map(|shown| &shown.certificates);
                 message = certificates.map(|byte| format!("{byte:02x}")).collect();
@@ -248,12 +255,12 @@ impl Completion {
                 (code::PROVIDER_REQUEST, [provider, 0.0, 0.0], [host, certificates, None, None])
             }
             Outcome::Ended(end) => (code::ENDED, [f64::from(end_code(*end)), 0.0, 0.0], [None; 4]),
-            Outcome::Notice(notice) => {
-                message = notice.to_string();
+            Outcome::Warning(warning) => {
+                message = warning.to_string();
                 (
                     code::WARNING,
                     [0.0; 3],
-                    [Some(notice.code()), Some(&message), Some(notice.advice()), None],
+                    [Some(warning.code()), Some(&message), Some(warning.advice()), None],
                 )
             }
             Outcome::Event(Event::Connection { server, is_connected, reason }) => {
@@ -284,18 +291,17 @@ impl Completion {
     }
 }
 
-/// One of several locks as JavaScript gets it.
-fn each(lock: &Lock) -> String {
+/// Encodes one lock of a multi-lock as `id:attempts:token`.
+fn encode_lock(lock: &Lock) -> String {
     format!("{}:{}:{}", lock.id, lock.attempts, number(lock.token))
 }
 
-/// A token as JavaScript gets it: zero if there is none.
+/// Encodes a fencing token; zero if there is none.
 fn number(token: Option<Token>) -> f64 {
     token.map_or(0.0, |token| token as f64)
 }
 
-/// What an error says beyond its own words: the server's or the system's code, and the reason
-/// underneath.
+/// The code and the message of an error's cause, as reported by the server or the operating system.
 fn detail(error: &Error) -> (Option<&str>, Option<&str>) {
     match error {
         Error::Redis { code, message }
@@ -319,11 +325,10 @@ mod tests {
     use crate::backend::LockMode;
 
     #[test]
-    fn a_completion_is_its_numbers_and_its_texts_with_their_lengths_in_utf_16() {
+    fn a_completion_is_encoded_with_utf_16_string_lengths() {
         let (owner, left) = (Some("Zoë 🔒".into()), Some(Duration::from_millis(5)));
-        let sharing = LockMode::Exclusive;
-        let holder =
-            Holder { id: "c1".into(), owner, token: Some(9), ttl_left: left, mode: sharing };
+        let mode = LockMode::Exclusive;
+        let holder = Holder { id: "c1".into(), owner, token: Some(9), ttl_left: left, mode };
         let mut record = [0.0; FIELDS];
         let mut texts = String::from("before");
 

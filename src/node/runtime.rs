@@ -1,6 +1,6 @@
-//! The one tokio thread of the process. All environments share it; a blocked event loop does
-//! not stop it. The addon is never unloaded (`-z nodelete`), because that thread outlives the worker
-//! that loaded it.
+//! The single tokio thread of the process. All Node-API envs share it, and a blocked event loop
+//! does not stop it. The addon is never unloaded (`-z nodelete`), because the thread outlives the
+//! worker that loaded it.
 
 use std::io;
 use std::sync::OnceLock;
@@ -11,8 +11,8 @@ use crate::error::{Cause, Error, Result};
 
 static THREAD: OnceLock<Handle> = OnceLock::new();
 
-/// Starts the thread with the future that `main` returns. This fails while the system has no thread or no
-/// descriptor to give, and may succeed later.
+/// Starts the thread and runs the future that `main` returns. Fails if the system is out of threads
+/// or file descriptors; a later call may succeed.
 pub fn start<F: Future<Output = ()>>(main: impl FnOnce() -> F + Send + 'static) -> Result<()> {
     let handle = begin(main).map_err(|error| {
         let cause = Cause::from(&error);
@@ -30,17 +30,18 @@ fn begin<F: Future<Output = ()>>(main: impl FnOnce() -> F + Send + 'static) -> i
     Ok(handle)
 }
 
-/// A handle to the thread. `None`: it was never started, so nothing is under way.
+/// The handle of the runtime. `None` if it was never started, in which case nothing is in flight.
 pub fn handle() -> Option<&'static Handle> {
     THREAD.get()
 }
 
-/// Makes the thread, if it was started, take the tasks that this thread spawns.
+/// Enters the runtime context, if the runtime was started, so that the calling thread can spawn
+/// tasks.
 pub fn enter() -> Option<EnterGuard<'static>> {
     handle().map(Handle::enter)
 }
 
-/// Runs `task` on the thread, if it was started.
+/// Runs `task` on the tokio thread, if that was started.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     if let Some(handle) = handle() {
         handle.spawn(task);

@@ -1,4 +1,4 @@
-//! Connection settings as `lib/config/source.js` reads them from a client, a URL or an object.
+//! Converts the connection settings from `lib/config/source.js` into those of the backends.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::Future;
@@ -24,20 +24,19 @@ use crate::error::{Cause, Error, Result};
 /// How to connect; absent fields are not set.
 #[napi(object)]
 pub struct ConnectionSettings {
-    /// Independent servers, a majority of which holds a lock. All other fields but `node_timeout`
-    /// are then ignored.
+    /// The nodes of a quorum (Redlock). If set, all other fields except `node_timeout` are ignored.
     pub members: Option<Vec<ConnectionSettings>>,
-    /// Milliseconds to wait for one of them while the others cannot decide.
+    /// How long to wait for one node while the others have no majority, in milliseconds.
     pub node_timeout: Option<f64>,
-    /// The name of a store in this process, in place of a server.
+    /// The name of an in-memory backend, instead of a server.
     pub memory: Option<String>,
     /// Name or address of the server.
     pub host: Option<String>,
-    /// Its port.
+    /// The TCP port.
     pub port: Option<u16>,
-    /// 4 or 6, the kind of address to use.
+    /// The IP version: 4 or 6.
     pub family: Option<u8>,
-    /// Some nodes of a Cluster, in place of host and port.
+    /// The seed nodes of a Cluster, instead of host and port.
     pub cluster: Option<ClusterSettings>,
     /// The path of a unix socket, in place of host and port.
     pub path: Option<String>,
@@ -47,81 +46,81 @@ pub struct ConnectionSettings {
     pub username: Option<String>,
     /// The password.
     pub password: Option<String>,
-    /// The number of a function that is asked for credentials before each connection.
+    /// The number of a provider that is called for credentials before each connection.
     pub provider: Option<u32>,
-    /// Encryption.
+    /// The TLS options.
     pub tls: Option<TlsOptions>,
-    /// Sentinels and the primary they name, in place of host and port.
+    /// The Sentinels and the name of their primary, instead of host and port.
     pub sentinels: Option<SentinelSettings>,
-    /// Milliseconds an attempt to connect may take.
+    /// The timeout of a connection attempt, in milliseconds.
     pub connect_timeout: f64,
-    /// Milliseconds a command may wait for its reply.
+    /// The timeout of a command, in milliseconds.
     pub command_timeout: f64,
-    /// Milliseconds for which nothing is granted after another server took over.
+    /// The failover grace period, during which no lock is granted, in milliseconds.
     pub failover_settle_time: f64,
-    /// How many replicas must have what is granted.
+    /// The number of replicas that must acknowledge a grant.
     pub min_replicas: u32,
-    /// Milliseconds the replicas may take.
+    /// The timeout of that acknowledgement, in milliseconds.
     pub replica_timeout: f64,
 }
 
-/// Sentinels, and the primary they are asked for.
+/// The Sentinels to query for the address of a primary.
 #[napi(object)]
 pub struct SentinelSettings {
-    /// Where they listen.
+    /// The addresses of the Sentinels.
     pub addresses: Vec<Address>,
-    /// What they call the primary.
+    /// The name of the primary.
     pub name: String,
-    /// Our ACL user there.
+    /// The ACL user on the Sentinels.
     pub username: Option<String>,
-    /// Our password there.
+    /// The password on the Sentinels.
     pub password: Option<String>,
-    /// Encryption of what is said to them.
+    /// The TLS options for the Sentinels.
     pub tls: Option<TlsOptions>,
-    /// Where to reach a server that they say is at `host:port`.
+    /// Maps each announced `host:port` to a reachable address.
     pub nat_map: Option<HashMap<String, Address>>,
 }
 
-/// Some nodes of a Cluster.
+/// The settings of a Cluster.
 #[napi(object)]
 pub struct ClusterSettings {
-    /// Where they listen.
+    /// The addresses of the seed nodes.
     pub addresses: Vec<Address>,
-    /// Where to reach a node that says it is at `host:port`.
+    /// Maps each announced `host:port` to a reachable address.
     pub nat_map: Option<HashMap<String, Address>>,
 }
 
-/// Where a server listens.
+/// The TCP address of a server.
 #[napi(object)]
 pub struct Address {
-    /// Its name or address.
+    /// The host name or IP address.
     pub host: String,
-    /// Its port.
+    /// The TCP port.
     pub port: u16,
-    /// 4 or 6, the kind of address to use.
+    /// The IP version: 4 or 6.
     pub family: Option<u8>,
 }
 
-/// The options of Node's `tls.connect` that are honoured.
+/// The supported options of Node's `tls.connect`.
 #[napi(object)]
 pub struct TlsOptions {
-    /// PEM texts of authorities.
+    /// CA certificates, in PEM format.
     pub ca: Option<Vec<String>>,
-    /// The number of the list of those that Node trusts by default, from `rememberAuthorities`.
+    /// The number of Node's default CA list, from `rememberAuthorities`.
     pub default_ca: Option<u32>,
-    /// Whether those of the platform are trusted, too.
+    /// Whether the platform's CA certificates are also trusted.
     pub platform_ca: Option<bool>,
-    /// Whether any authority in `ca` may end a chain.
+    /// Whether any certificate in `ca` can be a trust anchor, not only a root.
     pub partial_chain: Option<bool>,
-    /// PEM text of our certificate.
+    /// The client certificate, in PEM format.
     pub cert: Option<String>,
-    /// PEM text of its private key.
+    /// The private key of the client certificate, in PEM format.
     pub key: Option<String>,
-    /// The name the server must prove.
+    /// The name for which the server's certificate must be valid.
     pub servername: Option<String>,
-    /// The number of a function that says whether a certificate is that of the server.
+    /// The number of a provider that verifies the server's identity (`checkServerIdentity`).
     pub judge: Option<u32>,
-    /// `false`: any server will do.
+    /// `false` accepts any server certificate.
     pub reject_unauthorized: Option<bool>,
     /// `TLSv1.2` or `TLSv1.3`.
     pub min_version: Option<String>,
@@ -130,14 +129,16 @@ pub struct TlsOptions {
 }
 
 impl ConnectionSettings {
-    /// Converts them into the core's settings; `mailbox` passes on what its functions are asked.
-    pub fn read(self, mailbox: &Arc<CompletionQueue>) -> napi::Result<Settings> {
+    /// Converts these into the core's settings. Provider requests reach JavaScript through
+    /// `completions`.
+    pub fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<Settings> {
         if let Some(members) = self.members {
             let node_timeout = self.node_timeout.unwrap_or(0.0);
             let read = |member: ConnectionSettings| {
-                // A server that waited for its replicas as long as we wait for it could not say what they lack.
+                // `WAIT` must time out before the node does, or the node could not report its
+                // missing replicas.
                 let replica_timeout = member.replica_timeout.min(node_timeout / 2.0);
-                ConnectionSettings { replica_timeout, ..member }.read(mailbox)
+                ConnectionSettings { replica_timeout, ..member }.read(completions)
             };
             return Ok(Settings::Quorum(Quorum {
                 nodes: members.into_iter().map(read).collect::<napi::Result<_>>()?,
@@ -152,7 +153,7 @@ impl ConnectionSettings {
             return Ok(Settings::Memory(name));
         }
         let credentials = match (self.provider, self.password) {
-            (Some(provider), _) => Credentials::Dynamic(asked(mailbox, provider)),
+            (Some(provider), _) => Credentials::Dynamic(js_provider(completions, provider)),
             (None, Some(password)) => {
                 Credentials::Fixed(Login { username: self.username, password })
             }
@@ -161,7 +162,7 @@ impl ConnectionSettings {
         let (seeds, nat_map) = self.cluster.map(ClusterSettings::read).unwrap_or_default();
         let target = match (seeds.first(), self.sentinels, self.path, self.host, self.port) {
             (Some(seed), ..) => Target::Server(seed.clone()),
-            (_, Some(sentinels), ..) => Target::Primary(Box::new(sentinels.read(mailbox)?)),
+            (_, Some(sentinels), ..) => Target::Primary(Box::new(sentinels.read(completions)?)),
             (_, _, Some(path), ..) => Target::Server(Endpoint::Unix(path.into())),
             (_, _, None, Some(host), Some(port)) => {
                 Target::Server(Address { host, port, family: self.family }.read())
@@ -172,7 +173,7 @@ impl ConnectionSettings {
             target,
             database: self.db.unwrap_or(0),
             credentials,
-            tls: self.tls.map(|tls| tls.read(mailbox)).transpose()?,
+            tls: self.tls.map(|tls| tls.read(completions)).transpose()?,
             connect_timeout: milliseconds(self.connect_timeout),
             command_timeout: milliseconds(self.command_timeout),
             grace_period: milliseconds(self.failover_settle_time),
@@ -195,7 +196,7 @@ impl ClusterSettings {
     }
 }
 
-/// Where to reach a server that is said to be at `host:port`.
+/// Maps each announced `host:port` to a reachable host and port.
 type NatMap = BTreeMap<String, (String, u16)>;
 
 fn nat_map(map: Option<HashMap<String, Address>>) -> NatMap {
@@ -204,12 +205,12 @@ fn nat_map(map: Option<HashMap<String, Address>>) -> NatMap {
 }
 
 impl SentinelSettings {
-    fn read(self, mailbox: &Arc<CompletionQueue>) -> napi::Result<Sentinels> {
+    fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<Sentinels> {
         Ok(Sentinels {
             endpoints: self.addresses.into_iter().map(Address::read).collect(),
             name: self.name,
             login: self.password.map(|password| Login { username: self.username, password }),
-            tls: self.tls.map(|tls| tls.read(mailbox)).transpose()?,
+            tls: self.tls.map(|tls| tls.read(completions)).transpose()?,
             nat_map: nat_map(self.nat_map),
         })
     }
@@ -226,7 +227,7 @@ fn milliseconds(number: f64) -> Duration {
 }
 
 impl TlsOptions {
-    fn read(self, mailbox: &Arc<CompletionQueue>) -> napi::Result<TlsSettings> {
+    fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<TlsSettings> {
         Ok(TlsSettings {
             ca: self.ca.unwrap_or_default(),
             default_ca: self.default_ca.map(|number| number as usize),
@@ -235,7 +236,7 @@ impl TlsOptions {
             cert: self.cert,
             key: self.key,
             servername: self.servername,
-            judge: self.judge.map(|judge| asked(mailbox, judge)),
+            judge: self.judge.map(|judge| js_provider(completions, judge)),
             accept_any: self.reject_unauthorized == Some(false),
             min_version: version(self.min_version)?,
             max_version: version(self.max_version)?,
@@ -260,25 +261,25 @@ fn family(number: Option<u8>) -> Option<Family> {
     }
 }
 
-/// A function of an environment, which Rust asks by its number.
-struct Asked {
-    mailbox: Weak<CompletionQueue>,
+/// A JavaScript function, which Rust calls by its number.
+struct JsProvider {
+    completions: Weak<CompletionQueue>,
     provider: u32,
 }
 
-fn asked(mailbox: &Arc<CompletionQueue>, provider: u32) -> Provider {
-    Provider(Arc::new(Asked { mailbox: Arc::downgrade(mailbox), provider }))
+fn js_provider(completions: &Arc<CompletionQueue>, provider: u32) -> Provider {
+    Provider(Arc::new(JsProvider { completions: Arc::downgrade(completions), provider }))
 }
 
-impl Callback for Asked {
+impl Callback for JsProvider {
     fn call(
         &self,
         shown: Option<Shown>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {
-        let (mailbox, provider) = (self.mailbox.upgrade(), self.provider);
+        let (completions, provider) = (self.completions.upgrade(), self.provider);
         Box::pin(async move {
-            match mailbox {
-                Some(mailbox) => mailbox.ask(provider, shown).await,
+            match completions {
+                Some(completions) => completions.call_provider(provider, shown).await,
                 None => Err(Error::Unreachable(Cause::new(
                     "the thread that owns the callback has ended",
                 ))),
@@ -287,6 +288,6 @@ impl Callback for Asked {
     }
 
     fn identity(&self) -> (usize, u32) {
-        (self.mailbox.as_ptr() as usize, self.provider)
+        (self.completions.as_ptr() as usize, self.provider)
     }
 }

@@ -1,12 +1,14 @@
-//! The end of an environment. What nobody is left to take is given back, and the thread waits for a
-//! moment until that is done, because the process may be about to end.
+//! Shutdown of a Node-API env: rolls back grants that no caller will receive, and releases scoped
+//! locks. Node does not clean up addons when the main program ends, so `lib/runtime/exit.js`
+//! triggers this.
 //!
-//! **The lock of a request ends with its thread.** It does not tell its id, so nobody would
-//! release it later. A lock from `acquire` stays until its ttl is over, because its id may have
-//! been given to another process. When a thread ends, its waiters leave the queue first, or the
-//! release would hand them the lock; then it waits up to 100 ms until everything is given back,
-//! because the process may end with it. Node does not clean up addons when the main program ends,
-//! so JavaScript tells Rust (`lib/runtime/exit.js`).
+//! Invariants:
+//!
+//! - The lock of a Web Locks request ends with its thread. Its id is never exposed, so nothing
+//!   could release it later. A lock from `acquire` stays until its TTL expires, because its id may
+//!   have been passed to another process.
+//! - The thread's waiters leave the queue first, or a release would hand the lock off to them.
+//! - The thread waits up to 100 ms for the cleanup, because the process may end with it.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -20,45 +22,47 @@ use crate::backend::AnyBackend;
 use crate::locker::Locker;
 use crate::locker::registry;
 
-/// The longest that a thread waits at its end.
-const MOMENT: Duration = Duration::from_millis(100);
+/// The maximum time for which an ending thread waits for its cleanup.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What is under way and held in an environment that ends.
+/// The calls and locks of an environment that is ending.
 pub struct Shutdown {
-    /// Those of `acquire` end; the others still do their work.
+    /// The calls in flight. Acquires are cancelled; the others run to completion.
     pub calls: Arc<Calls>,
-    /// The holder of the locks that nobody else can release.
+    /// The holder of the environment's scoped locks.
     pub holder: Arc<()>,
 }
 
 impl Shutdown {
-    /// Gives back what nobody is left to take, and waits for a moment until that is done.
+    /// Runs the cleanup, and waits up to [`SHUTDOWN_TIMEOUT`] for it.
     pub fn finish(self) {
         let (done, is_done) = mpsc::channel::<()>();
-        // Now: this thread may be the last that uses one of them, and may not wait.
+        // Take the references now: this thread may be the last user of a locker, and may stop
+        // waiting.
         let lockers = registry::lockers();
         runtime::spawn(async move {
             self.calls.close();
-            self.calls.mailbox.empty();
-            // And they leave before any other: a release would hand the lock to a waiter that is still in the queue.
+            self.calls.completions.discard_all();
+            // A separate task, so that the waiters leave the queue before a release can hand off to
+            // them.
             runtime::spawn(async move {
-                give_back(&lockers, &self.calls.mailbox, self.holder).await;
+                clean_up(&lockers, &self.calls.completions, self.holder).await;
                 drop(done);
             });
         });
-        // What is not done by then goes on for as long as the process does.
-        let _ = is_done.recv_timeout(MOMENT);
+        // Unfinished cleanup continues for as long as the process lives.
+        let _ = is_done.recv_timeout(SHUTDOWN_TIMEOUT);
     }
 }
 
-async fn give_back(
+async fn clean_up(
     lockers: &[Arc<Locker<AnyBackend>>],
-    mailbox: &CompletionQueue,
+    completions: &CompletionQueue,
     holder: Arc<()>,
 ) {
     join_all(lockers.iter().map(|locker| locker.release_scoped(&holder))).await;
-    // Others may always have something to undo, and the locks left are renewed until this is gone.
+    // Stop renewal before the wait below, which may never end if other threads keep rolling back.
     drop(holder);
     join_all(registry::callers().iter().map(|callers| callers.unsent_rollbacks().closed())).await;
-    mailbox.until_quiet().await;
+    completions.until_idle().await;
 }

@@ -1,9 +1,14 @@
-//! The locks this process holds, and which of them are renewed next. What the holder of one may believe is
-//! decided in `src/lease/state.rs`.
+//! The lease table: one record for each lock that this process holds, and the renewal schedule. The
+//! state of a single lease is decided in `src/lease/state.rs`.
 //!
-//! **A lost lock is remembered while somebody has its handle**, if it was renewed. Otherwise its
-//! `state` could not tell a loss from a release, since the end of such a lock is not known in
-//! advance.
+//! Invariants:
+//!
+//! - The record of a lost lock is kept while the program has its lock object. Otherwise the object
+//!   could not distinguish a loss from a release.
+//! - A revocation is reported by Pub/Sub. If a message may have been missed, or after a failover,
+//!   each lock is checked once in the backend, including locks that were granted before and added
+//!   afterwards.
+//! - Locks with the same key are checked together, because a thousand holders may share one key.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -34,16 +39,16 @@ use schedule::RenewalSchedule;
 pub use stats::LeaseStats;
 use stats::Losses;
 
-/// From this many held locks on, the first renewals of new ones are spread over time.
-const CROWD: usize = 100;
+/// With at least this many records, the first renewal of each new lock is staggered.
+const STAGGER_THRESHOLD: usize = 100;
 
-/// How many locks are renewed together: as many as one script takes. Those that are due within the
-/// next `MOMENT` fill it up, because many small scripts cost a server more.
+/// The number of renewals that fit in one script call. A batch is filled up with the locks that are
+/// due within `BATCH_WINDOW`, because many small script calls cost the server more.
 pub const RENEWAL_BATCH: usize = 64;
-const MOMENT: Duration = Duration::from_millis(20);
+const BATCH_WINDOW: Duration = Duration::from_millis(20);
 
-/// The most locks to look at before the table is unlocked.
-const MOST_LOOKS: usize = 1024;
+/// The maximum number of schedule entries to process while the table's mutex is held.
+const MAX_CHECKS_PER_PASS: usize = 1024;
 
 /// What happens to the locks of a manager when it is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,11 +59,11 @@ pub enum ClosePolicy {
     Release,
 }
 
-/// The locks this process holds, by id.
+/// The leases of the locks that this process holds, by lock id.
 #[derive(Debug, Default)]
 pub struct Leases {
     table: Mutex<Table>,
-    /// Wakes the renewal task when something is due earlier than before.
+    /// Wakes the renewal task when work is due earlier than planned.
     changed: Notify,
     /// Notified when a lock is added while this process has no subscription.
     pub added_unsubscribed: Notify,
@@ -66,20 +71,20 @@ pub struct Leases {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// Boxed, because a hash table has many empty places.
+    /// The records are boxed, because a hash table has many empty slots.
     by_id: HashMap<SharedStr, Box<Entry>, FxBuildHasher>,
-    agenda: RenewalSchedule,
-    /// When the renewal task looks again without being woken, if ever.
-    awake_by: Option<BootInstant>,
-    /// From this many holds on, those that are over are removed.
+    schedule: RenewalSchedule,
+    /// When the renewal task wakes up by itself, if ever.
+    wakes_at: Option<BootInstant>,
+    /// The number of records at which obsolete ones are swept.
     sweep_above: usize,
     lost: Losses,
-    /// Locks that were taken away and are not in the table, or not yet.
-    thefts: Revocations,
-    /// The ids of locks that may have been taken away unnoticed, by key.
-    to_look_up: BTreeMap<SharedStr, Vec<SharedStr>>,
-    /// Until when a loss may have gone unnoticed, if ever.
-    unsure_until: Option<BootInstant>,
+    /// Revocations of locks that are not in the table, or not yet.
+    revocations: Revocations,
+    /// The ids of the locks that need a holder check, by key.
+    to_check: BTreeMap<SharedStr, Vec<SharedStr>>,
+    /// Locks granted up to this time may have been lost unnoticed.
+    check_until: Option<BootInstant>,
 }
 
 impl Leases {
@@ -89,25 +94,25 @@ impl Leases {
         if table.by_id.len() >= table.sweep_above {
             table.sweep(BootInstant::now());
         }
-        // Otherwise many locks that were granted together would be due together ever after.
-        if table.by_id.len() >= CROWD {
-            entry.hold.stagger(rand::rng().random_range(0.0..0.5));
+        // Otherwise, locks that were granted in a burst would always be due together.
+        if table.by_id.len() >= STAGGER_THRESHOLD {
+            entry.lease.stagger(rand::rng().random_range(0.0..0.5));
         }
-        let is_stolen = table.thefts.take_match(id, entry.token, entry.hold.known_since());
-        let Table { agenda, awake_by, .. } = &mut *table;
-        self.plan(agenda, *awake_by, id, &mut entry);
-        let needs_look = Some(entry.hold.known_since()) <= table.unsure_until;
-        let to_look_up = needs_look.then(|| (entry.key.clone(), id.clone()));
+        let is_revoked = table.revocations.take_match(id, entry.token, entry.lease.known_since());
+        let Table { schedule, wakes_at, .. } = &mut *table;
+        self.plan(schedule, *wakes_at, id, &mut entry);
+        let needs_check = Some(entry.lease.known_since()) <= table.check_until;
+        let to_check = needs_check.then(|| (entry.key.clone(), id.clone()));
         table.by_id.insert(id.clone(), Box::new(entry));
         drop(table);
-        if is_stolen {
+        if is_revoked {
             self.end(id, End::Revoked);
         }
-        self.schedule_checks(to_look_up);
+        self.schedule_checks(to_check);
     }
 
-    /// Changes what the holder of a lock may believe, if it is held here under this id and `key`. Otherwise
-    /// nothing is known.
+    /// Runs `change` on the lease with this `key` and `id`. Returns `None` if there is no such
+    /// lease.
     pub fn with_lease<T>(
         &self,
         key: &SharedStr,
@@ -115,58 +120,57 @@ impl Leases {
         change: impl FnOnce(&mut Lease, BootInstant) -> T,
     ) -> Option<T> {
         let change =
-            |entry: &mut Entry, now| (entry.key == *key).then(|| change(&mut entry.hold, now));
+            |entry: &mut Entry, now| (entry.key == *key).then(|| change(&mut entry.lease, now));
         self.change(id, change).flatten()
     }
 
-    /// Whether somebody may rely on the lock with this id: it is held here, or being released; or only its lease is over,
-    /// and another process may have extended it.
+    /// Whether anyone may rely on the lock with this id: it is held, it is being released, or it
+    /// has only expired locally and another process may have extended it.
     pub fn is_in_use(&self, id: &SharedStr) -> bool {
-        let is_in_use = |entry: &Entry| matches!(entry.hold.ended(), None | Some(End::Expired));
+        let is_in_use = |entry: &Entry| matches!(entry.lease.ended(), None | Some(End::Expired));
         self.table().by_id.get(id).is_some_and(|entry| is_in_use(entry))
     }
 
-    /// Ends a hold and tells those who watch it. The lock is remembered for as long as the store may
-    /// have it, because its holder may still ask about it.
+    /// Ends a lease and notifies its watchers. The record is kept while the backend may have the
+    /// lock, because the holder may still read its state.
     pub fn end(&self, id: &SharedStr, end: End) {
-        self.change(id, |entry, _| entry.hold.end(end));
+        self.change(id, |entry, _| entry.lease.end(end));
     }
 
-    /// For how long a holder may still believe in its lock; zero if there is no such lock.
+    /// The remaining validity of a lease; zero if there is no such lease.
     pub fn remaining(&self, id: &SharedStr) -> Duration {
-        self.ask(id, Lease::remaining).unwrap_or_default()
+        self.observe(id, Lease::remaining).unwrap_or_default()
     }
 
-    /// What a holder may know about its lock.
+    /// The state of a lock, as its holder sees it.
     pub fn state(&self, id: &SharedStr) -> State {
-        self.ask(id, Lease::state).unwrap_or(State::Unknown)
+        self.observe(id, Lease::state).unwrap_or(State::Unknown)
     }
 
-    /// How a lock ended.
+    /// How a lease ended. Defaults to [`End::Expired`].
     pub fn loss(&self, id: &SharedStr) -> End {
-        self.ask(id, |hold, _| hold.ended()).flatten().unwrap_or(End::Expired)
+        self.observe(id, |lease, _| lease.ended()).flatten().unwrap_or(End::Expired)
     }
 
-    /// The ttl that the holder of a lock has last set, unless the lock has ended.
+    /// The TTL that the holder set last; `None` if the lease has ended.
     pub fn ttl(&self, id: &SharedStr) -> Option<Duration> {
-        self.ask(id, |hold, _| hold.ended().is_none().then(|| hold.ttl())).flatten()
+        self.observe(id, |lease, _| lease.ended().is_none().then(|| lease.ttl())).flatten()
     }
 
-    /// Answers a holder's question about its lock. If the lease is over, that is final from now on:
-    /// a holder that was told so does not get the lock back by an extension that is late.
-    fn ask<T>(&self, id: &SharedStr, question: impl FnOnce(&Lease, BootInstant) -> T) -> Option<T> {
+    /// Reads a lease for its holder. An expiry that is observed here is final: a delayed extension
+    /// does not revive the lease.
+    fn observe<T>(&self, id: &SharedStr, read: impl FnOnce(&Lease, BootInstant) -> T) -> Option<T> {
         self.change(id, |entry, now| {
-            entry.hold.is_held(now);
-            question(&entry.hold, now)
+            entry.lease.is_held(now);
+            read(&entry.lease, now)
         })
     }
 
-    /// For how long a lock may still be believed in, also while its release is under way; `None` if it
-    /// has ended.
+    /// The remaining validity of a lease, even during its release; `None` if it has ended.
     pub fn validity(&self, id: &str) -> Option<Duration> {
         let table = self.table();
-        let entry = table.by_id.get(id).filter(|entry| entry.hold.ended().is_none())?;
-        Some(entry.hold.valid_until().remaining())
+        let entry = table.by_id.get(id).filter(|entry| entry.lease.ended().is_none())?;
+        Some(entry.lease.valid_until().remaining())
     }
 
     /// The keys and ids of the locks of a group.
@@ -174,15 +178,16 @@ impl Leases {
         self.open(|entry| entry.group == group)
     }
 
-    /// The keys and ids of the locks that are held for `holder` and nobody else.
+    /// The keys and ids of the scoped locks of `holder`.
     pub fn scoped_to(&self, holder: &Arc<()>) -> Vec<(SharedStr, SharedStr)> {
-        self.open(|entry| entry.is_only_for(holder))
+        self.open(|entry| entry.is_scoped_to(holder))
     }
 
-    fn open(&self, is_meant: impl Fn(&Entry) -> bool) -> Vec<(SharedStr, SharedStr)> {
+    fn open(&self, filter: impl Fn(&Entry) -> bool) -> Vec<(SharedStr, SharedStr)> {
         let table = self.table();
-        let meant = table.by_id.iter().filter(|(_, entry)| is_meant(entry) && entry.hold.is_open());
-        meant.map(|(id, entry)| (entry.key.clone(), id.clone())).collect()
+        let matching =
+            table.by_id.iter().filter(|(_, entry)| filter(entry) && entry.lease.is_open());
+        matching.map(|(id, entry)| (entry.key.clone(), id.clone())).collect()
     }
 
     /// The fencing token of a lock.
@@ -190,94 +195,97 @@ impl Leases {
         self.table().by_id.get(id)?.token
     }
 
-    /// Whether the holder of a lock was not given its id, and so cannot have passed that on.
+    /// Whether the lock is scoped: its id was never exposed, so no other process can have it.
     pub fn is_scoped(&self, id: &str) -> bool {
         self.table().by_id.get(id).is_some_and(|entry| entry.is_scoped())
     }
 
-    /// Takes up to `most` locks whose ttl is to be set now, in the order in which their leases end.
-    /// Ends those whose lease is over.
-    pub fn take_due(&self, most: usize) -> Vec<Due> {
+    /// Takes up to `limit` locks that are due for renewal, earliest expiry first. Also ends the
+    /// leases that have expired.
+    pub fn take_due(&self, limit: usize) -> Vec<Due> {
         let now = BootInstant::now();
-        let (mut taken, mut told) = (Vec::new(), Vec::new());
+        let (mut taken, mut watchers) = (Vec::new(), Vec::new());
         let mut table = self.table();
-        let Table { by_id, agenda, .. } = &mut *table;
-        for _ in 0..MOST_LOOKS {
-            let until = if fills_up(agenda.count_ready()) { now + MOMENT } else { now };
-            let Some((at, id)) = agenda.take_until(until) else { break };
+        let Table { by_id, schedule, .. } = &mut *table;
+        for _ in 0..MAX_CHECKS_PER_PASS {
+            let until =
+                if has_room_in_batch(schedule.count_ready()) { now + BATCH_WINDOW } else { now };
+            let Some((at, id)) = schedule.take_until(until) else { break };
             let Some(entry) = by_id.get_mut(&id) else { continue };
             entry.position = None;
-            entry.hold.is_held(now);
-            if entry.hold.is_due(now, MOMENT) {
-                entry.position = Some(agenda.get_ready(id, entry.hold.valid_until()));
+            entry.lease.is_held(now);
+            if entry.lease.is_due(now, BATCH_WINDOW) {
+                entry.position = Some(schedule.mark_ready(id, entry.lease.valid_until()));
                 continue;
             }
-            told.extend(entry.take_watchers());
-            let look = entry.next_check();
-            agenda.plan(&id, &mut entry.position, look);
+            watchers.extend(entry.take_watchers());
+            let next_check = entry.next_check();
+            schedule.plan(&id, &mut entry.position, next_check);
             if at > now {
                 break;
             }
         }
-        while let Some(id) = agenda.take_ready(|end| end <= now || taken.len() < most) {
+        while let Some(id) = schedule.take_ready(|end| end <= now || taken.len() < limit) {
             let Some(entry) = by_id.get_mut(&id) else { continue };
             entry.position = None;
-            entry.hold.is_held(now);
+            entry.lease.is_held(now);
             taken.extend(entry.take_due(&id, now));
-            told.extend(entry.take_watchers());
-            let look = entry.next_check();
-            agenda.plan(&id, &mut entry.position, look);
+            watchers.extend(entry.take_watchers());
+            let next_check = entry.next_check();
+            schedule.plan(&id, &mut entry.position, next_check);
         }
         drop(table);
-        notify_watchers(told);
+        notify_watchers(watchers);
         taken
     }
 
-    /// When there is something to [take](Self::take_due), or the lease of a lock that is due but
-    /// was not taken ends. The caller has to look again by then, or earlier if something
-    /// [changed](Self::changed).
+    /// When [`take_due`](Self::take_due) next has work: a renewal is due, or a lease expires while
+    /// it waits for its renewal. The caller must poll again by then, or when
+    /// [`changed`](Self::changed) completes.
     pub fn next_due(&self) -> Option<BootInstant> {
         let mut table = self.table();
-        table.awake_by = table.agenda.next();
-        table.awake_by
+        table.wakes_at = table.schedule.next();
+        table.wakes_at
     }
 
-    /// Waits until something is due earlier than it was.
+    /// Waits until work is due earlier than planned.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// [`Lease::released`]. Returns what is known about the lock, or `None` if it is not held here.
+    /// Applies the outcome of a release; see [`Lease::released`]. Returns `None` if the lock has no
+    /// record.
     pub fn released(
         &self,
         key: &SharedStr,
         id: &SharedStr,
-        answer: UpdateOutcome,
+        outcome: UpdateOutcome,
     ) -> Option<LeaseSummary> {
-        let past = self.change(id, |entry, now| {
+        let summary = self.change(id, |entry, now| {
             (entry.key == *key).then(|| {
-                entry.hold.released(answer, now);
-                if answer.is_executed() {
+                entry.lease.released(outcome, now);
+                if outcome.is_executed() {
                     // The lock object is no longer tracked, so `forget` may never be called.
                     entry.handle = Weak::new();
                 }
-                let is_remembered = !answer.is_executed() || entry.outlives_release(now);
-                (entry.summary(), is_remembered)
+                let is_retained = !outcome.is_executed() || entry.outlives_release(now);
+                (entry.summary(), is_retained)
             })
         });
-        let (past, is_remembered) = past.flatten()?;
-        if !is_remembered {
+        let (summary, is_retained) = summary.flatten()?;
+        if !is_retained {
             let mut table = self.table();
             if let Some(entry) = table.by_id.remove(id) {
                 table.lost.count(&entry, BootInstant::now());
             }
         }
-        Some(past)
+        Some(summary)
     }
 
-    /// The same for a lock that no caller got: nobody will ask about it, and it was not lost to anybody.
+    /// Removes the record of a lock that was rolled back. No caller received it, so it does not
+    /// count as lost.
     pub fn rolled_back(&self, key: &SharedStr, id: &SharedStr) {
-        self.with_lease(key, id, |hold, now| hold.released(UpdateOutcome::Executed, now));
+        self.with_lease(key, id, |lease, now| lease.released(UpdateOutcome::Executed, now));
         self.table().by_id.remove(id);
     }
 
@@ -302,21 +310,22 @@ impl Leases {
         locks
     }
 
-    /// Renews a lock no more.
+    /// Stops renewing a lock.
     pub fn stop_renewal(&self, id: &SharedStr) {
-        self.change(id, |entry, _| entry.hold.renew_until(None));
+        self.change(id, |entry, _| entry.lease.renew_until(None));
     }
 
-    /// [`Entry::hand_over`].
+    /// Starts renewal when the caller receives the lock; see [`Entry::deliver`].
     pub fn deliver(&self, id: &SharedStr, renewal: Option<Renewal>) {
         self.change(id, |entry, now| entry.deliver(renewal, now));
     }
 
-    /// Nobody has the handle of a lock any more: it is not renewed, and need not be remembered. Warns if it
-    /// was held, since the work under it may go on.
+    /// Records that the program has dropped the lock object: renewal stops, and the record may be
+    /// removed. Warns if the lock was being renewed, because the work that it protects may still be
+    /// running.
     pub fn forget(&self, id: &SharedStr) {
         let dropped = self.change(id, |entry, now| {
-            let is_dropped = entry.hold.is_held(now) && entry.hold.is_renewed();
+            let is_dropped = entry.lease.is_held(now) && entry.lease.is_renewed();
             entry.deliver(None, now);
             entry.is_unreferenced = true;
             entry.handle = Weak::new();
@@ -327,57 +336,61 @@ impl Leases {
         }
     }
 
-    /// Tells `on_end` how a lock ends, at once if it has ended already.
+    /// Calls `on_end` when the lease ends, or immediately if it already has.
     pub fn watch(&self, id: &SharedStr, on_end: OnEnd) {
         let mut on_end = Some(on_end);
         self.change(id, |entry, now| {
-            entry.hold.is_held(now);
+            entry.lease.is_held(now);
             entry.on_end.extend(on_end.take());
         });
-        // Nobody remembers how it ended.
+        // Without a record, the reason is unknown.
         on_end.into_iter().for_each(|on_end| on_end(End::Expired));
     }
 
-    /// The connection is closed over which these locks were acquired. Returns the ids of those that are watched, each
-    /// only once, however many connections come later.
+    /// Records that the connection on which these locks were acquired has closed. Returns the ids
+    /// of the watched locks. Each id is returned only once, however many connections follow.
     pub fn detach(&self) -> Vec<SharedStr> {
         let mut table = self.table();
         let left = table.by_id.iter_mut().filter_map(|(id, entry)| {
             let is_new = !std::mem::replace(&mut entry.is_detached, true);
-            (is_new && entry.hold.is_open() && entry.is_watched()).then(|| id.clone())
+            (is_new && entry.lease.is_open() && entry.is_watched()).then(|| id.clone())
         });
         left.collect()
     }
 
-    /// Whatever was granted `until` then may have been lost unnoticed, be it held already or about to be.
+    /// Schedules a holder check for each lock granted up to `until`, including those added later,
+    /// because its loss may have gone unnoticed.
     pub fn check_granted_before(&self, until: BootInstant) {
         let mut table = self.table();
-        table.unsure_until = table.unsure_until.max(Some(until));
+        table.check_until = table.check_until.max(Some(until));
         drop(table);
-        self.schedule_checks(self.open(|entry| entry.hold.known_since() <= until));
+        self.schedule_checks(self.open(|entry| entry.lease.known_since() <= until));
     }
 
     /// Whether a lock whose revocation would be published has been held for at least `duration`.
     pub fn has_revocable_older_than(&self, duration: Duration) -> bool {
         let now = BootInstant::now();
         self.table().by_id.values().any(|entry| {
-            entry.token.is_some() && entry.age() >= duration && !entry.hold.remaining(now).is_zero()
+            entry.token.is_some()
+                && entry.age() >= duration
+                && !entry.lease.remaining(now).is_zero()
         })
     }
 
     fn schedule_checks(&self, locks: impl IntoIterator<Item = (SharedStr, SharedStr)>) {
         for (key, id) in locks {
-            self.table().to_look_up.entry(key).or_default().push(id);
+            self.table().to_check.entry(key).or_default().push(id);
             self.changed.notify_one();
         }
     }
 
-    /// Takes a key, and the ids of the locks to look up there.
+    /// Takes the next key that needs a holder check, with the ids of the locks to check.
     pub fn next_key_to_check(&self) -> Option<(SharedStr, Vec<SharedStr>)> {
-        self.table().to_look_up.pop_first()
+        self.table().to_check.pop_first()
     }
 
-    /// Changes an entry, if there is one, plans the next look at it, and tells of its end.
+    /// Runs `change` on a record, if it exists. Then reschedules the record and, if the lease has
+    /// ended, notifies its watchers.
     fn change<T>(
         &self,
         id: &SharedStr,
@@ -385,34 +398,36 @@ impl Leases {
     ) -> Option<T> {
         let now = BootInstant::now();
         let mut table = self.table();
-        let Table { by_id, agenda, awake_by, lost, .. } = &mut *table;
+        let Table { by_id, schedule, wakes_at, lost, .. } = &mut *table;
         let entry = by_id.get_mut(id)?;
         let changed = change(entry, now);
-        let told = entry.take_watchers();
-        self.plan(agenda, *awake_by, id, entry);
+        let watchers = entry.take_watchers();
+        self.plan(schedule, *wakes_at, id, entry);
         if entry.is_obsolete() {
             lost.count(entry, now);
             by_id.remove(id);
         }
         drop(table);
-        notify_watchers(told);
+        notify_watchers(watchers);
         Some(changed)
     }
 
-    /// Plans the next look at a lock.
+    /// Schedules the next check of a record.
     ///
-    /// Waking another thread costs more than a lock does, so the renewal task is woken only if it
-    /// would look too late otherwise.
+    /// Waking another thread costs more than acquiring a lock, so the renewal task is only woken if
+    /// it would otherwise wake too late.
     fn plan(
         &self,
-        agenda: &mut RenewalSchedule,
-        awake_by: Option<BootInstant>,
+        schedule: &mut RenewalSchedule,
+        wakes_at: Option<BootInstant>,
         id: &SharedStr,
         entry: &mut Entry,
     ) {
-        let look = entry.next_check();
-        let is_first = agenda.plan(id, &mut entry.position, look);
-        if is_first && awake_by.is_none_or(|awake| look.is_some_and(|look| look < awake)) {
+        let next_check = entry.next_check();
+        let is_first = schedule.plan(id, &mut entry.position, next_check);
+        if is_first
+            && wakes_at.is_none_or(|awake| next_check.is_some_and(|next_check| next_check < awake))
+        {
             self.changed.notify_one();
         }
     }
@@ -423,7 +438,7 @@ impl Leases {
 }
 
 impl Table {
-    /// Removes locks that are over, unless somebody still has to be told or may ask.
+    /// Removes the records that are past their retention and have nothing scheduled.
     fn sweep(&mut self, now: BootInstant) {
         let lost = &mut self.lost;
         self.by_id.retain(|_, entry| {
@@ -437,8 +452,8 @@ impl Table {
     }
 }
 
-/// Whether the last script for `count` locks has room for more.
-fn fills_up(count: usize) -> bool {
+/// Whether the last batch of `count` renewals has room for more.
+fn has_room_in_batch(count: usize) -> bool {
     !count.is_multiple_of(RENEWAL_BATCH)
 }
 

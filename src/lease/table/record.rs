@@ -1,4 +1,4 @@
-//! One lock in the table: what its holder may believe, whom to tell of its end, and who may still ask about it.
+//! One record of the lease table: the lease, its watchers, and how long the record is retained.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::schedule::Turn;
+use super::schedule::Position;
 use crate::backend::{SharedStr, Token};
 use crate::clock::BootInstant;
 use crate::lease::Grant;
@@ -17,14 +17,14 @@ use crate::lease::state::{End, Lease, State};
 /// and a delayed grant message must not roll it back.
 const UNREFERENCED_RETENTION: Duration = Duration::from_secs(60);
 
-/// Keeps a lease alive for as long as its holder lives.
+/// The automatic renewal of a lease, which continues while its holder exists.
 #[derive(Debug, Clone)]
 pub struct Renewal {
-    /// The longest time the lock may be held in all, if there is a limit.
+    /// The limit on the total time for which the lock is held, if any.
     pub max_hold: Option<Duration>,
-    /// Gone when nobody is left that could release the lock.
+    /// Dangling once the holder, and so anything that could release the lock, is gone.
     pub holder: Weak<()>,
-    /// Whether the lock is useless once `holder` is gone, because its id was not given out.
+    /// Whether the lock id was never exposed, so that the lock is useless once `holder` is gone.
     pub is_scoped: bool,
 }
 
@@ -36,65 +36,65 @@ impl PartialEq for Renewal {
 }
 
 impl Renewal {
-    /// When it ends for a lock that is held `since` then.
+    /// The renewal deadline of a lock that is held from `since`.
     fn until(&self, since: BootInstant) -> BootInstant {
         since + self.max_hold.unwrap_or(Duration::MAX)
     }
 }
 
-/// A lock whose ttl is to be set again.
+/// A renewal that is due.
 #[derive(Debug)]
 pub struct Due {
-    /// Its id.
+    /// The lock id.
     pub id: SharedStr,
-    /// Its key.
+    /// The lock's key.
     pub key: SharedStr,
-    /// The step that sets the ttl.
+    /// The TTL update to send.
     pub update: TtlUpdate,
-    /// The longest time the lock may be held, if this is the last renewal before that ends.
+    /// The `max_hold` limit, if this is the last renewal before it is reached.
     pub ends_with: Option<Duration>,
 }
 
-/// A callback that is told, once, how a hold ended.
+/// A watcher: called once, with the reason why the lease ended.
 pub type OnEnd = Box<dyn FnOnce(End) + Send>;
 
-/// What is known about a lock after its release: nothing, if it was not acquired here.
+/// Statistics of a released lock. They are empty if the lock was not acquired by this process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LeaseSummary {
-    /// Its fencing token.
+    /// The fencing token.
     pub token: Option<Token>,
-    /// For how long it was held.
+    /// How long the lock was held.
     pub held: Option<Duration>,
 }
 
-/// A lock that is held here, or was.
+/// The record of a lock that this process holds or has held.
 pub struct Entry {
-    /// What its holder may believe.
-    pub hold: Lease,
-    /// Its key.
+    /// The state machine of the lease.
+    pub lease: Lease,
+    /// The lock's key.
     pub key: SharedStr,
-    /// The group it belongs to, see [`crate::lease::table::Leases::of_group`].
+    /// The id of the manager that acquired the lock; see [`crate::lease::table::Leases::of_group`].
     pub group: u64,
-    /// Its fencing token.
+    /// The fencing token.
     pub token: Option<Token>,
-    /// Where it stands in the agenda.
-    pub position: Option<Turn>,
-    /// The callbacks that are told how it ends.
+    /// The position in the renewal schedule.
+    pub position: Option<Position>,
+    /// The watchers to call when the lease ends.
     pub on_end: Vec<OnEnd>,
-    /// Whether the connection is closed over which it was acquired.
+    /// Whether the connection on which the lock was acquired has closed.
     pub is_detached: bool,
     /// Whether the program no longer has its lock object, so that nobody can read its state.
     pub is_unreferenced: bool,
-    /// When its caller got it.
+    /// When the lock was granted to its caller.
     granted: Instant,
     /// Alive as long as the thread that has the lock object. Dangling if there is no such object.
     pub handle: Weak<()>,
-    /// How it is renewed, or was.
+    /// The renewal settings. They are kept when renewal stops.
     renewal: Option<Renewal>,
 }
 
 impl Entry {
-    /// A lock that its caller gets at `granted`.
+    /// The record of a lock that was granted to its caller at `granted`.
     pub fn new(
         key: SharedStr,
         grant: &Grant,
@@ -104,7 +104,7 @@ impl Entry {
     ) -> Self {
         let renewed_until = renewal.as_ref().map(|renewal| renewal.until(grant.since));
         Entry {
-            hold: Lease::new(grant, renewed_until),
+            lease: Lease::new(grant, renewed_until),
             key,
             group,
             token: grant.token,
@@ -118,7 +118,7 @@ impl Entry {
         }
     }
 
-    /// Whether somebody is told how it ends.
+    /// Whether the lease has any watchers.
     pub fn is_watched(&self) -> bool {
         !self.on_end.is_empty()
     }
@@ -128,54 +128,56 @@ impl Entry {
         self.renewal.as_ref().is_some_and(|renewal| renewal.is_scoped)
     }
 
-    /// Whether it is held for `holder` and nobody else.
-    pub fn is_only_for(&self, holder: &Arc<()>) -> bool {
-        let is_its = |one: &Renewal| one.is_scoped && one.holder.as_ptr() == Arc::as_ptr(holder);
-        self.renewal.as_ref().is_some_and(is_its)
+    /// Whether this is a scoped lock of `holder`.
+    pub fn is_scoped_to(&self, holder: &Arc<()>) -> bool {
+        let matches = |one: &Renewal| one.is_scoped && one.holder.as_ptr() == Arc::as_ptr(holder);
+        self.renewal.as_ref().is_some_and(matches)
     }
 
-    /// Its caller gets it only now: from now on, it is renewed like this, if at all.
+    /// Replaces the renewal settings when the caller receives the lock. `max_hold` counts from
+    /// `now`.
     pub fn deliver(&mut self, renewal: Option<Renewal>, now: BootInstant) {
-        self.hold.renew_until(renewal.as_ref().map(|renewal| renewal.until(now)));
+        self.lease.renew_until(renewal.as_ref().map(|renewal| renewal.until(now)));
         self.renewal = renewal;
     }
 
-    /// Whether nobody is left that could release it.
-    fn is_alone(&self) -> bool {
+    /// Whether the holder is gone, so that nothing could release the lock.
+    fn is_orphaned(&self) -> bool {
         self.renewal.as_ref().is_some_and(|renewal| renewal.holder.strong_count() == 0)
     }
 
-    /// When the renewal task has to look at it next, if at all.
+    /// When the renewal task must next check this record, if ever.
     pub fn next_check(&self) -> Option<BootInstant> {
-        let is_told = self.is_watched() || self.hold.is_renewed();
-        let end = (is_told && self.hold.ended().is_none()).then(|| self.hold.valid_until());
-        let next = self.hold.next().filter(|_| !self.is_alone());
+        let reports_expiry = self.is_watched() || self.lease.is_renewed();
+        let end =
+            (reports_expiry && self.lease.ended().is_none()).then(|| self.lease.valid_until());
+        let next = self.lease.next().filter(|_| !self.is_orphaned());
         [next, end].into_iter().flatten().min()
     }
 
-    /// The ttl to set in the store now, if any.
+    /// Starts a renewal, if one is needed.
     pub fn take_due(&mut self, id: &SharedStr, now: BootInstant) -> Option<Due> {
-        if self.is_alone() {
+        if self.is_orphaned() {
             return None;
         }
-        let step = self.hold.renewing(now)?;
+        let update = self.lease.renewing(now)?;
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
-        let ends_with = max_hold.filter(|_| self.hold.is_last(step));
-        Some(Due { id: id.clone(), key: self.key.clone(), update: step, ends_with })
+        let ends_with = max_hold.filter(|_| self.lease.is_last(update));
+        Some(Due { id: id.clone(), key: self.key.clone(), update, ends_with })
     }
 
-    /// Who is to be told now how it ended.
+    /// Takes the watchers to notify, if the lease has ended.
     pub fn take_watchers(&mut self) -> Option<(End, Vec<OnEnd>)> {
-        let end = self.hold.ended()?;
+        let end = self.lease.ended()?;
         self.is_watched().then(|| (end, std::mem::take(&mut self.on_end)))
     }
 
-    /// The time since it was granted.
+    /// The time since the lock was granted.
     pub fn age(&self) -> Duration {
         self.granted.elapsed()
     }
 
-    /// What is known about it after its release.
+    /// The statistics to report after a release.
     pub fn summary(&self) -> LeaseSummary {
         LeaseSummary { token: self.token, held: Some(self.age()) }
     }
@@ -183,31 +185,31 @@ impl Entry {
     /// Whether the record outlives a successful release. A lock without renewal that had already
     /// expired keeps reporting `lost`, although the backend still had it.
     pub fn outlives_release(&self, now: BootInstant) -> bool {
-        self.renewal.is_none() && self.hold.state(now) == State::Lost
+        self.renewal.is_none() && self.lease.state(now) == State::Lost
     }
 
     /// Whether its record can be dropped at once: Redis no longer has it, and nobody can read its state.
     pub fn is_obsolete(&self) -> bool {
-        self.is_unreferenced && self.hold.ended() == Some(End::Revoked)
+        self.is_unreferenced && self.lease.ended() == Some(End::Revoked)
     }
 
     /// Whether the record can be dropped. It is kept while the program has the lock object, which
     /// reads its state from here. It is also kept for twice the TTL after the lease: a delayed extension
     /// may still succeed, and its reply may take as long as the TTL.
     pub fn is_past_retention(&self, now: BootInstant) -> bool {
-        let mut retention = 2 * self.hold.longest_ttl();
+        let mut retention = 2 * self.lease.longest_ttl();
         if self.is_unreferenced {
             retention = retention.min(UNREFERENCED_RETENTION);
         }
-        self.hold.valid_until() + retention <= now
+        self.lease.valid_until() + retention <= now
             && self.handle.strong_count() == 0
             && self.renewal.as_ref().is_none_or(|renewal| renewal.holder.strong_count() == 0)
     }
 }
 
-/// Tells everybody how a hold ended.
-pub fn notify_watchers(told: impl IntoIterator<Item = (End, Vec<OnEnd>)>) {
-    for (end, all) in told {
+/// Calls the watchers of leases that have ended.
+pub fn notify_watchers(watchers: impl IntoIterator<Item = (End, Vec<OnEnd>)>) {
+    for (end, all) in watchers {
         all.into_iter().for_each(|on_end| on_end(end));
     }
 }
