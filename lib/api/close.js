@@ -1,3 +1,4 @@
+// @ts-check
 'use strict'
 
 const { Change, Release, AwaitRollbacks } = require('../operations/calls.js')
@@ -7,43 +8,57 @@ const { closed } = require('../errors.js')
 const option = require('../config/options.js')
 const { all, settled } = require('../operations/multi-lock.js')
 
+/** @typedef {import('../operations/calls.js').Call} Call */
+/** @typedef {import('../binding/lockers.js').Locker} Locker */
+/** @typedef {import('./manager.js').Manager} Manager */
+
 /**
- * Closes a manager: waiting calls fail, and `release` releases the locks it holds. Without that, they are no longer
- * renewed and live until their ttl is over; except those of running requests, which end with their callbacks.
+ * Closes a manager. Waiting calls fail, and with `release`, its locks are released. Otherwise they
+ * are no longer renewed and expire with their TTL. The locks of running Web Locks requests are the
+ * exception: they end with their callbacks.
  *
- * @param {import('./manager.js').Manager} manager
+ * @param {Manager} manager
  * @param {{ release?: boolean }} [options]
  * @returns {Promise<void>} fulfilled when all of that is done
  */
 async function close(manager, options) {
   if (typeof options === 'object') option.assertKnownOptions('close', ['release'], options)
   const { release = false } = options ?? {}
-  if (!option.boolean('release', release)) return void (await end(manager, false))
-  // First: the next holders may begin long before the releases are answered.
+  if (!option.boolean('release', release)) return void (await shutDown(manager, false))
+  // Notify the requests first: the next holders may start long before the releases are confirmed.
   manager.isClosed = true
-  for (const request of manager.requests) request.end?.notifyClosing()
-  const releaseRest = () => end(manager, true)
-  // Once that is done, nothing is left, and a listener of `beforeExit` would be called again after each new call.
+  for (const request of manager.requests) request.monitor?.notifyClosing()
+  const releaseRest = () => shutDown(manager, true)
+  // After one successful release, send nothing more: each new call would trigger `beforeExit`
+  // again.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
   await manager.released
 }
 
-/** Does what is left to do: an earlier close may have kept the locks. */
-function end(manager, release) {
-  const calls = engine.calls.filter((call) => call?.manager === manager)
+/**
+ * Cancels the waiting calls, and releases or abandons the locks. It may run again with `release`,
+ * because an earlier close may have kept the locks.
+ *
+ * @param {Manager} manager
+ * @param {boolean} release
+ */
+function shutDown(manager, release) {
+  const calls = engine.calls
+    .filter((call) => call !== undefined)
+    .filter((call) => call.manager === manager)
   for (const call of calls) {
     if (call.waits) engine.cancel(call, closed(call.resource, 'the manager'))
   }
   if (release) waitFor(calls, manager)
   manager.isClosed = true
-  // Among them now those that give back what the waiters were granted.
-  const asked = [...engine.calls, ...engine.delayed.keys()]
-  const begun = asked.filter(
-    (call) => release && call instanceof Release && call.manager === manager,
-  )
-  // A second release could overtake the first, whose caller would then hear that the lock was lost.
-  const releases = begun.map(outcomeOf)
-  const releasing = new Map(begun.map(({ id, name }) => [id, name]))
+  // These now include the rollbacks of grants to the calls that were just cancelled.
+  const pending = [...engine.calls, ...engine.delayed.keys()]
+  const inFlight = pending
+    .filter((call) => call instanceof Release)
+    .filter((call) => release && call.manager === manager)
+  // A second release could overtake the first, which would then report the lock as lost.
+  const releases = inFlight.map(outcomeOf)
+  const releasing = new Map(inFlight.map(({ id, name }) => [id, name]))
   const { lockers } = manager
   const byNumber = new Map(lockers.map((locker) => [locker.number, locker]))
   for (const { locker, key, id } of engine.closeGroup(lockers, manager.number, release)) {
@@ -52,36 +67,62 @@ function end(manager, release) {
   return all([manager.keepOpenFor(all(releases)), finish(manager)])
 }
 
-/** Keeps a manager open until releases among these calls have ended, and what earlier ones have given up is undone. */
+/**
+ * Keeps a manager open until the releases and extensions among `calls` have completed, and the
+ * rollbacks of earlier calls have been sent.
+ *
+ * @param {Call[]} calls
+ * @param {Manager} manager
+ */
 function waitFor(calls, manager) {
   for (const call of calls) if (call instanceof Change) manager.keepOpenDuring(call)
   for (const locker of manager.lockers) {
     manager.keepOpenFor(
-      carriedOut(new AwaitRollbacks(manager, ''), { locker: manager.reopen(locker), name: '' }),
+      run(new AwaitRollbacks(manager, ''), { locker: manager.reopen(locker), name: '' }),
     )
   }
 }
 
-/** Waits until all locks are given back that this manager's callers never got. */
+/**
+ * Waits until the manager has no releases or rollbacks left.
+ *
+ * @param {Manager} manager
+ */
 async function finish({ unfinished }) {
   while (unfinished.size > 0) await settled(unfinished)
 }
 
-/** Is settled as a release that is under way ends. */
+/**
+ * Settles with the outcome of a release that is in flight.
+ *
+ * @param {Release} call
+ * @returns {Promise<void>}
+ */
 function outcomeOf(call) {
   return new Promise((resolve, reject) => {
     call.onOutcome = (error) => (error ? reject(error) : resolve())
   })
 }
 
-/** Releases a lock of which only `name`, its key in Redis, is known. */
+/**
+ * Releases a lock without its lock object.
+ *
+ * @param {Manager} manager
+ * @param {Locker | undefined} heldIn
+ * @param {string} name   the full key in Redis
+ * @param {string} id
+ */
 function releaseOne(manager, heldIn, name, id) {
   const key = name.slice(manager.source.prefix().length)
   const call = new Release(manager, manager.resourceOf(key), id)
-  return carriedOut(call, { key, name, locker: manager.reopen(heldIn) })
+  return run(call, { key, name, locker: manager.reopen(heldIn) })
 }
 
-function carriedOut(call, where) {
+/**
+ * @param {Call} call
+ * @param {{ locker: Locker, name: string, key?: string }} where
+ */
+function run(call, where) {
   return new Promise((resolve, reject) => {
     Object.assign(call, where, { resolve, reject })
     execute(call)

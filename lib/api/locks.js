@@ -14,7 +14,8 @@ const { clientIdOf, query } = require('../web-locks/query.js')
 const { request } = require('../web-locks/request.js')
 
 /**
- * What `distLock` returns: the public methods, with the arguments, validation and messages of version 2.
+ * Creates the object that `distLock` returns. Its methods keep the arguments, validation and error
+ * messages of version 2.
  *
  * @param {import('./manager.js').Manager} manager
  */
@@ -31,8 +32,8 @@ function locksOf(manager) {
         )
       }
       assertCallback(callback)
-      const isSeveral = Array.isArray(resource)
-      if (!isSeveral && !isText(resource)) return rejectCall(callback, new Error(NAME))
+      const isMulti = Array.isArray(resource)
+      if (!isMulti && !isNonEmptyString(resource)) return rejectCall(callback, new Error(NAME))
 
       const own = isOptions(owner) ? owner : undefined
       if (own) owner = own.owner === undefined ? '' : own.owner
@@ -46,11 +47,11 @@ function locksOf(manager) {
       try {
         option.assertKnownOptions('acquire', ACQUIRE_OPTIONS, own, manager)
         request = manager.requestOf(own)
-        if (isSeveral) checkTogether(resource, own)
+        if (isMulti) checkMultiLock(resource, own)
       } catch (error) {
         return rejectCall(callback, error)
       }
-      const call = isSeveral
+      const call = isMulti
         ? new MultiAcquire(manager, [...resource], owner, { ...request, inTurn: own?.inTurn })
         : new Acquire(manager, resource, owner, request)
       return dispatchAcquire(call, callback)
@@ -58,7 +59,7 @@ function locksOf(manager) {
 
     getAcquiredLock(resource, callback) {
       assertCallback(callback)
-      if (!isText(resource)) return rejectCall(callback, new Error(NAME))
+      if (!isNonEmptyString(resource)) return rejectCall(callback, new Error(NAME))
       const tooLarge = limitError(manager, resource)
       if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new Read(manager, resource), callback)
@@ -66,38 +67,39 @@ function locksOf(manager) {
 
     releaseLock(resource, id, callback) {
       assertCallback(callback)
-      if (!isText(resource)) return rejectCall(callback, new Error(NAME))
-      if (!isText(id)) return rejectCall(callback, new Error(ID))
+      if (!isNonEmptyString(resource)) return rejectCall(callback, new Error(NAME))
+      if (!isNonEmptyString(id)) return rejectCall(callback, new Error(ID))
       const tooLarge = changeLimitError(manager, resource, id)
       if (tooLarge) return rejectCall(callback, tooLarge)
-      return dispatch(new Release(manager, resource, id, Lock.asking(id)), callback)
+      return dispatch(new Release(manager, resource, id, Lock.callerFor(id)), callback)
     },
 
     extendLock(resource, id, milliseconds, callback) {
       // As in version 2, a callback in place of `milliseconds` does not count as one.
       if (typeof milliseconds === 'function') assertCallback(callback ?? null)
       assertCallback(callback)
-      // The lock of a request may have the empty name.
-      const isNamed = isText(resource) || (resource === '' && Lock.asking(id) !== undefined)
+      // The lock of a Web Locks request may have an empty name.
+      const isNamed =
+        isNonEmptyString(resource) || (resource === '' && Lock.callerFor(id) !== undefined)
       if (!isNamed) return rejectCall(callback, new Error(NAME))
-      if (!isText(id)) return rejectCall(callback, new Error(ID))
+      if (!isNonEmptyString(id)) return rejectCall(callback, new Error(ID))
       if (!milliseconds || typeof milliseconds !== 'number') {
         return rejectCall(callback, new Error('milliseconds is required and must be a number'))
       }
       const tooLarge = changeLimitError(manager, resource, id)
       if (tooLarge) return rejectCall(callback, tooLarge)
-      return dispatch(new Extend(manager, resource, id, milliseconds, Lock.asking(id)), callback)
+      return dispatch(new Extend(manager, resource, id, milliseconds, Lock.callerFor(id)), callback)
     },
 
     forceRelease(resource, callback) {
       assertCallback(callback)
-      if (!isText(resource)) return rejectCall(callback, new Error(NAME))
+      if (!isNonEmptyString(resource)) return rejectCall(callback, new Error(NAME))
       const tooLarge = limitError(manager, resource)
       if (tooLarge) return rejectCall(callback, tooLarge)
       return dispatch(new ForceRelease(manager, resource), callback)
     },
 
-    // Its declared length is 2, as on the web, although options may come between the two.
+    // `request.length` is 2, as on the web, although options may come between the two arguments.
     request(_name, _callback) {
       return request(manager, arguments)
     },
@@ -123,7 +125,7 @@ function locksOf(manager) {
 
     close(options, callback) {
       if (typeof options === 'function') [options, callback] = [undefined, options]
-      // As a listener, it gets the name and the number of a signal.
+      // When `close` is used as a signal listener, its arguments are the signal's name and number.
       return callbackOrPromise(
         close(manager, options),
         typeof callback === 'function' ? callback : undefined,
@@ -150,8 +152,11 @@ const ACQUIRE_OPTIONS = [
   'inTurn',
 ]
 
-/** Shared locks and permits cannot be acquired in one step, only one after the other. */
-function checkTogether(resources, own) {
+/**
+ * Validates a multi-lock. Shared locks and permits can only be acquired sequentially, not
+ * atomically.
+ */
+function checkMultiLock(resources, own) {
   checkResources(resources)
   const inTurn = own?.inTurn === undefined ? false : option.boolean('inTurn', own.inTurn)
   if (!inTurn && option.lockMode(own ?? {}) !== option.EXCLUSIVE) {
@@ -161,17 +166,20 @@ function checkTogether(resources, own) {
 
 /** A lock object can always release and extend itself, whatever its size and the manager's current prefix. */
 function changeLimitError(manager, resource, id) {
-  return Lock.asking(id) === undefined ? limitError(manager, resource, id, 'id') : undefined
+  return Lock.callerFor(id) === undefined ? limitError(manager, resource, id, 'id') : undefined
 }
 
 const NAME = 'resourceName is required and must be a string'
 const ID = 'id is required and must be a string'
 
-function isText(value) {
+function isNonEmptyString(value) {
   return typeof value === 'string' && value !== ''
 }
 
-/** Only plain objects: lists, dates and the like are refused as owners, as in version 2. */
+/**
+ * Accepts only plain objects. Arrays, dates and the like are rejected as invalid owners, as in
+ * version 2.
+ */
 function isOptions(value) {
   return typeof value === 'object' && Object.prototype.toString.call(value) === '[object Object]'
 }

@@ -8,19 +8,22 @@ const { locksOf } = require('./locks.js')
 const option = require('../config/options.js')
 const { closeWith } = require('../operations/client-watch.js')
 
-/** Tells apart the locks of managers that share a connection. */
+/** Manager numbers distinguish the locks of managers that share a connection. */
 let nextNumber = 0
 
 /** The internals of a manager; programs use its `locks`. */
 class Manager {
-  /** Web Locks requests that wait for a lock or hold one. They release it even if the manager is closed. */
+  /**
+   * The Web Locks requests that are waiting or running. They release their locks even after a
+   * close.
+   */
   requests = new Set()
-  /** What gives locks back, or may have to. */
+  /** Promises of the releases and rollbacks that are pending, or may become necessary. */
   unfinished = new Set()
-  /** How the ids of its locks begin, with the current connection. */
+  /** The prefix of this manager's lock ids on the current connection. */
   clientId = ''
   #options
-  /** All lockers that may hold its locks. */
+  /** All lockers in which this manager may hold locks. */
   #lockers = new Set()
   #locker
   /** The options of the last acquire without a signal. */
@@ -35,7 +38,7 @@ class Manager {
     this.number = nextNumber
     nextNumber = (nextNumber + 1) % 2 ** 32
     this.isClosed = false
-    /** Fulfilled when its end has released its locks. */
+    /** Set by `close({ release: true })`, and fulfilled when the locks have been released. */
     this.released = undefined
     this.stats = new Stats()
     this.#options = options
@@ -47,13 +50,13 @@ class Manager {
     return option.current(this.#options, 'keyPrefix')
   }
 
-  /** Whether this may be what `distLock` has written into the options. */
+  /** Whether `value` may be a default that `distLock` itself has written into the options. */
   hasWritten(name, value) {
     if (name === 'keyPrefix') return value === this.#keyPrefix
     return name === 'maxRetries' && value === option.DEFAULTS.maxRetries
   }
 
-  /** Joined as in version 2: a prefix of `null` becomes "null". */
+  /** Concatenates as version 2 does: a prefix of `null` becomes "null". */
   keyOf(resource) {
     return this.#keyPrefix + resource
   }
@@ -69,13 +72,13 @@ class Manager {
     return this.stats.snapshot(engine.calls.filter(isOurs).length, census)
   }
 
-  /** Throws if the manager, or the client it was made from, is closed. */
+  /** Throws if the manager, or the client it was created from, is closed. */
   assertOpen(resource) {
     if (this.isClosed) throw closed(resource, 'the manager')
     if (this.source.closed()) throw closed(resource)
   }
 
-  /** Keeps the lockers open until `work` has ended. */
+  /** Keeps the lockers open until the promise `work` has settled. */
   keepOpenFor(work) {
     this.unfinished.add(work)
     return work.finally(() => {
@@ -84,23 +87,25 @@ class Manager {
     })
   }
 
-  /** The same until a call has ended that has no signal. */
+  /** Keeps the lockers open until `call` has completed. The call must not have a signal. */
   keepOpenDuring(call) {
     this.keepOpenFor(new Promise((resolve) => (call.ended = resolve)))
   }
 
-  /** Lets go of its lockers if it is closed and has nothing left to release. */
+  /** Detaches from the lockers if the manager is closed and has nothing left to release. */
   detach() {
     if (!this.isClosed || this.unfinished.size > 0 || this.requests.size > 0) return
     for (const locker of this.#lockers) locker.detach(this)
   }
 
-  /** The lockers that may hold its locks. */
+  /** The lockers in which this manager may hold locks. */
   get lockers() {
     return [...this.#lockers]
   }
 
-  /** Not always the same: the caller's client may have changed its database or password. */
+  /**
+   * The locker for new calls. It changes when the caller's client changes its database or password.
+   */
   locker() {
     const settings = this.source.settings()
     const locker = this.#locker
@@ -111,13 +116,13 @@ class Manager {
     ) {
       const options = option.connectionOptions(this.#options)
       this.#locker = this.#use(lockerFor(this.source, settings, options))
-      this.#letGoOfIdle()
+      this.#detachIdleLockers()
       this.clientId = engine.client(this.#locker.number, this.number)
     }
     return this.#locker
   }
 
-  /** Where the lock with this id is held, or else where it would be acquired now. */
+  /** The locker that holds the lock with this id, or else the current locker. */
   lockerOf(id) {
     const now = this.locker()
     if (this.#lockers.size === 1) return now
@@ -125,12 +130,15 @@ class Manager {
     return [...this.#lockers].find(isHeldIn) ?? now
   }
 
-  /** The locker in which a lock that was acquired in `locker` can be changed now. */
+  /**
+   * Returns a locker through which a lock that was acquired in `locker` can be released or
+   * extended.
+   */
   reopen(locker) {
     if (this.source.closed()) return locker
-    // A manager that is closed has let go of it, and the last of the others may do so at any time.
+    // A closed manager has detached from the locker, so its other users could close it at any time.
     if (!locker.isClosed) return this.isClosed ? this.#use(locker) : locker
-    // It was closed with the manager, or with its client, which was opened again since.
+    // The locker was closed with the manager, or with a client that has since been reopened.
     return this.#use(lockerFor(this.source, locker.settings, locker.options))
   }
 
@@ -140,9 +148,12 @@ class Manager {
     return locker
   }
 
-  /** Otherwise each change of the client's password would leave a connection behind. */
-  #letGoOfIdle() {
-    // A release that waits for the client is no call yet.
+  /**
+   * Detaches from unused lockers. Otherwise each password change of the client would leak a
+   * connection.
+   */
+  #detachIdleLockers() {
+    // A release that is waiting for the client is not in `engine.calls` yet.
     if (this.unfinished.size > 0) return
     for (const locker of this.#lockers) {
       const isCalled = (call) => call?.manager === this && call.locker === locker
@@ -154,7 +165,10 @@ class Manager {
     }
   }
 
-  /** Whether it holds locks that no other open locker knows. Two lockers know the same locks, or none in common. */
+  /**
+   * Whether this manager holds locks that only `locker` knows. Checking one lock is enough, because
+   * two lockers share either all their leases or none.
+   */
   #holdsOnlyIn(locker) {
     if (engine.census([locker], this.number).held === 0) return false
     const [[, id] = ['', '']] = engine.held(locker.number, this.number)
@@ -163,8 +177,9 @@ class Manager {
   }
 
   /**
-   * The options of one acquire, whose names have been checked: its own, or else the manager's. Equal ones are one object,
-   * which must not be changed: each waiter keeps it.
+   * Resolves the options of one acquire, with the manager's as defaults. The option names have
+   * already been checked. Consecutive equal results share one object, which must not be modified
+   * because each waiter keeps it.
    */
   requestOf(own) {
     const options = this.#options
@@ -192,7 +207,9 @@ class Manager {
   }
 }
 
-/** Name by name: a loop over the names would cost each lock a tenth more of this thread's time. */
+/**
+ * Compares field by field, because a loop over the names would cost this thread 10 % more per lock.
+ */
 function isSameRequest(
   last,
   { ttl, retryDelay, maxRetries, timeout, autoExtend, maxHold, sharing },

@@ -1,127 +1,163 @@
+// @ts-check
 'use strict'
 
 const { nextTick, setImmediate } = require('../runtime/clock.js')
-const { NativeEngine } = require('./native.js')
+const { NativeEngine } = /** @type {any} */ (require('./native.js'))
 const { closed, failure } = require('../errors.js')
 const { onExit } = require('../runtime/exit.js')
-const { Float64Array, weakly } = require('../runtime/main-context.js')
+const { Float64Array, weakly } = /** @type {any} */ (require('../runtime/main-context.js'))
 const warnings = require('../diagnostics/warnings.js')
-const { Outbox } = require('./submission-queue.js')
+const { SubmissionQueue } = require('./submission-queue.js')
 const { COMPLETION_FIELDS: FIELDS, ENDS, OUTCOMES, STATES } = require('./protocol.js')
 const { callProvider, providerId } = require('./providers.js')
 
+/** @typedef {import('../operations/calls.js').Call} Call */
+/** @typedef {import('../operations/calls.js').Acquire} Acquire */
+/** @typedef {import('../operations/inspections.js').List} List */
+
 /**
- * Keeps the calls that wait for their completion, by number. One wake-up brings the completions of all
- * calls that are done. `src/node/outcome.rs` writes what is read here.
+ * The JavaScript side of the binding. It keeps the pending calls by number, and decodes their
+ * completions, which `src/node/outcome.rs` encodes. One wake-up delivers a whole batch.
  */
 
-/** Completions per crossing. Their texts are slices of one string, so one may keep all in memory. */
-const ROOM = 128
+/** Completions per batch. Their strings are slices of one string, so one may keep all in memory. */
+const BATCH_SIZE = 128
 
 const { GRANTED, NO, YES, HELD, FAILED, MODE, TEXT } = OUTCOMES
 const { FIRST_NOTIFICATION, PROVIDER_REQUEST, ENDED, WARNING, PART } = OUTCOMES
 
-const outbox = new Outbox()
-const numbers = new Float64Array(1 + ROOM * FIELDS)
+const submissions = new SubmissionQueue()
+const numbers = new Float64Array(1 + BATCH_SIZE * FIELDS)
 const wake = weakly(drain)
-const native = new NativeEngine(wake, outbox.numbers, numbers)
-outbox.submit = native.submitter()
-// Now, since the first call may be made by a listener of `exit`. Weakly, since a test runner may drop this copy of the
-// package: the outbox keeps it until then. An export would not, as bundlers remove those that nobody uses.
-outbox.end = end
+const native = new NativeEngine(wake, submissions.numbers, numbers)
+submissions.submit = native.submitter()
+// Register now, because the first call may come from an `exit` listener. The reference is weak,
+// because a test runner may drop this copy of the package. Until then, the submission queue keeps
+// `end` alive. An export would not, because bundlers remove unused exports.
+submissions.end = end
 onExit(weakly(end))
 
-/** @type {(import('../operations/calls.js').Call | undefined)[]} */
+/** @type {(Call | undefined)[]} */
 const calls = []
+/** @type {number[]} */
 const unused = []
 
-/** Functions that tell of what has come, in its order, and how many have been called. More may come while one runs. */
-const news = []
-let told = 0
-/** The texts of the completions that are being read, and how far. */
+/**
+ * The handlers of the decoded completions, in order. More may be added while one is running.
+ *
+ * @type {(() => void)[]}
+ */
+const handlers = []
+let handled = 0
+/** The joined strings of the batch that is being decoded; `position` is the read offset. */
 let texts = ''
 let position = 0
 
 /**
  * Registers a call and returns its number, under which it must be submitted in the same tick.
  *
- * @param {import('../operations/calls.js').Call} call
+ * @param {Call} call
  * @returns {number}
  */
 function begin(call) {
-  // Callers may be the only ones who still know this copy of the package, and nobody knows them while they wait.
+  // Pending calls must keep this copy of the package alive: their callers may be all that still
+  // refers to it, and nothing else refers to them while they wait.
   wake.kept = drain
-  const number = unused.length > 0 ? unused.pop() : calls.length
+  const number = unused.pop() ?? calls.length
   calls[number] = call
   return number
 }
 
-/** Ends a call early: it completes a little later, with `reason` as its error. */
+/** @param {number} number   of a call that is pending */
+const callAt = (number) => /** @type {Call} */ (calls[number])
+
+/**
+ * Cancels a call. It completes shortly afterwards, with `reason` as its error.
+ *
+ * @param {Call} call
+ * @param {unknown} [reason]
+ */
 function cancel(call, reason) {
   if (call.isCancelled) return
   call.isCancelled = true
   call.reason = reason
-  if (call.isRequest) call.reject(reason)
-  // At once, since the program may ask for the same lock next.
-  if (call.answer === GRANTED) return call.rollBack(call.value)
-  if (call.answer !== undefined || call.number === undefined) return
-  outbox.flush()
+  if (call.isRequest) call.reject?.(reason)
+  // Roll back immediately, because the program may acquire the same lock next.
+  if (call.outcomeCode === GRANTED) return /** @type {Acquire} */ (call).rollBack(call.value)
+  if (call.outcomeCode !== undefined || call.number === undefined) return
+  submissions.flush()
   native.cancel(call.number)
 }
 
-let isDue = false
+let isDrainScheduled = false
 
-/** Takes what there is, a moment later. Rust calls this when the mailbox is no longer empty. */
+/** Schedules a drain of the completion queue. Rust calls this when the queue is no longer empty. */
 function drain() {
-  if (isDue) return
-  isDue = true
-  // Node calls this again only when all that follows is done. But a callback may run the event loop to wait for another
-  // call, as with deasync.
+  if (isDrainScheduled) return
+  isDrainScheduled = true
+  // Node does not call `drain` again until it has returned. The work is deferred because a callback
+  // may run the event loop to wait for another call, as deasync does.
   setImmediate(() => {
-    isDue = false
-    take(native.drain())
+    isDrainScheduled = false
+    processBatch(native.drain())
   })
 }
 
-/** Takes the completions in `numbers`, whose texts are `all`. */
-function take(all) {
-  outbox.halve(calls.length - unused.length)
+/**
+ * Decodes the batch of completions in `numbers`, and runs their handlers.
+ *
+ * @param {string} all   the joined strings of the batch
+ */
+function processBatch(all) {
+  submissions.halve(calls.length - unused.length)
   const [count] = numbers
   texts = all
   position = 0
-  for (let at = 1; at <= count * FIELDS; at += FIELDS) news.push(read(at))
-  // There may be more, but others need the event loop, too.
-  if (count === ROOM) drain()
-  while (told < news.length) {
-    const tell = news[told++]
-    // If the thread is terminated in a callback, Rust gives back the locks among those that are left.
-    numbers[0] = news.length - told
-    tell()
+  for (let at = 1; at <= count * FIELDS; at += FIELDS) handlers.push(read(at))
+  // More completions may be queued, but yield to the event loop first.
+  if (count === BATCH_SIZE) drain()
+  while (handled < handlers.length) {
+    const handler = handlers[handled++]
+    // If the thread is terminated in a callback, Rust rolls back the grants among the remaining
+    // completions.
+    numbers[0] = handlers.length - handled
+    handler()
   }
-  news.length = told = 0
+  handlers.length = handled = 0
 }
 
-/** Reads a completion, and returns a function that tells of it. */
+/**
+ * Decodes one completion, and returns its handler.
+ *
+ * @param {number} at   its offset in `numbers`
+ * @returns {() => void}
+ */
 function read(at) {
   const number = numbers[at]
   const outcome = numbers[at + 1]
   const value = numbers[at + 2]
   if (outcome < FIRST_NOTIFICATION) {
-    const call = calls[number]
-    call.answer = outcome
+    const call = callAt(number)
+    call.outcomeCode = outcome
     call.value = valueOf(call, outcome, at)
     return () => complete(number)
   }
   const [first, second, third] = [0, 1, 2].map((index) => text(at, index))
   if (outcome === PROVIDER_REQUEST) return () => callProvider(native, number, value, first, second)
   if (outcome === ENDED) return () => ended(number, value)
-  if (outcome === PART) return () => calls[number].part(first)
-  // Later: a program's own `emitWarning` may throw.
+  if (outcome === PART) return () => /** @type {List} */ (calls[number]).part(first ?? '')
+  // Deferred, because a program may have replaced `emitWarning` with a function that throws.
   if (outcome === WARNING) return () => nextTick(warnings.warn, first, second, third)
   return () => warnings.publishConnectionState(first, value === 1, second)
 }
 
-/** What a call has ended with: its value, or the error. */
+/**
+ * Decodes the result of a call: its value, or its error.
+ *
+ * @param {any} call   a subclass of `Call` that has the method for this outcome
+ * @param {number} outcome
+ * @param {number} at
+ */
 function valueOf(call, outcome, at) {
   const value = numbers[at + 2]
   const more = numbers[at + 3]
@@ -135,27 +171,38 @@ function valueOf(call, outcome, at) {
   return failure(call.resource, [value, more], ...[0, 1, 2, 3].map((index) => text(at, index)))
 }
 
+/** @param {number} number */
 function complete(number) {
-  const call = calls[number]
-  const { answer, value } = call
-  // Its client may have been closed since, and then nobody could release the lock.
-  if (answer === GRANTED && call.manager.source.closed()) cancel(call, closed(call.resource))
-  // A request is not finished before its callback is called.
-  if (!call.isRequest || answer !== GRANTED || call.isCancelled) finish(call)
+  const call = callAt(number)
+  const { outcomeCode, value } = call
+  // The client may have been closed meanwhile, and then the program could not release the lock.
+  if (outcomeCode === GRANTED && call.manager.source.closed()) cancel(call, closed(call.resource))
+  // A Web Locks request can still be cancelled until its callback is called.
+  if (!call.isRequest || outcomeCode !== GRANTED || call.isCancelled) finish(call)
   if (call.isCancelled) call.fail(call.reason)
-  else if (answer === FAILED) call.fail(value)
+  else if (outcomeCode === FAILED) call.fail(value)
   else call.succeed(value)
 }
 
-/** From now on, a call cannot be cancelled. */
+/**
+ * Unregisters a call. From now on, it cannot be cancelled.
+ *
+ * @param {Call} call
+ */
 function finish(call) {
-  calls[call.number] = undefined
-  unused.push(call.number)
+  const number = /** @type {number} */ (call.number)
+  calls[number] = undefined
+  unused.push(number)
   if (unused.length === calls.length) wake.kept = undefined
   call.ended?.()
 }
 
-/** The next text of a completion; texts must be read in order. */
+/**
+ * Reads the next string of a completion. Strings must be read in order.
+ *
+ * @param {number} at
+ * @param {number} index
+ */
 function text(at, index) {
   const length = numbers[at + 5 + index]
   if (length < 0) return undefined
@@ -164,12 +211,12 @@ function text(at, index) {
   return texts.slice(start, position)
 }
 
-/** The watchers of locks, by the number with which Rust reports the end. */
+/** The watchers of leases, by the number under which Rust reports the end. */
 const watchers = new Map()
 let nextWatcher = 0
 
 /**
- * Calls `watcher` once when a lock has ended.
+ * Calls `watcher` once, when the lease has ended.
  *
  * @param {number} locker
  * @param {string} id
@@ -182,6 +229,10 @@ function watch(locker, id, watcher) {
   native.watch(locker, id, number)
 }
 
+/**
+ * @param {number} number
+ * @param {number} reason   an index into `ENDS`
+ */
 function ended(number, reason) {
   const watcher = watchers.get(number)
   watchers.delete(number)
@@ -192,49 +243,64 @@ function ended(number, reason) {
  * Opens a locker for `settings` and returns its number.
  *
  * @param {import('../config/settings.js').ConnectionSettings} settings
- * @param {Record<string, number>} options   of the connection, see `lib/config/options.js`
+ * @param {Record<string, number>} options   the connection options; see `lib/config/options.js`
  */
 function open(settings, options) {
   try {
     return native.open(forNative(settings, options))
   } catch (error) {
-    // Rust found a mistake in the caller's settings, such as an invalid certificate.
-    throw new TypeError(error.message, { cause: error })
+    // Rust has rejected the caller's settings, for example because of an invalid certificate.
+    throw new TypeError(/** @type {Error} */ (error).message, { cause: error })
   }
 }
 
+/**
+ * @param {any} settings
+ * @param {Record<string, number>} options
+ * @returns {object} the settings in the form of `src/node/settings.rs`
+ */
 function forNative({ members, credentials, tls, sentinels, ...plain }, options) {
   return {
     ...plain,
     ...options,
-    members: members?.map((member) => forNative(member, options)),
+    members: members?.map((/** @type {any} */ member) => forNative(member, options)),
     provider: credentials && providerId(credentials),
     tls: tlsForNative(tls),
     sentinels: sentinels && { ...sentinels, tls: tlsForNative(sentinels.tls) },
   }
 }
 
+/** @param {any} tls */
 function tlsForNative(tls) {
   return tls?.judge ? { ...tls, judge: providerId(tls.judge) } : tls
 }
 
+/** @param {number} locker */
 function close(locker) {
-  outbox.flush()
+  submissions.flush()
   native.close(locker)
 }
 
-/** Forgets a locker that was garbage-collected. */
+/**
+ * Drops a locker that was garbage-collected, and its leases.
+ *
+ * @param {number} locker
+ */
 function drop(locker) {
   native.dropLocker(locker)
 }
 
-/** The calls that `submitAfter` has not submitted yet, and what submits each. */
+/**
+ * The calls that `submitAfter` has not submitted yet, each with its submit function.
+ *
+ * @type {Map<Call, () => void>}
+ */
 const delayed = new Map()
 
 /**
- * Calls `submit` once `before` is settled, or the program ends: then nothing comes any more that it could wait for.
+ * Calls `submit` once `before` has settled, or at exit, when `before` can no longer settle.
  *
- * @param {import('../operations/calls.js').Call} call
+ * @param {Call} call
  * @param {Promise<void>} before
  * @param {() => void} submit
  */
@@ -244,45 +310,86 @@ async function submitAfter(call, before, submit) {
   if (delayed.delete(call)) submit()
 }
 
-/** What nobody is left to take, such as the locks of requests, is given back. */
+/**
+ * Shuts down: rolls back the grants that no caller will receive, and releases the locks of
+ * requests.
+ */
 function end() {
   for (const submit of delayed.values()) submit()
-  for (const call of calls) if (call?.answer === GRANTED) cancel(call)
-  // So none is left for Rust to give back.
+  for (const call of calls) if (call?.outcomeCode === GRANTED) cancel(call)
+  // All drained grants were rolled back above, so none is left for Rust.
   numbers[0] = 0
-  outbox.flush()
+  submissions.flush()
   native.end()
 }
 
-/** A holder asks about its lock: from a moment later on, this process hears if somebody takes one away. */
-const rely = (locker) => native.rely(locker)
+/**
+ * Subscribes to revocations, because a holder is relying on its lock. Takes effect shortly
+ * afterwards.
+ *
+ * @type {(locker: number) => void}
+ */
+const subscribeToRevocations = (locker) => native.subscribeToRevocations(locker)
 
-/** @returns {number} for how many more milliseconds the lock is certainly held */
+/**
+ * The remaining validity of a lease, in milliseconds.
+ *
+ * @type {(locker: number, id: string) => number}
+ */
 const remaining = (locker, id) => native.remaining(locker, id)
 
-/** @returns {'held' | 'suspect' | 'lost' | 'unknown' | 'released'} as far as its holder can know */
+/**
+ * The state of a lease; `unknown` if Rust has no record of it.
+ *
+ * @type {(locker: number, id: string) => import('./protocol.js').State}
+ */
 const state = (locker, id) => STATES[native.state(locker, id)]
 
-/** @returns {'gone' | 'over'} how a lost lock ended */
-const loss = (locker, id) => (native.isGone(locker, id) ? 'gone' : 'over')
+/**
+ * Why a lock was lost: it was revoked (`gone`), or its lease expired (`over`).
+ *
+ * @type {(locker: number, id: string) => 'gone' | 'over'}
+ */
+const loss = (locker, id) => (native.isRevoked(locker, id) ? 'gone' : 'over')
 
-/** @returns {number | undefined} the last ttl, in milliseconds */
+/**
+ * @param {number} locker
+ * @param {string} id
+ * @returns {number | undefined} the TTL that was last set, in milliseconds
+ */
 function ttl(locker, id) {
   const milliseconds = native.ttl(locker, id)
   return milliseconds < 0 ? undefined : milliseconds
 }
 
-/** @returns {string} how the ids of a group of locks begin */
+/**
+ * The client id of a manager, which is the prefix of its lock ids.
+ *
+ * @type {(locker: number, group: number) => string}
+ */
 const client = (locker, group) => native.client(locker, group)
 
-/** Stops renewing a lock. */
+/**
+ * Stops renewing a lock.
+ *
+ * @type {(locker: number, id: string) => void}
+ */
 const stopRenewal = (locker, id) => native.stopRenewal(locker, id)
 
-/** Does the same for a lock whose object was garbage-collected, so nobody can ask how it ended. */
+/**
+ * Stops renewing a lock whose object is no longer used, and lets Rust drop its record.
+ *
+ * @type {(locker: number, id: string) => void}
+ */
 const forget = (locker, id) => native.forget(locker, id)
 
-/** @returns {[key: string, id: string][]} the locks that are held in a group */
+/**
+ * @param {number} locker
+ * @param {number} group   the number of a manager
+ * @returns {[key: string, id: string][]} the locks that the manager holds
+ */
 function held(locker, group) {
+  /** @type {string[]} */
   const texts = native.held(locker, group)
   return texts.flatMap((key, at) => (at % 2 === 0 ? [[key, texts[at + 1]]] : []))
 }
@@ -301,14 +408,22 @@ function closeGroup(lockers, group, release) {
   return native.closeGroup(numbers, group, release)
 }
 
-/** @returns {{ held: number, lost: number }} the numbers of locks in a group of all these lockers */
+/**
+ * @param {{ number: number }[]} lockers
+ * @param {number} group   the number of a manager
+ * @returns {{ held: number, lost: number }} the manager's lock counts over all these lockers
+ */
 function census(lockers, group) {
   const numbers = lockers.map((locker) => locker.number)
-  const [held, lost] = native.census(numbers, group)
+  const [held, lost] = native.stats(numbers, group)
   return { held, lost }
 }
 
-/** @returns {number} how many locks of a group were lost in a locker; no census counts them from now on */
+/**
+ * Returns the number of lost locks of a manager in a locker, and excludes them from later counts.
+ *
+ * @type {(locker: number, group: number) => number}
+ */
 const takeLost = (locker, group) => native.takeLost(locker, group)
 
 module.exports = {
@@ -326,8 +441,8 @@ module.exports = {
   held,
   loss,
   open,
-  outbox,
-  rely,
+  submissions,
+  subscribeToRevocations,
   remaining,
   state,
   stopRenewal,

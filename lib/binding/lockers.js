@@ -1,20 +1,30 @@
+// @ts-check
 'use strict'
 
 const engine = require('./engine.js')
 
-/** A manager that was collected has no locks left: each lock refers to its manager. */
+/** @typedef {import('../config/settings.js').ConnectionSettings} Settings */
+
+/**
+ * Unregisters garbage-collected managers. They have no locks left, because each lock refers to its
+ * manager.
+ */
 const collected = new FinalizationRegistry(({ users, number }) => users.delete(number))
 
-/** A native locker, which is closed when its last manager is, or the client it was opened for. */
+/** A native locker. It closes with its last manager, or with the client that it was opened for. */
 class Locker {
   isClosed = false
   /** The numbers of the open managers that use it, each with its entry in `collected`. */
   #users = new Map()
-  /** How many requests hold a lock in it. */
+  /** The number of Web Locks requests that hold a lock in this locker. */
   #requests = 0
   #forget
 
-  /** @param {() => void} forget   keeps new managers from finding it */
+  /**
+   * @param {Settings} settings
+   * @param {Record<string, number>} options
+   * @param {() => void} forget   removes the locker from the cache, so that new managers do not find it
+   */
   constructor(settings, options, forget) {
     this.number = engine.open(settings, options)
     this.settings = settings
@@ -23,6 +33,7 @@ class Locker {
     this.#forget = forget
   }
 
+  /** @param {{ number: number }} manager */
   use(manager) {
     const { number } = manager
     if (this.#users.has(number)) return
@@ -31,7 +42,13 @@ class Locker {
     collected.register(manager, entry, entry)
   }
 
-  /** Does the work of a request under its lock, which ends with that, even if the client is closed before. */
+  /**
+   * Runs the work of a Web Locks request. The connection stays open until the work ends, even if
+   * the client is closed, so that the lock can be released.
+   *
+   * @template T
+   * @param {() => Promise<T>} work
+   */
   async during(work) {
     this.#requests += 1
     try {
@@ -42,7 +59,11 @@ class Locker {
     }
   }
 
-  /** Called when a manager closes, or has its locks elsewhere. */
+  /**
+   * Called when a manager closes, or no longer has locks in this locker.
+   *
+   * @param {{ number: number }} manager
+   */
   detach(manager) {
     const entry = this.#users.get(manager.number)
     if (entry) collected.unregister(entry)
@@ -51,8 +72,8 @@ class Locker {
   }
 
   /**
-   * Closes it although managers use it. So nobody can release their locks, except those of running requests: they are
-   * not renewed any more.
+   * Closes the locker although managers still use it. Their locks can no longer be released, so
+   * renewal stops, except for the locks of running Web Locks requests.
    */
   abandon() {
     for (const group of this.#users.keys()) engine.closeGroup([this], group, false)
@@ -74,25 +95,25 @@ class Locker {
 const unused = new FinalizationRegistry(engine.drop)
 
 /**
- * The open lockers, by the settings they were opened with: a source returns the same object while nothing
- * changes.
+ * The open lockers, by settings and then by options. A source returns the same settings object as
+ * long as nothing changes.
  *
  * @type {WeakMap<object, Map<string, Locker>>}
  */
 const opened = new WeakMap()
 
 /**
- * All lockers of each source, even with settings that it had before. One that nobody uses any more closes when
- * it is collected.
+ * All lockers of each source, including those for its earlier settings. An unused locker closes
+ * when it is garbage-collected.
  *
  * @type {WeakMap<object, Set<WeakRef<Locker>>>}
  */
 const ofSource = new WeakMap()
 
 /**
- * @param {import('../config/source.js').Source} source   whose settings these are, or were
- * @param {import('../config/settings.js').ConnectionSettings} settings
- * @param {Record<string, number>} options   of the connection, see `lib/config/options.js`
+ * @param {import('../config/source.js').Source} source   the source of the settings, which may have changed since
+ * @param {Settings} settings
+ * @param {Record<string, number>} options   the connection options; see `lib/config/options.js`
  * @returns {Locker}
  */
 function lockerFor(source, settings, options) {
@@ -110,6 +131,10 @@ function lockerFor(source, settings, options) {
   return locker
 }
 
+/**
+ * @param {object} source
+ * @param {Locker} locker
+ */
 function remember(source, locker) {
   const known = ofSource.get(source) ?? new Set()
   for (const one of known) {
@@ -118,9 +143,13 @@ function remember(source, locker) {
   ofSource.set(source, known.add(new WeakRef(locker)))
 }
 
-/** Closes the lockers of a source. Their connections close once their calls have ended. */
+/**
+ * Closes the lockers of a source. Their connections close once their calls have completed.
+ *
+ * @param {object} source
+ */
 function closeLockers(source) {
   for (const one of ofSource.get(source) ?? []) one.deref()?.abandon()
 }
 
-module.exports = { lockerFor, closeLockers }
+module.exports = { Locker, lockerFor, closeLockers }

@@ -9,13 +9,19 @@ const { version, optionalDependencies, peerDependencies } = manifest
 const platform = platformName()
 const failures = []
 
-/** The native addon: the file that this variable names, or else the one built here, or else the package for this platform. */
-const { NAPI_RS_NATIVE_LIBRARY_PATH: named } = process.env
-module.exports = named ? load(named) : (builtHere() ?? installed())
+/**
+ * Loads the native addon from the path in this variable, or else from a local build, or else from
+ * the platform package.
+ */
+const { NAPI_RS_NATIVE_LIBRARY_PATH: customPath } = process.env
+module.exports = customPath ? load(customPath) : (localBuild() ?? installed())
 if (!module.exports) throw explain()
 
-/** Each name is written out, for bundlers to find it, and in a `try`, for them to put up with those that are not there. */
-function builtHere() {
+/**
+ * Each path is a literal so that bundlers find it, and inside a `try` so that they tolerate missing
+ * files.
+ */
+function localBuild() {
   try {
     switch (platform) {
       case 'linux-x64-gnu':
@@ -69,7 +75,7 @@ function installed() {
   return undefined
 }
 
-/** @param {string} name   of a file, relative to that of `package.json`, or of a package */
+/** @param {string} name   a package name, or a path relative to `package.json` */
 function load(name) {
   try {
     return checked(require(name.startsWith('.') ? path.join(__dirname, '../..', name) : name))
@@ -79,15 +85,15 @@ function load(name) {
   }
 }
 
-/** An addon of another version would take our numbers for others. */
+/** Rejects an addon of another version, whose calls and record layouts may differ. */
 function checked(addon) {
   if (addon.VERSION === version) return addon
   throw new Error(`The addon is of version ${addon.VERSION ?? 'unknown'}, dist-lock of ${version}`)
 }
 
-/** Says what is wrong, and how to get an addon. */
+/** Creates the load error, which explains the problem and how to get a working addon. */
 function explain() {
-  const broken = failures.filter(({ code }) => named || code !== 'MODULE_NOT_FOUND')
+  const broken = failures.filter(({ code }) => customPath || code !== 'MODULE_NOT_FOUND')
   const error = new Error(broken.length > 0 ? unloadable(broken) : missing())
   error.code = broken.length > 0 ? 'ERR_DLOPEN_FAILED' : 'MODULE_NOT_FOUND'
   error.cause = broken[0] ?? failures[0]
@@ -98,14 +104,14 @@ function unloadable(broken) {
   const reasons = broken.map(({ message }) => `  ${message.split('\n', 1)}`)
   return `dist-lock could not load its native addon for ${platform} (Node ${process.version}):
 ${reasons.join('\n')}
-- ${advice(broken[0])}`
+- ${hint(broken[0])}`
 }
 
-function advice({ code, message }) {
+function hint({ code, message }) {
   if (code === 'ERR_DLOPEN_DISABLED') {
     return 'Node needs --allow-addons together with --permission, and must not be run with --no-addons.'
   }
-  if (named)
+  if (customPath)
     return 'NAPI_RS_NATIVE_LIBRARY_PATH points to it; unset that to use the addon of dist-lock.'
   return /GLIBC_/.test(message)
     ? 'It was built on a newer system: build it here, or with "npm run package", for glibc 2.17 or newer.'
@@ -119,11 +125,11 @@ function missing() {
   ${PREBUILT.join(', ')}.
 - With Rust, "npm run build" in a clone of the repository makes one for this machine.`
   }
-  const looked = `dist-lock found no native addon for ${platform}: neither its file dist-lock.${platform}.node,
+  const notFound = `dist-lock found no native addon for ${platform}: neither its file dist-lock.${platform}.node,
   nor the package ${name}.`
-  // A published version lists the packages, so they can be had by name.
+  // A published version lists the platform packages, so they can be installed by name.
   if (optionalDependencies?.[name]) {
-    return `${looked}
+    return `${notFound}
 - It is an optional dependency: install without --no-optional and --omit=optional.
 - node_modules from another system (Alpine is musl, Debian is gnu) lacks it. Because of an npm bug,
   so may an install from that system's package-lock.json: delete both, and npm install here.
@@ -131,16 +137,18 @@ function missing() {
   }
   if (peerDependencies?.[name]) {
     const tarball = `${name.replace(/^@(.+)\//, '$1-')}-${version}.tgz`
-    return `${looked}
+    return `${notFound}
 - Install the tarball ${tarball}, too: "npm run package ${platform}" makes it in a
   clone of the repository, in dist/.`
   }
   return isClone()
-    ? `${looked}\n- "npm run build" makes it here, with Rust.`
-    : `${looked}\n- npm builds it with Rust, but not with --ignore-scripts: delete node_modules, and install without that.`
+    ? `${notFound}\n- "npm run build" makes it here, with Rust.`
+    : `${notFound}\n- npm builds it with Rust, but not with --ignore-scripts: delete node_modules, and install without that.`
 }
 
-/** What is installed from git lacks the sources. */
+/**
+ * Distinguishes a clone of the repository from an install from git, which lacks the Rust sources.
+ */
 function isClone() {
   return existsSync(path.join(__dirname, '../..', 'Cargo.toml'))
 }

@@ -27,12 +27,13 @@ function platformName() {
   return `${platform}-${arch}`
 }
 
-/** What this process has loaded decides, not what else is installed. */
+/** Checks which libc this process has loaded, regardless of what else is installed. */
 function hasGlibc() {
   try {
     return /\/libc(\.so\.6|-2\.\d+\.so)$/m.test(readFileSync('/proc/self/maps', 'latin1'))
   } catch {
-    // Permissions of Node or Deno may forbid to read that. A report takes 20 ms, and more if it looks up the peers of sockets.
+    // Node's or Deno's permissions may forbid reading that file. A report is only the fallback,
+    // because it takes 20 ms, and longer if it resolves the peers of sockets.
     const { report } = process
     const { excludeNetwork = false } = report
     report.excludeNetwork = true

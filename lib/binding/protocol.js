@@ -3,7 +3,7 @@
 
 // The numbers that JavaScript and Rust exchange. `src/node/protocol.rs` defines them.
 
-const { NativeEngine } = require('./native.js')
+const { NativeEngine } = /** @type {any} */ (require('./native.js'))
 
 /** @typedef {'held' | 'suspect' | 'lost' | 'released' | 'unknown'} State */
 /** @typedef {'released' | 'gone' | 'over'} End   released by the holder, revoked, or expired */

@@ -5,8 +5,8 @@ const { describeValue } = require('../format/redact.js')
 const { credentialString } = require('../format/coerce.js')
 
 /**
- * Functions that Rust asks when it connects, by their numbers: for credentials, or about a certificate. They live as
- * long as their settings.
+ * The functions that Rust calls while connecting, by number. They provide credentials or verify a
+ * certificate, and live as long as their settings.
  */
 const providers = new Map()
 const providerNumbers = new WeakMap()
@@ -24,41 +24,44 @@ function providerId(provider) {
   return number
 }
 
-/** Answers a request of Rust's: about certificates, if there are any, and else for credentials. */
+/**
+ * Handles a provider request from Rust: verifies `certificates` if given, and otherwise gets
+ * credentials.
+ */
 function callProvider(native, request, number, host, certificates) {
-  if (certificates === undefined) askForCredentials(native, request, number)
-  else askAbout(native, request, number, host, certificates)
+  if (certificates === undefined) provideCredentials(native, request, number)
+  else verifyCertificates(native, request, number, host, certificates)
 }
 
-async function askForCredentials(native, request, number) {
+async function provideCredentials(native, request, number) {
   try {
     const credentials = providers.get(number)?.deref()
     if (!credentials)
       throw new Error('the manager that owns the credentials provider no longer exists')
-    const said = (await credentials()) ?? {}
-    // Without this, a password alone would mean to log in as nobody.
-    if (typeof said !== 'object') {
-      throw new TypeError(`Expected { username, password }; got ${describeValue(said)}`)
+    const provided = (await credentials()) ?? {}
+    // Otherwise, a provider that returns only a password string would silently skip authentication.
+    if (typeof provided !== 'object') {
+      throw new TypeError(`Expected { username, password }; got ${describeValue(provided)}`)
     }
-    const { username, password } = said
+    const { username, password } = provided
     const user = credentialString('username', username) || undefined
-    native.answer(request, user, credentialString('password', password))
+    native.reply(request, user, credentialString('password', password))
   } catch (error) {
-    native.answer(request, undefined, undefined, `no credentials: ${messageOf(error)}`)
+    native.reply(request, undefined, undefined, `no credentials: ${messageOf(error)}`)
   }
 }
 
-/** Asks whether who shows these certificates, in hexadecimal DER, is `host`. */
-function askAbout(native, request, number, host, certificates) {
-  let refusal
+/** Verifies that the server with these certificates, in hex-encoded DER, is `host`. */
+function verifyCertificates(native, request, number, host, certificates) {
+  let rejection
   try {
-    const judge = providers.get(number)?.deref()
-    if (!judge) throw new Error('the client that owns `checkServerIdentity` no longer exists')
-    judge(host, Buffer.from(certificates, 'hex'))
+    const verify = providers.get(number)?.deref()
+    if (!verify) throw new Error('the client that owns `checkServerIdentity` no longer exists')
+    verify(host, Buffer.from(certificates, 'hex'))
   } catch (error) {
-    refusal = messageOf(error)
+    rejection = messageOf(error)
   }
-  native.answer(request, undefined, undefined, refusal)
+  native.reply(request, undefined, undefined, rejection)
 }
 
 module.exports = { callProvider, providerId }

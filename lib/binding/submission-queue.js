@@ -1,42 +1,77 @@
+// @ts-check
 'use strict'
 
-// Many calls go round in two halves. If everything under way crossed at once, each of the three threads involved
-// (JavaScript's, tokio's, Redis's) would wait for the two others: 100 in flight crossed as 64 and 36, and only one
-// thread worked at a time. So no more than half of what is under way crosses together, and while Redis is busy
-// with one half, the other is on its way. With 100 in flight, this made 1.3 times as many locks, at the same cost
-// on each thread; three or more parts made fewer, and below 32 in flight halves are not worth it.
+// The submission queue: collects the calls of one tick and passes them to Rust in one native call.
+//
+// Under load, a batch holds at most half of the calls in flight, so that Redis works on one half
+// while the other is in transit. With a single batch, the three threads (JavaScript, tokio, Redis)
+// would take turns: 100 calls in flight went out as 64 and 36, and only one thread worked at a
+// time. With 100 in flight, halving gave 1.3 times the throughput at the same cost per thread.
+// Three or more parts were slower, and below 32 in flight, halving does not pay off.
 
 const { nextTick } = require('../runtime/clock.js')
-const { Float64Array } = require('../runtime/main-context.js')
+const { Float64Array } = /** @type {any} */ (require('../runtime/main-context.js'))
 const { SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
 
-/** How many calls can cross together. */
-const ROOM = 64
-/** A batch is sent early once its strings are this long, far below the longest string of V8. */
-const MAX_TEXT_LENGTH = 1 << 20
-/** Smaller halves are not worth a crossing each. */
-const FEWEST = 16
+/**
+ * @typedef {object} AcquireOptions
+ * @property {number} ttl
+ * @property {number} retryDelay
+ * @property {number} maxRetries
+ * @property {number} timeout
+ * @property {boolean} autoExtend
+ * @property {number} maxHold
+ * @property {number} sharing   the lock mode, or the number of permits
+ */
 
-/** The calls of this tick, which cross into Rust together; `src/node/submission.rs` reads them. */
-class Outbox {
-  /** @type {(count: number, texts: string) => void} */
-  submit
+/** The maximum number of calls in one batch. */
+const BATCH_SIZE = 64
+/** A batch is sent early once its strings are this long, far below V8's limit on string length. */
+const MAX_TEXT_LENGTH = 1 << 20
+/** Smaller halves are not worth a native call each. */
+const MIN_HALF = 16
+
+/** Encodes the calls of this tick; `src/node/submission.rs` decodes them. */
+class SubmissionQueue {
+  /**
+   * The native function that starts a batch. The engine sets it.
+   *
+   * @type {(count: number, texts: string) => void}
+   */
+  submit = () => {}
+  /**
+   * Keeps the engine's exit listener alive.
+   *
+   * @type {(() => void) | undefined}
+   */
+  end
   /** Shared with Rust, which reads the calls from here. */
-  numbers = new Float64Array(ROOM * FIELDS)
+  numbers = new Float64Array(BATCH_SIZE * FIELDS)
   #texts = ''
   #count = 0
-  #most = ROOM
+  #limit = BATCH_SIZE
   #scheduled = false
 
   /**
-   * Some of the `count` calls under way have ended, and others will follow. Those cross in two halves: while
-   * Redis is busy with one, this thread and the tokio thread work on the other.
+   * Limits the batch size to half of the calls in flight, so that this thread and the tokio thread
+   * work on one half while Redis executes the other. Called whenever completions arrive.
+   *
+   * @param {number} count   the number of calls in flight
    */
   halve(count) {
     const half = Math.ceil(count / 2)
-    this.#most = half < FEWEST ? ROOM : Math.min(half, ROOM)
+    this.#limit = half < MIN_HALF ? BATCH_SIZE : Math.min(half, BATCH_SIZE)
   }
 
+  /**
+   * @param {number} call
+   * @param {number} operation
+   * @param {number} locker
+   * @param {string} key
+   * @param {string} owner
+   * @param {AcquireOptions} request
+   * @param {number} group   the number of the manager
+   */
   acquire(call, operation, locker, key, owner, request, group) {
     const at = this.#put(call, operation, locker, key, owner)
     const numbers = this.numbers
@@ -50,7 +85,16 @@ class Outbox {
     this.#added()
   }
 
-  /** Any other call. Only some are about an id, and only one takes a time. */
+  /**
+   * Queues any call other than an acquire.
+   *
+   * @param {number} call
+   * @param {number} operation
+   * @param {number} locker
+   * @param {string} key
+   * @param {string} [id]   for a release or an extension
+   * @param {number} [milliseconds]   for an extension
+   */
   add(call, operation, locker, key, id = '', milliseconds = 0) {
     this.numbers[this.#put(call, operation, locker, key, id) + 3] = milliseconds
     this.#added()
@@ -65,6 +109,14 @@ class Outbox {
     if (count > 0) this.submit(count, texts)
   }
 
+  /**
+   * @param {number} call
+   * @param {number} operation
+   * @param {number} locker
+   * @param {string} key
+   * @param {string} other   the owner or the lock id
+   * @returns {number} the offset of the call in `numbers`
+   */
   #put(call, operation, locker, key, other) {
     const at = this.#count * FIELDS
     const numbers = this.numbers
@@ -73,14 +125,14 @@ class Outbox {
     numbers[at + 2] = locker
     numbers[at + FIELDS - 2] = key.length
     numbers[at + FIELDS - 1] = other.length
-    // The NULs keep surrogate halves of two texts from becoming one character.
+    // The NULs keep unpaired surrogates in adjacent strings from combining into one character.
     this.#texts += key + '\0' + other + '\0'
     return at
   }
 
   #added() {
     this.#count += 1
-    if (this.#count >= this.#most || this.#texts.length > MAX_TEXT_LENGTH) return this.flush()
+    if (this.#count >= this.#limit || this.#texts.length > MAX_TEXT_LENGTH) return this.flush()
     if (this.#scheduled) return
     this.#scheduled = true
     nextTick(() => {
@@ -90,4 +142,4 @@ class Outbox {
   }
 }
 
-module.exports = { Outbox }
+module.exports = { SubmissionQueue }

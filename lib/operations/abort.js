@@ -1,7 +1,9 @@
 'use strict'
 
 const { AsyncResource } = require('node:async_hooks')
-/** Adds a listener that no earlier one can keep from being called, where Node has that (18.18). */
+/**
+ * Where available (Node 18.18), adds a listener that `stopImmediatePropagation` cannot suppress.
+ */
 const {
   addAbortListener = (signal, listener) => {
     signal.addEventListener('abort', listener, { once: true })
@@ -10,8 +12,9 @@ const {
 const { nextTick } = require('../runtime/clock.js')
 
 /**
- * A controller whose listeners hear of the abort in the context in which it was made, as any callback does. They hear of it
- * once, and what they throw does not reach who aborts, also if a polyfill has replaced Node's controller.
+ * Creates an `AbortController` whose listeners run in the async context in which it was created,
+ * like any callback. They run once, and their exceptions do not reach the caller of `abort`, even
+ * if a polyfill has replaced Node's controller.
  */
 function contextBoundController() {
   const controller = new AbortController()
@@ -48,12 +51,12 @@ function onAbort(signal, listener) {
   }
 }
 
-/** Why `signal` was aborted. Older ones do not say. */
+/** The abort reason of a signal. Older implementations have none. */
 function reasonOf({ reason }) {
   return reason === undefined ? abortError() : reason
 }
 
-/** The error for a callback, which would take a reason such as `null` for "no error". */
+/** Converts an abort reason for a callback, which would read a falsy reason as "no error". */
 function toError(reason) {
   return reason || abortError()
 }
@@ -64,14 +67,14 @@ function abortError() {
 
 function listen(signal) {
   const listeners = new Set()
-  const tell = () => {
+  const notify = () => {
     for (const listener of listeners) listener()
   }
   listeners.stop = () => {
-    signal.removeEventListener('abort', tell)
+    signal.removeEventListener('abort', notify)
     if (listening.get(signal) === listeners) listening.delete(signal)
   }
-  addAbortListener(signal, tell)
+  addAbortListener(signal, notify)
   listening.set(signal, listeners)
   return listeners
 }

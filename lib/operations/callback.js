@@ -3,15 +3,15 @@
 const { toError } = require('./abort.js')
 const { nextTick } = require('../runtime/clock.js')
 
-/** Throws a `TypeError` unless `callback` is one, or was left out. */
+/** Throws a `TypeError` unless `callback` is a function or was omitted. */
 function assertCallback(callback) {
   if (callback === undefined || typeof callback === 'function') return
   throw new TypeError('callback is not a function')
 }
 
 /**
- * Answers through `callback`, or without one returns the promise. Calls it outside of the promise, so that what it
- * throws is an uncaught exception, as anywhere.
+ * Passes the result of `promise` to `callback`, or returns the promise if there is no callback. The
+ * callback runs outside the promise chain, so that an exception in it is uncaught, as usual.
  */
 function callbackOrPromise(promise, callback) {
   if (callback === undefined) return promise
@@ -21,7 +21,10 @@ function callbackOrPromise(promise, callback) {
   )
 }
 
-/** As in version 2, the callback is called before the method returns, which then returns its result. */
+/**
+ * Fails a call with invalid arguments. As in version 2, the callback runs synchronously and its
+ * result is returned.
+ */
 function rejectCall(callback, error) {
   return callback ? callback(error) : Promise.reject(error)
 }

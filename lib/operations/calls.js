@@ -10,31 +10,55 @@ const { Lock } = require('./lock.js')
 const { MIN_TTL } = require('../config/options.js')
 const { OPERATIONS } = require('../binding/protocol.js')
 
-/** One call of a manager: what it submits to the core, and how the answer looks to the caller. */
+/**
+ * One call of a manager. It submits an operation to Rust, and converts the result for the caller.
+ */
 class Call {
-  /** The caller gets the outcome by the callback, or else by the promise. */
+  /** The caller receives the outcome through the callback, or else through the promise. */
   callback = undefined
   resolve = undefined
+  /** @type {((error: unknown) => void) | undefined} */
   reject = undefined
-  /** Whether that is a promise, so that an error can name who awaits it. */
+  /**
+   * Whether the caller has the promise, so that an error's stack can name the awaiting functions.
+   */
   isPromised = false
 
-  /** Its number in the engine. */
+  /**
+   * The call's number in the engine.
+   *
+   * @type {number | undefined}
+   */
   number = undefined
   signal = undefined
-  /** Called when it has ended; with a signal, it removes the listener there. */
+  /**
+   * Called on completion. For a call with a signal, it removes the abort listener.
+   *
+   * @type {(() => void) | undefined}
+   */
   ended = undefined
   isCancelled = false
+  /** @type {unknown} */
   reason = undefined
-  /** Whether it can be cancelled until its caller calls `finish`, and rejects at once then. */
+  /**
+   * Whether this is a Web Locks request, which can be cancelled until `engine.finish` and then
+   * rejects at once.
+   */
   isRequest = false
-  /** The outcome that the core has told, and its value. The caller may not have heard of it yet. */
-  answer = undefined
+  /**
+   * The outcome that Rust has reported, and its value. The caller may not have received them yet.
+   *
+   * @type {number | undefined}
+   */
+  outcomeCode = undefined
   value = undefined
-  /** The locker that carries it out, and the key there, with any prefix that the caller's client adds. */
+  /**
+   * The locker that executes the call, and the full key in Redis, including the client's own
+   * prefix.
+   */
   locker = undefined
   name = undefined
-  /** How many checks have found its client closed, see `client-watch.js`. */
+  /** The number of polls that have found the client closed; see `client-watch.js`. */
   closedPolls = 0
 
   /**
@@ -47,14 +71,19 @@ class Call {
     this.key = manager.keyOf(resource)
   }
 
-  /** It goes to the server, database and prefix that the caller's client has now. */
+  /** Whether the call may wait for another holder, not only for Redis. */
+  get waits() {
+    return false
+  }
+
+  /** Selects the server, database and prefix that the caller's client uses now. */
   selectLocker() {
     this.locker = this.manager.locker()
     this.name = this.manager.source.prefix() + this.key
   }
 
   submit(number) {
-    engine.outbox.add(number, this.operation, this.locker.number, this.name)
+    engine.submissions.add(number, this.operation, this.locker.number, this.name)
   }
 
   succeed(value) {
@@ -74,11 +103,11 @@ class Call {
 }
 
 /**
- * Rejects with an error that came from the core, once its stack names the functions that await the call: it was made where
- * answers are read.
+ * Rejects with an error from Rust, after replacing its stack with the functions that await the
+ * call. The original stack only shows where completions are decoded.
  */
 async function traced(error) {
-  // By then, the caller's promise follows this one.
+  // After two microtasks, the caller's promise is chained to this one.
   await undefined
   await undefined
   Error.captureStackTrace(error, traced)
@@ -95,7 +124,6 @@ class Acquire extends Call {
     this.signal = request.signal
   }
 
-  /** Whether it may wait for another holder, not only for Redis. */
   get waits() {
     return true
   }
@@ -103,14 +131,14 @@ class Acquire extends Call {
   submit(number) {
     const { operation, name, owner, request } = this
     const [locker, group] = [this.locker.number, this.manager.number]
-    engine.outbox.acquire(number, operation, locker, name, owner, request, group)
+    engine.submissions.acquire(number, operation, locker, name, owner, request, group)
   }
 
   granted(id, attempts, waited, token) {
     const lock = new Lock(this, id, this.owner, token || undefined)
     lock.acquiredOnAttempt = attempts
     lock.acquireDelay = waited
-    // A request reports the end of its lock itself.
+    // A Web Locks request calls `Lock.forget` itself.
     if (!this.isRequest) Lock.track(lock)
     return lock
   }
@@ -137,7 +165,10 @@ class Acquire extends Call {
     super.fail(error)
   }
 
-  /** What listeners learn of a lock: everything but its id, with which anybody could release it. */
+  /**
+   * The diagnostics message for a grant. It omits the lock id, with which a subscriber could
+   * release the lock.
+   */
   grantMessage(lock) {
     const { resource, key, owner } = this
     const { fencingToken, acquiredOnAttempt: attempts, acquireDelay: waited } = lock
@@ -154,10 +185,13 @@ class Acquire extends Call {
     })
   }
 
-  /** Gives back what its caller never got, even if the manager was closed since. Only `close` waits for that. */
+  /**
+   * Releases a grant that the caller never received, even if the manager is closed. Only `close`
+   * waits for it.
+   */
   rollBack(granted) {
     for (const lock of granted.locks ?? [granted]) {
-      const call = new GiveBack(this.manager, lock.resource, lock.id, lock)
+      const call = new RollbackRelease(this.manager, lock.resource, lock.id, lock)
       call.selectLocker()
       this.manager.keepOpenFor(new Promise((resolve) => (call.resolve = resolve)))
       execute(call)
@@ -165,21 +199,29 @@ class Acquire extends Call {
   }
 }
 
-/** A call that changes a lock, given its id. */
+/** A call that releases or extends a lock, given its id. */
 class Change extends Call {
-  /** How many milliseconds the lock was held; negative if this process does not know. */
+  /** How long the lock was held, in milliseconds; negative if unknown. */
   held = -1
-  /** Its fencing token; 0 if this process does not know. */
+  /** The fencing token; 0 if unknown. */
   token = 0
 
-  /** @param {Lock} [lock]   the lock that asks for it; without one, it is asked for by id */
+  /**
+   * @param {import('../api/manager.js').Manager} manager
+   * @param {string} resource
+   * @param {string} id
+   * @param {Lock} [lock]   the lock object whose method was called; absent for a call by id
+   */
   constructor(manager, resource, id, lock) {
     super(manager, resource)
     this.id = id
     this.lock = lock
   }
 
-  /** A lock is changed where it is held, even if the caller's client has left that database since. */
+  /**
+   * Selects the locker that holds the lock, even if the caller's client has since changed its
+   * database.
+   */
   selectLocker() {
     const { lock, manager } = this
     const { locker, name } =
@@ -199,19 +241,20 @@ class Change extends Call {
   succeed(done) {
     if (done) {
       this.count()
-      // Before the caller hears of it, who may ask the lock at once.
-      if (this.lock !== undefined) Lock.changed(this.lock, this.left, this.asked)
+      // Update the lock object first, because the caller may read it immediately.
+      if (this.lock !== undefined) Lock.changed(this.lock, this.left, this.startedAt)
     }
-    if (this.channel.hasSubscribers) this.channel.publish(this.tell(done ? this.outcome : 'over'))
+    if (this.channel.hasSubscribers)
+      this.channel.publish(this.message(done ? this.outcome : 'over'))
     super.succeed(done)
   }
 
   fail(error) {
-    if (this.channel.hasSubscribers) this.channel.publish({ ...this.tell('failed'), error })
+    if (this.channel.hasSubscribers) this.channel.publish({ ...this.message('failed'), error })
     super.fail(error)
   }
 
-  tell(outcome) {
+  message(outcome) {
     const { resource, lock, key } = this
     return {
       resource,
@@ -224,10 +267,14 @@ class Change extends Call {
 
 class Release extends Change {
   operation = OPERATIONS.RELEASE
-  /** Called as it ends, with the error if it fails: `close` has to know. */
+  /**
+   * Lets `close` observe the outcome. Called on completion, with the error if the release failed.
+   *
+   * @type {((error?: unknown) => void) | undefined}
+   */
   onOutcome = undefined
 
-  /** How many milliseconds the lock has left afterwards. */
+  /** The lock's remaining time after this call, in milliseconds. */
   get left() {
     return 0
   }
@@ -240,13 +287,16 @@ class Release extends Change {
     return 'released'
   }
 
-  /** The next holder must find what was written before. */
+  /**
+   * Waits for the client's pending commands, so that the next holder sees what was written under
+   * the lock.
+   */
   get after() {
     return this.manager.source.caughtUp?.(this.locker.options.connectTimeout)
   }
 
   submit(number) {
-    engine.outbox.add(number, this.operation, this.locker.number, this.name, this.id)
+    engine.submissions.add(number, this.operation, this.locker.number, this.name, this.id)
   }
 
   count() {
@@ -260,22 +310,26 @@ class Release extends Change {
 
   fail(error) {
     this.onOutcome?.(error)
-    const isRefused = this.number === undefined && error.code === 'ERR_LOCK_CLOSED'
-    // Its client may be opened again, and nobody would ask once more.
-    if (isRefused)
+    const wasNotSent = this.number === undefined && error.code === 'ERR_LOCK_CLOSED'
+    // The client may be reopened, but the program will not repeat the release, so stop renewal.
+    if (wasNotSent)
       for (const { number } of this.manager.lockers) engine.stopRenewal(number, this.id)
-    // Whoever closed the manager has released it already, perhaps while its holder was still at work.
-    if (isRefused && this.lock !== undefined && Lock.isOver(this.lock)) this.succeed(false)
+    // `close` has already released the lock, perhaps while its holder was still working.
+    if (wasNotSent && this.lock !== undefined && Lock.isReleaseComplete(this.lock))
+      this.succeed(false)
     else super.fail(error)
   }
 
-  tell(outcome) {
-    return { ...super.tell(outcome), held: this.held < 0 ? undefined : this.held }
+  message(outcome) {
+    return { ...super.message(outcome), held: this.held < 0 ? undefined : this.held }
   }
 }
 
-/** Releases a lock that its caller never got: tells nobody, and a failure is retried in the background. */
-class GiveBack extends Release {
+/**
+ * Releases a lock that its caller never received. Publishes nothing; Rust retries a failure in the
+ * background.
+ */
+class RollbackRelease extends Release {
   get after() {
     return undefined
   }
@@ -293,7 +347,7 @@ class GiveBack extends Release {
 
 class Extend extends Change {
   operation = OPERATIONS.EXTEND
-  asked = performance.now()
+  startedAt = performance.now()
 
   constructor(manager, resource, id, milliseconds, lock) {
     super(manager, resource, id, lock)
@@ -308,12 +362,15 @@ class Extend extends Change {
     return channels.extend
   }
 
-  /** With less time than any lock can have, it ends. */
+  /** A TTL below the minimum releases the lock. */
   get outcome() {
     return this.milliseconds < MIN_TTL ? 'released' : 'extended'
   }
 
-  /** The event loop may have been blocked since Redis answered, until the lock was over again. */
+  /**
+   * The event loop may have been blocked since the reply, for so long that the new lease has
+   * expired.
+   */
   done(held, token) {
     return super.done(held, token) && engine.state(this.locker.number, this.id) !== 'lost'
   }
@@ -322,19 +379,19 @@ class Extend extends Change {
     this.manager.stats[this.outcome] += 1
   }
 
-  tell(outcome) {
-    return { ...super.tell(outcome), ttl: this.milliseconds }
+  message(outcome) {
+    return { ...super.message(outcome), ttl: this.milliseconds }
   }
 
   submit(number) {
     const { operation, locker, name, id, milliseconds } = this
-    engine.outbox.add(number, operation, locker.number, name, id, milliseconds)
-    // As in version 2, it leaves before the work that it is for, which may block the event loop.
-    engine.outbox.flush()
+    engine.submissions.add(number, operation, locker.number, name, id, milliseconds)
+    // As in version 2, send the extension now: the work that follows may block the event loop.
+    engine.submissions.flush()
   }
 }
 
-/** Frees a lock, no matter who holds it. */
+/** Releases a lock regardless of who holds it. */
 class ForceRelease extends Call {
   operation = OPERATIONS.FORCE_RELEASE
 
@@ -343,7 +400,7 @@ class ForceRelease extends Call {
   }
 }
 
-/** Waits until Redis has been told what cancelled calls had. */
+/** Waits until the rollbacks of cancelled calls have been sent to Redis. */
 class AwaitRollbacks extends Call {
   operation = OPERATIONS.AWAIT_ROLLBACKS
 

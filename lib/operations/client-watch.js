@@ -6,26 +6,31 @@ const { closed } = require('../errors.js')
 const { closeLockers } = require('../binding/lockers.js')
 
 /**
- * When the program closes its client, our connection closes too, and pending calls end. Not every client
- * reports every way of being closed, so while there are calls, a timer also checks. It keeps no process
- * alive.
+ * Closes our connection and cancels pending calls when the program closes its Redis client. Clients
+ * do not emit an event for every way of closing, so a timer also polls while calls are pending. The
+ * timer does not keep the process alive.
  */
 
-/** Milliseconds between two checks. */
-const INTERVAL = 25
-/** For how many checks a command that was under way when its client closed may still be answered. */
-const GRACE = 40
-/** After so many checks, those without calls are sorted out. A burst leaves a long table of calls to go through. */
-const SORTING = 40
+/** The polling interval, in milliseconds. */
+const POLL_INTERVAL = 25
+/**
+ * For how many polls a command that was in flight when its client closed may still get its reply.
+ */
+const GRACE_POLLS = 40
+/**
+ * Sources without calls are pruned only after this many polls, because a burst leaves a long table
+ * to scan.
+ */
+const PRUNE_POLLS = 40
 
 let timer
-let checks = 0
-/** Sources with a client and recent calls. `last` is the source of the latest call, which saves a look-up. */
+let polls = 0
+/** The sources that have a client and recent calls. `last` caches the source of the latest call. */
 const watched = new Set()
 let last
 
 /**
- * Makes sure that the timer runs while this call is pending, if it has a client.
+ * Ensures that the timer runs while this call is pending, if its manager was created from a client.
  *
  * @param {import('./calls.js').Call} call
  */
@@ -34,46 +39,50 @@ function watch(call) {
   if (source === last || !source.canClose) return
   last = source
   watched.add(source)
-  timer ??= setInterval(look, INTERVAL).unref()
+  timer ??= setInterval(poll, POLL_INTERVAL).unref()
 }
 
-function look() {
+function poll() {
   last = undefined
   for (const source of watched) {
-    if (source.closed()) endCallsOf(source)
+    if (source.closed()) cancelCallsOf(source)
   }
-  checks = (checks + 1) % SORTING
-  if (checks === 0) sortOut()
+  polls = (polls + 1) % PRUNE_POLLS
+  if (polls === 0) prune()
   if (watched.size > 0) return
   clearInterval(timer)
   timer = undefined
 }
 
-function sortOut() {
+function prune() {
   const calling = new Set(engine.calls.map((call) => call?.manager.source))
   for (const source of watched) {
     if (!calling.has(source)) watched.delete(source)
   }
 }
 
-function endCallsOf(source) {
-  for (const call of engine.calls) if (call?.manager.source === source) end(call)
+function cancelCallsOf(source) {
+  for (const call of engine.calls) if (call?.manager.source === source) cancel(call)
 }
 
-/** Waiting calls end at once. Others get time, such as the last release of a program that quits. */
-function end(call) {
+/**
+ * Cancels a waiting call at once. Other calls, such as a program's final release, get a grace
+ * period.
+ */
+function cancel(call) {
   call.closedPolls += 1
-  if (call.waits || call.closedPolls > GRACE) engine.cancel(call, closed(call.resource))
+  if (call.waits || call.closedPolls > GRACE_POLLS) engine.cancel(call, closed(call.resource))
 }
 
-/** Closes our connections of a source when its client is closed. */
+/** Closes the lockers of a source when its client is closed. */
 function closeWith(source) {
   if (closing.has(source)) return
   closing.add(source)
   source.onEnd(() => {
     if (!source.closed()) return
-    // First, or a lock could still arrive, and would be renewed for a program that cannot release it.
-    endCallsOf(source)
+    // Cancel first, or a grant could still arrive and be renewed for a program that cannot release
+    // it.
+    cancelCallsOf(source)
     closeLockers(source)
   })
 }

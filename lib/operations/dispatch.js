@@ -7,7 +7,7 @@ const engine = require('../binding/engine.js')
 const { watch } = require('./client-watch.js')
 
 /**
- * Carries out one call. It answers through the callback, or without one through a promise.
+ * Executes one call. The result goes to the callback or, without one, to the returned promise.
  *
  * @param {import('./calls.js').Call} call
  * @param {((error: unknown, value?: unknown) => unknown) | undefined} callback
@@ -15,9 +15,10 @@ const { watch } = require('./client-watch.js')
  */
 function dispatch(call, callback) {
   if (callback !== undefined) {
-    // As in any callback, an AsyncLocalStorage has the value that it had when the call was made.
+    // Bind the async context, so that an AsyncLocalStorage has the value from when the call was
+    // made.
     const resource = new AsyncResource('DistLock')
-    call.callback = (...outcome) => resource.runInAsyncScope(answer, undefined, callback, outcome)
+    call.callback = (...outcome) => resource.runInAsyncScope(invoke, undefined, callback, outcome)
     return start(call)
   }
   call.isPromised = true
@@ -29,10 +30,10 @@ function dispatch(call, callback) {
 }
 
 /**
- * What a callback throws is the program's concern, and must not keep others from their callbacks. It is thrown
- * again where the callback was called, for the `domain` there.
+ * An exception in one callback must not prevent the other callbacks of the batch. It is rethrown on
+ * the next tick in the callback's context, so that the right `domain` handles it.
  */
-function answer(callback, outcome) {
+function invoke(callback, outcome) {
   try {
     callback(...outcome)
   } catch (thrown) {
@@ -51,7 +52,7 @@ function start(call) {
   try {
     manager.assertOpen(call.resource)
     call.selectLocker()
-    // Before anything is sent, since a signal that is not Node's may throw.
+    // Subscribe before anything is sent, because a third-party signal may throw.
     if (signal) call.ended = onAbort(signal, () => engine.cancel(call, reasonOf(signal)))
   } catch (error) {
     return nextTick(fail, call, error)
@@ -60,8 +61,8 @@ function start(call) {
 }
 
 /**
- * Carries out a call that knows its locker, even if its manager has been closed since; but first what has to come
- * before it.
+ * Submits a call whose locker is selected, even if its manager has since been closed. If the call
+ * has an `after` promise, it waits for that first.
  */
 function execute(call) {
   const { after } = call
@@ -69,7 +70,7 @@ function execute(call) {
   const { manager } = call
   const submitted = engine.submitAfter(call, after, () => {
     submit(call)
-    // `close` did not find it among the calls.
+    // `close` ran while the call was delayed, so it did not find it in `engine.calls`.
     if (manager.released) manager.keepOpenDuring(call)
   })
   manager.keepOpenFor(submitted)

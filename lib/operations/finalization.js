@@ -1,9 +1,10 @@
 // @ts-check
 'use strict'
 
-// Reports to Rust when the program no longer refers to a lock object, so that Rust can stop renewing the lock and drop its
-// record. A FinalizationRegistry keeps its targets alive until a full garbage collection, which is too expensive for the
-// usual lock that is released within milliseconds. So a lock is only registered if it is still unreleased a moment later.
+// Reports to Rust when the program no longer refers to a lock object, so that Rust can stop
+// renewing the lock and drop its record. A FinalizationRegistry keeps its targets alive until a
+// full garbage collection, which is too expensive for the usual lock that is released within
+// milliseconds. So a lock is only registered if it is still unreleased a moment later.
 
 const { setTimeout } = require('../runtime/clock.js')
 const engine = require('../binding/engine.js')

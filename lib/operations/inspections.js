@@ -1,41 +1,45 @@
 'use strict'
 
-// The calls that change nothing.
+// The read-only calls.
 
 const { Call } = require('./calls.js')
 const { performance } = require('../runtime/clock.js')
 const { Lock } = require('./lock.js')
 const { OPERATIONS } = require('../binding/protocol.js')
 
-/** Finds out who holds a lock. */
+/** Reads the holder of a lock. */
 class Read extends Call {
   operation = OPERATIONS.READ
-  asked = performance.now()
+  startedAt = performance.now()
 
   held(id, owner, left, token) {
     const lock = new Lock(this, id, owner, token || undefined)
-    Lock.setSnapshot(lock, left - (performance.now() - this.asked))
+    Lock.setSnapshot(lock, left - (performance.now() - this.startedAt))
     return lock
   }
 }
 
-/** Lists who holds and who waits for one resource. The answer comes in parts, each a text. */
+/** Lists the holders and waiters of one resource. The result arrives in parts, each a string. */
 class List extends Call {
   operation = OPERATIONS.LIST
 
-  /** @param {(text: string) => void} part   takes each of them; must not throw */
+  /**
+   * @param {import('../api/manager.js').Manager} manager
+   * @param {string} resource
+   * @param {(text: string) => void} part   receives each part; must not throw
+   */
   constructor(manager, resource, part) {
     super(manager, resource)
     this.part = part
   }
 }
 
-/** The same for all resources that begin with a text: looks through the whole database. */
+/** Lists the holders and waiters of all resources with a prefix. Scans the whole database. */
 class Query extends List {
   operation = OPERATIONS.QUERY
 }
 
-/** Finds out how waiting works. */
+/** Reads the waiting mode: `queue` or `classic` (polling). */
 class Info extends Call {
   operation = OPERATIONS.MODE
 
@@ -45,7 +49,7 @@ class Info extends Call {
   }
 }
 
-/** Asks the server about itself. */
+/** Reads the server's description of itself. */
 class Describe extends Call {
   operation = OPERATIONS.DESCRIBE
 }

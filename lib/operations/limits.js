@@ -6,7 +6,10 @@
 const MIB = 1024 * 1024
 /** UTF-8 bytes of a name, an owner, an id or the key prefix. */
 const MAX_STRING_BYTES = 4 * MIB
-/** UTF-8 bytes of all of them. The prefix and the owner count once per name, because Redis stores them with each lock. */
+/**
+ * UTF-8 bytes of all strings in a call. The prefix and the owner count once per name, because Redis
+ * stores them with each lock.
+ */
 const MAX_CALL_BYTES = 8 * MIB
 const MAX_NAMES = 50_000
 

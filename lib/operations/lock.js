@@ -1,3 +1,4 @@
+// @ts-check
 'use strict'
 
 const { contextBoundController } = require('./abort.js')
@@ -7,16 +8,31 @@ const engine = require('../binding/engine.js')
 const { LockLostError } = require('../errors.js')
 const { MIN_TTL } = require('../config/options.js')
 
+/** @typedef {import('../binding/protocol.js').End} End */
+
 /**
- * The lock whose method is calling the manager's right now. It cannot be an argument, because programs may
- * replace the manager's methods.
+ * @typedef {object} Origin   the call that created a lock object, after it has selected its locker
+ * @property {import('../api/manager.js').Manager} manager
+ * @property {import('../binding/lockers.js').Locker} locker
+ * @property {string} name
+ * @property {string} resource
+ * @property {string} key
+ */
+
+/**
+ * The lock object that is currently calling a method of its manager. It cannot be passed as an
+ * argument, because programs may replace the manager's methods.
+ *
+ * @type {Lock | undefined}
  */
 let caller
 
 /**
- * The lock that callers get. What version 2 had are its own properties, plain and writable; what is new
- * is on the prototype. `release` and `extend` also work detached, and look up the manager's `releaseLock`
- * and `extendLock` at each call, because programs may replace those.
+ * The lock object that callers receive. Its state comes from the lease record in Rust.
+ *
+ * The properties from version 2 are plain, writable own properties; newer ones are on the
+ * prototype. `release` and `extend` also work unbound. They look up the manager's `releaseLock` and
+ * `extendLock` on each call, because programs may replace those.
  */
 class Lock {
   key
@@ -26,7 +42,7 @@ class Lock {
   extend
   #manager
   #locker
-  /** Its key in Redis. */
+  /** The full key in Redis. */
   #name
   #resource
   #id
@@ -40,11 +56,14 @@ class Lock {
    * @type {{ monotonic: number, wall: number } | undefined}
    */
   #snapshot
+  /** @type {AbortController | undefined} */
   #controller
 
   /**
-   * @param {import('./calls.js').Call} call   that found it; the reference to its locker keeps that alive
-   * @param {number} [token]   its fencing token
+   * @param {Origin} call   the acquire or read; the lock keeps its locker alive
+   * @param {string} id
+   * @param {string | null} owner
+   * @param {number} [token]   the fencing token
    */
   constructor({ manager, locker, name, resource, key }, id, owner, token) {
     this.#manager = manager
@@ -56,36 +75,56 @@ class Lock {
     this.key = key
     this.id = id
     this.owner = owner
+    /** @param {Function} [callback] */
     this.release = (callback) => {
       if (callback === undefined) return this.#release()
-      this.#ask('releaseLock', callback)
+      this.#callManager('releaseLock', callback)
     }
+    /**
+     * @param {number} milliseconds
+     * @param {Function} [callback]
+     */
     this.extend = (milliseconds, callback) => {
       if (callback === undefined && typeof milliseconds !== 'function') {
         return this.#extend(milliseconds)
       }
-      this.#ask('extendLock', milliseconds, callback)
+      this.#callManager('extendLock', milliseconds, callback)
     }
   }
 
-  /** The lock that asks the manager to change the one with this id; `undefined` if the program does. */
-  static asking(id) {
+  /**
+   * The lock object that is calling the manager for this id; `undefined` for a direct call by the
+   * program.
+   *
+   * @param {string} id
+   */
+  static callerFor(id) {
     return caller !== undefined && caller.#id === id ? caller : undefined
   }
 
-  /** Where it is held. */
+  /**
+   * The locker that holds a lock, and its full key in Redis.
+   *
+   * @param {Lock} lock
+   */
   static whereIs(lock) {
     return { locker: lock.#locker, name: lock.#name }
   }
 
-  /** Notes that it was released, or has `milliseconds` from when that was `asked` for. */
-  static changed(lock, milliseconds, asked) {
+  /**
+   * Updates a lock object after a successful release or extension.
+   *
+   * @param {Lock} lock
+   * @param {number} milliseconds   the new TTL; 0 for a release
+   * @param {number} startedAt   when the extension was called
+   */
+  static changed(lock, milliseconds, startedAt) {
     if (milliseconds < MIN_TTL) {
       lock.#isReleased = true
       untrack(lock)
     } else if (lock.#snapshot) {
       const leased = engine.remaining(lock.#locker.number, lock.#id)
-      Lock.setSnapshot(lock, leased > 0 ? leased : milliseconds - (performance.now() - asked))
+      Lock.setSnapshot(lock, leased > 0 ? leased : milliseconds - (performance.now() - startedAt))
     }
   }
 
@@ -99,12 +138,20 @@ class Lock {
     lock.#snapshot = { monotonic: performance.now() + remaining, wall: Date.now() + remaining }
   }
 
-  /** Ends renewal, and lets Rust drop its record, when the lock object is garbage-collected. */
+  /**
+   * Stops renewal, and lets Rust drop its record, when the lock object is garbage-collected.
+   *
+   * @param {Lock} lock
+   */
   static track(lock) {
     track(lock, { locker: lock.#locker, id: lock.#id })
   }
 
-  /** Nobody will ask any more how it has ended. */
+  /**
+   * Lets Rust drop its record of a lock that is no longer used.
+   *
+   * @param {Lock} lock
+   */
   static forget(lock) {
     if (!lock.#isReleased) engine.forget(lock.#locker.number, lock.#id)
   }
@@ -127,14 +174,14 @@ class Lock {
       const { monotonic, wall } = this.#snapshot
       return Math.max(0, Math.min(monotonic - performance.now(), wall - Date.now()))
     }
-    this.#rely()
+    this.#subscribeToRevocations()
     return engine.remaining(this.#locker.number, this.#id)
   }
 
   get state() {
     if (this.#isReleased) return 'released'
     if (this.#snapshot) return undefined
-    this.#rely()
+    this.#subscribeToRevocations()
     const state = engine.state(this.#locker.number, this.#id)
     if (state !== 'unknown') return state
     // While this object exists, Rust drops the record only on a release, such as one by id.
@@ -146,7 +193,8 @@ class Lock {
     if (this.#snapshot) return undefined
     this.#controller ??= this.#watch()
     const { signal } = this.#controller
-    // The event loop may have been blocked since the lease ended, unnoticed.
+    // The lease may have ended while the event loop was blocked, so the watcher may not have run
+    // yet.
     if (!signal.aborted && this.state === 'lost') {
       const reason = engine.loss(this.#locker.number, this.#id)
       this.#controller.abort(new LockLostError(this.#resource, reason))
@@ -154,35 +202,53 @@ class Lock {
     return signal
   }
 
-  /** Whether it was released. While that is under way, and Redis may refuse, its ttl is still known. */
-  static isOver(lock) {
+  /**
+   * Whether a release has completed. While one is in flight and may still be rejected, the TTL is
+   * known.
+   *
+   * @param {Lock} lock
+   */
+  static isReleaseComplete(lock) {
     return lock.state === 'released' && lock.ttl === undefined
   }
 
-  /** Returns how the lock has ended, if it has. */
+  /**
+   * How the lease ended; `undefined` if it has not.
+   *
+   * @param {Lock} lock
+   * @returns {End | undefined}
+   */
   static howEnded(lock) {
     const { state } = lock
     if (state === 'lost') return engine.loss(lock.#locker.number, lock.#id)
     return state === 'released' ? state : undefined
   }
 
-  /** Calls `listener` once, with how the lock ended. */
+  /**
+   * Calls `listener` once, when the lease ends.
+   *
+   * @param {Lock} lock
+   * @param {(how: End) => void} listener
+   */
   static onEnd(lock, listener) {
-    // Of a lock that was released before it was watched, the core only knows that it is over.
-    const tell = (how) => listener(how === 'over' && lock.state === 'released' ? 'released' : how)
-    engine.watch(lock.#locker.number, lock.#id, tell)
+    // Rust reports a lock without a record as expired, even if it was released before the watch
+    // began.
+    /** @param {End} how */
+    const watcher = (how) =>
+      listener(how === 'over' && lock.state === 'released' ? 'released' : how)
+    engine.watch(lock.#locker.number, lock.#id, watcher)
   }
 
   [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
-    // An error would replace the result of the block, whose work is done.
+    // Errors are ignored: they would replace the result of the block, whose work is already done.
     return this.#release().then(
       () => {},
       () => {},
     )
   }
 
-  /** Has its process hear if it is taken away, also if its client was closed and opened again. */
-  #rely() {
+  /** Subscribes to revocations, through a new locker if the client was closed and reopened. */
+  #subscribeToRevocations() {
     let locker = this.#locker
     if (
       locker.isClosed &&
@@ -191,19 +257,25 @@ class Lock {
     ) {
       locker = this.#manager.reopen(locker)
     }
-    engine.rely(locker.number)
+    engine.subscribeToRevocations(locker.number)
   }
 
   async #release() {
-    return await this.#ask('releaseLock')
+    return await this.#callManager('releaseLock')
   }
 
+  /** @param {number} milliseconds */
   async #extend(milliseconds) {
-    return await this.#ask('extendLock', milliseconds)
+    return await this.#callManager('extendLock', milliseconds)
   }
 
-  /** Calls the manager's method as it is now. */
-  #ask(method, ...args) {
+  /**
+   * Calls the current implementation of a method of the manager.
+   *
+   * @param {'releaseLock' | 'extendLock'} method
+   * @param {...unknown} args
+   */
+  #callManager(method, ...args) {
     const before = caller
     caller = this
     try {
@@ -215,19 +287,20 @@ class Lock {
 
   #watch() {
     const controller = contextBoundController()
-    this.#isReleased ||= Lock.isOver(this)
+    this.#isReleased ||= Lock.isReleaseComplete(this)
     if (this.#isReleased) return controller
-    // Whoever reads the signal relies on the lock. As this refers to it, it is not collected, and so renewed, until it
-    // ends, even if the program keeps nothing but a listener.
+    // A program that reads the signal relies on the lock. The watcher refers to this object, so it
+    // is not collected and stays renewed until it ends, even if the program keeps only a listener.
     Lock.onEnd(this, (reason) => {
-      this.#isReleased ||= reason === 'released'
-      if (!this.#isReleased) controller.abort(new LockLostError(this.#resource, reason))
+      if (reason === 'released') this.#isReleased = true
+      else if (!this.#isReleased) controller.abort(new LockLostError(this.#resource, reason))
     })
     return controller
   }
 }
 
 // Locks look like plain objects: no constructor of their own, and every property can be overwritten.
+// @ts-expect-error: TypeScript does not allow deleting a required property.
 delete Lock.prototype.constructor
 for (const name of ['resource', 'ttl', 'fencingToken', 'remaining', 'state', 'signal']) {
   Object.defineProperty(Lock.prototype, name, {

@@ -6,11 +6,14 @@ const { Acquire } = require('./calls.js')
 const { OPERATIONS } = require('../binding/protocol.js')
 const { describeValue } = require('../format/redact.js')
 
-/** An acquire of a list of resources: all of them, or none. A list of one is sent as a plain acquire, which every backend has. */
+/**
+ * Acquires all resources in a list, or none. A list of one is sent as a plain acquire, which every
+ * backend supports.
+ */
 class MultiAcquire extends Acquire {
   /** The keys in Redis. */
   #names
-  /** The same acquire for each resource alone. */
+  /** One `Acquire` per resource, which creates its lock object and publishes its events. */
   #each
 
   /** @param {string[]} resources */
@@ -26,7 +29,7 @@ class MultiAcquire extends Acquire {
     this.locker = this.manager.locker()
     const prefix = this.manager.source.prefix()
     this.#names = this.key.map((key) => prefix + key)
-    // Each after its length in bytes.
+    // Each key is prefixed with its length in bytes.
     const framed = (name) => `${Buffer.byteLength(name)}:${name}`
     this.name = this.#names.length === 1 ? this.#names[0] : this.#names.map(framed).join('')
   }
@@ -47,7 +50,7 @@ class MultiAcquire extends Acquire {
     return new LocksTogether(locks, waited)
   }
 
-  // What others hear is told of each lock, as if it had been acquired alone.
+  // Diagnostics are published per lock, as if each had been acquired separately.
 
   publish({ locks }) {
     locks.forEach((lock, at) => this.#each[at].publish(lock))
@@ -58,14 +61,14 @@ class MultiAcquire extends Acquire {
   }
 }
 
-/** From best to worst: the worst of all locks counts. */
+/** Ordered from best to worst. A multi-lock has the worst state of its locks. */
 const STATES = ['held', 'suspect', 'released', 'lost']
 
-/** Several locks that were acquired together, as one. */
+/** The lock object for several locks that were acquired together. */
 class LocksTogether {
   #controller
 
-  // As those of a single lock, these also work detached from the object.
+  // Like the methods of a single lock, these also work unbound.
 
   release = (callback) => {
     assertCallback(callback)
@@ -96,7 +99,9 @@ class LocksTogether {
     return this.locks.map((lock) => lock.key)
   }
 
-  /** Of locks taken one after the other, only the largest is larger than those of all earlier holders. */
+  /**
+   * For sequentially acquired locks, only the largest token exceeds those of all earlier holders.
+   */
   get fencingToken() {
     const tokens = this.locks.map((lock) => lock.fencingToken)
     return tokens.includes(undefined) ? undefined : largest(tokens)
@@ -112,7 +117,7 @@ class LocksTogether {
 
   get signal() {
     this.#controller ??= this.#watch()
-    // The signals of the locks are right even after the event loop was blocked.
+    // The signals of the individual locks are up to date even after the event loop was blocked.
     const lost = this.locks.find((lock) => lock.signal.aborted)
     if (lost) this.#controller.abort(lost.signal.reason)
     return this.#controller.signal
@@ -134,7 +139,7 @@ class LocksTogether {
   }
 }
 
-/** Of any number of numbers: `Math.max` takes no more than some ten thousands. */
+/** The maximum of an array of any length. `Math.max` accepts only some ten thousand arguments. */
 function largest(numbers) {
   return numbers.reduce((one, other) => Math.max(one, other))
 }
@@ -145,7 +150,10 @@ async function all(promises) {
   return (await Promise.all(promises)).every(Boolean)
 }
 
-/** Not `Promise.allSettled`: programs replace `Promise` by Bluebird, where that is missing or answers otherwise. */
+/**
+ * Replaces `Promise.allSettled`, which is missing or different if a program replaces `Promise` with
+ * Bluebird.
+ */
 function settled(promises) {
   return Promise.all(Array.from(promises, (promise) => Promise.resolve(promise).catch(() => {})))
 }
@@ -156,7 +164,7 @@ function checkResources(resources) {
   if (resources.length === 0) throw new TypeError(`${expected}; got none`)
   const wrong = resources.find((resource) => typeof resource !== 'string' || resource === '')
   if (resources.includes(wrong)) throw new TypeError(`${expected}; got ${describeValue(wrong)}`)
-  // As UTF-8, which has no halves of characters: names that differ only in those are one key.
+  // Compare as UTF-8: names that differ only in unpaired surrogates map to the same key.
   const names = new Set(resources.map((resource) => Buffer.from(resource).toString()))
   if (names.size < resources.length) throw new TypeError(`${expected}; got a duplicate`)
 }

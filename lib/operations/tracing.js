@@ -6,7 +6,7 @@ const { acquire } = require('../diagnostics/channels.js')
 const { start, end, asyncStart, asyncEnd, error: failed } = acquire
 
 /**
- * Carries out an acquire, and tells those who trace acquires.
+ * Executes an acquire, and publishes it on the tracing channel if that has subscribers.
  *
  * @param {import('./calls.js').Acquire} call
  * @param {(error: unknown, value?: unknown) => unknown} [callback]
@@ -26,7 +26,10 @@ function isTraced() {
   )
 }
 
-/** Does what a tracing channel of Node does, except that the published result is plain data instead of the lock. */
+/**
+ * Works like Node's `TracingChannel`, except that the published result is plain data instead of the
+ * lock.
+ */
 function trace(call, callback) {
   const { resource, key, owner } = call
   const context = { resource, key, owner, ttl: call.request.ttl }
@@ -57,7 +60,8 @@ async function tracePromise(call, context) {
 
 function traced(call, context, callback) {
   return (...outcome) => {
-    // An error comes alone; as the reason of a signal, it may be anything.
+    // An error is the only argument. Its value cannot be tested, because an abort reason may be
+    // anything.
     if (outcome.length === 1) fail(context, outcome[0])
     else conclude(call, context, outcome[1])
     runStores(asyncStart, context, () => {

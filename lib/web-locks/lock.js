@@ -1,25 +1,28 @@
 'use strict'
 
-/** Keeps others from constructing one. */
-const OURS = Symbol('made by request')
+/** Prevents programs from calling the constructor. */
+const CONSTRUCTOR_KEY = Symbol('made by request')
 
-/** The lock passed to the callback of `request`: the web's `Lock`, and what only a lock in Redis has. */
+/**
+ * The lock passed to the callback of `request`: the web's `Lock`, plus the members of a distributed
+ * lock.
+ */
 class WebLock {
-  /** Its name on the web. */
+  /** The class name in the Web Locks API. */
   static name = 'Lock'
 
   #name
   #mode
   #lock
-  #end
+  #monitor
 
-  constructor(ours, name, mode, lock, end) {
-    if (ours !== OURS) throw new TypeError('Illegal constructor')
+  constructor(key, name, mode, lock, monitor) {
+    if (key !== CONSTRUCTOR_KEY) throw new TypeError('Illegal constructor')
     this.#name = name
     this.#mode = mode
     this.#lock = lock
-    this.#end = end
-    // It also works detached, as that of any lock.
+    this.#monitor = monitor
+    // `extend` also works unbound, as on any other lock.
     Object.defineProperty(this, 'extend', {
       value: this.extend.bind(this),
       writable: true,
@@ -28,8 +31,8 @@ class WebLock {
   }
 
   /** @internal */
-  static of(name, mode, lock, end) {
-    return new WebLock(OURS, name, mode, lock, end)
+  static of(name, mode, lock, monitor) {
+    return new WebLock(CONSTRUCTOR_KEY, name, mode, lock, monitor)
   }
 
   get name() {
@@ -49,12 +52,12 @@ class WebLock {
   }
 
   get state() {
-    // The core forgets a loss after a while.
-    return ['gone', 'over'].includes(this.#end.how) ? 'lost' : this.#lock.state
+    // Rust drops its record after the request has ended, so the monitor remembers a loss.
+    return ['gone', 'over'].includes(this.#monitor.how) ? 'lost' : this.#lock.state
   }
 
   get signal() {
-    return this.#end.signal
+    return this.#monitor.signal
   }
 
   extend(milliseconds) {

@@ -6,109 +6,123 @@ const { LockLostError } = require('../errors.js')
 const { Lock } = require('../operations/lock.js')
 
 /**
- * Watching a lock costs as much as acquiring it, and most are released before anybody could take them away. So
- * watching begins after this many milliseconds, and then also reports what happened before; or the answer to the
- * release does.
+ * Watching a lock costs as much as acquiring it, and most locks are released before they could be
+ * revoked. So the watch starts only after this many milliseconds. An earlier loss is still
+ * reported, either by the watch or by the reply to the release.
  */
-const SOON = 5
+const WATCH_DELAY = 5
 
-/** @type {End[]} */
-let young = []
+/**
+ * The monitors whose watch has not started yet.
+ *
+ * @type {LossMonitor[]}
+ */
+let unwatched = []
 
-/** Learns how the lock of a request ends. */
-class End {
-  /** How it has ended, if not by our release. */
+/**
+ * Reports to a Web Locks request that its lock has ended. The lease record in Rust decides that;
+ * this class defers the watch, and passes the result on to the request and its signal.
+ */
+class LossMonitor {
+  /** How the lease ended, unless the request itself released it. */
   how = undefined
   #name
   #lock
-  #told = undefined
+  #resolve = undefined
   #controller = undefined
-  #isOld = false
-  /** The callback is done, so the only news left is that the lock's time is over. */
+  #wasDeferred = false
+  /** Set when the callback is done. From then on, the watch only reports an expiry. */
   isReleasing = false
-  /** Nobody waits for the news any more. */
-  isPast = false
+  /** Set when the request no longer waits for the lease to end. */
+  isDone = false
 
   constructor(name, lock) {
     this.#name = name
     this.#lock = lock
-    this.#begin()
+    this.#scheduleWatch()
   }
 
-  #begin() {
-    // It keeps the process alive: the lock may be gone by then, and its request has to hear of that.
-    if (young.push(this) === 1) setTimeout(watchAll, SOON)
+  #scheduleWatch() {
+    // The timer keeps the process alive: the lock may be lost by then, and the request must be
+    // notified.
+    if (unwatched.push(this) === 1) setTimeout(watchAll, WATCH_DELAY)
   }
 
-  /** Aborts when the lock has ended in any way but by our release. */
+  /** Aborts when the lease ends in any way other than the request's own release. */
   get signal() {
     this.#controller ??= contextBoundController()
-    if (this.look() !== undefined) this.#controller.abort(this.loss)
+    if (this.check() !== undefined) this.#controller.abort(this.loss)
     return this.#controller.signal
   }
 
-  /** The error for how it has ended. */
+  /** The error that describes the loss. */
   get loss() {
     return new LockLostError(this.#name, this.how === 'over' ? 'over' : 'gone')
   }
 
-  /** Returns `how`, and notices what was not told yet because the event loop was blocked. */
-  look() {
+  /**
+   * Returns `how`, after checking for a loss that went unreported because the event loop was
+   * blocked.
+   */
+  check() {
     if (this.how === undefined && !this.isReleasing) {
       const how = Lock.howEnded(this.#lock)
-      if (how !== undefined) this.#tell(how)
+      if (how !== undefined) this.#report(how)
     }
     return this.how
   }
 
   /**
-   * Resolves with what `start` passes to its callback; or, if the lock ends in any way but by our release,
-   * with how it ended.
+   * Resolves with the value that `start` passes to its callback, or with `how` if the lease ends
+   * first in any way other than the request's own release.
    *
    * @param {(done: (value?: unknown) => void) => void} start
    */
-  or(start) {
+  race(start) {
     return new Promise((resolve) => {
-      this.#told = resolve
+      this.#resolve = resolve
       if (this.how !== undefined) resolve(this.how)
       start(resolve)
     })
   }
 
-  /** Its manager is about to release the lock, while the callback may be at work. */
+  /**
+   * Reports that the manager is about to release the lock, although the callback may still be
+   * running.
+   */
   notifyClosing() {
-    if (this.look() === undefined && !this.isReleasing) this.#tell('released')
+    if (this.check() === undefined && !this.isReleasing) this.#report('released')
   }
 
-  /** Our release has found that it was gone. */
-  tellGone() {
-    this.#tell('gone')
+  /** Reports that the request's release found the lock revoked. */
+  notifyRevoked() {
+    this.#report('gone')
   }
 
-  #tell(how) {
+  #report(how) {
     this.how = how
-    this.#told?.(how)
+    this.#resolve?.(how)
     this.#controller?.abort(this.loss)
   }
 
   watch() {
-    if (this.isPast || this.how !== undefined) return
-    // Its release will most likely be answered in a moment.
-    if (this.isReleasing && !this.#isOld) {
-      this.#isOld = true
-      return this.#begin()
+    if (this.isDone || this.how !== undefined) return
+    // The reply to the release will most likely arrive soon, so wait for one more delay.
+    if (this.isReleasing && !this.#wasDeferred) {
+      this.#wasDeferred = true
+      return this.#scheduleWatch()
     }
-    if (this.look() !== undefined) return
+    if (this.check() !== undefined) return
     Lock.onEnd(this.#lock, (how) => {
-      if (!this.isReleasing || how === 'over') this.#tell(how)
+      if (!this.isReleasing || how === 'over') this.#report(how)
     })
   }
 }
 
 function watchAll() {
-  const due = young
-  young = []
-  for (const end of due) end.watch()
+  const due = unwatched
+  unwatched = []
+  for (const monitor of due) monitor.watch()
 }
 
-module.exports = { End }
+module.exports = { LossMonitor }

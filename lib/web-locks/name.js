@@ -1,10 +1,10 @@
 'use strict'
 
 /**
- * On the web, a name is any JavaScript string, but keys in Redis are UTF-8, which cannot contain half of a
- * surrogate pair. So such a half is written as this character and four hexadecimal digits, and the character
- * itself is doubled. Unicode promises never to give it a meaning. All other names are the same in the key, and the same
- * as those of `acquire`.
+ * On the web, a name is any JavaScript string, but Redis keys are UTF-8, which cannot encode an
+ * unpaired surrogate. Such a surrogate is written as this character and four hex digits, and the
+ * character itself is doubled. Unicode guarantees never to assign it a meaning. All other names are
+ * unchanged, and so match the names that `acquire` uses.
  */
 const ESCAPE = '\u{10fffd}'
 

@@ -4,11 +4,11 @@ const option = require('../config/options.js')
 const { describeValue } = require('../format/redact.js')
 
 const OPTIONS = ['mode', 'ifAvailable', 'steal', 'signal']
-const OURS = ['permits', 'owner', 'ttl', 'retryDelay', 'timeout', 'maxHold']
+const EXTRA_OPTIONS = ['permits', 'owner', 'ttl', 'retryDelay', 'timeout', 'maxHold']
 
 /**
- * The options of a request: the web's are converted and checked as the specification says, ours as in
- * `acquire`.
+ * Validates the options of a request. The standard options are converted and checked as the Web
+ * Locks specification requires, and our own as in `acquire`.
  *
  * @param {import('../api/manager.js').Manager} manager
  * @param {any} options
@@ -24,7 +24,7 @@ function requestOptions(manager, options) {
   const mode = modeOf(givenMode)
   const signal = option.signal(options.signal)
   const steal = !!options.steal
-  option.assertKnownOptions('request', [...OPTIONS, ...OURS], options, manager)
+  option.assertKnownOptions('request', [...OPTIONS, ...EXTRA_OPTIONS], options, manager)
   const { permits, owner = '', ttl, retryDelay, timeout, maxHold } = options
   if (typeof owner !== 'string') {
     throw new TypeError(`Expected \`owner\` to be a string; got ${describeValue(owner)}`)
@@ -41,9 +41,9 @@ function requestOptions(manager, options) {
   }
   const maxRetries = ifAvailable ? 0 : -1
   const ours = { ttl, retryDelay, maxRetries, timeout, autoExtend: true, maxHold, signal }
-  const asked = manager.requestOf({ ...ours, permits, mode: isLimited ? undefined : mode })
-  const request = steal ? { ...asked, sharing: option.STEAL } : asked
-  // With permits, the lock is shared, but with so many only.
+  const resolved = manager.requestOf({ ...ours, permits, mode: isLimited ? undefined : mode })
+  const request = steal ? { ...resolved, sharing: option.STEAL } : resolved
+  // A semaphore is reported as a shared lock with a limited number of holders.
   return { mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, request }
 }
 

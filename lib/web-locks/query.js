@@ -7,50 +7,57 @@ const { limitError } = require('../operations/limits.js')
 const { List, Query } = require('../operations/inspections.js')
 const { decode, encode } = require('./name.js')
 
-/** The keys that lie beside those of locks: found, too, if the names of locks have no prefix. */
-const SIDE_KEY = /^dist-lock:(?:fence$|fence:\{|queue:[{#:?])/
-
-/** How long a request may take to hear of its lock after a query has, in milliseconds. */
-const MOMENT = 100
+/** Matches our auxiliary keys, which the scan also finds if the key prefix is empty. */
+const AUXILIARY_KEY = /^dist-lock:(?:fence$|fence:\{|queue:[{#:?])/
 
 /**
- * `locks.query` of the Web Locks API: who holds and who waits, across all processes.
+ * How long to wait for a request to receive a grant that the query has already seen, in
+ * milliseconds.
+ */
+const GRANT_DELIVERY_TIMEOUT = 100
+
+/**
+ * `locks.query` of the Web Locks API: lists the holders and waiters of all processes.
  *
  * @param {import('../api/manager.js').Manager} manager
- * @param {string} [prefix]   what the names begin with
+ * @param {string} [prefix]   lists only names with this prefix
  */
 async function query(manager, prefix = '') {
   const tooLarge = limitError(manager, prefix)
   if (tooLarge) throw tooLarge
-  // Requests made before the query count, even if it overtakes them.
+  // Requests made before the query are included, even if the query overtakes them.
   const before = [...manager.requests].filter(({ name }) => name.startsWith(prefix))
   const waited = new Set(before.filter(({ lock, ifAvailable }) => !lock && !ifAvailable))
   const nameOf = (key) => decode(key.slice(call.name.length - prefix.length))
   const { snapshot, positions, add } = collect(nameOf)
   const call = new Query(manager, prefix, add)
-  const answered = dispatch(call)
-  // The client may have had another database or user, and may have another when the answer comes.
+  const completed = dispatch(call)
+  // The client's database or user may have changed since a request, and may change before the
+  // reply.
   const { clientId } = manager
   const isHere = ({ locker }) =>
     locker && (locker === call.locker || engine.client(locker.number, manager.number) === clientId)
-  // And the manager may have had another `keyPrefix`.
+  // The manager's `keyPrefix` may also have changed since a request.
   const hasPrefix = ({ name, call }) => call.key === manager.keyOf(encode(name))
-  const asked = before.filter((request) => isHere(request.call) && hasPrefix(request))
-  await answered
+  const requests = before.filter((request) => isHere(request.call) && hasPrefix(request))
+  await completed
   sort(snapshot)
-  const missing = await missingOf(snapshot, clientId, asked, (request) => {
+  const missing = await missingOf(snapshot, clientId, requests, (request) => {
     return waited.has(request) && manager.requests.has(request)
   })
   for (const { name, mode, permits, owner, call } of missing) {
     const info = { name, mode, clientId, owner }
     if (permits !== undefined) info.permits = permits
-    const age = Math.floor(performance.now() - call.asked)
-    snapshot.pending.push({ ...info, position: next(positions, name), age })
+    const age = Math.floor(performance.now() - call.startedAt)
+    snapshot.pending.push({ ...info, position: increment(positions, name), age })
   }
   return snapshot
 }
 
-/** The same for one name, without looking through the database. Requests that are not in the queue are left out. */
+/**
+ * Like `query`, for one name and without scanning the database. Omits requests that are not in the
+ * Redis queue.
+ */
 async function queryOne(manager, name) {
   const tooLarge = limitError(manager, name)
   if (tooLarge) throw tooLarge
@@ -60,8 +67,8 @@ async function queryOne(manager, name) {
 }
 
 /**
- * Collects what Redis answers: `add` takes texts of seven fields for each holder and each waiter, which
- * `src/node/listing.rs` writes. A field is a length, a colon and that much text.
+ * Builds a snapshot from the parts of a listing. `add` decodes one part, which has seven fields per
+ * holder or waiter; see `src/node/listing.rs`. A field is a length, a colon and the content.
  *
  * @param {(key: string) => string} nameOf
  */
@@ -77,14 +84,15 @@ function collect(nameOf) {
     at = begin + Number(text.slice(at, colon))
     return text.slice(begin, at)
   }
-  let isSideKey
+  let isAuxiliary
   let name
   const add = (part) => {
     for ([text, at] = [part, 0]; at < text.length;) {
       const [kind, key] = [field(), field()]
-      if (key !== '' || name === undefined) [isSideKey, name] = [SIDE_KEY.test(key), nameOf(key)]
+      if (key !== '' || name === undefined)
+        [isAuxiliary, name] = [AUXILIARY_KEY.test(key), nameOf(key)]
       const [clientId, owner, capacity, token, time] = [field(), field(), field(), field(), field()]
-      if (isSideKey) continue
+      if (isAuxiliary) continue
       const info = { name, mode: capacity === '' ? 'exclusive' : 'shared', clientId, owner }
       if (capacity > 0) info.permits = Number(capacity)
       if (kind === 'held') {
@@ -92,7 +100,7 @@ function collect(nameOf) {
         info.remaining = number(time)
         snapshot.held.push(info)
       } else {
-        info.position = next(positions, name)
+        info.position = increment(positions, name)
         info.age = Number(time)
         snapshot.pending.push(info)
       }
@@ -101,72 +109,80 @@ function collect(nameOf) {
   return { snapshot, positions, add }
 }
 
-/** Puts holders in the order in which they were granted their locks, as far as known. */
+/** Sorts the holders in grant order, as far as their fencing tokens show it. */
 function sort(snapshot) {
   snapshot.held.sort((one, other) => (one.fencingToken ?? 0) - (other.fencingToken ?? 0))
   return snapshot
 }
 
 /**
- * Requests of this manager that wait, but not in the queue, if there is one; they are listed behind those that do. One
- * that was granted its lock after Redis had answered is still among them, or it would not be told at all.
+ * Finds this manager's waiting requests that are not in the Redis queue; they are listed after
+ * those that are. A request that got its lock after Redis replied is included, because it would
+ * otherwise not be listed at all.
  *
- * @param {object[]} asked   its requests, waiting or not
- * @param {(request: object) => boolean} waits   whether one may have waited when Redis answered
+ * @param {{ held: object[], pending: object[] }} snapshot
+ * @param {string} clientId
+ * @param {object[]} requests   the manager's requests, waiting or not
+ * @param {(request: object) => boolean} waits   whether a request may have been waiting when Redis replied
  */
-async function missingOf({ held, pending }, clientId, asked, waits) {
+async function missingOf({ held, pending }, clientId, requests, waits) {
   const isOurs = (info) => info.clientId === clientId
-  const limit = performance.now() + MOMENT
-  /** The highest token of each name. Who has a lower one had its lock before Redis answered. */
+  const limit = performance.now() + GRANT_DELIVERY_TIMEOUT
+  /**
+   * The highest token of each name. A request with a lower token had its lock before Redis replied.
+   */
   const tokens = new Map(held.map(({ name, fencingToken }) => [name, fencingToken]))
   for (;;) {
     const waiting = count(pending.filter(isOurs))
-    /** The locks that Redis has told, and none of the requests has, as far as they know. */
-    const others = new Map(held.filter(isOurs).map((info) => [holdOf(info), info.name]))
-    const missing = asked.filter((request) => {
+    /** This manager's locks in the snapshot that have not been matched to a request. */
+    const unmatched = new Map(held.filter(isOurs).map((info) => [identityOf(info), info.name]))
+    const missing = requests.filter((request) => {
       const { name, mode, owner, lock } = request
-      const isTold = lock && others.delete(holdOf({ name, owner, fencingToken: lock.fencingToken }))
-      const hadIt = isTold || lock?.fencingToken < tokens.get(name)
-      return !hadIt && waits(request) && !take(waiting, `${mode} ${name}`)
+      const isListed =
+        lock && unmatched.delete(identityOf({ name, owner, fencingToken: lock.fencingToken }))
+      const wasGranted = isListed || lock?.fencingToken < tokens.get(name)
+      return !wasGranted && waits(request) && !decrement(waiting, `${mode} ${name}`)
     })
-    // One of them may have been granted its lock, but the answer is still on its way.
-    const granted = new Set(others.values())
+    // An unmatched lock may belong to a request whose grant is still in transit.
+    const granted = new Set(unmatched.values())
     const mayHold = ({ name, lock }) => !lock && granted.has(name)
     if (!missing.some(mayHold) || performance.now() > limit) return missing
     await sleep(1)
   }
 }
 
-/** What identifies a hold among those of a manager. Without tokens, a lock has one holder. */
-function holdOf({ name, owner, fencingToken }) {
-  // Half of a surrogate pair does not come back from Redis as it was.
+/**
+ * Identifies a held lock within one manager. Without fencing tokens, a lock has only one holder.
+ */
+function identityOf({ name, owner, fencingToken }) {
+  // An unpaired surrogate does not survive the round trip through Redis.
   return JSON.stringify([name, Buffer.from(owner).toString(), fencingToken])
 }
 
 /** Counts the locks of each mode and name. */
 function count(infos) {
   const counts = new Map()
-  for (const { name, mode } of infos) next(counts, `${mode} ${name}`)
+  for (const { name, mode } of infos) increment(counts, `${mode} ${name}`)
   return counts
 }
 
-/** Counts one more. */
-function next(counts, which) {
+/** Increments a count and returns the new value. */
+function increment(counts, which) {
   const number = (counts.get(which) ?? 0) + 1
   counts.set(which, number)
   return number
 }
 
-/** Takes one off a count; returns whether there was one. */
-function take(counts, which) {
+/** Decrements a count. Returns `false` if it was already zero. */
+function decrement(counts, which) {
   const number = counts.get(which) ?? 0
   if (number > 0) counts.set(which, number - 1)
   return number > 0
 }
 
 /**
- * The name of a manager, with which the ids of its locks begin. It is empty if the manager was closed before
- * it was used.
+ * The client id of a manager, which is the prefix of its lock ids. It is empty if the manager was
+ * closed before its first use.
  */
 function clientIdOf(manager) {
   if (!manager.isClosed) manager.locker()

@@ -12,7 +12,7 @@ const { limitError } = require('../operations/limits.js')
 const { Lock } = require('../operations/lock.js')
 const { OPERATIONS } = require('../binding/protocol.js')
 const { sanitize } = require('../format/sanitize.js')
-const { End } = require('./loss-monitor.js')
+const { LossMonitor } = require('./loss-monitor.js')
 const { WebLock } = require('./lock.js')
 const { encode } = require('./name.js')
 const { notSupported, requestOptions } = require('./options.js')
@@ -39,11 +39,21 @@ async function request(manager, args) {
   if (signal?.aborted) throw reasonOf(signal)
 
   const call = new AcquireForRequest(manager, resource, owner, request)
-  const entry = { name, mode, permits, ifAvailable, owner, call, lock: undefined, end: undefined }
+  const entry = {
+    name,
+    mode,
+    permits,
+    ifAvailable,
+    owner,
+    call,
+    lock: undefined,
+    monitor: undefined,
+  }
   manager.requests.add(entry)
   try {
     const lock = await dispatchAcquire(call)
-    // Its signal, `close` and the client count until the callback is called, even if they cross the grant.
+    // An abort or a close cancels the request until the callback is called, even if it races with
+    // the grant.
     if (lock) engine.finish(call)
     if (call.isCancelled) throw call.reason
     if (lock !== false) {
@@ -70,14 +80,17 @@ function resourceOf(manager, name, owner) {
   return resource
 }
 
-/** Its lock is held until the callback ends, even if the lock object is garbage-collected before. */
+/**
+ * The acquire of a request. Its lock is held until the callback ends, even if the lock object is
+ * collected earlier.
+ */
 class AcquireForRequest extends Acquire {
-  /** It joins the queue with its first step. */
+  /** This operation joins the Redis queue with its first attempt. */
   operation = OPERATIONS.REQUEST
   isRequest = true
-  asked = performance.now()
+  startedAt = performance.now()
 
-  /** The request has to learn of its lock even if a listener aborts it. */
+  /** Resolves first, so that the request receives its lock even if a subscriber aborts it. */
   publish(lock) {
     this.resolve(lock)
     super.publish(lock)
@@ -87,49 +100,53 @@ class AcquireForRequest extends Acquire {
 /** Runs the callback while holding the lock; rejects as soon as the lock is lost. */
 async function hold(manager, entry, callback) {
   const { name, mode, lock } = entry
-  const end = (entry.end = new End(name, lock))
+  const monitor = (entry.monitor = new LossMonitor(name, lock))
   let work
   try {
-    work = callback(WebLock.of(name, mode, lock, end))
+    work = callback(WebLock.of(name, mode, lock, monitor))
   } catch (error) {
     work = rejected(error)
   }
-  // Anything else is no promise, so the work is done.
+  // Any other value cannot be a promise, so the work is already done.
   if (typeof work === 'object' || typeof work === 'function') {
     work = resolved(work)
-    await end.or((done) => {
+    await monitor.race((done) => {
       const ended = () => done()
       work.then(ended, ended)
     })
   }
-  const how = end.look()
+  const how = monitor.check()
   if (how === 'released' && manager.isClosed) throw closed(name, 'the manager')
-  if (how !== undefined) throw aborted(end.loss)
+  if (how !== undefined) throw aborted(monitor.loss)
 
-  end.isReleasing = true
-  // Does not wait for the release if the lock's time runs out first.
-  const wasOurs = await end.or((done) => release(manager, lock, done))
-  end.isPast = true
+  monitor.isReleasing = true
+  // Stop waiting for the release if the lease expires first.
+  const wasOurs = await monitor.race((done) => release(manager, lock, done))
+  monitor.isDone = true
   if (wasOurs !== false) return await work
   // A release by `close` shows in the lock's state only once it has been sent.
   if (manager.released) throw closed(name, 'the manager')
-  end.tellGone()
-  throw aborted(end.loss)
+  monitor.notifyRevoked()
+  throw aborted(monitor.loss)
 }
 
-/** Reads `then` only once; it may throw. */
+/** Converts a thenable to a promise. It reads `then` only once, because that getter may throw. */
 async function resolved(work) {
   return work
 }
 
-/** Not `Promise.reject`: where that is replaced, as by zone.js, it is taken for unhandled before it is awaited. */
+/**
+ * Avoids `Promise.reject`: replacements such as zone.js report it as unhandled before it is
+ * awaited.
+ */
 async function rejected(error) {
   throw error
 }
 
 /**
- * Releases the lock even if the manager was closed since. Calls `done` with `false` if it was already lost. A release
- * that fails is no error: it is retried as that of any lock, or else the lock ends with its `ttl`.
+ * Releases the lock, even if the manager has since been closed. Calls `done` with `false` if the
+ * lock was already lost. A failed release is not an error: it is retried like any other, or the
+ * lock expires with its TTL.
  */
 function release(manager, lock, done) {
   const call = new Release(manager, lock.resource, lock.id, lock)
@@ -139,7 +156,7 @@ function release(manager, lock, done) {
   execute(call)
 }
 
-/** The web's error for a stolen lock. Ours can be lost in other ways, too. */
+/** The web's error for a stolen lock, which we also use for every other kind of loss. */
 function aborted(cause) {
   const error = new DOMException('The lock was stolen or lost', 'AbortError')
   Object.defineProperty(error, 'cause', { value: cause, configurable: true, writable: true })
