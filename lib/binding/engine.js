@@ -346,6 +346,13 @@ const remaining = (locker, id) => native.remaining(locker, id)
 const state = (locker, id) => STATES[native.state(locker, id)]
 
 /**
+ * The state that a lock object reports, which is never `unknown`.
+ *
+ * @type {(locker: number, id: string) => import('./protocol.js').State}
+ */
+const objectState = (locker, id) => STATES[native.objectState(locker, id)]
+
+/**
  * Why a lock was lost: it was revoked (`gone`), or its lease expired (`over`).
  *
  * @type {(locker: number, id: string) => 'gone' | 'over'}
@@ -440,6 +447,7 @@ module.exports = {
   forget,
   held,
   loss,
+  objectState,
   open,
   submissions,
   subscribeToRevocations,

@@ -182,11 +182,7 @@ class Lock {
     if (this.#isReleased) return 'released'
     if (this.#snapshot) return undefined
     this.#subscribeToRevocations()
-    const state = engine.state(this.#locker.number, this.#id)
-    if (state !== 'unknown') return state
-    // While this object exists, Rust drops the record only on a release, such as one by id.
-    this.#isReleased = true
-    return 'released'
+    return engine.objectState(this.#locker.number, this.#id)
   }
 
   get signal() {

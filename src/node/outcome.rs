@@ -105,7 +105,7 @@ impl Granted {
         Granted { renewal, ..self }
     }
 
-    /// Keeps the lease records for the lock objects that `thread` is going to create.
+    /// Keeps the state of the leases available to the lock objects that `thread` is going to create.
     pub fn retain_for(&self, thread: &Weak<()>) {
         self.locks().for_each(|lock| self.locker.leases().retain_for(&lock.id, thread));
     }

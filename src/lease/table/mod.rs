@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //!
-//! - The record of a lost lock is kept while the program has its lock object. Otherwise the object
-//!   could not distinguish a loss from a release.
+//! - A loss is remembered while the program has the lock object: by the record, or by a tombstone once
+//!   the record is swept. Otherwise the object could not distinguish a loss from a release.
 //! - A revocation is reported by Pub/Sub. If a message may have been missed, or after a failover,
 //!   each lock is checked once in the backend, including locks that were granted before and added
 //!   afterwards.
@@ -79,6 +79,8 @@ struct Table {
     /// The number of records at which obsolete ones are swept.
     sweep_above: usize,
     lost: Losses,
+    /// The ids of lost locks that were swept while their objects existed, each with its [`Entry::handle`].
+    tombstones: HashMap<SharedStr, Weak<()>, FxBuildHasher>,
     /// Revocations of locks that are not in the table, or not yet.
     revocations: Revocations,
     /// The ids of the locks that need a holder check, by key.
@@ -145,6 +147,15 @@ impl Leases {
     /// The state of a lock, as its holder sees it.
     pub fn state(&self, id: &SharedStr) -> State {
         self.observe(id, Lease::state).unwrap_or(State::Unknown)
+    }
+
+    /// The state to report to the lock object; see [`retain_for`](Self::retain_for). Never `Unknown`.
+    pub fn object_state(&self, id: &SharedStr) -> State {
+        match self.state(id) {
+            State::Unknown if self.table().tombstones.contains_key(id) => State::Lost,
+            State::Unknown => State::Released,
+            state => state,
+        }
     }
 
     /// How a lease ended. Defaults to [`End::Expired`].
@@ -272,6 +283,9 @@ impl Leases {
                 (entry.summary(), is_retained)
             })
         });
+        if summary.is_none() && outcome.is_executed() {
+            self.table().tombstones.remove(id);
+        }
         let (summary, is_retained) = summary.flatten()?;
         if !is_retained {
             let mut table = self.table();
@@ -289,8 +303,8 @@ impl Leases {
         self.table().by_id.remove(id);
     }
 
-    /// Keeps the record of a lock for its lock object: until the lock is released, [`forget`](Self::forget)
-    /// is called, or `thread` is dropped. So an object without a record has been released, never lost.
+    /// Remembers a loss of this lock for its lock object: until the lock is released,
+    /// [`forget`](Self::forget) is called, or `thread` is dropped.
     pub fn retain_for(&self, id: &str, thread: &Weak<()>) {
         if let Some(entry) = self.table().by_id.get_mut(id) {
             entry.handle = thread.clone();
@@ -331,6 +345,9 @@ impl Leases {
             entry.handle = Weak::new();
             is_dropped.then(|| entry.key.clone())
         });
+        if dropped.is_none() {
+            self.table().tombstones.remove(id);
+        }
         if let Some(key) = dropped.flatten() {
             diagnostics::warn(Warning::Dropped { key });
         }
@@ -440,15 +457,20 @@ impl Leases {
 impl Table {
     /// Removes the records that are past their retention and have nothing scheduled.
     fn sweep(&mut self, now: BootInstant) {
-        let lost = &mut self.lost;
-        self.by_id.retain(|_, entry| {
+        let Table { lost, tombstones, .. } = self;
+        tombstones.retain(|_, handle| handle.strong_count() > 0);
+        self.by_id.retain(|id, entry| {
             let stays = entry.position.is_some() || !entry.is_past_retention(now);
             if !stays {
                 lost.count(entry, now);
+                if entry.handle.strong_count() > 0 && entry.lease.state(now) == State::Lost {
+                    tombstones.insert(id.clone(), entry.handle.clone());
+                }
             }
             stays
         });
-        self.sweep_above = 2 * self.by_id.len() + 64;
+        // Sweeps become rarer as tombstones accumulate, because each one scans them all.
+        self.sweep_above = 2 * self.by_id.len() + self.tombstones.len() / 8 + 64;
     }
 }
 

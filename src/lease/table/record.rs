@@ -193,16 +193,15 @@ impl Entry {
         self.is_unreferenced && self.lease.ended() == Some(End::Revoked)
     }
 
-    /// Whether the record can be dropped. It is kept while the program has the lock object, which
-    /// reads its state from here. It is also kept for twice the TTL after the lease: a delayed extension
-    /// may still succeed, and its reply may take as long as the TTL.
+    /// Whether the record can be swept. It is kept for twice the TTL after the lease: a delayed
+    /// extension may still succeed, and its reply may take as long as the TTL. The record of a renewed
+    /// lock is also kept while the program has the lock object.
     pub fn is_past_retention(&self, now: BootInstant) -> bool {
         let mut retention = 2 * self.lease.longest_ttl();
         if self.is_unreferenced {
             retention = retention.min(UNREFERENCED_RETENTION);
         }
         self.lease.valid_until() + retention <= now
-            && self.handle.strong_count() == 0
             && self.renewal.as_ref().is_none_or(|renewal| renewal.holder.strong_count() == 0)
     }
 }

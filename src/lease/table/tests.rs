@@ -90,7 +90,7 @@ fn add_unrenewed(leases: &Leases, id: &str) -> SharedStr {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_lock_keeps_its_record_as_long_as_its_object_and_thread_exist() {
+async fn an_expired_lock_stays_lost_as_long_as_its_object_and_thread_exist() {
     let (leases, thread, worker) = (Leases::default(), Arc::new(()), Arc::new(()));
     let ids = ["kept", "collected", "released", "of worker"].map(|id| add_unrenewed(&leases, id));
     for (id, thread) in ids.iter().zip([&thread, &thread, &thread, &worker]) {
@@ -104,8 +104,10 @@ async fn an_expired_lock_keeps_its_record_as_long_as_its_object_and_thread_exist
     drop(worker);
     leases.table().sweep(BootInstant::now());
 
-    let expected = [State::Lost, State::Unknown, State::Unknown, State::Unknown];
-    assert_eq!(ids.map(|id| leases.state(&id)), expected);
+    let expected = [State::Lost, State::Released, State::Released, State::Released];
+    assert_eq!(ids.each_ref().map(|id| leases.object_state(id)), expected);
+    leases.forget(&ids[0]);
+    assert!(leases.table().tombstones.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
