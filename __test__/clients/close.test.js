@@ -74,10 +74,10 @@ test('a lock is still tracked after select() while locks are granted in the new 
   const locks = distLock(client)
   await locks.acquire('first')
   // Each call counts one more lock, as if the native thread were granting locks concurrently.
-  const { census } = engine
+  const { leaseStats } = engine
   let granted = 0
-  t.mock.method(engine, 'census', (lockers, group) => {
-    const { held, lost } = census(lockers, group)
+  t.mock.method(engine, 'leaseStats', (lockers, group) => {
+    const { held, lost } = leaseStats(lockers, group)
     return { held: held + granted++, lost }
   })
 

@@ -68,8 +68,8 @@ function hasLocalNode({ cluster }) {
   return Array.isArray(cluster) && cluster.some(hasNoAddress)
 }
 
-function serversOf({ members, memory, path, host, cluster, sentinels }) {
-  if (members) return members.flatMap(serversOf).filter((server) => server !== 'other')
+function serversOf({ nodes, memory, path, host, cluster, sentinels }) {
+  if (nodes) return nodes.flatMap(serversOf).filter((server) => server !== 'other')
   const { addresses } = cluster ?? sentinels ?? { addresses: [{ host }] }
   return memory === undefined && path === undefined
     ? addresses.map((one) => one.host)

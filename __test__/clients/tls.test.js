@@ -322,5 +322,5 @@ test('NaN in the options is not detected as a change', () => {
 test("checkServerIdentity is honoured even if it has replaced Node's default", (t) => {
   const checkServerIdentity = t.mock.method(require('node:tls'), 'checkServerIdentity', () => {})
 
-  assert.equal(typeof tlsOf({ checkServerIdentity }).judge, 'function')
+  assert.equal(typeof tlsOf({ checkServerIdentity }).verifyIdentity, 'function')
 })

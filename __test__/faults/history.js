@@ -97,7 +97,7 @@ class History {
   }
 
   /** Pairs in which an acquire that started after another's grant did not get a larger fencing token. */
-  disorders() {
+  tokenRegressions() {
     const found = []
     for (const holds of this.#byName()) {
       let largest

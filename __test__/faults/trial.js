@@ -72,7 +72,7 @@ async function trial(t, plan) {
     overlaps,
     lost: history.lost(),
     isAsynchronous: topology.isAsynchronous,
-    disorders: history.disorders(),
+    tokenRegressions: history.tokenRegressions(),
     hung: [...history.hung(), ...Array(stuck).fill('a process')],
     late,
     crashes: contenders.crashes,
@@ -136,7 +136,7 @@ function violations(result) {
   const {
     overlaps,
     isAsynchronous,
-    disorders,
+    tokenRegressions,
     hung,
     late,
     crashes,
@@ -145,7 +145,7 @@ function violations(result) {
     recoversWithin,
   } = result
   const found = [
-    ...disorders.map((pair) => `a token did not grow: ${JSON.stringify(pair)}`),
+    ...tokenRegressions.map((pair) => `a token did not grow: ${JSON.stringify(pair)}`),
     ...hung.map((call) => `never ended: ${JSON.stringify(call)}`),
     ...late.map((call) => `ended too late: ${JSON.stringify(call)}`),
     ...crashes.map((errors) => `a process crashed: ${errors}`),

@@ -143,7 +143,7 @@ test('after a password change, only the count of earlier lost locks is retained'
     async function loseOne() {
       const lock = await locks.acquire('lost', { ttl: 1000 })
       await until(() => lock.state === 'lost')
-      return new WeakRef(Lock.whereIs(lock).locker)
+      return new WeakRef(Lock.locationOf(lock).locker)
     }
 
     const locker = await loseOne()
@@ -260,12 +260,12 @@ test('repeated database changes do not make a manager grow', async (t) => {
   t.after(() => client.disconnect())
   const locks = distLock(client)
   const held = await locks.acquire('held all along')
-  const census = t.mock.method(require('../../lib/binding/engine.js'), 'census')
+  const leaseStats = t.mock.method(require('../../lib/binding/engine.js'), 'leaseStats')
   const change = async (at) => {
     await client.select(at % 2)
-    census.mock.resetCalls()
+    leaseStats.mock.resetCalls()
     await locks.getAcquiredLock('a')
-    return census.mock.callCount()
+    return leaseStats.mock.callCount()
   }
   const counts = []
 

@@ -380,7 +380,7 @@ test('a thousand releases that wait for their client share the polling', async (
   const written = client.set('x', 1)
   const source = toSource(client)
 
-  const waits = new Set(Array.from({ length: 1000 }, () => source.caughtUp(10000)))
+  const waits = new Set(Array.from({ length: 1000 }, () => source.drainOfflineQueue(10000)))
 
   assert.ok(waits.size < 10 && !waits.has(undefined), `${waits.size} waits`)
   await Promise.all([written, ...waits])

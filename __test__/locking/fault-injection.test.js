@@ -44,11 +44,11 @@ describe('the history checker', () => {
 
   test('detects a fencing token that did not increase', () => {
     const held = (from, token, began = from) => hold(from, from + 1, { token, began })
-    assert.equal(history(held(0, 1), held(10, 2), held(20, 3)).disorders().length, 0)
-    assert.equal(history(held(0, 2), held(10, 1)).disorders().length, 1)
-    assert.equal(history(held(0, 2), held(10, 2)).disorders().length, 1)
+    assert.equal(history(held(0, 1), held(10, 2), held(20, 3)).tokenRegressions().length, 0)
+    assert.equal(history(held(0, 2), held(10, 1)).tokenRegressions().length, 1)
+    assert.equal(history(held(0, 2), held(10, 2)).tokenRegressions().length, 1)
     // The acquires were concurrent, so either may have been granted first.
-    assert.equal(history(held(0, 2), held(1, 1, 0)).disorders().length, 0)
+    assert.equal(history(held(0, 2), held(1, 1, 0)).tokenRegressions().length, 0)
   })
 
   test('detects hung and late calls', () => {

@@ -50,7 +50,7 @@ test('garbage collection drops the record of a lock that has ended, and keeps on
     )
     const stateOf = async (name) => {
       const lock = await locks.acquire(name)
-      const [{ locker }, { id }] = [Lock.whereIs(lock), lock]
+      const [{ locker }, { id }] = [Lock.locationOf(lock), lock]
       return Object.assign(engine.state.bind(undefined, locker.number, id), { id })
     }
     const [held, ended] = [await stateOf('held'), await stateOf('ended')]

@@ -275,10 +275,11 @@ test('checkServerIdentity can follow the chain of a server, as in Node', async (
 })
 
 test('the default CAs are parsed once for all calls of checkServerIdentity', (t) => {
-  const { judge } = toSource({ host: 'one', tls: { checkServerIdentity() {} } }).settings().tls
+  const { verifyIdentity } = toSource({ host: 'one', tls: { checkServerIdentity() {} } }).settings()
+    .tls
   const { mock } = t.mock.method(X509Certificate.prototype, 'checkIssued')
   const lastAuthority = () => {
-    judge('one', new X509Certificate(server.cert).raw)
+    verifyIdentity('one', new X509Certificate(server.cert).raw)
     return mock.calls.at(-1).arguments[0]
   }
 

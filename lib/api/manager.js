@@ -68,8 +68,8 @@ class Manager {
 
   statsSnapshot() {
     const isOurs = (call) => call?.manager === this && call.waits && !call.isCancelled
-    const census = engine.census(this.lockers, this.number)
-    return this.stats.snapshot(engine.calls.filter(isOurs).length, census)
+    const leaseStats = engine.leaseStats(this.lockers, this.number)
+    return this.stats.snapshot(engine.calls.filter(isOurs).length, leaseStats)
   }
 
   /** Throws if the manager, or the client it was created from, is closed. */
@@ -159,7 +159,7 @@ class Manager {
       const isCalled = (call) => call?.manager === this && call.locker === locker
       if (locker === this.#locker || engine.calls.some(isCalled)) continue
       if (this.#holdsOnlyIn(locker)) continue
-      this.stats.lostBefore += engine.takeLost(locker.number, this.number)
+      this.stats.lostInDetachedLockers += engine.takeLost(locker.number, this.number)
       this.#lockers.delete(locker)
       locker.detach(this)
     }
@@ -170,7 +170,7 @@ class Manager {
    * two lockers share either all their leases or none.
    */
   #holdsOnlyIn(locker) {
-    if (engine.census([locker], this.number).held === 0) return false
+    if (engine.leaseStats([locker], this.number).held === 0) return false
     const [[, id] = ['', '']] = engine.held(locker.number, this.number)
     const knowsIt = (other) => !other.isClosed && engine.state(other.number, id) !== 'unknown'
     return !this.lockers.some((other) => other !== locker && knowsIt(other))
@@ -199,7 +199,7 @@ class Manager {
       ),
       maxHold: option.maxHold(callOption(own?.maxHold, options.maxHold, DEFAULTS.maxHold)),
       signal: option.signal(own?.signal),
-      sharing: own === undefined ? option.EXCLUSIVE : option.lockMode(own),
+      lockMode: own === undefined ? option.EXCLUSIVE : option.lockMode(own),
     }
     if (request.signal !== undefined) return request
     if (!isSameRequest(this.#request, request)) this.#request = request
@@ -212,7 +212,7 @@ class Manager {
  */
 function isSameRequest(
   last,
-  { ttl, retryDelay, maxRetries, timeout, autoExtend, maxHold, sharing },
+  { ttl, retryDelay, maxRetries, timeout, autoExtend, maxHold, lockMode },
 ) {
   return (
     last?.ttl === ttl &&
@@ -221,7 +221,7 @@ function isSameRequest(
     last.timeout === timeout &&
     last.autoExtend === autoExtend &&
     last.maxHold === maxHold &&
-    last.sharing === sharing
+    last.lockMode === lockMode
   )
 }
 

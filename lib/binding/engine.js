@@ -259,11 +259,11 @@ function open(settings, options) {
  * @param {Record<string, number>} options
  * @returns {object} the settings in the form of `src/node/settings.rs`
  */
-function forNative({ members, credentials, tls, sentinels, ...plain }, options) {
+function forNative({ nodes, credentials, tls, sentinels, ...plain }, options) {
   return {
     ...plain,
     ...options,
-    members: members?.map((/** @type {any} */ member) => forNative(member, options)),
+    nodes: nodes?.map((/** @type {any} */ node) => forNative(node, options)),
     provider: credentials && providerId(credentials),
     tls: tlsForNative(tls),
     sentinels: sentinels && { ...sentinels, tls: tlsForNative(sentinels.tls) },
@@ -272,7 +272,7 @@ function forNative({ members, credentials, tls, sentinels, ...plain }, options) 
 
 /** @param {any} tls */
 function tlsForNative(tls) {
-  return tls?.judge ? { ...tls, judge: providerId(tls.judge) } : tls
+  return tls?.verifyIdentity ? { ...tls, verifyIdentity: providerId(tls.verifyIdentity) } : tls
 }
 
 /** @param {number} locker */
@@ -420,7 +420,7 @@ function closeGroup(lockers, group, release) {
  * @param {number} group   the number of a manager
  * @returns {{ held: number, lost: number }} the manager's lock counts over all these lockers
  */
-function census(lockers, group) {
+function leaseStats(lockers, group) {
   const numbers = lockers.map((locker) => locker.number)
   const [held, lost] = native.stats(numbers, group)
   return { held, lost }
@@ -437,7 +437,7 @@ module.exports = {
   begin,
   calls,
   cancel,
-  census,
+  leaseStats,
   client,
   close,
   closeGroup,

@@ -81,7 +81,7 @@ class SubmissionQueue {
     numbers[at + 6] = request.timeout
     numbers[at + 7] = request.autoExtend ? request.maxHold : 0
     numbers[at + 8] = group
-    numbers[at + 9] = request.sharing
+    numbers[at + 9] = request.lockMode
     this.#added()
   }
 

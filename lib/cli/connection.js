@@ -132,8 +132,8 @@ function withUsageErrors(name = 'the default URL', read) {
 
 /** The server address without credentials, safe to print. */
 function address(settings) {
-  const { memory, members, sentinels, cluster, path, host, port, db, tls } = settings
-  if (members !== undefined) return members.map(address).join(' ')
+  const { memory, nodes, sentinels, cluster, path, host, port, db, tls } = settings
+  if (nodes !== undefined) return nodes.map(address).join(' ')
   if (memory !== undefined) return `memory:${memory}`
   if (path !== undefined) return `unix://${path}${db ? `?db=${db}` : ''}`
   const scheme = tls ? 'rediss' : 'redis'
@@ -153,7 +153,7 @@ function hostPort({ host, port }) {
  * replied. Exiting would cancel those requests.
  */
 async function waitForRemainingNodes(source) {
-  if (source.settings().members) await sleep(1000)
+  if (source.settings().nodes) await sleep(1000)
 }
 
 module.exports = {

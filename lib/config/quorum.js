@@ -17,33 +17,31 @@ const quorums = new WeakMap()
  *
  * @param {import('./source.js').Source[]} members
  */
-function quorumOf(members) {
-  const first = members.find((member) => member.canClose) ?? members[0]
+function quorumOf(nodes) {
+  const first = nodes.find((node) => node.canClose) ?? nodes[0]
   const candidates = quorums.get(first) ?? []
-  const known = candidates.find((quorum) => quorum.hasMembers(members))
+  const known = candidates.find((quorum) => quorum.hasNodes(nodes))
   if (known) return known
 
-  const quorum = new QuorumSource(members)
+  const quorum = new QuorumSource(nodes)
   quorums.set(first, [...candidates, quorum])
   return quorum
 }
 
 class QuorumSource {
-  #members
+  #nodes
   #read
   #settings
 
-  constructor(members) {
-    this.#members = members
+  constructor(nodes) {
+    this.#nodes = nodes
     this.settings()
     this.prefix()
   }
 
-  hasMembers(members) {
-    const known = this.#members
-    return (
-      members.length === known.length && members.every((one, at) => isSameSource(one, known[at]))
-    )
+  hasNodes(nodes) {
+    const known = this.#nodes
+    return nodes.length === known.length && nodes.every((one, at) => isSameSource(one, known[at]))
   }
 
   /**
@@ -52,10 +50,10 @@ class QuorumSource {
    * @returns {import('./settings.js').ConnectionSettings}
    */
   settings() {
-    const read = this.#members.map((member) => member.settings())
+    const read = this.#nodes.map((node) => node.settings())
     if (!shallowEqual(this.#read, read)) {
       assertIndependent(read)
-      this.#settings = new Redacted({ members: read })
+      this.#settings = new Redacted({ nodes: read })
       this.#read = read
     }
     return this.#settings
@@ -63,7 +61,7 @@ class QuorumSource {
 
   /** The key prefix that the members share. */
   prefix() {
-    const [first, ...others] = this.#members.map((member) => member.prefix())
+    const [first, ...others] = this.#nodes.map((node) => node.prefix())
     const other = others.findIndex((prefix) => prefix !== first) + 1
     if (other === 0) return first
     throw new TypeError(
@@ -73,17 +71,17 @@ class QuorumSource {
   }
 
   get canClose() {
-    return this.#members.some((member) => member.canClose)
+    return this.#nodes.some((node) => node.canClose)
   }
 
   /** Whether the application has closed so many clients that no quorum remains. */
   closed() {
-    const open = this.#members.filter((member) => !member.closed())
-    return open.length <= this.#members.length / 2
+    const open = this.#nodes.filter((node) => !node.closed())
+    return open.length <= this.#nodes.length / 2
   }
 
   onEnd(listener) {
-    for (const member of this.#members) member.onEnd(listener)
+    for (const node of this.#nodes) node.onEnd(listener)
   }
 }
 

@@ -46,8 +46,8 @@ const sources = new WeakMap()
  */
 function toSource(input) {
   if (!isList(input)) return toSingleSource(input)
-  const members = toSources(input)
-  return members.length === 1 ? members[0] : quorumOf(members)
+  const nodes = toSources(input)
+  return nodes.length === 1 ? nodes[0] : quorumOf(nodes)
 }
 
 /** `Array.isArray` throws for a revoked Proxy. */
@@ -121,7 +121,7 @@ class ClientSource {
   #read
   #settings
   /** Resolves when all waits for the client's queued commands have finished. */
-  #caughtUp
+  #drainOfflineQueue
   /** The deadline of the latest wait for the offline queue, while that wait is in progress. */
   #waitDeadline = -Infinity
   /** Whether the client was closed at the last check. */
@@ -189,18 +189,18 @@ class ClientSource {
    * @param {number} limit   the maximum wait, in milliseconds
    * @returns {Promise<void> | undefined}
    */
-  caughtUp(limit) {
+  drainOfflineQueue(limit) {
     const unsent = this.#adapter.unsent?.(this.#client)
     // Keep releases in order: `close` may release the same lock again.
-    if (!(unsent?.length > 0)) return this.#caughtUp
+    if (!(unsent?.length > 0)) return this.#drainOfflineQueue
     const end = performance.now() + limit
     // Thousands of locks may be released at once, and one polling loop serves them all.
-    if (Math.abs(end - this.#waitDeadline) < MERGE_WINDOW) return this.#caughtUp
+    if (Math.abs(end - this.#waitDeadline) < MERGE_WINDOW) return this.#drainOfflineQueue
     this.#waitDeadline = end
-    const all = Promise.all([this.#caughtUp, this.#catchUp(end)]).then(() => {
-      if (this.#caughtUp === all) this.#caughtUp = undefined
+    const all = Promise.all([this.#drainOfflineQueue, this.#catchUp(end)]).then(() => {
+      if (this.#drainOfflineQueue === all) this.#drainOfflineQueue = undefined
     })
-    this.#caughtUp = all
+    this.#drainOfflineQueue = all
     return all
   }
 
@@ -218,11 +218,12 @@ class ClientSource {
 
   /**
    * Calls `listener` when the client may have been closed; check with `closed()`. Pending
-   * `caughtUp` waits finish first.
+   * `drainOfflineQueue` waits finish first.
    */
   onEnd(listener) {
     const client = this.#client
-    const notify = () => void (this.#caughtUp ? this.#caughtUp.then(listener) : listener())
+    const notify = () =>
+      void (this.#drainOfflineQueue ? this.#drainOfflineQueue.then(listener) : listener())
     // A Cluster client of redis emits 'disconnect'. A client that fails while it closes may emit only an error.
     for (const event of ['end', 'disconnect']) client.on(event, notify)
     // Some applications reconnect immediately.

@@ -17,7 +17,7 @@ const { versions } = require('./tls/versions.js')
  * - `defaultCa` and `platformCa`: whether to trust Node's and the platform's default CAs
  * - `cert` and `key`: in PEM, with the key decrypted
  * - `servername`, `rejectUnauthorized`, `minVersion`, `maxVersion`
- * - `judge`: calls the application's `checkServerIdentity`
+ * - `verifyIdentity`: calls the application's `checkServerIdentity`
  *
  * @typedef {Redacted & { ca?: string[], partialChain?: true, defaultCa?: number, platformCa?: boolean,
  *   cert?: string, key?: string, servername?: string, rejectUnauthorized: boolean,

@@ -39,7 +39,7 @@ class Stats {
   released = 0
   extended = 0
   /** Locks lost in lockers that the manager has since detached from. */
-  lostBefore = 0
+  lostInDetachedLockers = 0
   #acquired = 0
   #wait = new Histogram()
   #hold = new Histogram()
@@ -70,7 +70,7 @@ class Stats {
       waiting,
       released,
       extended,
-      lost: this.lostBefore + lost,
+      lost: this.lostInDetachedLockers + lost,
       held,
       wait: this.#wait.snapshot(),
       hold: this.#hold.snapshot(),

@@ -227,7 +227,7 @@ class Change extends Call {
     const { locker, name } =
       lock === undefined
         ? { locker: manager.lockerOf(this.id), name: manager.source.prefix() + this.key }
-        : Lock.whereIs(lock)
+        : Lock.locationOf(lock)
     this.name = name
     this.locker = manager.reopen(locker)
   }
@@ -292,7 +292,7 @@ class Release extends Change {
    * the lock.
    */
   get after() {
-    return this.manager.source.caughtUp?.(this.locker.options.connectTimeout)
+    return this.manager.source.drainOfflineQueue?.(this.locker.options.connectTimeout)
   }
 
   submit(number) {

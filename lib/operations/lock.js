@@ -107,7 +107,7 @@ class Lock {
    *
    * @param {Lock} lock
    */
-  static whereIs(lock) {
+  static locationOf(lock) {
     return { locker: lock.#locker, name: lock.#name }
   }
 

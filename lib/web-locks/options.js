@@ -42,7 +42,7 @@ function requestOptions(manager, options) {
   const maxRetries = ifAvailable ? 0 : -1
   const ours = { ttl, retryDelay, maxRetries, timeout, autoExtend: true, maxHold, signal }
   const resolved = manager.requestOf({ ...ours, permits, mode: isLimited ? undefined : mode })
-  const request = steal ? { ...resolved, sharing: option.STEAL } : resolved
+  const request = steal ? { ...resolved, lockMode: option.STEAL } : resolved
   // A semaphore is reported as a shared lock with a limited number of holders.
   return { mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, request }
 }

@@ -59,7 +59,7 @@ async function request(manager, args) {
     if (lock !== false) {
       entry.lock = lock
       const work = () => hold(manager, entry, callback)
-      return await Lock.whereIs(lock).locker.during(work)
+      return await Lock.locationOf(lock).locker.during(work)
     }
     if (!ifAvailable) throw new DOMException(`'${sanitize(name)}' is still taken`, 'TimeoutError')
   } finally {

@@ -21,7 +21,7 @@ const DRIFT: f64 = 0.01;
 const GRANULARITY: Duration = Duration::from_millis(2);
 
 /// The shortest TTL, in whole milliseconds, whose lease is not empty.
-pub const SHORTEST_TTL: Duration = Duration::from_millis(3);
+pub const MIN_TTL: Duration = Duration::from_millis(3);
 
 /// A lock as it was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -59,7 +59,7 @@ mod tests {
     fn validity_is_the_ttl_minus_one_percent_and_two_milliseconds() {
         assert_eq!(validity(Duration::from_secs(30)), Duration::from_millis(29_698));
         assert_eq!(validity(Duration::from_millis(2)), Duration::ZERO);
-        assert!(validity(SHORTEST_TTL) > Duration::ZERO);
+        assert!(validity(MIN_TTL) > Duration::ZERO);
     }
 
     #[tokio::test(start_paused = true)]

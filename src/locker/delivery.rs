@@ -10,9 +10,9 @@
 //!   completion queue.
 //! - One hang delays other processes by one grace period in total, however many calls are waiting.
 //! - An event loop that only hangs now and then still gets its locks: after a hang, the grace period is twice
-//!   as long as that hang, until a grant is drained in time again.
+//!   as long as that hang, until a grant is drained in time again or the withdrawn calls have finished.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -27,6 +27,8 @@ const MIN_GRACE: Duration = PROVISIONAL_TTL;
 pub struct Delivery {
     /// When each grant was posted, by call number.
     undrained: BTreeMap<u32, Instant>,
+    /// The calls that were withdrawn and have not finished yet.
+    withdrawn: BTreeSet<u32>,
     grace: Duration,
     /// Since when the event loop hangs, once a grant has been withdrawn for that.
     hangs_since: Option<Instant>,
@@ -34,7 +36,12 @@ pub struct Delivery {
 
 impl Default for Delivery {
     fn default() -> Self {
-        Delivery { undrained: BTreeMap::new(), grace: MIN_GRACE, hangs_since: None }
+        Delivery {
+            undrained: BTreeMap::new(),
+            withdrawn: BTreeSet::new(),
+            grace: MIN_GRACE,
+            hangs_since: None,
+        }
     }
 }
 
@@ -44,6 +51,8 @@ impl Delivery {
     pub fn post(&mut self, call: u32, now: Instant) -> bool {
         if self.hangs_since.is_none() {
             self.undrained.insert(call, now);
+        } else {
+            self.withdrawn.insert(call);
         }
         self.hangs_since.is_none()
     }
@@ -51,17 +60,22 @@ impl Delivery {
     /// Stops tracking the grant of a call that was cancelled.
     pub fn cancel(&mut self, call: u32) {
         self.undrained.remove(&call);
+        self.withdrawn.remove(&call);
     }
 
-    /// Records that the event loop runs, and has drained the results of `calls`.
+    /// Records that the event loop runs, and has drained the final results of `calls`.
     pub fn drained(&mut self, calls: impl IntoIterator<Item = u32>, now: Instant) {
         if let Some(since) = self.hangs_since.take() {
             self.grace = 2 * (now - since);
         }
         for call in calls {
+            self.withdrawn.remove(&call);
             if self.undrained.remove(&call).is_some_and(|posted| now - posted < MIN_GRACE) {
                 self.grace = MIN_GRACE;
             }
+        }
+        if self.withdrawn.is_empty() {
+            self.grace = MIN_GRACE;
         }
     }
 
@@ -77,6 +91,7 @@ impl Delivery {
             return Vec::new();
         };
         self.hangs_since = Some(oldest);
+        self.withdrawn.extend(self.undrained.keys());
         std::mem::take(&mut self.undrained).into_keys().collect()
     }
 

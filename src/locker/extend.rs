@@ -6,7 +6,7 @@ use super::Locker;
 use crate::backend::{Backend, SharedStr, Ttl, Waiter, is_valid_ttl};
 use crate::clock::BootInstant;
 use crate::error::Result;
-use crate::lease::SHORTEST_TTL;
+use crate::lease::MIN_TTL;
 use crate::lease::expiry::TtlUpdate;
 use crate::lease::state::{Lease, State, UpdateOutcome};
 use crate::lease::table::Leases;
@@ -19,7 +19,7 @@ impl<B: Backend> Locker<B> {
     pub async fn extend(&self, key: &SharedStr, id: &SharedStr, milliseconds: f64) -> Result<bool> {
         // The backend will reject such a number, so the lease stays unchanged.
         let is_rejected = !is_valid_ttl(milliseconds);
-        if milliseconds < SHORTEST_TTL.as_millis() as f64 && !is_rejected {
+        if milliseconds < MIN_TTL.as_millis() as f64 && !is_rejected {
             return self.release(key, id).await;
         }
         // The end of a lease is final.
@@ -28,7 +28,7 @@ impl<B: Backend> Locker<B> {
         }
         // The lock may come from an earlier connection, and needs the renewal task if a reply is
         // lost.
-        self.look_after_holds();
+        self.start_renewal_task();
         let new_ttl = Ttl::Exactly(milliseconds);
         let ttl = new_ttl.duration().unwrap_or_default();
         // Each attempt is recorded separately, so that the lease is renewed between attempts.

@@ -51,7 +51,7 @@ impl<B: Backend> Locker<B> {
             self.waiters.callers.request_attempt(key);
             // The renewal task replays releases after a failover, even if this process never
             // acquires a lock.
-            self.look_after_holds();
+            self.start_renewal_task();
             return Ok(Some(summary.unwrap_or_default()));
         }
         Ok(None)

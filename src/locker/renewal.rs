@@ -60,9 +60,12 @@ pub async fn run<B: Backend>(leases: Arc<Leases>, waiters: Arc<Waiters<B>>) {
             batches.push(Batch { number, renewals: renewals.collect() }.any_completed());
         }
         while checks.len() < MAX_CHECKS_IN_FLIGHT
-            && let Some(to_check) = leases.next_key_to_check().or_else(|| failed_checks.pop_front())
+            && let Some((to_check, is_retry)) = leases
+                .next_key_to_check()
+                .map(|new| (new, false))
+                .or_else(|| failed_checks.pop_front().map(|failed| (failed, true)))
         {
-            checks.push(check_holders(&leases, waiters.backend(), to_check));
+            checks.push(check_holders(&leases, waiters.backend(), to_check, is_retry));
         }
         let wake_at = leases
             .next_due()
@@ -152,12 +155,16 @@ async fn check_holders<B: Backend>(
     leases: &Leases,
     backend: &B,
     (key, ids): KeyCheck,
+    is_retry: bool,
 ) -> Option<KeyCheck> {
+    // The delay comes before a retry, not after a failure, so that a failed check frees its slot at once.
+    if is_retry {
+        sleep(CHECK_RETRY_DELAY).await;
+    }
     ids.iter().find(|id| leases.validity(id).is_some_and(|left| !left.is_zero()))?;
     let start = |id| Some((id, leases.with_lease(&key, id, |lease, now| lease.start_check(now))?));
     let checks: Vec<_> = ids.iter().filter_map(start).collect();
     let Ok(holders) = holders(backend, &key).await else {
-        sleep(CHECK_RETRY_DELAY).await;
         return Some((key, ids));
     };
     for (id, check) in checks {

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::outcome::{Completion, Outcome};
 use super::runtime;
-use crate::backend::redis::handshake::credentials::{Login, Shown};
+use crate::backend::redis::handshake::credentials::{Login, PeerCertificate};
 use crate::diagnostics;
 use crate::diagnostics::{DiagnosticsSink, Event, Warning};
 use crate::error::{Cause, Error, Result};
@@ -158,8 +158,12 @@ impl CompletionQueue {
         };
         contents.first = contents.first.wrapping_add(next.len() as u32);
         contents.will_drain = next.len() == limit;
-        let grants = next.iter().filter(|completion| completion.outcome.is_contended_grant());
-        contents.delivery.drained(grants.map(|completion| completion.call), Instant::now());
+        // A withdrawn call is restarted, so that is not its final result.
+        let is_final = |outcome: &Outcome| {
+            outcome.is_end_of_call() && !matches!(outcome, Outcome::Withdrawn(_))
+        };
+        let finished = next.iter().filter(|completion| is_final(&completion.outcome));
+        contents.delivery.drained(finished.map(|completion| completion.call), Instant::now());
         next
     }
 
@@ -205,7 +209,7 @@ impl CompletionQueue {
     pub async fn call_provider(
         self: &Arc<Self>,
         provider: u32,
-        shown: Option<Shown>,
+        shown: Option<PeerCertificate>,
     ) -> Result<Option<Login>> {
         let gone = || Error::Unreachable(Cause::new("the thread that owns the callback has ended"));
         self.request(provider, shown).await.unwrap_or_else(|_| Err(gone()))
@@ -214,7 +218,7 @@ impl CompletionQueue {
     fn request(
         self: &Arc<Self>,
         provider: u32,
-        shown: Option<Shown>,
+        shown: Option<PeerCertificate>,
     ) -> oneshot::Receiver<Result<Option<Login>>> {
         let (sender, receiver) = oneshot::channel();
         let mut contents = lock(&self.contents);

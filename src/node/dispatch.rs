@@ -15,7 +15,7 @@ use crate::backend::{AnyBackend, SharedStr};
 use crate::error::Result;
 use crate::lease::table::LeaseSummary;
 use crate::locker::acquire::attempt;
-use crate::locker::{Acquire, Acquiring, Locker};
+use crate::locker::{Acquire, AcquireFuture, Locker};
 use crate::waiters::table::next_sequence;
 
 /// Creates the task for a call. The parts of a long result go directly to `completions`.
@@ -94,7 +94,7 @@ fn acquire(
     locker: Arc<Locker<AnyBackend>>,
     request: Box<Acquire>,
 ) -> impl Future<Output = Result<Outcome>> + Send {
-    let mut acquiring = Acquiring::new(locker, request);
+    let mut acquiring = AcquireFuture::new(locker, request);
     poll_fn(move |context| {
         let Some((lock, request)) = ready!(acquiring.poll_unpin(context))? else {
             return Poll::Ready(Ok(Outcome::No));

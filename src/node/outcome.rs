@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::operation::NativeOperation;
 use super::protocol::{COMPLETION_FIELDS as FIELDS, end_code, outcome as code};
 use super::runtime;
-use crate::backend::redis::handshake::credentials::Shown;
+use crate::backend::redis::handshake::credentials::PeerCertificate;
 use crate::backend::{AnyBackend, Holder, Mode, Token};
 use crate::clock::BootInstant;
 use crate::diagnostics::{Event, Warning};
@@ -59,7 +59,7 @@ pub enum Outcome {
         /// The number that JavaScript gave the provider.
         provider: u32,
         /// The host and the certificates to verify; `None` for credentials.
-        shown: Option<Shown>,
+        shown: Option<PeerCertificate>,
     },
     /// Notification: a process warning.
     Warning(Warning),

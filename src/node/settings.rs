@@ -13,7 +13,7 @@ use crate::backend::Settings;
 use crate::backend::quorum::Settings as Quorum;
 use crate::backend::redis::cluster::Settings as Cluster;
 use crate::backend::redis::handshake::credentials::{
-    Callback, Credentials, Login, Provider, Shown,
+    Callback, Credentials, Login, PeerCertificate, Provider,
 };
 use crate::backend::redis::settings::{
     Endpoint, Family, Replication, Sentinels, Settings as Redis, Target,
@@ -25,7 +25,7 @@ use crate::error::{Cause, Error, Result};
 #[napi(object)]
 pub struct ConnectionSettings {
     /// The nodes of a quorum (Redlock). If set, all other fields except `node_timeout` are ignored.
-    pub members: Option<Vec<ConnectionSettings>>,
+    pub nodes: Option<Vec<ConnectionSettings>>,
     /// How long to wait for one node while the others have no majority, in milliseconds.
     pub node_timeout: Option<f64>,
     /// The name of an in-memory backend, instead of a server.
@@ -119,7 +119,7 @@ pub struct TlsOptions {
     /// The name for which the server's certificate must be valid.
     pub servername: Option<String>,
     /// The number of a provider that verifies the server's identity (`checkServerIdentity`).
-    pub judge: Option<u32>,
+    pub verify_identity: Option<u32>,
     /// `false` accepts any server certificate.
     pub reject_unauthorized: Option<bool>,
     /// `TLSv1.2` or `TLSv1.3`.
@@ -132,7 +132,7 @@ impl ConnectionSettings {
     /// Converts these into the core's settings. Provider requests reach JavaScript through
     /// `completions`.
     pub fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<Settings> {
-        if let Some(members) = self.members {
+        if let Some(nodes) = self.nodes {
             let node_timeout = self.node_timeout.unwrap_or(0.0);
             let read = |member: ConnectionSettings| {
                 // `WAIT` must time out before the node does, or the node could not report its
@@ -141,7 +141,7 @@ impl ConnectionSettings {
                 ConnectionSettings { replica_timeout, ..member }.read(completions)
             };
             return Ok(Settings::Quorum(Quorum {
-                nodes: members.into_iter().map(read).collect::<napi::Result<_>>()?,
+                nodes: nodes.into_iter().map(read).collect::<napi::Result<_>>()?,
                 node_timeout: milliseconds(node_timeout),
             }));
         }
@@ -236,7 +236,9 @@ impl TlsOptions {
             cert: self.cert,
             key: self.key,
             servername: self.servername,
-            judge: self.judge.map(|judge| js_provider(completions, judge)),
+            verify_identity: self
+                .verify_identity
+                .map(|verify_identity| js_provider(completions, verify_identity)),
             accept_any: self.reject_unauthorized == Some(false),
             min_version: version(self.min_version)?,
             max_version: version(self.max_version)?,
@@ -274,7 +276,7 @@ fn js_provider(completions: &Arc<CompletionQueue>, provider: u32) -> Provider {
 impl Callback for JsProvider {
     fn call(
         &self,
-        shown: Option<Shown>,
+        shown: Option<PeerCertificate>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {
         let (completions, provider) = (self.completions.upgrade(), self.provider);
         Box::pin(async move {

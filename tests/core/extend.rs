@@ -201,7 +201,7 @@ async fn extended_lock_is_remembered_as_released_until_its_last_ttl_expires() {
     sleep(TTL - seconds(3)).await;
     process.acquire_others(200).await;
 
-    assert_eq!(process.state(&id), State::Released);
+    assert_eq!(process.locker.leases().object_state(&id), State::Released);
     assert_eq!(process.extend(&id, TTL).await, Ok(false));
 }
 

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use crate::support::acquires;
 use crate::support::flaky::Fault;
 use crate::support::lock_modes::{EXCLUSIVE, SHARED};
 use crate::support::process::{
     HEARTBEAT, KEY, Process, RETRY_BUDGET, TTL, id_of, milliseconds, processes, time_to_acquire,
     time_to_acquire_all,
 };
-use crate::support::takes;
 use dist_lock::backend::Waiter;
 use dist_lock::{Backend, Error};
 use tokio::time::{Instant, sleep, timeout};
@@ -52,7 +52,7 @@ async fn waiters_of_a_process_rejoin_the_queue_in_order_after_data_loss() {
     }
 
     first.backend.memory().clear();
-    assert!(takes(&first.backend, KEY, "another", TTL).await);
+    assert!(acquires(&first.backend, KEY, "another", TTL).await);
     sleep(2 * HEARTBEAT).await;
     first.release(&"another".into()).await;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use crate::support::list_locks;
 use crate::support::process::{
     DELAY, KEY, PendingAcquire, Process, RETRY_BUDGET, TTL, id_of, milliseconds, processes, request,
 };
-use crate::support::survey;
 use dist_lock::backend::{LockMode, SharedStr};
 use dist_lock::lease::table::State;
 use dist_lock::{Acquire, Cause, Error};
@@ -30,7 +30,7 @@ impl Process {
 
     /// Returns the numbers of holders and of queued waiters.
     async fn counts(&self) -> (usize, usize) {
-        let listings = survey(&self.locker, "").await;
+        let listings = list_locks(&self.locker, "").await;
         listings.iter().fold((0, 0), |(held, waiting), listing| {
             (held + listing.holders.len(), waiting + listing.waiters.len())
         })

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::support::acquires;
 use crate::support::flaky::Fault;
 use crate::support::process::{
     HEARTBEAT, KEY, Process, TTL, dump, id_of, milliseconds, processes, request, time_to_acquire,
 };
-use crate::support::takes;
 use dist_lock::backend::{PROVISIONAL_TTL, Wait, Waiter};
 use dist_lock::lease::table::State;
 use dist_lock::lease::validity;
@@ -130,7 +130,7 @@ async fn grant_to_the_id_of_a_lost_lock_is_released_at_once() {
 async fn expired_lock_skips_stale_waiters_and_reaches_a_live_one() {
     let [first, second] = processes();
     let dead = first.backend.memory().clone().client();
-    assert!(takes(&dead, KEY, "dead", 2 * HEARTBEAT).await);
+    assert!(acquires(&dead, KEY, "dead", 2 * HEARTBEAT).await);
     // Both processes subscribe.
     let before = [first.enqueue().await, second.enqueue().await];
     for process in [&first, &second, &first] {

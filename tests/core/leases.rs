@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::acquires;
 use crate::support::flaky::{Fault, Flaky};
 use crate::support::holder::*;
 use crate::support::process::*;
-use crate::support::takes;
 use dist_lock::clock::BootInstant;
 use dist_lock::lease::state::Lease;
 use dist_lock::lease::table::{End, State};
@@ -66,7 +66,7 @@ async fn acquire_fails_instead_of_reporting_busy_when_every_grant_has_expired_on
 
     assert!(matches!(reply, Err(Error::Unknown(_))), "{reply:?}");
     assert_eq!(process.backend.count("cancel"), 1);
-    assert!(takes(&process.backend, KEY, "other", TTL).await);
+    assert!(acquires(&process.backend, KEY, "other", TTL).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -76,7 +76,7 @@ async fn busy_reply_in_time_allows_another_retry_of_an_expired_grant() {
     process.backend.inject_for("acquire", [Fault::ReplyDelayed(seconds(3))]);
     let waiting = process.spawn_acquire(seconds(2), None);
     sleep(milliseconds(2500)).await;
-    assert!(takes(&other, KEY, "other", TTL).await);
+    assert!(acquires(&other, KEY, "other", TTL).await);
     sleep(seconds(1)).await;
 
     process.backend.inject_for("acquire", [Fault::ReplyDelayed(RETRY_BUDGET + seconds(1))]);

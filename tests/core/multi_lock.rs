@@ -9,7 +9,7 @@ use crate::support::multi_lock::*;
 use crate::support::process::{
     DELAY, HEARTBEAT, KEY, RETRY_BUDGET, TTL, id_of, processes, request,
 };
-use crate::support::{takes, waiter};
+use crate::support::{acquires, waiter};
 use dist_lock::backend::{LockMode, Memory, SharedStr, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Cause, Error, Lock, Locker, Result};
@@ -44,7 +44,7 @@ async fn unresponsive_backend_fails_the_call_at_its_deadline_and_leaves_no_lock(
 async fn deadline_reports_busy_only_if_the_backend_replied_busy() {
     let memory = Arc::<Memory>::default();
     let (backend, locker) = process_on(&memory);
-    assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
+    assert!(acquires(&memory.clone().client(), "b", "x", TTL).await);
     assert_eq!(all(&locker, &["a", "b"], None, Some(SHORT_DELAY)).await, Ok(None));
 
     backend.inject_always(Fault::NotSent);
@@ -79,7 +79,7 @@ async fn callers_that_each_get_one_of_two_locks_do_not_livelock() {
     backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(1)));
     let others = memory.clone().client();
     for key in ["a", "b"] {
-        assert!(takes(&others, key, "x", TTL).await);
+        assert!(acquires(&others, key, "x", TTL).await);
     }
     let wait_for = [["a", "b"], ["b", "a"]].map(|keys| {
         let locker = locker.clone();
@@ -109,7 +109,7 @@ async fn caller_that_waited_for_a_busy_lock_reports_busy_at_any_deadline() {
         backend.inject_always(Fault::ReplyDelayed(Duration::from_millis(10)));
         let others = memory.clone().client();
         for key in ["a", "b"] {
-            assert!(takes(&others, key, "x", TTL).await);
+            assert!(acquires(&others, key, "x", TTL).await);
         }
         let earlier = locker.clone();
         let first = tokio::spawn(async move {
@@ -137,7 +137,7 @@ async fn caller_behind_local_waiters_for_its_next_lock_reports_busy_at_any_deadl
         backend.refuse_subscriptions(Error::Settings("no channels".into()));
         let others = memory.clone().client();
         for (key, limit_ms) in [("a", 25), ("b", 1000)] {
-            assert!(takes(&others, key, "x", TTL).await);
+            assert!(acquires(&others, key, "x", TTL).await);
             let schedule = Schedule::new(DELAY, None, Some(Duration::from_millis(limit_ms)));
             let (earlier, request) =
                 (locker.clone(), Acquire::new(key.into(), "".into(), TTL, schedule));
@@ -288,7 +288,7 @@ async fn queue_of_crashed_waiters_does_not_block_a_multi_lock() {
     let memory = Arc::<Memory>::default();
     let gone = memory.clone().client();
     let _messages = gone.subscribe().await.unwrap();
-    assert!(takes(&memory.clone().client(), "a", "x", seconds(4)).await);
+    assert!(acquires(&memory.clone().client(), "a", "x", seconds(4)).await);
     gone.acquire(&"a".into(), &waiter("gone", TTL), Wait::JoinQueue).await.unwrap();
     advance(seconds(5)).await;
     let (_, locker) = process_on(&memory);
@@ -301,7 +301,7 @@ async fn free_lock_goes_to_a_live_waiter_instead_of_a_multi_lock() {
     let memory = Arc::<Memory>::default();
     let first = memory.clone().client();
     let _messages = first.subscribe().await.unwrap();
-    assert!(takes(&memory.clone().client(), "b", "x", seconds(2)).await);
+    assert!(acquires(&memory.clone().client(), "b", "x", seconds(2)).await);
     first.acquire(&"b".into(), &waiter("first", TTL), Wait::JoinQueue).await.unwrap();
     advance(seconds(2)).await;
     let (_, locker) = process_on(&memory);
@@ -331,7 +331,7 @@ async fn multi_lock_waiting_for_its_second_key_does_not_block_other_local_caller
     let memory = Arc::<Memory>::default();
     let (backend, locker) = process_on(&memory);
     let others = memory.clone().client();
-    assert!(takes(&others, "a", "x", TTL).await && takes(&others, "b", "x", TTL).await);
+    assert!(acquires(&others, "a", "x", TTL).await && acquires(&others, "b", "x", TTL).await);
     // "a" becomes free just before it is requested alone, while the process is not yet subscribed.
     backend.inject_for("all", [Fault::ReplyDelayed(SHORT_DELAY)]);
     let multi_lock = locker.clone();
@@ -341,7 +341,7 @@ async fn multi_lock_waiting_for_its_second_key_does_not_block_other_local_caller
     sleep(SHORT_DELAY).await;
 
     let schedule = Schedule::new(SHORT_DELAY, None, None);
-    assert!(takes(&others, "c", "x", TTL).await);
+    assert!(acquires(&others, "c", "x", TTL).await);
     let single = locker.clone();
     let request = Acquire::new("c".into(), "".into(), TTL, schedule);
     let single = tokio::spawn(async move { single.acquire(request).await });

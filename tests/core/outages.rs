@@ -8,7 +8,7 @@ use crate::support::process::{
     DELAY, HEARTBEAT, Process, RETRY_BUDGET, TTL, id_of, milliseconds, processes, request,
     time_to_acquire, time_to_acquire_all,
 };
-use crate::support::{survey, takes};
+use crate::support::{acquires, list_locks};
 use dist_lock::lease::table::State;
 use dist_lock::{Acquire, Error};
 use tokio::task::{JoinHandle, yield_now};
@@ -229,7 +229,7 @@ async fn release_lost_in_a_failover_is_repeated_once_the_next_holder_has_noticed
     // The new primary has missed both the release and the next acquire.
     let memory = first.backend.memory();
     memory.clear();
-    assert!(takes(&memory.clone().client(), "k", &released, TTL).await);
+    assert!(acquires(&memory.clone().client(), "k", &released, TTL).await);
     first.backend.fail_over();
     let waiting = third.spawn_waiter();
     sleep(HEARTBEAT).await;
@@ -247,7 +247,7 @@ async fn rollback_lost_in_a_failover_is_repeated() {
     sleep(milliseconds(1)).await;
 
     // The new primary has missed the rollback.
-    assert!(takes(&process.backend.memory().clone().client(), "k", &id, TTL).await);
+    assert!(acquires(&process.backend.memory().clone().client(), "k", &id, TTL).await);
     process.backend.fail_over();
 
     assert!(time_to_acquire(process.spawn_waiter()).await < TTL / 2);
@@ -260,7 +260,7 @@ async fn process_that_only_released_repeats_the_release_after_a_failover() {
     assert!(other.release(&id).await);
 
     // The new primary has missed the release.
-    assert!(takes(&other.backend.memory().clone().client(), "k", &id, TTL).await);
+    assert!(acquires(&other.backend.memory().clone().client(), "k", &id, TTL).await);
     other.backend.fail_over();
 
     assert!(time_to_acquire(other.spawn_waiter()).await < TTL / 2);
@@ -275,7 +275,7 @@ async fn release_is_repeated_after_two_failovers_in_quick_succession() {
     sleep(milliseconds(3000)).await;
 
     // The second new primary has missed the release too.
-    assert!(takes(&process.backend.memory().clone().client(), "k", &id, TTL).await);
+    assert!(acquires(&process.backend.memory().clone().client(), "k", &id, TTL).await);
     process.backend.fail_over();
 
     assert!(time_to_acquire(process.spawn_waiter()).await < TTL / 2);
@@ -320,7 +320,7 @@ async fn acquire_behind_a_failed_release_does_not_report_busy_before_the_cleanup
 async fn waiter_joins_the_queue_once_a_busy_server_accepts_the_subscription() {
     let [first, second] = processes();
     first.hold(TTL).await;
-    let waiting = async || survey(&first.locker, "").await[0].waiters.len();
+    let waiting = async || list_locks(&first.locker, "").await[0].waiters.len();
     let busy = Error::Redis { code: "BUSY".into(), message: "a script takes long".into() };
     second.backend.refuse_subscriptions(busy);
     second.spawn_waiter();
@@ -380,7 +380,7 @@ async fn query_does_not_wait_for_attempts_that_may_be_executed_late() {
     yield_now().await;
     let started_at = Instant::now();
 
-    survey(&process.locker, "").await;
+    list_locks(&process.locker, "").await;
 
     assert_eq!(started_at.elapsed(), Duration::ZERO);
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::flaky::Fault;
+use crate::support::list_locks;
 use crate::support::quorum::*;
-use crate::support::survey;
 use dist_lock::backend::Mode;
 use dist_lock::lease::table::{Renewal, State};
 use dist_lock::{Acquire, Error, Lock, Result};
@@ -99,7 +99,7 @@ async fn slow_key_scan_is_not_treated_as_a_node_failure() {
     let id = hold(&process).await;
     links.iter().for_each(|link| link.inject_for("names", [Fault::ReplyDelayed(4 * NODE_TIMEOUT)]));
 
-    let listed = survey(&process, "").await;
+    let listed = list_locks(&process, "").await;
 
     assert_eq!(listed[0].holders[0].id, *id);
     assert_eq!(process.release(&key(), &id).await, Ok(true));
@@ -374,7 +374,7 @@ async fn query_retries_only_the_undecided_names() {
     }
     links[0].inject_for("read", [Fault::None, Fault::None, Fault::ReplyLost]);
 
-    assert_eq!(survey(&process, "").await.len(), 3);
+    assert_eq!(list_locks(&process, "").await.len(), 3);
 
     let reads = links[0].count("read");
     assert!(reads < 2 * 3, "{reads} reads");

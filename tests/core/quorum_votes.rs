@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::acquires;
 use crate::support::flaky::Fault;
 use crate::support::network::{Conditions, Network, NoAudit};
 use crate::support::quorum::*;
 use crate::support::rng::Rng;
-use crate::support::takes;
 use dist_lock::backend::{Quorum, SharedStr, Ttl};
 use dist_lock::lease::table::State;
 use dist_lock::{Acquire, Backend, Error, Locker};
@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 #[tokio::test(start_paused = true)]
 async fn deciding_vote_is_awaited_only_until_the_node_timeout() {
     let nodes = Nodes::new(3);
-    assert!(takes(&nodes.0[0].clone().client(), "k", "another", TTL).await);
+    assert!(acquires(&nodes.0[0].clone().client(), "k", "another", TTL).await);
     let (links, process) = nodes.process();
 
     links[1].inject([Fault::ReplyDelayed(NODE_TIMEOUT / 2)]);
@@ -43,7 +43,7 @@ async fn attempt_without_a_majority_rolls_back_delayed_grants_too() {
     let nodes = Nodes::new(5);
     let (links, process) = nodes.process();
     for node in &nodes.0[..3] {
-        assert!(takes(&node.clone().client(), "k", "another", TTL).await);
+        assert!(acquires(&node.clone().client(), "k", "another", TTL).await);
     }
     links[3].inject([Fault::ReplyDelayed(NODE_TIMEOUT * 3)]);
     links[4].inject([Fault::ReplyLostAfter(NODE_TIMEOUT * 3)]);
@@ -63,7 +63,7 @@ async fn vote_with_an_unknown_outcome_is_rolled_back_even_if_cast_late() {
         let nodes = Nodes::new(3);
         let (links, process) = nodes.process();
         for node in &nodes.0[1..] {
-            assert!(takes(&node.clone().client(), "k", "another", TTL).await);
+            assert!(acquires(&node.clone().client(), "k", "another", TTL).await);
         }
         links[0].inject_for("acquire", [fault]);
 
@@ -164,14 +164,14 @@ async fn extension_returns_false_only_if_a_majority_lacks_the_lock() {
 async fn read_reports_no_holder_without_a_majority() {
     let nodes = Nodes::new(3);
     let (links, process) = nodes.process();
-    assert!(takes(&nodes.0[0].clone().client(), "k", "another", TTL).await);
+    assert!(acquires(&nodes.0[0].clone().client(), "k", "another", TTL).await);
     assert_eq!(process.read(&key()).await, Ok(None));
 
     // Now the result depends on an unreachable node.
     links[2].inject_always(Fault::NotSent);
     assert_eq!(process.read(&key()).await.unwrap_err().code(), "ERR_LOCK_UNREACHABLE");
 
-    assert!(takes(&nodes.0[1].clone().client(), "k", "another", TTL).await);
+    assert!(acquires(&nodes.0[1].clone().client(), "k", "another", TTL).await);
     assert_eq!(process.read(&key()).await.unwrap().unwrap().id, "another");
 }
 

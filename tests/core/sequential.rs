@@ -8,7 +8,7 @@ use crate::support::flaky::{Fault, Flaky};
 use crate::support::holder::seconds;
 use crate::support::multi_lock::*;
 use crate::support::process::TTL;
-use crate::support::{takes, waiter};
+use crate::support::{acquires, waiter};
 use dist_lock::backend::{Memory, SharedStr};
 use dist_lock::lease::table::Renewal;
 use dist_lock::lease::validity;
@@ -45,7 +45,7 @@ async fn brief_lack_of_a_reply_reports_busy_only_if_a_lock_was_contended() {
         let memory = Arc::<Memory>::default();
         let (backend, locker) = process_on(&memory);
         let others = memory.clone().client();
-        assert!(is_free || takes(&others, "a", "x", TTL).await);
+        assert!(is_free || acquires(&others, "a", "x", TTL).await);
         locker.mode().await.unwrap();
         backend.inject_for("acquire", [Fault::None, Fault::ReplyDelayed(SHORT_DELAY)]);
         let multi_lock = locker.clone();
@@ -72,7 +72,7 @@ async fn contention_seen_by_an_earlier_local_caller_counts_as_busy() {
     let (backend, locker) = process_on(&memory);
     backend.set_has_queue(false);
     let others = memory.clone().client();
-    assert!(takes(&others, "a", "x", TTL).await);
+    assert!(acquires(&others, "a", "x", TTL).await);
     let start = |keys: &'static [&str], limit| {
         let locker = locker.clone();
         tokio::spawn(async move { acquire_sequentially(&locker, keys, limit).await })
@@ -94,7 +94,7 @@ async fn long_lack_of_a_reply_is_an_error_even_if_a_lock_was_contended() {
     let memory = Arc::<Memory>::default();
     let (backend, locker) = process_on(&memory);
     let others = memory.clone().client();
-    assert!(takes(&others, "a", "x", TTL).await);
+    assert!(acquires(&others, "a", "x", TTL).await);
     locker.mode().await.unwrap();
     backend.inject_for("acquire", [Fault::None, Fault::NoReply]);
     let started = Instant::now();
@@ -175,7 +175,7 @@ async fn acquired_locks_are_renewed_while_waiting_for_the_rest() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);
     let others = memory.clone().client();
-    assert!(takes(&others, "b", "x", 10 * TTL).await);
+    assert!(acquires(&others, "b", "x", 10 * TTL).await);
     let multi_lock = locker.clone();
     let multi_lock =
         tokio::spawn(async move { acquire_sequentially(&multi_lock, &["b", "a"], None).await });
@@ -199,7 +199,7 @@ async fn max_hold_starts_when_all_locks_are_acquired() {
         let memory = Arc::<Memory>::default();
         let (_, locker) = process_on(&memory);
         let others = memory.clone().client();
-        assert!(takes(&others, "b", "x", 10 * TTL).await);
+        assert!(acquires(&others, "b", "x", 10 * TTL).await);
         let program = Arc::new(());
         let holder_lives = Arc::downgrade(&program);
         let renewal = Renewal { max_hold: Some(longest), holder: holder_lives, is_scoped: false };
@@ -232,7 +232,7 @@ async fn call_starts_over_if_an_acquired_lock_is_lost_meanwhile() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);
     let others = memory.clone().client();
-    assert!(takes(&others, "b", "x", TTL).await);
+    assert!(acquires(&others, "b", "x", TTL).await);
     let multi_lock = locker.clone();
     let multi_lock =
         tokio::spawn(async move { acquire_sequentially(&multi_lock, &["a", "b"], None).await });
@@ -241,7 +241,7 @@ async fn call_starts_over_if_an_acquired_lock_is_lost_meanwhile() {
     others.release(&"b".into(), &"x".into()).await.unwrap();
     sleep(SHORT_DELAY).await;
 
-    assert!(!multi_lock.is_finished() && takes(&others, "b", "y", TTL).await);
+    assert!(!multi_lock.is_finished() && acquires(&others, "b", "y", TTL).await);
     others.release(&"a".into(), &"thief".into()).await.unwrap();
     others.release(&"b".into(), &"y".into()).await.unwrap();
 
@@ -252,7 +252,7 @@ async fn call_starts_over_if_an_acquired_lock_is_lost_meanwhile() {
 async fn aborted_caller_leaves_no_lock_behind() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);
-    assert!(takes(&memory.clone().client(), "b", "x", TTL).await);
+    assert!(acquires(&memory.clone().client(), "b", "x", TTL).await);
 
     let outcome = timeout(SHORT_DELAY, acquire_sequentially(&locker, &["a", "b"], None)).await;
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::support::flaky::Fault;
+use crate::support::list_locks;
 use crate::support::lock_modes::{EXCLUSIVE, SHARED};
 use crate::support::process::{
     DELAY, HEARTBEAT, Process, TTL, id_of, milliseconds, processes, request, time_to_acquire,
 };
-use crate::support::survey;
 use dist_lock::backend::Mode;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Cause, Error};
@@ -19,7 +19,7 @@ mod resubscribe;
 impl Process {
     /// Counts the queued waiters of all processes.
     async fn count_waiters(&self) -> usize {
-        let listings = survey(&self.locker, "").await;
+        let listings = list_locks(&self.locker, "").await;
         listings.iter().map(|listing| listing.waiters.len()).sum()
     }
 

@@ -34,11 +34,11 @@ impl explore::World for World {
         self.moves()
     }
 
-    fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
+    fn apply(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         self.apply(scope, next)
     }
 
-    fn is_over(&self) -> bool {
+    fn is_final(&self) -> bool {
         self.is_finished()
     }
 

@@ -118,7 +118,7 @@ impl explore::World for World {
         moves
     }
 
-    fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
+    fn apply(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         let now = self.now();
         match next {
             Move::Grant(number) => {
@@ -166,7 +166,7 @@ impl explore::World for World {
         Ok(())
     }
 
-    fn is_over(&self) -> bool {
+    fn is_final(&self) -> bool {
         self.calls.iter().all(|call| *call == Call::Done)
     }
 
@@ -212,4 +212,19 @@ fn an_event_loop_that_hangs_repeatedly_gets_its_second_grant() {
     delivery.drained([2], at(6));
     assert!(delivery.post(3, at(6)));
     assert_eq!(delivery.withdraw_overdue(at(8)), [3]);
+}
+
+#[test]
+fn a_long_hang_does_not_prolong_the_grace_period_of_later_calls() {
+    let at = |seconds: u32| *START + seconds * SECOND;
+    let mut delivery = Delivery::default();
+    assert!(delivery.post(1, at(0)));
+    assert_eq!(delivery.withdraw_overdue(at(2)), [1]);
+    delivery.drained([], at(9));
+    // The retried call finds the lock free, so its grant is not tracked.
+    delivery.drained([1], at(9));
+
+    assert!(delivery.post(2, at(20)));
+
+    assert_eq!(delivery.withdraw_overdue(at(22)), [2]);
 }

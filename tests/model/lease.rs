@@ -23,12 +23,12 @@ impl explore::World for World {
         self.moves(scope)
     }
 
-    fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
-        self.go(scope, next)
+    fn apply(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
+        self.apply(scope, next)
     }
 
-    fn is_over(&self) -> bool {
-        self.is_over()
+    fn is_final(&self) -> bool {
+        self.is_final()
     }
 
     fn is_fault(next: Move) -> bool {

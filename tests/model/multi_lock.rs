@@ -31,11 +31,11 @@ impl explore::World for World {
         self.moves()
     }
 
-    fn go(&mut self, _: &Scope, next: Move) -> Result<(), String> {
+    fn apply(&mut self, _: &Scope, next: Move) -> Result<(), String> {
         self.apply(next)
     }
 
-    fn is_over(&self) -> bool {
+    fn is_final(&self) -> bool {
         self.is_finished()
     }
 

@@ -132,7 +132,7 @@ fn a_batch_runs_in_order_and_a_failure_affects_only_its_own_operation() {
     let mut runner =
         TestRunner::new(Config { cases: 200, failure_persistence: None, ..Config::default() });
     let outcome = runner.run(&prop::collection::vec(any_request(), 1..300), |requests| {
-        server.ask::<()>(&["FLUSHDB"]);
+        server.query::<()>(&["FLUSHDB"]);
         let memory = Arc::<Memory>::default().client();
         let (batched, sequential) = runtime.block_on(async {
             let mut sequential = Vec::new();

@@ -1,6 +1,6 @@
 //! Conformance of the Lua scripts to the memory backend, which is the specification. Both execute
 //! the same operations, and every reply and message is compared. The memory backend's clock follows
-//! that of Redis; see `Stage`.
+//! that of Redis; see `Comparison`.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use crate::support::server::Server;
 use crate::support::waiter;
-use crate::support::world::{IDS, Operation, Outcome, Stage, TTL, Twins, any_step};
+use crate::support::world::{
+    BatchComparison, Comparison, IDS, Operation, Outcome, TTL, any_operation,
+};
 use dist_lock::Backend;
 use dist_lock::backend::memory::Memory;
 use dist_lock::backend::{LockMode, Redis, SharedStr, Ttl, Wait, Waiter};
@@ -27,12 +29,12 @@ const EXTRA_DELAY: Duration = Duration::from_micros(400);
 #[ignore = "npm run test:checker"]
 fn redis_matches_the_memory_backend_for_random_sequences() {
     let server = Server::start();
-    let stage = Stage::new(&server);
+    let stage = Comparison::new(&server);
     let (compared, total) = (Cell::new(0), Cell::new(0));
 
     let mut runner =
         TestRunner::new(Config { cases: CASES, failure_persistence: None, ..Config::default() });
-    let outcome = runner.run(&prop::collection::vec(any_step(), 1..250), |operations| {
+    let outcome = runner.run(&prop::collection::vec(any_operation(), 1..250), |operations| {
         let outcome = compare(&stage, &operations, TRIES);
         total.set(total.get() + operations.len());
         compared.set(
@@ -61,17 +63,17 @@ fn is_time_independent(operation: &Operation) -> bool {
             | Operation::TakeAsVersion2 { .. }
             | Operation::ReleaseAsVersion2 { .. }
             | Operation::Wait { .. }
-            | Operation::Travel { .. }
+            | Operation::SetBatching { .. }
     )
 }
 
 #[test]
 fn the_fast_path_writes_the_same_data_as_the_general_path() {
     let (one, other) = (Server::start(), Server::start());
-    let twins = Twins::new([&one, &other]);
+    let twins = BatchComparison::new([&one, &other]);
 
     let config = Config { cases: CASES / 4, failure_persistence: None, ..Config::default() };
-    let operation = any_step().prop_filter("depends on timing", is_time_independent);
+    let operation = any_operation().prop_filter("depends on timing", is_time_independent);
     let outcome = TestRunner::new(config)
         .run(&prop::collection::vec(operation, 1..100), |operations| {
             twins.compare(&operations).map_err(TestCaseError::fail)
@@ -82,7 +84,7 @@ fn the_fast_path_writes_the_same_data_as_the_general_path() {
 
 /// Runs the sequence on both backends. A difference counts only if every attempt has one, because
 /// timing jitter can move an operation across a deadline.
-fn compare(stage: &Stage, operations: &[Operation], tries: usize) -> Outcome {
+fn compare(stage: &Comparison, operations: &[Operation], tries: usize) -> Outcome {
     let mut clearest = None;
     for number in 0..tries {
         // Vary the pace, because values derived from elapsed time may differ at one particular
@@ -103,7 +105,7 @@ fn compare(stage: &Stage, operations: &[Operation], tries: usize) -> Outcome {
 /// Compares a fixed sequence on a server of its own.
 fn compare_fixed(operations: &[Operation]) -> Outcome {
     let server = Server::start();
-    compare(&Stage::new(&server), operations, FIXED_TRIES)
+    compare(&Comparison::new(&server), operations, FIXED_TRIES)
 }
 
 fn joins(id: usize) -> Operation {
@@ -115,7 +117,7 @@ fn releases(id: usize) -> Operation {
 }
 
 fn heartbeat(id: usize) -> Operation {
-    Operation::Beat { process: id / IDS, key: 0, id, delay: 40 }
+    Operation::Heartbeat { process: id / IDS, key: 0, id, delay: 40 }
 }
 
 #[test]
@@ -124,8 +126,8 @@ fn an_invalid_ttl_is_rejected_with_and_without_waiters() {
     for has_waiter in [false, true] {
         let mut operations = vec![joins(0)];
         operations.extend(has_waiter.then(|| joins(6)));
-        for lasts in numbers.map(Ttl::Exactly) {
-            operations.push(Operation::Extend { process: 0, key: 0, id: 0, lasts });
+        for ttl in numbers.map(Ttl::Exactly) {
+            operations.push(Operation::Extend { process: 0, key: 0, id: 0, ttl });
             operations.push(Operation::Read { process: 0, key: 0 });
         }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::server::Server;
-use crate::support::{survey, takes, waiter};
+use crate::support::{acquires, list_locks, waiter};
 use dist_lock::backend::redis::settings::{Credentials, Login};
 use dist_lock::backend::{
     Acquired, LockMode, Memory, Quorum, Redis, Released, SharedStr, Ticket, Ttl, Wait, Waiter,
@@ -31,8 +31,8 @@ async fn a_lock_is_stored_in_the_format_of_version_2() {
     let ann = Waiter { owner: "ann".into(), ..waiter("c1", TTL) };
     redis.acquire(&"lock:a".into(), &ann, Wait::No).await.unwrap();
 
-    let fields: Vec<String> = server.ask(&["HGETALL", "lock:a"]);
-    let ttl_left: u64 = server.ask(&["PTTL", "lock:a"]);
+    let fields: Vec<String> = server.query(&["HGETALL", "lock:a"]);
+    let ttl_left: u64 = server.query(&["PTTL", "lock:a"]);
     assert_eq!(fields[..5], ["id", "c1", "owner", "ann", "fence"]);
     assert!((1..=30_000).contains(&ttl_left), "{ttl_left} ms left");
 }
@@ -44,15 +44,15 @@ async fn each_grant_refreshes_the_ttl_of_the_fencing_counter() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, fence) = (SharedStr::from("k"), "dist-lock:fence");
-    let is_kept = || server.ask::<i64>(&["PTTL", fence]) > 80 * 24 * 60 * 60 * 1000;
-    assert!(takes(&redis, "another", "a", TTL).await);
+    let is_kept = || server.query::<i64>(&["PTTL", fence]) > 80 * 24 * 60 * 60 * 1000;
+    assert!(acquires(&redis, "another", "a", TTL).await);
 
-    server.ask::<()>(&["PEXPIRE", fence, "60000"]);
-    assert!(takes(&redis, &key, "a", TTL).await);
+    server.query::<()>(&["PEXPIRE", fence, "60000"]);
+    assert!(acquires(&redis, &key, "a", TTL).await);
     assert!(is_kept(), "after an uncontended acquire");
 
     redis.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await.unwrap();
-    server.ask::<()>(&["PEXPIRE", fence, "60000"]);
+    server.query::<()>(&["PEXPIRE", fence, "60000"]);
     let released = redis.release(&key, &"a".into()).await.unwrap();
     assert!(matches!(released, Released::HandedOff(_)), "{released:?}");
     assert!(is_kept(), "after a handoff");
@@ -62,17 +62,17 @@ async fn each_grant_refreshes_the_ttl_of_the_fencing_counter() {
 async fn a_repeated_acquire_renews_the_lock_instead_of_being_locked_out() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    takes(&redis, "k", "c1", Duration::from_secs(5)).await;
+    acquires(&redis, "k", "c1", Duration::from_secs(5)).await;
 
-    assert!(takes(&redis, "k", "c1", TTL).await);
+    assert!(acquires(&redis, "k", "c1", TTL).await);
 
-    let ttl_left: u64 = server.ask(&["PTTL", "k"]);
+    let ttl_left: u64 = server.query(&["PTTL", "k"]);
     assert!(ttl_left > 5_000, "{ttl_left} ms left");
 }
 
 /// The number of writes that the server has executed.
 fn writes(server: &Server) -> u64 {
-    let info: String = server.ask(&["INFO", "persistence"]);
+    let info: String = server.query(&["INFO", "persistence"]);
     let (_, rest) = info.split_once("rdb_changes_since_last_save:").unwrap();
     rest.lines().next().unwrap().parse().unwrap()
 }
@@ -83,7 +83,7 @@ async fn a_repeated_acquire_writes_even_in_the_millisecond_of_the_first() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let writes = || writes(&server);
-    assert!(takes(&redis, "the first, which loads the script", "c1", TTL).await);
+    assert!(acquires(&redis, "the first, which loads the script", "c1", TTL).await);
     for mode in [LockMode::Exclusive, LockMode::Shared] {
         let caller = Waiter { mode, ..waiter("c1", TTL) };
         let [once, twice] = ["once", "twice"].map(|key| format!("{key} {mode:?}").into());
@@ -114,7 +114,7 @@ async fn a_repeated_acquire_writes_even_if_the_ttl_is_already_longer() {
         assert_eq!(redis.acquire(&key, &caller(TTL), Wait::No).await.unwrap(), granted);
 
         assert!(writes(&server) > before, "{mode:?}");
-        let ttl_left: u128 = server.ask(&["PTTL", &key]);
+        let ttl_left: u128 = server.query(&["PTTL", &key]);
         assert!(ttl_left > TTL.as_millis(), "{ttl_left} ms left");
     }
 }
@@ -123,9 +123,9 @@ async fn a_repeated_acquire_writes_even_if_the_ttl_is_already_longer() {
 async fn a_key_of_another_type_is_busy_and_cannot_be_released() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    server.ask::<()>(&["SET", "k", "text"]);
+    server.query::<()>(&["SET", "k", "text"]);
 
-    assert!(!takes(&redis, "k", "c1", TTL).await);
+    assert!(!acquires(&redis, "k", "c1", TTL).await);
     let error = redis.release(&"k".into(), &"c1".into()).await.unwrap_err();
 
     assert!(matches!(&error, Error::Redis { code, .. } if code == "WRONGTYPE"), "{error}");
@@ -136,10 +136,10 @@ async fn a_quorum_does_not_list_a_key_of_another_type() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let locks = Locker::new(Quorum::new(vec![("one".into(), redis)], TTL), TTL);
-    takes(locks.backend(), "lock:a", "c1", TTL).await;
-    server.ask::<()>(&["SET", "lock:counter", "1"]);
+    acquires(locks.backend(), "lock:a", "c1", TTL).await;
+    server.query::<()>(&["SET", "lock:counter", "1"]);
 
-    let listed = survey(&locks, "lock:").await;
+    let listed = list_locks(&locks, "lock:").await;
 
     assert_eq!(listed.iter().map(|one| &*one.key).collect::<Vec<_>>(), ["lock:a"]);
 }
@@ -148,11 +148,11 @@ async fn a_quorum_does_not_list_a_key_of_another_type() {
 async fn scripts_are_resent_after_script_flush() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    takes(&redis, "k", "c1", TTL).await;
+    acquires(&redis, "k", "c1", TTL).await;
 
-    server.ask::<()>(&["SCRIPT", "FLUSH"]);
+    server.query::<()>(&["SCRIPT", "FLUSH"]);
 
-    assert!(!takes(&redis, "k", "c2", TTL).await);
+    assert!(!acquires(&redis, "k", "c2", TTL).await);
     assert_eq!(redis.release(&"k".into(), &"c1".into()).await, Ok(Released::Yes));
 }
 
@@ -167,9 +167,9 @@ async fn a_burst_of_acquires_succeeds_over_one_connection() {
         futures_util::future::join_all(keys.iter().map(|key| redis.acquire(key, &id, Wait::No)));
     assert!(replies.await.into_iter().all(|reply| matches!(reply, Ok(Acquired::Held(Some(_))))));
 
-    let clients: String = server.ask(&["CLIENT", "LIST"]);
+    let clients: String = server.query(&["CLIENT", "LIST"]);
     assert_eq!(clients.matches("name=dist-lock ").count(), 1, "{clients}");
-    let size: u64 = server.ask(&["DBSIZE"]);
+    let size: u64 = server.query(&["DBSIZE"]);
     assert_eq!(size, 3001, "the locks and the last token");
 }
 
@@ -177,9 +177,9 @@ async fn a_burst_of_acquires_succeeds_over_one_connection() {
 async fn a_connection_the_server_closed_is_replaced() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    takes(&redis, "k", "c1", TTL).await;
+    acquires(&redis, "k", "c1", TTL).await;
 
-    server.ask::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
+    server.query::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]);
 
     // The operation that finds the connection closed may fail, but later ones succeed.
     let _ = redis.read(&"k".into()).await;
@@ -196,7 +196,7 @@ async fn a_command_to_an_unresponsive_server_times_out() {
     let redis = Redis::new(settings).unwrap();
     redis.read(&"k".into()).await.unwrap();
 
-    server.ask::<()>(&["CLIENT", "PAUSE", "60000"]);
+    server.query::<()>(&["CLIENT", "PAUSE", "60000"]);
     let error = redis.read(&"k".into()).await.unwrap_err();
 
     assert!(matches!(error, Error::Unknown(_)), "{error}");
@@ -205,7 +205,7 @@ async fn a_command_to_an_unresponsive_server_times_out() {
 
 /// A backend whose ACL user has only these rules.
 fn user(server: &Server, rules: &[&str]) -> Redis {
-    server.ask::<()>(&[&["ACL", "SETUSER", "ada", "reset", "on", ">secret"], rules].concat());
+    server.query::<()>(&[&["ACL", "SETUSER", "ada", "reset", "on", ">secret"], rules].concat());
     let login = Login { username: Some("ada".into()), password: "secret".into() };
     let credentials = Credentials::Fixed(login);
     Redis::new(dist_lock::backend::redis::Settings { credentials, ..server.settings() }).unwrap()
@@ -222,7 +222,7 @@ async fn in_the_classic_script_a_delayed_acquire_does_not_shorten_an_extended_lo
 
     assert_eq!(redis.acquire(&key, &caller, Wait::No).await, Ok(Acquired::Held(None)));
 
-    let ttl_left: f64 = server.ask(&["PTTL", "k"]);
+    let ttl_left: f64 = server.query(&["PTTL", "k"]);
     assert_eq!((ttl_left / 1000.0).round(), 90.0);
 }
 
@@ -230,7 +230,7 @@ async fn in_the_classic_script_a_delayed_acquire_does_not_shorten_an_extended_lo
 async fn a_user_with_only_hmget_can_read_holders() {
     let server = Server::start();
     let redis = user(&server, &["~lock:*", "+hmget"]);
-    server.ask::<u64>(&["HSET", "lock:a", "id", "c1", "owner", "ann"]);
+    server.query::<u64>(&["HSET", "lock:a", "id", "c1", "owner", "ann"]);
 
     let [first, other] = ["lock:a", "lock:b"].map(SharedStr::from);
     let batched = futures_util::future::join(redis.read(&first), redis.read(&other)).await;
@@ -248,12 +248,12 @@ async fn acquire_and_release_cost_one_command_each() {
     let redis = Redis::new(server.settings()).unwrap();
     // The first call sends the script's text.
     redis.release(&"k".into(), &"none".into()).await.unwrap();
-    server.ask::<()>(&["CONFIG", "RESETSTAT"]);
+    server.query::<()>(&["CONFIG", "RESETSTAT"]);
 
-    takes(&redis, "k", "c1", TTL).await;
+    acquires(&redis, "k", "c1", TTL).await;
     redis.release(&"k".into(), &"c1".into()).await.unwrap();
 
-    let stats: String = server.ask(&["INFO", "commandstats"]);
+    let stats: String = server.query(&["INFO", "commandstats"]);
     let calls: HashMap<&str, &str> = stats
         .lines()
         .filter_map(|line| line.strip_prefix("cmdstat_")?.split_once(":calls="))
@@ -292,7 +292,7 @@ async fn ticket(backend: &impl Backend, id: &str, wait: Wait) -> Option<Ticket> 
 }
 
 async fn orders_by_ticket(backend: &impl Backend) -> bool {
-    assert!(takes(backend, "k", "holder", TTL).await);
+    assert!(acquires(backend, "k", "holder", TTL).await);
     let (first, second) =
         (ticket(backend, "a", Wait::JoinQueue).await, ticket(backend, "b", Wait::JoinQueue).await);
     let again =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::server::Server;
-use crate::support::{takes, waiter};
+use crate::support::{acquires, waiter};
 use dist_lock::backend::{
     Acquired, Handoff, Heartbeat, Held, LockMode, Redis, Released, SharedStr, View, Wait, Waiter,
 };
@@ -16,8 +16,8 @@ const TTL: Duration = Duration::from_secs(30);
 
 /// Makes `replica` replicate `primary`, and waits for the initial sync.
 fn follow(replica: &Server, primary: &Server) {
-    replica.ask::<()>(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
-    while !replica.ask::<String>(&["INFO", "replication"]).contains("master_link_status:up") {
+    replica.query::<()>(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
+    while !replica.query::<String>(&["INFO", "replication"]).contains("master_link_status:up") {
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -36,13 +36,13 @@ async fn a_subscriber_on_a_replica_does_not_receive_a_rolled_back_grant() {
     messages.subscribe(&channel).unwrap();
     let key = SharedStr::from("k");
 
-    assert!(takes(&holder, &key, "a", TTL).await);
+    assert!(acquires(&holder, &key, "a", TTL).await);
     let waits = waiting.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await;
     assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
     assert_eq!(holder.release(&key, &"a".into()).await, Ok(Released::Yes));
 
     assert_eq!(waiting.read(&key).await, Ok(None), "the grant was rolled back");
-    primary.ask::<u64>(&["PUBLISH", &channel, "end"]);
+    primary.query::<u64>(&["PUBLISH", &channel, "end"]);
     let payloads: Vec<String> = std::iter::repeat_with(|| messages.get_message().unwrap())
         .map(|message| message.get_payload().unwrap())
         .take_while(|message: &String| message != "end")
@@ -58,22 +58,22 @@ async fn a_release_batched_with_an_acquire_succeeds_at_maxmemory() {
         let server = Server::start();
         let [ours, other] = [&server, &server].map(|server| Redis::new(server.settings()).unwrap());
         let key = SharedStr::from("k");
-        assert!(takes(&ours, &key, "a", TTL).await);
+        assert!(acquires(&ours, &key, "a", TTL).await);
         if has_waiter {
             let waits = other.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await;
             assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
         }
-        server.ask::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        server.query::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
 
         let (id, next) = (SharedStr::from("a"), waiter("c", TTL));
         let (released, _) =
             join(ours.release(&key, &id), ours.acquire(&key, &next, Wait::JoinQueue)).await;
 
         assert_eq!(released, Ok(Released::Yes));
-        for key in server.ask::<Vec<String>>(&["KEYS", "*"]) {
-            assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{key} has no TTL");
+        for key in server.query::<Vec<String>>(&["KEYS", "*"]) {
+            assert!(server.query::<i64>(&["PTTL", &key]) > 0, "{key} has no TTL");
         }
-        server.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
+        server.query::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
         let first = other.heartbeat(&key, &waiter("b", TTL), TTL).await.unwrap();
         assert_eq!(matches!(first, Heartbeat::Known(_)), has_waiter, "{first:?}");
     }
@@ -81,8 +81,8 @@ async fn a_release_batched_with_an_acquire_succeeds_at_maxmemory() {
 
 /// Whether a process counts as alive by the server's clock, or `None` if it has no liveness entry.
 fn is_alive(server: &Server, process: &str) -> Option<bool> {
-    let (seconds, microseconds): (f64, f64) = server.ask(&["TIME"]);
-    let until: Option<f64> = server.ask(&["ZSCORE", "dist-lock:queue:{k}", process]);
+    let (seconds, microseconds): (f64, f64) = server.query(&["TIME"]);
+    let until: Option<f64> = server.query(&["ZSCORE", "dist-lock:queue:{k}", process]);
     until.map(|until| -until > 1000.0 * seconds + microseconds / 1000.0)
 }
 
@@ -92,13 +92,13 @@ async fn a_heartbeat_for_a_cancelled_waiter_keeps_its_process_alive() {
     let server = Server::start();
     let [ours, other] = [&server, &server].map(|server| Redis::new(server.settings()).unwrap());
     let (key, [first, next]) = (SharedStr::from("k"), ["b", "c"].map(|id| waiter(id, TTL)));
-    assert!(takes(&other, &key, "a", TTL).await);
+    assert!(acquires(&other, &key, "a", TTL).await);
     for waiter in [&first, &next] {
         let waits = ours.acquire(&key, waiter, Wait::JoinQueue).await;
         assert!(matches!(waits, Ok(Acquired::Waiting(..))), "{waits:?}");
     }
     ours.cancel(&key, &first).await.unwrap();
-    server.ask::<()>(&["ZADD", "dist-lock:queue:{k}", "-1", ours.process()]);
+    server.query::<()>(&["ZADD", "dist-lock:queue:{k}", "-1", ours.process()]);
 
     let heartbeat = ours.heartbeat(&key, &first, TTL).await;
 
@@ -174,15 +174,15 @@ async fn the_queue_keeps_its_order_after_a_clock_rollback() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();
     let [first, second] = ["first", "second"].map(|id| waiter(id, TTL));
-    assert!(takes(&process, "k", "holder", TTL).await);
+    assert!(acquires(&process, "k", "holder", TTL).await);
     joins(&process, &first).await;
 
     // Move the stored numbers ten minutes into the future.
     let (queue, later) = ("dist-lock:queue:{k}", "600000000");
-    let waiting: Vec<String> = server.ask(&["ZRANGEBYSCORE", queue, "0", "+inf"]);
-    server.ask::<f64>(&["ZINCRBY", queue, later, &waiting[0]]);
-    server.ask::<u64>(&["INCRBY", "dist-lock:fence", later]);
-    server.ask::<u64>(&["HINCRBY", "k", "fence", later]);
+    let waiting: Vec<String> = server.query(&["ZRANGEBYSCORE", queue, "0", "+inf"]);
+    server.query::<f64>(&["ZINCRBY", queue, later, &waiting[0]]);
+    server.query::<u64>(&["INCRBY", "dist-lock:fence", later]);
+    server.query::<u64>(&["HINCRBY", "k", "fence", later]);
     joins(&process, &second).await;
 
     let released = process.release(&"k".into(), &"holder".into()).await.unwrap();
@@ -194,10 +194,10 @@ async fn a_clock_rollback_does_not_prolong_a_barge_window() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();
     let waits = waiter("waits", TTL);
-    assert!(takes(&process, "k", "holder", TTL).await);
+    assert!(acquires(&process, "k", "holder", TTL).await);
     joins(&process, &waits).await;
 
-    server.ask::<u64>(&["DEL", "k"]);
+    server.query::<u64>(&["DEL", "k"]);
     simulate_clock_rollback(&server, &["window", "theirs"]);
 
     assert!(holds_after_heartbeat(&process, &waits).await);
@@ -222,32 +222,32 @@ async fn a_dead_process_does_not_block_the_queue_after_a_clock_rollback() {
 async fn a_handoff_skips_hundreds_of_waiters_of_a_dead_process() {
     let server = Server::start();
     let [dead, live] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
-    assert!(takes(&live, "k", "holder", TTL).await);
+    assert!(acquires(&live, "k", "holder", TTL).await);
     for number in 0..500 {
         joins(&dead, &waiter(&format!("dead-{number}"), TTL)).await;
     }
     joins(&live, &waiter("waits", TTL)).await;
     let queue = "dist-lock:queue:{k}";
-    server.ask::<u64>(&["ZREM", queue, dead.process()]);
+    server.query::<u64>(&["ZREM", queue, dead.process()]);
 
     let released = live.release(&"k".into(), &"holder".into()).await.unwrap();
 
     assert!(matches!(&released, Released::HandedOff(to) if &*to[0].id == "waits"), "{released:?}");
-    assert_eq!(server.ask::<u64>(&["ZCOUNT", queue, "0", "+inf"]), 0);
+    assert_eq!(server.query::<u64>(&["ZCOUNT", queue, "0", "+inf"]), 0);
 }
 
 #[tokio::test]
 async fn a_waiter_for_a_key_of_another_type_can_cancel() {
     let server = Server::start();
     let process = Redis::new(server.settings()).unwrap();
-    server.ask::<()>(&["SET", "k", "of another program"]);
+    server.query::<()>(&["SET", "k", "of another program"]);
     let waits = waiter("waits", TTL);
     joins(&process, &waits).await;
 
     for _ in 0..2 {
         assert_eq!(process.cancel(&"k".into(), &waits).await, Ok(Released::No));
     }
-    assert!(!server.ask::<bool>(&["EXISTS", "dist-lock:queue:{k}"]));
+    assert!(!server.query::<bool>(&["EXISTS", "dist-lock:queue:{k}"]));
 }
 
 /// The process would never learn of that grant, so the lock would stay busy for its whole TTL.
@@ -256,14 +256,14 @@ async fn a_queued_waiter_that_acquires_by_polling_loses_its_queue_entry() {
     let server = Server::start();
     let [holder, polling] = [(); 2].map(|()| Redis::new(server.settings()).unwrap());
     let (key, caller) = (SharedStr::from("k"), waiter("b", TTL));
-    assert!(takes(&holder, &key, "a", TTL).await);
+    assert!(acquires(&holder, &key, "a", TTL).await);
     let waits = polling.acquire(&key, &caller, Wait::JoinQueue).await;
     assert!(matches!(waits, Ok(Acquired::Waiting(_, Some(_)))), "{waits:?}");
     // Simulate a barge window.
-    let (seconds, microseconds): (f64, f64) = server.ask(&["TIME"]);
+    let (seconds, microseconds): (f64, f64) = server.query(&["TIME"]);
     let until = (-1000.0 * (seconds + 1.0) - microseconds / 1000.0).to_string();
-    server.ask::<u64>(&["ZADD", "dist-lock:queue:{k}", &until, "window"]);
-    server.ask::<u64>(&["DEL", "k"]);
+    server.query::<u64>(&["ZADD", "dist-lock:queue:{k}", &until, "window"]);
+    server.query::<u64>(&["DEL", "k"]);
 
     let acquired = polling.acquire(&key, &caller, Wait::Poll(TTL)).await;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::support::server::Server;
-use crate::support::{takes, waiter};
+use crate::support::{acquires, waiter};
 use dist_lock::Backend;
 use dist_lock::backend::{
     Acquired, Heartbeat, LockMode, Message, Messages, Redis, Released, SharedStr, Ttl, Wait, Waiter,
@@ -33,11 +33,11 @@ const COMMANDS: [&str; 13] = [
 ];
 
 fn forbid(server: &Server, command: &str) {
-    server.ask::<()>(&["ACL", "SETUSER", "default", &format!("-{command}")]);
+    server.query::<()>(&["ACL", "SETUSER", "default", &format!("-{command}")]);
 }
 
 fn allow_all(server: &Server) {
-    server.ask::<()>(&["ACL", "SETUSER", "default", "+@all"]);
+    server.query::<()>(&["ACL", "SETUSER", "default", "+@all"]);
 }
 
 async fn holder_id(backend: &Redis) -> Option<String> {
@@ -49,7 +49,7 @@ async fn was_granted(server: &Server, process: &Redis, messages: &mut Messages) 
     // Messages arrive in order, so this marker follows all earlier ones.
     let mark = "look mark";
     let channel = format!("dist-lock:process:{}", process.process());
-    server.ask::<()>(&["PUBLISH", &channel, mark]);
+    server.query::<()>(&["PUBLISH", &channel, mark]);
     let mut is_granted = false;
     loop {
         match messages.recv().await.expect("the subscription stays open") {
@@ -80,11 +80,11 @@ async fn grant_messages_and_release_replies_match_the_data_if_any_command_is_den
         let mut messages = waits.subscribe().await.unwrap();
         // A barge window may be due after the fourth handoff.
         for (path, handoffs) in (0..3).flat_map(|path| [(path, "1"), (path, "4")]) {
-            server.ask::<()>(&["FLUSHALL"]);
-            assert!(takes(&holding, "k", "a", TTL).await);
+            server.query::<()>(&["FLUSHALL"]);
+            assert!(acquires(&holding, "k", "a", TTL).await);
             let acquired = waits.acquire(&"k".into(), &waiter("b", TTL), Wait::JoinQueue).await;
             assert!(matches!(acquired, Ok(Acquired::Waiting(..))), "{acquired:?}");
-            server.ask::<u64>(&["HSET", "k", "queued", handoffs, "polled", "1"]);
+            server.query::<u64>(&["HSET", "k", "queued", handoffs, "polled", "1"]);
 
             forbid(&server, command);
             let released = release(&holding, path).await;
@@ -99,8 +99,8 @@ async fn grant_messages_and_release_replies_match_the_data_if_any_command_is_den
             }
             assert_eq!(released.is_err(), holder.as_deref() == Some("a"), "{case}");
             assert_ne!(released, Ok(Released::No), "{case}");
-            for key in server.ask::<Vec<String>>(&["KEYS", "*"]) {
-                assert!(server.ask::<i64>(&["PTTL", &key]) > 0, "{case}, {key} has no TTL");
+            for key in server.query::<Vec<String>>(&["KEYS", "*"]) {
+                assert!(server.query::<i64>(&["PTTL", &key]) > 0, "{case}, {key} has no TTL");
             }
         }
     }
@@ -115,7 +115,7 @@ async fn an_extend_changes_the_ttl_if_and_only_if_it_reports_success() {
         .into_iter()
         .flat_map(|one| COMMANDS.map(|c| (one, c)))
     {
-        server.ask::<()>(&["FLUSHALL"]);
+        server.query::<()>(&["FLUSHALL"]);
         let holding = Waiter { mode, ..waiter("a", TTL) };
         redis.acquire(&key, &holding, Wait::No).await.unwrap();
         redis.acquire(&key, &waiter("b", TTL), Wait::JoinQueue).await.unwrap();
@@ -135,7 +135,7 @@ async fn a_steal_completes_if_publish_is_denied_after_the_probe() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let key = SharedStr::from("k");
-    assert!(takes(&redis, &key, "a", TTL).await);
+    assert!(acquires(&redis, &key, "a", TTL).await);
     forbid(&server, "publish");
 
     let stolen = redis.steal(&key, &waiter("b", TTL)).await;
@@ -149,24 +149,24 @@ async fn a_lock_is_not_granted_if_its_ttl_cannot_be_set() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, waits) = (SharedStr::from("k"), waiter("b", TTL));
-    assert!(takes(&redis, &key, "a", TTL).await);
+    assert!(acquires(&redis, &key, "a", TTL).await);
     redis.acquire(&key, &waits, Wait::JoinQueue).await.unwrap();
-    server.ask::<u64>(&["DEL", "k"]);
+    server.query::<u64>(&["DEL", "k"]);
     forbid(&server, "pexpire");
 
     let result = redis.acquire(&key, &waits, Wait::JoinQueue).await;
 
     assert!(result.is_err(), "{result:?}");
-    assert!(!server.ask::<bool>(&["EXISTS", "k"]), "the lock would never expire");
+    assert!(!server.query::<bool>(&["EXISTS", "k"]), "the lock would never expire");
 }
 
 #[tokio::test]
 async fn a_token_exceeds_the_counter_even_if_set_is_denied() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    assert!(takes(&redis, "other", "a", TTL).await);
+    assert!(acquires(&redis, "other", "a", TTL).await);
     // Simulate a clock that has gone backwards.
-    let last: u64 = server.ask(&["INCRBY", FENCE, "600000000"]);
+    let last: u64 = server.query(&["INCRBY", FENCE, "600000000"]);
     forbid(&server, "set");
 
     let acquired = redis.acquire(&"k".into(), &waiter("b", TTL), Wait::No).await;
@@ -179,8 +179,8 @@ async fn an_overwritten_fencing_counter_does_not_block_acquires() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     for mode in [LockMode::Exclusive, LockMode::Shared] {
-        server.ask::<()>(&["FLUSHALL"]);
-        server.ask::<u64>(&["HSET", FENCE, "of", "others"]);
+        server.query::<()>(&["FLUSHALL"]);
+        server.query::<u64>(&["HSET", FENCE, "of", "others"]);
 
         let caller = Waiter { mode, ..waiter("a", TTL) };
         let acquired = redis.acquire(&"k".into(), &caller, Wait::No).await;
@@ -193,7 +193,7 @@ async fn an_overwritten_fencing_counter_does_not_block_acquires() {
 async fn an_error_has_the_message_of_redis_without_a_script_position() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
-    server.ask::<()>(&["SET", "k", "of another program"]);
+    server.query::<()>(&["SET", "k", "of another program"]);
 
     let result = redis.release(&"k".into(), &"a".into()).await;
 
@@ -206,13 +206,13 @@ async fn an_overwritten_queue_key_does_not_block_any_operation() {
     let server = Server::start();
     let redis = Redis::new(server.settings()).unwrap();
     let (key, [a, b]) = (SharedStr::from("k"), ["a", "b"].map(|id| waiter(id, TTL)));
-    let overwrite = || server.ask::<()>(&["SET", "dist-lock:queue:{k}", "of another program"]);
+    let overwrite = || server.query::<()>(&["SET", "dist-lock:queue:{k}", "of another program"]);
     let is_held = |reply: &_| matches!(reply, Ok(Acquired::Held(_)));
     for handoffs in ["1", "2", "3", "4"] {
         overwrite();
         let acquired = redis.acquire(&key, &a, Wait::JoinQueue).await;
         assert!(is_held(&acquired), "{acquired:?}");
-        server.ask::<u64>(&["HSET", "k", "queued", handoffs]);
+        server.query::<u64>(&["HSET", "k", "queued", handoffs]);
         overwrite();
         assert_eq!(redis.release(&key, &a.id).await, Ok(Released::Yes), "{handoffs} handoffs");
         assert_eq!(redis.read(&key).await, Ok(None));
@@ -224,7 +224,7 @@ async fn an_overwritten_queue_key_does_not_block_any_operation() {
             let acquired = redis.acquire(&key, waiter, Wait::No).await;
             assert!(is_held(&acquired), "{acquired:?}");
         }
-        server.ask::<u64>(&["HSET", "k", "queued", "1"]);
+        server.query::<u64>(&["HSET", "k", "queued", "1"]);
         for waiter in [&a, &b] {
             overwrite();
             assert_eq!(redis.release(&key, &waiter.id).await, Ok(Released::Yes), "{mode:?}");
@@ -256,7 +256,7 @@ async fn a_malformed_queue_member_does_not_block_a_handoff() {
     let (key, [a, b]) = (SharedStr::from("k"), ["a", "b"].map(|id| waiter(id, TTL)));
     redis.acquire(&key, &a, Wait::JoinQueue).await.unwrap();
     redis.acquire(&key, &b, Wait::JoinQueue).await.unwrap();
-    server.ask::<u64>(&["ZADD", "dist-lock:queue:{k}", "0", "nonsense"]);
+    server.query::<u64>(&["ZADD", "dist-lock:queue:{k}", "0", "nonsense"]);
 
     let released = redis.release(&key, &a.id).await;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::server::Server;
-use crate::support::{survey, waiter};
+use crate::support::{list_locks, waiter};
 use dist_lock::backend::{AcquiredAll, LockMode, Redis, SharedStr, Ttl, Wait, Waiter};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
@@ -28,7 +28,7 @@ fn request(mode: LockMode) -> Acquire {
 
 /// Waits until the queue has `count` waiters.
 async fn wait_for_waiters(server: &Server, count: usize) {
-    while server.ask::<usize>(&["ZCOUNT", "dist-lock:queue:{lock:k}", "0", "+inf"]) < count {
+    while server.query::<usize>(&["ZCOUNT", "dist-lock:queue:{lock:k}", "0", "+inf"]) < count {
         sleep(Duration::from_millis(5)).await;
     }
 }
@@ -54,7 +54,7 @@ async fn a_release_promptly_admits_hundreds_of_readers_in_two_processes() {
         .expect("all readers are granted in time");
     let tokens: Vec<_> = all.into_iter().map(|one| one.unwrap().unwrap().unwrap().token).collect();
     assert!(tokens.iter().all(|token| *token > writer.token));
-    let listed = survey(&processes[1], "lock:").await;
+    let listed = list_locks(&processes[1], "lock:").await;
     assert_eq!(listed[0].holders.len(), READERS);
     let oldest = processes[1].read(&KEY.into()).await.unwrap().unwrap();
     assert_eq!(oldest.token, tokens.into_iter().min().unwrap());

@@ -19,10 +19,10 @@ pub trait World: Clone + Debug + Eq + Hash {
     fn moves(&self, scope: &Self::Scope) -> Vec<Self::Move>;
 
     /// Applies an event. An error describes the invariant that was violated.
-    fn go(&mut self, scope: &Self::Scope, next: Self::Move) -> Result<(), String>;
+    fn apply(&mut self, scope: &Self::Scope, next: Self::Move) -> Result<(), String>;
 
     /// Whether every process has finished and nothing is left behind.
-    fn is_over(&self) -> bool;
+    fn is_final(&self) -> bool;
 
     /// Whether the event is a fault. Every process must be able to finish without further faults.
     fn is_fault(next: Self::Move) -> bool;
@@ -48,7 +48,7 @@ pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
     while at < worlds.len() {
         for next in worlds[at].moves(scope) {
             let mut world = W::clone(&worlds[at]);
-            let outcome = world.go(scope, next);
+            let outcome = world.apply(scope, next);
             outcome.map_err(|fault| format!("{fault} after {}, {next:?}", trace(&from, at)))?;
             let number = match known.entry(Rc::new(world)) {
                 Entry::Occupied(known) => *known.get(),
@@ -67,7 +67,7 @@ pub fn explore<W: World>(scope: &W::Scope) -> Result<usize, String> {
     }
     // Liveness: a final state must be reachable from every state without another fault.
     let mut ends = vec![false; worlds.len()];
-    let mut todo: Vec<usize> = (0..worlds.len()).filter(|at| worlds[*at].is_over()).collect();
+    let mut todo: Vec<usize> = (0..worlds.len()).filter(|at| worlds[*at].is_final()).collect();
     todo.iter().for_each(|at| ends[*at] = true);
     while let Some(at) = todo.pop() {
         for earlier in &before[at] {

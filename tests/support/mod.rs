@@ -6,7 +6,6 @@ pub mod checker;
 pub mod explore;
 pub mod flaky;
 pub mod holder;
-pub mod known;
 pub mod lock_modes;
 pub mod multi_lock;
 pub mod network;
@@ -27,13 +26,13 @@ pub fn waiter(id: &str, ttl: Duration) -> Waiter {
 }
 
 /// Tries to acquire a lock without waiting. Returns whether it was granted.
-pub async fn takes(backend: &impl Backend, key: &str, id: &str, ttl: Duration) -> bool {
+pub async fn acquires(backend: &impl Backend, key: &str, id: &str, ttl: Duration) -> bool {
     let acquired = backend.acquire(&key.into(), &waiter(id, ttl), Wait::No).await.unwrap();
     matches!(acquired, Acquired::Held(_))
 }
 
 /// Lists the holders and waiters of all keys that start with `prefix`.
-pub async fn survey<B: Backend>(locker: &Locker<B>, prefix: &str) -> Vec<Listing> {
+pub async fn list_locks<B: Backend>(locker: &Locker<B>, prefix: &str) -> Vec<Listing> {
     let mut all = Vec::new();
     locker.query(prefix, |some| all.extend(some)).await.unwrap();
     all

@@ -79,7 +79,7 @@ impl Server {
     }
 
     /// Runs a command on a separate connection.
-    pub fn ask<T: FromRedisValue>(&self, words: &[&str]) -> T {
+    pub fn query<T: FromRedisValue>(&self, words: &[&str]) -> T {
         let mut connection = self.connection();
         let mut command = redis::cmd(words[0]);
         command.arg(&words[1..]).query(&mut connection).expect("the command failed")

@@ -17,10 +17,10 @@ use dist_lock::backend::{
 use dist_lock::error::{Error, Result};
 use futures_util::future::join;
 
-pub use comparison::{Outcome, Stage};
+pub use comparison::{Comparison, Outcome};
 pub use control::{Control, InMemory, InRedis};
-pub use data::Twins;
-pub use operation::{Operation, any_step};
+pub use data::BatchComparison;
+pub use operation::{Operation, any_operation};
 use reply::{Reply, Tokens};
 
 /// Long enough that no lock expires during a sequence. Expiry is an explicit operation.
@@ -110,7 +110,7 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
                 let result = self.send(process, operation).await;
                 self.acquired(&requester, result)
             }
-            Operation::Turn { process, key, id } => {
+            Operation::ReleaseAndAcquire { process, key, id } => {
                 let (key, requester) = (name(key), caller(id));
                 let (holder, wait) =
                     (self.holder(process, &key).await, self.wait(process, Wait::JoinQueue));
@@ -150,26 +150,26 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
                     self.send(process, self.processes[process].release(&name(key), &holder)).await;
                 self.normalize(result, Self::released)
             }
-            Operation::Extend { process, key, id: number, lasts } => {
+            Operation::Extend { process, key, id: number, ttl } => {
                 let (key, id) = (name(key), id(number));
-                let operation = self.processes[process].extend(&key, &id, lasts);
+                let operation = self.processes[process].extend(&key, &id, ttl);
                 let result = self.send(process, operation).await;
                 self.normalize(result, Self::released)
             }
-            Operation::HolderExtends { process, key, lasts } => {
+            Operation::HolderExtends { process, key, ttl } => {
                 let holder = self.holder(process, &name(key)).await;
                 let key = name(key);
-                let operation = self.processes[process].extend(&key, &holder, lasts);
+                let operation = self.processes[process].extend(&key, &holder, ttl);
                 let result = self.send(process, operation).await;
                 self.normalize(result, Self::released)
             }
-            Operation::Abandon { process, key, id } => {
+            Operation::Cancel { process, key, id } => {
                 let result = self
                     .send(process, self.processes[process].cancel(&name(key), &caller(id)))
                     .await;
                 self.normalize(result, Self::released)
             }
-            Operation::Beat { process, key, id, delay } => {
+            Operation::Heartbeat { process, key, id, delay } => {
                 let delay = Duration::from_millis(delay);
                 let result = self
                     .send(
@@ -235,8 +235,8 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
                 self.control.wait(Duration::from_millis(milliseconds)).await;
                 Reply::default()
             }
-            Operation::Travel { together } => {
-                self.is_batched = together;
+            Operation::SetBatching { batched } => {
+                self.is_batched = batched;
                 Reply::default()
             }
             Operation::Again => unreachable!("`take` replaces it with the previous operation"),

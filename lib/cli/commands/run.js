@@ -212,7 +212,7 @@ async function wait({ locks, source }, resource, request, signal, report) {
 
 /** Connects to the servers that will grant the lock. */
 async function preconnect(locks, source, resource) {
-  if (!source.settings().members) return locks.getAcquiredLock(resource)
+  if (!source.settings().nodes) return locks.getAcquiredLock(resource)
   await locks.info()
   // With Redlock, the holder query can fail even though the lock can be acquired.
   await Promise.race([locks.getAcquiredLock(resource).catch(() => {}), slowServerGrace()])
@@ -307,7 +307,7 @@ async function releaseOrKeep(lock, left, { ttl }, report, signal) {
   // A shorter extension could expire before its reply arrives.
   const isKept = left > 1000
   // A renewal sent while the extension is in flight would reset the expiry to the full TTL.
-  if (isKept && left < ttl) engine.stopRenewal(Lock.whereIs(lock).locker.number, lock.id)
+  if (isKept && left < ttl) engine.stopRenewal(Lock.locationOf(lock).locker.number, lock.id)
   const validity = Math.min(lock.remaining, isKept ? left : Infinity)
   const bounded = (reply) => Promise.race([reply, timeoutAfterSignal(signal)])
   try {

@@ -38,7 +38,7 @@ function defaultCa() {
     const { NativeEngine } = require('../../binding/native.js')
     const platformCa = !isRestricted(list)
     const trusted = platformCa ? [...list, ...readCaFile(file)] : list
-    const defaultCa = NativeEngine.rememberAuthorities(trusted.join('\n'))
+    const defaultCa = NativeEngine.registerDefaultCa(trusted.join('\n'))
     last = { list, file, trusted, settings: { defaultCa, platformCa } }
   }
   return last.settings

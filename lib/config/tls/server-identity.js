@@ -45,7 +45,7 @@ function verifyServerIdentity(check, trusted) {
       if (refusal) throw refusal
     })
   }
-  return { judge: known.get(key) }
+  return { verifyIdentity: known.get(key) }
 }
 
 /**

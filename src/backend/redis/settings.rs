@@ -49,7 +49,7 @@ impl Settings {
     /// Whether each new connection needs a JavaScript callback, which cannot run while the event
     /// loop is blocked.
     pub(super) fn calls_javascript(&self) -> bool {
-        let has_identity_check = |tls: &TlsSettings| tls.judge.is_some();
+        let has_identity_check = |tls: &TlsSettings| tls.verify_identity.is_some();
         let sentinels = match &self.target {
             Target::Primary(sentinels) => sentinels.tls.as_ref(),
             Target::Server(_) => None,

@@ -33,9 +33,6 @@ use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 use crate::waiters::{RollbackDone, Waiters};
 
-// TEMPORARY: the old name, until `locker/mod.rs` no longer uses it.
-pub(crate) use Attempt as Claim;
-
 /// An attempt to acquire one key under one id. If a request executed but its reply was lost, the
 /// next request finds that the lock is ours. A quorum backend rolls requests back itself, so there
 /// each request gets a new id.
@@ -506,7 +503,7 @@ impl<B: Backend> Attempt<B> {
 
     /// Returns the waiter if one of its requests never got a reply. That request may still execute,
     /// even after the lock is released.
-    pub fn unanswered(&self) -> Option<Waiter> {
+    pub fn unacknowledged_waiter(&self) -> Option<Waiter> {
         (self.rollback == RollbackState::MayArriveLate).then(|| self.waiter.clone())
     }
 

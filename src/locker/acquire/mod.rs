@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::backend::{LockMode, SharedStr, Token, Waiter};
 use crate::clock::BootInstant;
-use crate::lease::SHORTEST_TTL;
+use crate::lease::MIN_TTL;
 use crate::lease::table::Renewal;
 use crate::waiters::local_queue::Sequence;
 use schedule::Schedule;
@@ -81,7 +81,7 @@ impl Acquire {
     /// The TTL to acquire the lock with: `ttl`, capped at the renewal's `max_hold`.
     fn initial_ttl(&self) -> Duration {
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
-        max_hold.map_or(self.ttl, |max_hold| self.ttl.min(max_hold.max(SHORTEST_TTL)))
+        max_hold.map_or(self.ttl, |max_hold| self.ttl.min(max_hold.max(MIN_TTL)))
     }
 }
 
@@ -100,20 +100,4 @@ pub struct Lock {
     pub waited: Duration,
     /// When the lease expires unless it is renewed.
     pub valid_until: BootInstant,
-}
-
-// TEMPORARY: old paths, until `locker/mod.rs` and `tests/support/known.rs` no longer use them.
-pub(super) mod future {
-    pub use super::driver::AcquireFuture as Acquiring;
-}
-pub(super) use driver as parked;
-#[allow(missing_docs)]
-pub mod sight {
-    pub trait Sight {
-        fn has_queue(&self) -> bool;
-        fn hears(&self) -> bool;
-        fn expects_messages(&self) -> bool;
-        fn is_taken(&self) -> bool;
-        fn trouble(&self) -> Option<crate::error::Error>;
-    }
 }

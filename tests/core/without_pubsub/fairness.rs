@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::*;
 use crate::support::multi_lock::process_on;
 use crate::support::process::KEY;
-use crate::support::{takes, waiter};
+use crate::support::{acquires, waiter};
 use dist_lock::Backend;
 use dist_lock::backend::Wait;
 
@@ -118,7 +118,7 @@ async fn multi_lock_behind_other_callers_does_not_report_busy_on_an_unresponsive
     let memory = Arc::default();
     let (backend, locker) = process_on(&memory);
     backend.refuse_subscriptions(Error::Settings("no channels".into()));
-    assert!(takes(&memory.client(), "a", "x", TTL).await);
+    assert!(acquires(&memory.client(), "a", "x", TTL).await);
     // The delay makes both callers see a busy reply before either joins the local queue.
     backend.inject_always(Fault::ReplyDelayed(milliseconds(10)));
     let both = |limit| {

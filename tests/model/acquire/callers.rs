@@ -18,7 +18,7 @@ impl World {
         let Process { local, queue, callers, is_subscribed, will_subscribe, .. } =
             &mut self.processes[p];
         let caller = &mut callers[c];
-        let Phase::Acquiring(call) = &mut caller.phase else { return Ok(()) };
+        let Phase::AcquireFuture(call) = &mut caller.phase else { return Ok(()) };
         caller.due = None;
         let event = if call.has_entry() { queue.take_event(&waiter(c).id) } else { None };
         let next = event.and_then(|event| {
@@ -42,7 +42,7 @@ impl World {
                     // The request of a caller that has since given up cannot be recalled, so it
                     // does not count.
                     let is_retrying =
-                        matches!(caller.phase, Phase::Acquiring(_)) && caller.has_failed;
+                        matches!(caller.phase, Phase::AcquireFuture(_)) && caller.has_failed;
                     is_retrying && self.has_request_in_flight(p, *other)
                 });
                 if let Some(other) = failing {
@@ -57,7 +57,7 @@ impl World {
             Action::Acquired(_) => self.acquired(p, c)?,
             Action::GiveUp(reason) => {
                 let fails = |caller: &Caller| {
-                    caller.has_failed && matches!(caller.phase, Phase::Acquiring(_))
+                    caller.has_failed && matches!(caller.phase, Phase::AcquireFuture(_))
                 };
                 if reason == GiveUpReason::Busy && self.processes[p].callers.iter().any(fails) {
                     return Err(format!("{c} of {p} gets busy while the backend is failing"));
@@ -107,7 +107,7 @@ impl World {
     /// Ends a call and rolls back whatever it may have in the backend.
     pub(super) fn give_up(&mut self, p: usize, c: Id) {
         let Process { local, queue, callers, .. } = &mut self.processes[p];
-        if let Phase::Acquiring(call) = &mut callers[c].phase {
+        if let Phase::AcquireFuture(call) = &mut callers[c].phase {
             call.leave_queues(local);
         }
         queue.leave(&waiter(c).id);
@@ -180,7 +180,7 @@ impl World {
             }
         };
         let Caller {
-            phase: Phase::Acquiring(call),
+            phase: Phase::AcquireFuture(call),
             is_busy,
             needs_rollback,
             has_queued,
@@ -250,14 +250,14 @@ impl World {
                     ));
                 }
                 let is_before = other_process == p && other < c && caller.options.waits();
-                let waits = matches!(caller.phase, Phase::Acquiring(_));
+                let waits = matches!(caller.phase, Phase::AcquireFuture(_));
                 if self.is_fault_free && is_before && waits && !is_shared {
                     return Err(format!("{c} of {p} overtakes {other}"));
                 }
             }
         }
         let Process { local, queue, callers, .. } = &mut self.processes[p];
-        if let Phase::Acquiring(call) = &mut callers[c].phase {
+        if let Phase::AcquireFuture(call) = &mut callers[c].phase {
             call.leave_queues(local);
         }
         queue.forget(&waiter(c).id);
@@ -280,7 +280,7 @@ impl World {
         match operation {
             Operation::Acquire(c, _) => {
                 (callers[*c].has_failed, callers[*c].may_arrive_late) = (true, true);
-                if let Phase::Acquiring(call) = &mut callers[*c].phase {
+                if let Phase::AcquireFuture(call) = &mut callers[*c].phase {
                     let error = Error::Unknown(Cause::new("it broke"));
                     match call.on_error(error, local, now(), 1.0) {
                         Some(reason) => self.end_without_lock(p, *c, &reason)?,

@@ -52,7 +52,7 @@ impl World {
                 if caller.due.is_some() && (has_changed || caller.options.retries.is_some()) {
                     moves.push(Move::Due(p, c));
                 }
-                if self.aborts > 0 && matches!(caller.phase, Phase::Acquiring(_)) {
+                if self.aborts > 0 && matches!(caller.phase, Phase::AcquireFuture(_)) {
                     moves.push(Move::Abort(p, c));
                 }
             }

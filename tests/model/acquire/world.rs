@@ -96,7 +96,7 @@ type ClientId = (usize, Id);
 enum Phase {
     /// The call has not been made yet.
     NotStarted,
-    Acquiring(Box<AcquireState>),
+    AcquireFuture(Box<AcquireState>),
     Holding,
     /// The call has released its lock, or has given up.
     Ended,
@@ -263,7 +263,7 @@ impl World {
                 process.callers[c].sequence = process.next;
                 process.next += 1;
                 let call = callers::call(&process.callers[c]);
-                process.callers[c].phase = Phase::Acquiring(Box::new(call));
+                process.callers[c].phase = Phase::AcquireFuture(Box::new(call));
                 self.advance(p, c, now())?;
             }
             Move::Wake(p, c) => {

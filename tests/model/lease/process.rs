@@ -185,7 +185,7 @@ impl Process {
         self.in_flight.push(Sent { request, at, number: self.sent, reply: None, token: 0 });
     }
 
-    pub fn go(&mut self, next: Move, without: Without, now: BootInstant) {
+    pub fn apply(&mut self, next: Move, without: Without, now: BootInstant) {
         match (next, &mut self.hold) {
             (Move::Acquire(_), _) => self.send(Request::Acquire, now),
             (Move::Wake(_), _) => self.is_paused = false,

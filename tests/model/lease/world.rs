@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Whether the lock is free and all processes are idle.
-    pub fn is_over(&self) -> bool {
+    pub fn is_final(&self) -> bool {
         self.backend.is_none() && self.processes.iter().all(Process::is_idle)
     }
 
@@ -177,7 +177,7 @@ impl World {
     }
 
     /// Applies an event. An error describes the invariant that was violated.
-    pub fn go(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
+    pub fn apply(&mut self, scope: &Scope, next: Move) -> Result<(), String> {
         let (now, without) = (self.now, scope.without);
         match next {
             Move::Serve(p, number) => {
@@ -242,7 +242,7 @@ impl World {
             | Move::Release(p)
             | Move::ReadState(p)
             | Move::Message(p)
-            | Move::Wake(p) => self.processes[p].go(next, without, now),
+            | Move::Wake(p) => self.processes[p].apply(next, without, now),
         }
         for (p, process) in self.processes.iter_mut().enumerate() {
             let held = self.backend.filter(|held| held.by == p);

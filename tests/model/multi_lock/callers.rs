@@ -43,7 +43,7 @@ impl World {
         let Process { keys, callers, is_subscribed, .. } = &mut self.processes[p];
         let caller = &mut callers[c];
         caller.due = None;
-        if caller.phase != Phase::Acquiring {
+        if caller.phase != Phase::AcquireFuture {
             return Ok(());
         }
         let Some((key, call)) = &mut caller.call else { return self.advance_multi(p, c, now) };
@@ -162,7 +162,7 @@ impl World {
             }
             keys[key].queue.forget(&waiter(id).id);
             let is_overtaken = |other: &Caller| {
-                other.phase == Phase::Acquiring && other.options.wants == Wants::One(key)
+                other.phase == Phase::AcquireFuture && other.options.wants == Wants::One(key)
             };
             if self.is_fault_free && callers[..c].iter().any(is_overtaken) {
                 return Err(format!("{c} of {p} overtakes a caller that wants only lock {key}"));
@@ -222,7 +222,8 @@ impl World {
         let c = id % MAX_CALLERS;
         let caller = &self.processes[p].callers[c];
         let attempt = caller.attempts[key];
-        (caller.phase == Phase::Acquiring && attempt.is_in_flight && attempt.id == id).then_some(c)
+        (caller.phase == Phase::AcquireFuture && attempt.is_in_flight && attempt.id == id)
+            .then_some(c)
     }
 
     /// Delivers a reply to a process.

@@ -10,7 +10,7 @@ impl World {
         for (p, process) in self.processes.iter().enumerate() {
             for (c, caller) in process.callers.iter().enumerate() {
                 let is_contended = (0..2).any(|key| self.is_wanted(p, c, key));
-                if caller.phase == Phase::Acquiring && is_contended {
+                if caller.phase == Phase::AcquireFuture && is_contended {
                     contended.push((p, c));
                 }
             }
@@ -42,7 +42,7 @@ impl World {
                 let releases = operations.contains(&(Operation::Release(key, id), None));
                 (process, index) != (p, c)
                     && other.options.wants(key)
-                    && (matches!(other.phase, Phase::Acquiring | Phase::Holding)
+                    && (matches!(other.phase, Phase::AcquireFuture | Phase::Holding)
                         || releases
                         || has_rollback)
             })

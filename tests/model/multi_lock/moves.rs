@@ -55,7 +55,7 @@ impl World {
             for (c, caller) in callers.iter().enumerate() {
                 match caller.phase {
                     Phase::Holding => moves.push(Move::Release(p, c)),
-                    Phase::Acquiring => {
+                    Phase::AcquireFuture => {
                         moves.extend((self.aborts > 0).then_some(Move::Abort(p, c)));
                         moves.extend(caller.options.timeout.map(|_| Move::Deadline(p, c)));
                         // A retry before anything has changed would get the same reply.

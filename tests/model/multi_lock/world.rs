@@ -110,7 +110,7 @@ pub enum Without {
 enum Phase {
     /// The call has not been made yet.
     NotStarted,
-    Acquiring,
+    AcquireFuture,
     Holding,
     /// The call has released its lock, or has given up.
     Ended,
@@ -298,7 +298,7 @@ impl World {
                 let callers = &mut self.processes[p].callers;
                 let is_new = |caller: &Caller| caller.phase == Phase::NotStarted;
                 let c = callers.iter().position(is_new).ok_or("all have called")?;
-                callers[c].phase = Phase::Acquiring;
+                callers[c].phase = Phase::AcquireFuture;
                 match callers[c].options.wants {
                     Wants::One(key) => self.wait_for(p, c, key),
                     Wants::Sequential => self.wait_for(p, c, 0),

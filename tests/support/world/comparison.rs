@@ -40,16 +40,16 @@ impl Specification {
 
 /// A Redis server and two memory backends that bound it in time. The first executes each operation
 /// no later than Redis, and the second no earlier.
-pub struct Stage {
+pub struct Comparison {
     bounds: [Specification; 2],
     runtime: Runtime,
     control: InRedis,
     processes: Vec<Redis>,
 }
 
-impl Stage {
+impl Comparison {
     pub fn new(server: &Server) -> Self {
-        Stage {
+        Comparison {
             bounds: [Specification::new(), Specification::new()],
             runtime: Builder::new_current_thread().enable_all().build().unwrap(),
             control: InRedis::new(server),
@@ -59,7 +59,7 @@ impl Stage {
 
     /// Executes `operations` on all backends, each after a `pause`.
     pub fn compare(&self, operations: &[Operation], pause: Duration) -> Outcome {
-        let Stage { bounds, runtime, control, processes } = self;
+        let Comparison { bounds, runtime, control, processes } = self;
         let mut real = runtime.block_on(World::new(control, processes));
         let mut specified =
             bounds.each_ref().map(|Specification { runtime, control, processes }| {

@@ -23,15 +23,15 @@ const EARLIEST_EXPIRY: Duration = Duration::from_millis(1500);
 type Item = (String, i64);
 
 /// Two Redis servers with three processes each.
-pub struct Twins {
+pub struct BatchComparison {
     runtime: Runtime,
     controls: [InRedis; 2],
     processes: [Vec<Redis>; 2],
 }
 
-impl Twins {
+impl BatchComparison {
     pub fn new(servers: [&Server; 2]) -> Self {
-        Twins {
+        BatchComparison {
             runtime: Builder::new_current_thread().enable_all().build().unwrap(),
             controls: servers.map(InRedis::new),
             processes: servers.map(InRedis::processes),
@@ -41,16 +41,16 @@ impl Twins {
     /// Executes `operations` on both servers, and fails at the first one that leaves different data.
     /// Stops early once a lock could have expired.
     pub fn compare(&self, operations: &[Operation]) -> Result<(), String> {
-        let Twins { runtime, controls: [one, other], processes: [ones, others] } = self;
+        let BatchComparison { runtime, controls: [one, other], processes: [ones, others] } = self;
         let mut worlds = [(one, ones), (other, others)].map(|(control, processes)| {
             let mut world = runtime.block_on(World::new(control, processes));
             runtime.block_on(world.subscribe(PROCESSES - 1));
             world
         });
-        runtime.block_on(worlds[1].take(&Operation::Travel { together: true }));
+        runtime.block_on(worlds[1].take(&Operation::SetBatching { batched: true }));
         let started = Instant::now();
         for (number, operation) in operations.iter().enumerate() {
-            let [alone, together] = worlds.each_mut().map(|world| {
+            let [alone, batched] = worlds.each_mut().map(|world| {
                 runtime.block_on(world.take(operation));
                 // Draining the messages numbers the tokens in order.
                 runtime.block_on(world.drain_messages());
@@ -62,8 +62,8 @@ impl Twins {
             let agrees_with = |(one, other): (&Item, &Item)| {
                 one.0 == other.0 && (one.1 - other.1).abs() <= TOLERANCE
             };
-            if alone.len() != together.len() || !alone.iter().zip(&together).all(agrees_with) {
-                return Err(format!("{number}, {operation:?}:\n{alone:#?}\n{together:#?}"));
+            if alone.len() != batched.len() || !alone.iter().zip(&batched).all(agrees_with) {
+                return Err(format!("{number}, {operation:?}:\n{alone:#?}\n{batched:#?}"));
             }
         }
         Ok(())

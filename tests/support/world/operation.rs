@@ -28,7 +28,7 @@ pub enum Operation {
         key: usize,
     },
     /// Like `HolderReleases`, and acquires the lock again in the same batch.
-    Turn {
+    ReleaseAndAcquire {
         process: usize,
         key: usize,
         id: usize,
@@ -37,19 +37,19 @@ pub enum Operation {
         process: usize,
         key: usize,
         id: usize,
-        lasts: Ttl,
+        ttl: Ttl,
     },
     HolderExtends {
         process: usize,
         key: usize,
-        lasts: Ttl,
+        ttl: Ttl,
     },
-    Abandon {
+    Cancel {
         process: usize,
         key: usize,
         id: usize,
     },
-    Beat {
+    Heartbeat {
         process: usize,
         key: usize,
         id: usize,
@@ -100,8 +100,8 @@ pub enum Operation {
     /// Repeats the previous operation.
     Again,
     /// Sets whether each further operation is batched with another one or sent alone.
-    Travel {
-        together: bool,
+    SetBatching {
+        batched: bool,
     },
     Wait {
         milliseconds: u64,
@@ -109,7 +109,7 @@ pub enum Operation {
 }
 
 /// Generates any operation, weighted so that most operations have an effect.
-pub fn any_step() -> impl Strategy<Value = Operation> {
+pub fn any_operation() -> impl Strategy<Value = Operation> {
     let process = 0..PROCESSES;
     // Mostly use one key, because otherwise nobody would queue.
     let key = prop_oneof![19 => Just(0usize), 1 => Just(1usize)];
@@ -119,23 +119,23 @@ pub fn any_step() -> impl Strategy<Value = Operation> {
     // `PEXPIRE` rejects the last three numbers.
     let exactly = select(vec![900_000.0, 500_000.0, 1.5, -1.5, 1e300]).prop_map(Ttl::Exactly);
     let at_least = select(vec![900, 500]).prop_map(Duration::from_secs).prop_map(Ttl::AtLeast);
-    let lasts = prop_oneof![2 => exactly, 1 => at_least];
+    let ttl = prop_oneof![2 => exactly, 1 => at_least];
     prop_oneof![
         160 => (own.clone(), prop_oneof![18 => Just(Wait::JoinQueue), 2 => Just(Wait::LeaveQueue), 1 => Just(Wait::Poll(Duration::from_millis(100))), 1 => Just(Wait::No)])
             .prop_map(|((process, key, id), wait)| Operation::Acquire { process, key, id, wait }),
         5 => any.clone().prop_map(|(process, key, id)| Operation::Release { process, key, id }),
         100 => (process.clone(), key.clone())
             .prop_map(|(process, key)| Operation::HolderReleases { process, key }),
-        60 => own.clone().prop_map(|(process, key, id)| Operation::Turn { process, key, id }),
-        5 => (any.clone(), lasts.clone()).prop_map(
-            |((process, key, id), lasts)| Operation::Extend { process, key, id, lasts }
+        60 => own.clone().prop_map(|(process, key, id)| Operation::ReleaseAndAcquire { process, key, id }),
+        5 => (any.clone(), ttl.clone()).prop_map(
+            |((process, key, id), ttl)| Operation::Extend { process, key, id, ttl }
         ),
-        30 => (process.clone(), key.clone(), lasts).prop_map(
-            |(process, key, lasts)| Operation::HolderExtends { process, key, lasts }
+        30 => (process.clone(), key.clone(), ttl).prop_map(
+            |(process, key, ttl)| Operation::HolderExtends { process, key, ttl }
         ),
-        20 => own.clone().prop_map(|(process, key, id)| Operation::Abandon { process, key, id }),
+        20 => own.clone().prop_map(|(process, key, id)| Operation::Cancel { process, key, id }),
         60 => (own.clone(), prop_oneof![Just(600_000u64), Just(50)])
-            .prop_map(|((process, key, id), delay)| Operation::Beat { process, key, id, delay }),
+            .prop_map(|((process, key, id), delay)| Operation::Heartbeat { process, key, id, delay }),
         40 => (process.clone(), 0..3usize)
             .prop_map(|(process, id)| Operation::All { process, id: process * IDS + id }),
         5 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::Read { process, key }),
@@ -152,7 +152,7 @@ pub fn any_step() -> impl Strategy<Value = Operation> {
         4 => process.clone().prop_map(|process| Operation::Subscribe { process }),
         4 => process.prop_map(|process| Operation::LoseSubscription { process }),
         20 => Just(Operation::Again),
-        20 => prop::bool::ANY.prop_map(|together| Operation::Travel { together }),
+        20 => prop::bool::ANY.prop_map(|batched| Operation::SetBatching { batched }),
         4 => (1..80u64).prop_map(|milliseconds| Operation::Wait { milliseconds }),
     ]
 }

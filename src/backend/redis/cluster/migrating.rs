@@ -22,11 +22,12 @@ use crate::error::{Error, Result};
 /// queue sends a heartbeat, as if it had already joined.
 pub fn single_key_operation(operation: &Operation) -> Option<Operation> {
     match &operation.action {
-        Action::Release { .. } | Action::Extend { .. } | Action::Beat { .. } | Action::Read => {
-            Some(operation.clone())
-        }
+        Action::Release { .. }
+        | Action::Extend { .. }
+        | Action::Heartbeat { .. }
+        | Action::Read => Some(operation.clone()),
         Action::Acquire { waiter, wait: Wait::JoinQueue } => {
-            let heartbeat = Action::Beat { first: waiter.clone(), delay: Duration::ZERO };
+            let heartbeat = Action::Heartbeat { first: waiter.clone(), delay: Duration::ZERO };
             Some(Operation::new(operation.key.clone(), heartbeat))
         }
         Action::List { .. }

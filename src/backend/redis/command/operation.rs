@@ -51,7 +51,7 @@ pub enum Action {
         /// The lock's id.
         id: SharedStr,
         /// The new TTL, which Redis validates.
-        lasts: Ttl,
+        ttl: Ttl,
     },
     /// Leave the queue.
     Cancel {
@@ -59,7 +59,7 @@ pub enum Action {
         waiter: Waiter,
     },
     /// Send a heartbeat, which shows that the process is still waiting.
-    Beat {
+    Heartbeat {
         /// The first waiter of the process.
         first: Waiter,
         /// The interval at which the process would poll without a queue.
@@ -150,7 +150,7 @@ impl Operation {
                 Action::Acquire { waiter, .. }
                 | Action::Cancel { waiter }
                 | Action::Steal { waiter }
-                | Action::Beat { first: waiter, .. } => waiter.id.len() + waiter.owner.len(),
+                | Action::Heartbeat { first: waiter, .. } => waiter.id.len() + waiter.owner.len(),
                 Action::Release { id } | Action::Extend { id, .. } => id.len(),
                 _ => 0,
             }
@@ -166,9 +166,9 @@ impl Operation {
         match &self.action {
             Action::Acquire { waiter, .. }
             | Action::Steal { waiter }
-            | Action::Beat { first: waiter, .. } => Some(waiter.ttl),
+            | Action::Heartbeat { first: waiter, .. } => Some(waiter.ttl),
             Action::AcquireAll { wanted } => wanted.first().map(|(_, waiter)| waiter.ttl),
-            Action::Extend { lasts, .. } => lasts.duration(),
+            Action::Extend { ttl, .. } => ttl.duration(),
             _ => None,
         }
     }
@@ -181,7 +181,7 @@ impl Operation {
 
     /// Whether the caller is waiting for the lock.
     pub fn waits(&self) -> bool {
-        self.joins_queue() || matches!(self.action, Action::Beat { .. })
+        self.joins_queue() || matches!(self.action, Action::Heartbeat { .. })
     }
 
     /// Whether this operation and `other` can be in one run. See [`Self::write_header_to`].
@@ -246,7 +246,7 @@ impl Operation {
             Action::Acquire { waiter: Waiter { id, .. }, .. } | Action::Release { id } => {
                 command.arg(&**id);
             }
-            Action::Extend { id, lasts: ttl } => {
+            Action::Extend { id, ttl } => {
                 command.arg(&**id).arg(ttl.milliseconds().to_string());
             }
             Action::Cancel { waiter } | Action::Steal { waiter } => {
@@ -258,7 +258,7 @@ impl Operation {
             Action::ForceRelease => {
                 command.arg("").arg("").arg(0);
             }
-            Action::Beat { first, delay } => {
+            Action::Heartbeat { first, delay } => {
                 write_waiter(command, first).arg(milliseconds(*delay).max(1));
             }
             Action::List { after } => {
@@ -286,7 +286,7 @@ impl Operation {
                 command.arg("release").arg(&**id);
             }
             Action::Extend { .. } => self.write_to(command.arg(self.name())),
-            Action::Beat { .. } => {
+            Action::Heartbeat { .. } => {
                 command.arg("beat");
             }
             Action::Read | Action::Command(_) => {
@@ -305,10 +305,10 @@ impl Operation {
             Action::AcquireAll { .. } => "all",
             Action::List { .. } => "list",
             Action::Release { .. } => "release",
-            Action::Extend { lasts: Ttl::Exactly(_), .. } => "extend",
-            Action::Extend { lasts: Ttl::AtLeast(_), .. } => "renew",
+            Action::Extend { ttl: Ttl::Exactly(_), .. } => "extend",
+            Action::Extend { ttl: Ttl::AtLeast(_), .. } => "renew",
             Action::Cancel { .. } => "abandon",
-            Action::Beat { .. } => "beat",
+            Action::Heartbeat { .. } => "beat",
             Action::Read | Action::Command(_) => "read",
         }
     }

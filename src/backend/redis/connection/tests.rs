@@ -143,7 +143,7 @@ async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
     // Another connection has found a Cluster behind the address.
     connector.server().is_sharded = true;
 
-    let heartbeat = Action::Beat { first: Waiter::with_id("a".into(), LIMIT), delay: LIMIT };
+    let heartbeat = Action::Heartbeat { first: Waiter::with_id("a".into(), LIMIT), delay: LIMIT };
     for (topic, _) in connector.due_checks(&[Pending::new(Operation::new("k".into(), heartbeat)).0])
     {
         connector.record_check(topic, Value::Int(0));

@@ -1,7 +1,9 @@
 use std::pin::Pin;
 
 use super::*;
-use crate::backend::redis::handshake::credentials::{Callback, Credentials, Provider, Shown};
+use crate::backend::redis::handshake::credentials::{
+    Callback, Credentials, PeerCertificate, Provider,
+};
 
 #[derive(Debug)]
 struct NeverReturns;
@@ -9,7 +11,7 @@ struct NeverReturns;
 impl Callback for NeverReturns {
     fn call(
         &self,
-        _: Option<Shown>,
+        _: Option<PeerCertificate>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {
         Box::pin(std::future::pending())
     }

@@ -16,7 +16,7 @@ use tokio_rustls::{Connect, TlsConnector};
 use super::socket::{Socket, unreachable};
 use super::stream::Stream;
 use super::tls_detection;
-use crate::backend::redis::handshake::credentials::{Provider, Shown};
+use crate::backend::redis::handshake::credentials::{PeerCertificate, Provider};
 use crate::backend::redis::settings::Endpoint;
 use crate::backend::redis::tls;
 use crate::backend::redis::tls::{Identity, TlsSettings, authorities};
@@ -62,7 +62,7 @@ impl Transport {
         let encryption = settings.map(|settings| {
             let (config, identity) = settings.client_config()?;
             let servername = settings.servername.clone();
-            let identity_check = settings.judge.clone();
+            let identity_check = settings.verify_identity.clone();
             Ok(TlsContext { config: Arc::new(config), identity, servername, identity_check })
         });
         Ok(Transport { encryption: encryption.transpose()?, option, protocols: Arc::default() })
@@ -224,7 +224,7 @@ impl TlsContext {
         };
         let host = self.name(endpoint).to_owned();
         let certificates = certificates.iter().flat_map(|one| one.to_vec()).collect();
-        let verdict = check.0.call(Some(Shown { host, certificates })).await;
+        let verdict = check.0.call(Some(PeerCertificate { host, certificates })).await;
         verdict.map(drop).map_err(|error| match error {
             Error::Unreachable(cause) => {
                 Error::Untrusted(Cause::new(format!("{endpoint}: {}", cause.message)))

@@ -77,7 +77,7 @@ pub struct Provider(pub Arc<dyn Callback>);
 
 /// The certificate chain that a server presented.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct PeerCertificate {
     /// The expected host name, from the settings.
     pub host: String,
     /// The server's certificate and its intermediates, as concatenated DER.
@@ -90,7 +90,7 @@ pub trait Callback: Send + Sync {
     /// a certificate chain, verifies it and returns an error if it does not belong to the server.
     fn call(
         &self,
-        shown: Option<Shown>,
+        shown: Option<PeerCertificate>,
     ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>>;
 
     /// Identifies the callback. Providers with the same identity are interchangeable.

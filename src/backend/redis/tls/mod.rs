@@ -60,7 +60,7 @@ pub struct TlsSettings {
     /// The name that the server's certificate must match, if it differs from the host.
     pub servername: Option<String>,
     /// The application's `checkServerIdentity`, which replaces host name verification.
-    pub judge: Option<Provider>,
+    pub verify_identity: Option<Provider>,
     /// Whether to accept any server certificate (`rejectUnauthorized: false`).
     pub accept_any: bool,
     /// The minimum TLS version.
@@ -89,7 +89,7 @@ impl TlsSettings {
     pub fn client_config(&self) -> Result<(ClientConfig, Arc<Identity>)> {
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
-        let has_identity_check = self.judge.is_some();
+        let has_identity_check = self.verify_identity.is_some();
         let verifier = Verifier { algorithms, trust: self.trust()?, has_identity_check };
         let identity = Arc::new(Identity::new(self.identity(&provider)?));
         let mut config = ClientConfig::builder_with_provider(provider)

@@ -72,7 +72,7 @@ impl<B: Backend> Locker<B> {
                 let waited = request.schedule.elapsed();
                 let locks = keys.iter().filter_map(|key| acquired.locks.remove(key));
                 let deliver = |lock: Lock| {
-                    self.holds.deliver(&lock.id, request.renewal.clone());
+                    self.leases.deliver(&lock.id, request.renewal.clone());
                     Lock { waited, ..lock }
                 };
                 return Ok(Some(locks.map(deliver).collect()));
@@ -102,7 +102,7 @@ impl<B: Backend> PartialLocks<'_, B> {
     }
 
     fn are_held(&self) -> bool {
-        self.locks.values().all(|lock| !self.locker.holds.remaining(&lock.id).is_zero())
+        self.locks.values().all(|lock| !self.locker.leases.remaining(&lock.id).is_zero())
     }
 }
 
