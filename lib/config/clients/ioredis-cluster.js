@@ -20,7 +20,7 @@ module.exports = {
     }
   },
 
-  remember: () => ({ quits: new Pending(({ command }) => command.name === 'quit') }),
+  track: () => ({ quits: new Pending(({ command }) => command.name === 'quit') }),
 
   // `dnsLookup` is ignored: host names are resolved when connecting.
   read(client) {
