@@ -10,9 +10,9 @@
 //!   completion queue.
 //! - One hang delays other processes by one grace period in total, however many calls are waiting.
 //! - An event loop that only hangs now and then still gets its locks: after a hang, the grace period is twice
-//!   as long as that hang, until a grant is drained in time again or the withdrawn calls have finished.
+//!   as long as that hang, until a grant is drained in time again or a minute passes without a hang.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -22,14 +22,17 @@ use crate::backend::PROVISIONAL_TTL;
 /// The usual grace period: as long as a stopped process delays the others.
 const MIN_GRACE: Duration = PROVISIONAL_TTL;
 
+/// How long after the last hang the longer grace period applies to new grants.
+const HANG_MEMORY: Duration = Duration::from_secs(60);
+
 /// The grants of one event loop that JavaScript has not drained yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Delivery {
     /// When each grant was posted, by call number.
     undrained: BTreeMap<u32, Instant>,
-    /// The calls that were withdrawn and have not finished yet.
-    withdrawn: BTreeSet<u32>,
     grace: Duration,
+    /// When the event loop last recovered from a hang.
+    recovered_at: Option<Instant>,
     /// Since when the event loop hangs, once a grant has been withdrawn for that.
     hangs_since: Option<Instant>,
 }
@@ -38,8 +41,8 @@ impl Default for Delivery {
     fn default() -> Self {
         Delivery {
             undrained: BTreeMap::new(),
-            withdrawn: BTreeSet::new(),
             grace: MIN_GRACE,
+            recovered_at: None,
             hangs_since: None,
         }
     }
@@ -49,10 +52,11 @@ impl Delivery {
     /// Tracks the grant of `call`. Returns `false` if it must be withdrawn at once.
     #[must_use]
     pub fn post(&mut self, call: u32, now: Instant) -> bool {
+        if self.undrained.is_empty() && self.recovered_at.is_some_and(|at| now - at > HANG_MEMORY) {
+            (self.grace, self.recovered_at) = (MIN_GRACE, None);
+        }
         if self.hangs_since.is_none() {
             self.undrained.insert(call, now);
-        } else {
-            self.withdrawn.insert(call);
         }
         self.hangs_since.is_none()
     }
@@ -60,22 +64,21 @@ impl Delivery {
     /// Stops tracking the grant of a call that was cancelled.
     pub fn cancel(&mut self, call: u32) {
         self.undrained.remove(&call);
-        self.withdrawn.remove(&call);
     }
 
-    /// Records that the event loop runs, and has drained the final results of `calls`.
+    /// Records that the event loop runs, and has drained the results of `calls`.
     pub fn drained(&mut self, calls: impl IntoIterator<Item = u32>, now: Instant) {
         if let Some(since) = self.hangs_since.take() {
-            self.grace = 2 * (now - since);
+            (self.grace, self.recovered_at) = (2 * (now - since), Some(now));
         }
         for call in calls {
-            self.withdrawn.remove(&call);
-            if self.undrained.remove(&call).is_some_and(|posted| now - posted < MIN_GRACE) {
-                self.grace = MIN_GRACE;
+            match self.undrained.remove(&call) {
+                Some(posted) if now - posted < MIN_GRACE => {
+                    (self.grace, self.recovered_at) = (MIN_GRACE, None)
+                }
+                Some(_) => self.recovered_at = Some(now),
+                None => {}
             }
-        }
-        if self.withdrawn.is_empty() {
-            self.grace = MIN_GRACE;
         }
     }
 
@@ -91,7 +94,6 @@ impl Delivery {
             return Vec::new();
         };
         self.hangs_since = Some(oldest);
-        self.withdrawn.extend(self.undrained.keys());
         std::mem::take(&mut self.undrained).into_keys().collect()
     }
 

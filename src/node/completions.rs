@@ -158,12 +158,8 @@ impl CompletionQueue {
         };
         contents.first = contents.first.wrapping_add(next.len() as u32);
         contents.will_drain = next.len() == limit;
-        // A withdrawn call is restarted, so that is not its final result.
-        let is_final = |outcome: &Outcome| {
-            outcome.is_end_of_call() && !matches!(outcome, Outcome::Withdrawn(_))
-        };
-        let finished = next.iter().filter(|completion| is_final(&completion.outcome));
-        contents.delivery.drained(finished.map(|completion| completion.call), Instant::now());
+        let grants = next.iter().filter(|completion| completion.outcome.is_contended_grant());
+        contents.delivery.drained(grants.map(|completion| completion.call), Instant::now());
         next
     }
 

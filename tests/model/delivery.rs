@@ -215,16 +215,14 @@ fn an_event_loop_that_hangs_repeatedly_gets_its_second_grant() {
 }
 
 #[test]
-fn a_long_hang_does_not_prolong_the_grace_period_of_later_calls() {
+fn a_long_hang_is_forgotten_after_a_minute() {
     let at = |seconds: u32| *START + seconds * SECOND;
     let mut delivery = Delivery::default();
     assert!(delivery.post(1, at(0)));
     assert_eq!(delivery.withdraw_overdue(at(2)), [1]);
     delivery.drained([], at(9));
-    // The retried call finds the lock free, so its grant is not tracked.
-    delivery.drained([1], at(9));
 
-    assert!(delivery.post(2, at(20)));
+    assert!(delivery.post(2, at(70)));
 
-    assert_eq!(delivery.withdraw_overdue(at(22)), [2]);
+    assert_eq!(delivery.withdraw_overdue(at(72)), [2]);
 }
