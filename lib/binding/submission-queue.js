@@ -21,7 +21,7 @@ const { SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
  * @property {number} timeout
  * @property {boolean} autoExtend
  * @property {number} maxHold
- * @property {number} sharing   the lock mode, or the number of permits
+ * @property {number} lockMode   the lock mode, or the number of permits
  */
 
 /** The maximum number of calls in one batch. */

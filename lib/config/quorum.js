@@ -15,7 +15,7 @@ const quorums = new WeakMap()
  * Combines the sources of independent servers into one Redlock source. Throws a `TypeError` if two
  * are the same server.
  *
- * @param {import('./source.js').Source[]} members
+ * @param {import('./source.js').Source[]} nodes
  */
 function quorumOf(nodes) {
   const first = nodes.find((node) => node.canClose) ?? nodes[0]
@@ -45,7 +45,7 @@ class QuorumSource {
   }
 
   /**
-   * The current settings of all members: the same object as long as none changes.
+   * The current settings of all nodes: the same object as long as none changes.
    *
    * @returns {import('./settings.js').ConnectionSettings}
    */
@@ -59,7 +59,7 @@ class QuorumSource {
     return this.#settings
   }
 
-  /** The key prefix that the members share. */
+  /** The key prefix that the nodes share. */
   prefix() {
     const [first, ...others] = this.#nodes.map((node) => node.prefix())
     const other = others.findIndex((prefix) => prefix !== first) + 1

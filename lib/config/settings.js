@@ -41,7 +41,7 @@ const { tlsSettings } = require('./tls.js')
 /**
  * Where and how to connect, as passed to Rust. Frozen; what is not set is absent.
  *
- * - `members`: the settings of the Redlock nodes, and nothing else
+ * - `nodes`: the settings of the Redlock nodes, and nothing else
  * - `memory`: the name of an in-memory backend, and nothing else
  * - `host` and `port`, with `family` 4 or 6 if only that one may be used; or `path`, a unix socket; or
  *   `sentinels`, which locate the primary; or `cluster`, the seed nodes
@@ -49,7 +49,7 @@ const { tlsSettings } = require('./tls.js')
  * - `username` and `password`, or `credentials()`, which is called when connecting
  * - `tls`, see `tls.js`
  *
- * @typedef {Redacted & { members?: ConnectionSettings[], memory?: string,
+ * @typedef {Redacted & { nodes?: ConnectionSettings[], memory?: string,
  *   sentinels?: SentinelSettings, cluster?: ClusterSettings, host?: string,
  *   port?: number, family?: 4 | 6, path?: string, db?: number, username?: string, password?: string,
  *   credentials?: () => Credentials | Promise<Credentials>, tls?: import('./tls.js').TlsSettings }} ConnectionSettings

@@ -201,7 +201,7 @@ pub fn released(value: Value) -> Result<Released> {
     }
 }
 
-/// Parses the result of [`super::operation::Action::Beat`].
+/// Parses the result of [`super::operation::Action::Heartbeat`].
 pub fn heartbeat(value: Value) -> Result<Heartbeat> {
     match value {
         Value::Int(-1) => Ok(Heartbeat::NoQueue),
