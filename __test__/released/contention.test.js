@@ -14,6 +14,7 @@ const redis = sharedRedis()
 
 for (const release of RELEASES) {
   test(`four processes of ${release.name} and four of today exclude each other, and none starves`, async (t) => {
+    await redis.command('DEL', 'counter')
     const versions = Array(4).fill([release, TODAY]).flat()
     const processes = versions.map((version) => startProcess(t, version, redis.url))
     const first = await processes[0].run(async ({ locks, kept }) => {
