@@ -43,9 +43,13 @@ const FAULTS = [
     used: true,
     code: 'ERR_LOCK_UNREACHABLE',
     cause: 'ECONNREFUSED',
-    inject({ proxy }) {
+    async inject({ proxy, locks }) {
       proxy.refuse()
       proxy.hangUp()
+      // A request that is sent before the close is noticed has an unknown outcome.
+      const isDisconnected = () =>
+        locks.getAcquiredLock('before').catch(({ cause }) => cause?.code === 'ECONNREFUSED')
+      await eventually(isDisconnected, 'the closed connection is noticed')
       return () => proxy.accept()
     },
   },
@@ -122,7 +126,7 @@ async function setUp(t, fault) {
       () => false,
     )
   if (fault.used) await eventually(isConnected, 'it is connected')
-  const repair = await fault.inject({ redis, proxy })
+  const repair = await fault.inject({ redis, proxy, locks })
   return { redis, proxy, locks, repair }
 }
 
