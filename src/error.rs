@@ -109,6 +109,15 @@ impl Error {
         Error::Unreachable(Cause::new(message))
     }
 
+    /// This error as it applies to another operation that was not sent because of it, and whose
+    /// outcome is therefore known.
+    pub fn for_unsent(self) -> Self {
+        match self {
+            Error::Unknown(cause) => Error::Unreachable(cause),
+            error => error,
+        }
+    }
+
     /// The stable name of this error, the `code` of a `LockError`.
     pub fn code(&self) -> &'static str {
         match self {

@@ -53,17 +53,6 @@ pub struct Failure {
     pub error: Error,
 }
 
-impl Failure {
-    /// The error for a call that was queued behind the one that failed.
-    pub fn into_shared_error(self) -> Error {
-        match self.error {
-            // Nothing was sent for the queued call, so its outcome is known.
-            Error::Unknown(cause) => Error::Unreachable(cause),
-            error => error,
-        }
-    }
-}
-
 /// The retry budget of one call: how long it retries consecutive failures, and with what backoff.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RetryBudget {
@@ -161,7 +150,7 @@ impl RetryBudget {
         let since = own.as_ref().map_or(since, |own| own.since.min(since));
         let error = match own.map(|own| own.error) {
             Some(error @ Error::Unknown(_)) => error,
-            _ => failure.into_shared_error(),
+            _ => failure.error.for_unsent(),
         };
         self.failure = Some(Box::new(Failure { since, error }));
         self.check(now)

@@ -26,34 +26,29 @@ const MIN_GRACE: Duration = PROVISIONAL_TTL;
 const HANG_MEMORY: Duration = Duration::from_secs(60);
 
 /// The grants of one event loop that JavaScript has not drained yet.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Delivery {
     /// When each grant was posted, by call number.
     undrained: BTreeMap<u32, Instant>,
-    grace: Duration,
-    /// When the event loop last recovered from a hang.
-    recovered_at: Option<Instant>,
+    /// The hang that currently prolongs the grace period, if any.
+    recent_hang: Option<RecentHang>,
     /// Since when the event loop hangs, once a grant has been withdrawn for that.
     hangs_since: Option<Instant>,
 }
 
-impl Default for Delivery {
-    fn default() -> Self {
-        Delivery {
-            undrained: BTreeMap::new(),
-            grace: MIN_GRACE,
-            recovered_at: None,
-            hangs_since: None,
-        }
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct RecentHang {
+    length: Duration,
+    /// When the event loop last drained late.
+    recovered_at: Instant,
 }
 
 impl Delivery {
     /// Tracks the grant of `call`. Returns `false` if it must be withdrawn at once.
     #[must_use]
     pub fn post(&mut self, call: u32, now: Instant) -> bool {
-        if self.undrained.is_empty() && self.recovered_at.is_some_and(|at| now - at > HANG_MEMORY) {
-            (self.grace, self.recovered_at) = (MIN_GRACE, None);
+        if self.undrained.is_empty() {
+            self.recent_hang.take_if(|hang| now - hang.recovered_at > HANG_MEMORY);
         }
         if self.hangs_since.is_none() {
             self.undrained.insert(call, now);
@@ -69,15 +64,13 @@ impl Delivery {
     /// Records that the event loop runs, and has drained the results of `calls`.
     pub fn drained(&mut self, calls: impl IntoIterator<Item = u32>, now: Instant) {
         if let Some(since) = self.hangs_since.take() {
-            (self.grace, self.recovered_at) = (2 * (now - since), Some(now));
+            self.recent_hang = Some(RecentHang { length: now - since, recovered_at: now });
         }
         for call in calls {
-            match self.undrained.remove(&call) {
-                Some(posted) if now - posted < MIN_GRACE => {
-                    (self.grace, self.recovered_at) = (MIN_GRACE, None)
-                }
-                Some(_) => self.recovered_at = Some(now),
-                None => {}
+            match (self.undrained.remove(&call), &mut self.recent_hang) {
+                (Some(posted), _) if now - posted < MIN_GRACE => self.recent_hang = None,
+                (Some(_), Some(hang)) => hang.recovered_at = now,
+                _ => {}
             }
         }
     }
@@ -85,16 +78,20 @@ impl Delivery {
     /// When [`withdraw_overdue`](Self::withdraw_overdue) should be called next, if any grant is tracked.
     pub fn next_check(&self, now: Instant) -> Option<Instant> {
         // A drain may shorten the grace period in the meantime.
-        Some((self.oldest()? + self.grace).min(now + MIN_GRACE))
+        Some((self.oldest()? + self.grace()).min(now + MIN_GRACE))
     }
 
     /// The calls whose grants must be withdrawn now: all of them once the oldest is overdue.
     pub fn withdraw_overdue(&mut self, now: Instant) -> Vec<u32> {
-        let Some(oldest) = self.oldest().filter(|oldest| now - *oldest >= self.grace) else {
+        let Some(oldest) = self.oldest().filter(|oldest| now - *oldest >= self.grace()) else {
             return Vec::new();
         };
         self.hangs_since = Some(oldest);
         std::mem::take(&mut self.undrained).into_keys().collect()
+    }
+
+    fn grace(&self) -> Duration {
+        self.recent_hang.map_or(MIN_GRACE, |hang| 2 * hang.length)
     }
 
     fn oldest(&self) -> Option<Instant> {

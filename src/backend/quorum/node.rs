@@ -64,11 +64,7 @@ impl<B: Backend> QuorumNode<B> {
         operation: impl Future<Output = Result<T>>,
     ) -> Result<T> {
         if let Some(error) = self.failure().clone() {
-            // This operation was not sent, so its outcome is known.
-            return Err(match error {
-                Error::Unknown(cause) => Error::Unreachable(cause),
-                error => error,
-            });
+            return Err(error.for_unsent());
         }
         self.record(operation.await)
     }

@@ -37,7 +37,7 @@ use tokio::time::Instant;
 use super::schedule::Schedule;
 use crate::error::Error;
 use crate::lease::Grant;
-use crate::retry::{Failure, MIN_REPLY_TIMEOUT, RetryBudget};
+use crate::retry::{MIN_REPLY_TIMEOUT, RetryBudget};
 use crate::waiters::entries::WaiterEvent;
 use crate::waiters::local_queue::{LocalQueue, RequestKind, Rule, Sequence};
 
@@ -437,7 +437,7 @@ impl AcquireState {
         status: &impl BackendStatus,
         now: Instant,
     ) -> GiveUpReason {
-        let inherited = local.failure().cloned().map(Failure::into_shared_error);
+        let inherited = local.failure().map(|failure| failure.error.clone().for_unsent());
         // The backend's error comes first: nothing is sent during the failover grace period, so the
         // error of the last request may be long out of date.
         let error = status.error().or_else(|| self.budget.error()).or(inherited);
