@@ -140,7 +140,7 @@ describe('a call fails with the name of the missing command if', () => {
       for (const [at, resource] of ['a', 'b', 'a'].entries()) {
         const code = 'ERR_LOCK_UNSUPPORTED'
         assertLockError(errors[at], { code, cause: /^unknown command 'EVAL'$/, resource })
-        assert.match(errors[at].message, /unknown command 'EVAL'/)
+        assert.match(errors[at].message, /unknown command 'EVAL'; .*redis\+sentinel:/)
       }
       const { mode, reason } = await locks.info()
       assert.deepEqual([mode, reason], ['classic', "ERR unknown command 'EVAL'"])

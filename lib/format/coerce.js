@@ -4,7 +4,8 @@
 const { describeValue } = require('./redact.js')
 
 /**
- * A setting that is a text, or not set. Rust must not get anything else: its error would show the value.
+ * Converts a setting to a string, or to `undefined` if it is unset. Other types are rejected here,
+ * because the addon's conversion error would show the value.
  *
  * @param {string} name
  * @param {unknown} value
@@ -18,7 +19,8 @@ function settingString(name, value) {
 }
 
 /**
- * A user or a password. To clients, `false` is none, as from `isGuarded && secret`.
+ * Converts a user name or a password. As in Redis clients, `false` means unset, which allows
+ * `usesAuth && secret`.
  *
  * @param {string} name
  * @param {unknown} value
