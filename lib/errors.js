@@ -36,18 +36,22 @@ Object.defineProperty(LockError.prototype, 'name', {
   writable: true,
 })
 
+/** Why a lock was lost, by the way its lease ended. */
+const LOSSES = new Map([
+  ['gone', 'it was released by someone else, or its key was deleted'],
+  ['maxHold', 'it reached maxHold; raise maxHold or shorten the work'],
+  ['maxStall', 'its renewal was paused, because the event loop hung for longer than maxStall'],
+])
+
 /** The abort reason of `lock.signal`: the lock was revoked, or its lease expired. */
 class LockLostError extends LockError {
   /**
    * @param {string} resource
-   * @param {'gone' | 'over'} reason   `gone`: revoked or deleted in Redis; `over`: the lease expired
+   * @param {string} [reason]   how the lease ended; see `End` in `lib/binding/protocol.js`
    */
   constructor(resource, reason) {
-    const why =
-      reason === 'gone'
-        ? 'it was released by someone else, or its key was deleted'
-        : 'its lease expired'
-    super(`lock '${sanitize(resource)}' was lost: ${why}`, { code: 'ERR_LOCK_LOST', resource })
+    const why = LOSSES.get(reason) ?? 'its lease expired'
+    super(`${describeLock(resource)} was lost: ${why}`, { code: 'ERR_LOCK_LOST', resource })
   }
 }
 
@@ -57,23 +61,43 @@ Object.defineProperty(LockLostError.prototype, 'name', {
   writable: true,
 })
 
+/** The most names that a message lists. */
+const MAX_LISTED = 5
+
+/** Names a lock or a list of locks in a message. */
+function describeLock(resource) {
+  const names = [resource].flat()
+  const listed = names.slice(0, MAX_LISTED).map((name) => `'${sanitize(name)}'`)
+  const rest = names.length > MAX_LISTED ? ` and ${names.length - MAX_LISTED} more` : ''
+  return `${names.length === 1 ? 'lock' : 'the multi-lock'} ${listed.join(', ')}${rest}`
+}
+
+/** The errors of calls that may succeed later; `Error::is_outage` in Rust decides that. */
+const outages = new WeakSet()
+
+function isOutage(error) {
+  return outages.has(error)
+}
+
 /**
- * Creates the error for a failure in the core, from the replica counts, the code and message, and
+ * Creates the error for a failure in the core, from its three numbers, the code and message, and
  * the code (`detail`) and message (`reason`) of the underlying error, if any.
  */
-function failure(resource, [wanted, got], code, message, detail, reason) {
+function failure(resource, [wanted, got, outage], code, message, detail, reason) {
   const cause = reason === undefined ? undefined : new Error(sanitize(reason))
   if (detail !== undefined) cause.code = detail
   const redisCode = code === 'ERR_LOCK_REDIS' ? detail : undefined
   const replicas = code === 'ERR_LOCK_NOT_REPLICATED' ? { wanted, got } : {}
   const advice = code === 'ERR_LOCK_UNSUPPORTED' && NO_SCRIPTS.test(message) ? MAYBE_SENTINEL : ''
-  return new LockError(sanitize(message) + advice, {
+  const error = new LockError(sanitize(message) + advice, {
     code,
     resource,
     redisCode,
     ...replicas,
     cause,
   })
+  if (outage === 1) outages.add(error)
+  return error
 }
 
 const NO_SCRIPTS = /unknown command\W+eval/i
@@ -97,4 +121,4 @@ function messageOf(thrown) {
   }
 }
 
-module.exports = { LockError, LockLostError, closed, failure, messageOf }
+module.exports = { LockError, LockLostError, closed, describeLock, failure, isOutage, messageOf }

@@ -224,6 +224,11 @@ impl Error {
         let codes = ["BUSY", "OOM", "READONLY", "NOREPLICAS", "MISCONF"];
         self.is_transient() || self.redis_code().is_some_and(|code| codes.contains(&code))
     }
+
+    /// Whether a call that has failed may succeed later without a change of its settings.
+    pub fn is_outage(&self) -> bool {
+        (self.is_retryable() || self.may_have_executed()) && !self.is_auth_failure()
+    }
 }
 
 /// Whether this error reply means a wrong user name or password.

@@ -75,7 +75,7 @@ test('query lists a request once if its grant is delivered after the snapshot', 
   const lock = await manager.locks.acquire('a')
   // A fake request whose lock appears after it has been checked three times.
   const call = { locker: manager.locker(), key: 'lock:a' }
-  const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
+  const request = { request: { name: 'a', resource: 'a', mode: 'exclusive', owner: '' }, call }
   let checks = 0
   Object.defineProperty(request, 'lock', { get: () => (++checks > 3 ? lock : undefined) })
   manager.requests.add(request)
@@ -89,7 +89,7 @@ test('query lists a request as waiting if it is granted after the snapshot', asy
   const manager = new Manager(toSource('memory:soon'), withDefaults({}))
   const { fencingToken } = await distLock('memory:soon').acquire('a', 'of another')
   const call = { locker: manager.locker(), key: 'lock:a' }
-  const request = { name: 'a', mode: 'exclusive', owner: '', ifAvailable: false, call }
+  const request = { request: { name: 'a', resource: 'a', mode: 'exclusive', owner: '' }, call }
   manager.requests.add(request)
 
   const snapshot = query(manager)

@@ -6,6 +6,7 @@ const { execute } = require('../operations/dispatch.js')
 const engine = require('../binding/engine.js')
 const { closed } = require('../errors.js')
 const option = require('../config/options.js')
+const { clearTimeout, setTimeout } = require('../runtime/clock.js')
 const { all, settled } = require('../operations/multi-lock.js')
 
 /** @typedef {import('../operations/calls.js').Call} Call */
@@ -15,24 +16,65 @@ const { all, settled } = require('../operations/multi-lock.js')
 /**
  * Closes a manager. Waiting calls fail, and with `release`, its locks are released. Otherwise they
  * are no longer renewed and expire with their TTL. The locks of running Web Locks requests are the
- * exception: they end with their callbacks.
+ * exception: they end with their callbacks. With `drain`, it first waits for those callbacks.
  *
  * @param {Manager} manager
- * @param {{ release?: boolean }} [options]
+ * @param {{ release?: boolean, drain?: number | boolean }} [options]
  * @returns {Promise<void>} fulfilled when all of that is done
  */
 async function close(manager, options) {
-  if (typeof options === 'object') option.assertKnownOptions('close', ['release'], options)
-  const { release = false } = options ?? {}
-  if (!option.boolean('release', release)) return void (await shutDown(manager, false))
+  if (typeof options === 'object') option.assertKnownOptions('close', ['release', 'drain'], options)
+  const { release = false, drain } = options ?? {}
+  option.boolean('release', release)
+  const drainTime = option.drain(drain)
+  manager.isClosing = true
+  for (const listener of manager.closeListeners) listener()
+  if (drainTime !== undefined) {
+    cancelWaiters(manager)
+    await drained(manager, drainTime)
+  }
+  if (!release) return void (await shutDown(manager, false))
   // Notify the requests first: the next holders may start long before the releases are confirmed.
   manager.isClosed = true
-  for (const request of manager.requests) request.monitor?.notifyClosing()
+  for (const { monitors = [] } of manager.requests) {
+    for (const monitor of monitors) monitor.notifyClosing()
+  }
   const releaseRest = () => shutDown(manager, true)
   // After one successful release, send nothing more: each new call would trigger `beforeExit`
   // again.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
   await manager.released
+}
+
+/** @param {Manager} manager */
+function callsOf(manager) {
+  return engine.calls
+    .filter((call) => call !== undefined)
+    .filter((call) => call.manager === manager)
+}
+
+/** @param {Manager} manager */
+function cancelWaiters(manager) {
+  for (const call of callsOf(manager)) {
+    if (call.waits) engine.cancel(call, closed(call.resource, 'the manager'))
+  }
+}
+
+/**
+ * Waits until the callbacks of all requests have settled and their locks are released.
+ *
+ * @param {Manager} manager
+ * @param {number} limit   in milliseconds
+ * @returns {Promise<void>}
+ */
+function drained(manager, limit) {
+  return new Promise((resolve) => {
+    const timer = limit <= option.MAX_TIMER_DELAY ? setTimeout(resolve, limit) : undefined
+    manager.requests.onDrained(() => {
+      clearTimeout(timer)
+      resolve()
+    })
+  })
 }
 
 /**
@@ -43,12 +85,8 @@ async function close(manager, options) {
  * @param {boolean} release
  */
 function shutDown(manager, release) {
-  const calls = engine.calls
-    .filter((call) => call !== undefined)
-    .filter((call) => call.manager === manager)
-  for (const call of calls) {
-    if (call.waits) engine.cancel(call, closed(call.resource, 'the manager'))
-  }
+  const calls = callsOf(manager)
+  cancelWaiters(manager)
   if (release) waitFor(calls, manager)
   manager.isClosed = true
   // These now include the rollbacks of grants to the calls that were just cancelled.

@@ -9,7 +9,8 @@ const { limitError } = require('../operations/limits.js')
 const { Lock } = require('../operations/lock.js')
 const option = require('../config/options.js')
 const { Info, Read } = require('../operations/inspections.js')
-const { MultiAcquire, checkResources } = require('../operations/multi-lock.js')
+const { MultiAcquire, checkMultiLock } = require('../operations/multi-lock.js')
+const { lead } = require('../web-locks/lead.js')
 const { clientIdOf, query } = require('../web-locks/query.js')
 const { request } = require('../web-locks/request.js')
 
@@ -22,10 +23,9 @@ const { request } = require('../web-locks/request.js')
 function locksOf(manager) {
   return {
     acquire(resource, owner, callback) {
-      if (typeof owner === 'function') {
-        callback = owner
-        owner = ''
-      }
+      const hasNoOwner =
+        typeof owner === 'function' || (owner === undefined && callback === undefined)
+      if (typeof owner === 'function') callback = owner
       if (isOptions(callback) && ACQUIRE_OPTIONS.some((name) => name in callback)) {
         throw new TypeError(
           'callback is not a function; options take the place of the owner: { owner, … }',
@@ -36,23 +36,21 @@ function locksOf(manager) {
       if (!isMulti && !isNonEmptyString(resource)) return rejectCall(callback, new Error(NAME))
 
       const own = isOptions(owner) ? owner : undefined
-      if (own) owner = own.owner === undefined ? '' : own.owner
-      else if (owner === undefined && callback === undefined) owner = ''
-      if (typeof owner !== 'string')
-        return rejectCall(callback, new Error('owner must be a string'))
-      const tooLarge = limitError(manager, resource, owner)
-      if (tooLarge) return rejectCall(callback, tooLarge)
-
+      if (own) owner = own.owner
       let request
       try {
-        option.assertKnownOptions('acquire', ACQUIRE_OPTIONS, own, manager)
-        request = manager.requestOf(own)
-        if (isMulti) checkMultiLock(resource, own)
+        if (hasNoOwner || (own && owner === undefined)) owner = manager.options.defaultOwner()
+        if (typeof owner !== 'string') throw new Error('owner must be a string')
+        const tooLarge = limitError(manager, resource, owner)
+        if (tooLarge) throw tooLarge
+        if (own) option.assertKnownOptions('acquire', ACQUIRE_OPTIONS, own, manager)
+        request = manager.options.forAcquire(own)
+        if (isMulti) request = checkMultiLock(resource, request, own?.inTurn)
       } catch (error) {
         return rejectCall(callback, error)
       }
       const call = isMulti
-        ? new MultiAcquire(manager, [...resource], owner, { ...request, inTurn: own?.inTurn })
+        ? new MultiAcquire(manager, [...resource], owner, request)
         : new Acquire(manager, resource, owner, request)
       return dispatchAcquire(call, callback)
     },
@@ -104,6 +102,10 @@ function locksOf(manager) {
       return request(manager, arguments)
     },
 
+    lead(_name, _callback) {
+      return lead(manager, arguments)
+    },
+
     query() {
       return query(manager)
     },
@@ -146,23 +148,13 @@ const ACQUIRE_OPTIONS = [
   'timeout',
   'signal',
   'autoExtend',
+  'minHold',
   'maxHold',
+  'maxStall',
   'mode',
   'permits',
   'inTurn',
 ]
-
-/**
- * Validates a multi-lock. Shared locks and permits can only be acquired sequentially, not
- * atomically.
- */
-function checkMultiLock(resources, own) {
-  checkResources(resources)
-  const inTurn = own?.inTurn === undefined ? false : option.boolean('inTurn', own.inTurn)
-  if (!inTurn && option.lockMode(own ?? {}) !== option.EXCLUSIVE) {
-    throw new TypeError('Expected `mode` and `permits` for several resources only with `inTurn`')
-  }
-}
 
 /** A lock object can always release and extend itself, whatever its size and the manager's current prefix. */
 function changeLimitError(manager, resource, id) {

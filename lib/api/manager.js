@@ -6,6 +6,8 @@ const { closed } = require('../errors.js')
 const { lockerFor } = require('../binding/lockers.js')
 const { locksOf } = require('./locks.js')
 const option = require('../config/options.js')
+const { OptionResolver } = require('../config/acquire-options.js')
+const { RequestRegistry } = require('../web-locks/registry.js')
 const { closeWith } = require('../operations/client-watch.js')
 
 /** Manager numbers distinguish the locks of managers that share a connection. */
@@ -17,7 +19,9 @@ class Manager {
    * The Web Locks requests that are waiting or running. They release their locks even after a
    * close.
    */
-  requests = new Set()
+  requests = new RequestRegistry()
+  /** Called when `close` begins. */
+  closeListeners = new Set()
   /** Promises of the releases and rollbacks that are pending, or may become necessary. */
   unfinished = new Set()
   /** The prefix of this manager's lock ids on the current connection. */
@@ -26,8 +30,6 @@ class Manager {
   /** All lockers in which this manager may hold locks. */
   #lockers = new Set()
   #locker
-  /** The options of the last acquire without a signal. */
-  #request
 
   /**
    * @param {import('../config/source.js').Source} source
@@ -37,17 +39,25 @@ class Manager {
     this.source = source
     this.number = nextNumber
     nextNumber = (nextNumber + 1) % 2 ** 32
+    /** Set when `close` begins. While it drains, only new acquisitions are rejected. */
+    this.isClosing = false
     this.isClosed = false
     /** Set by `close({ release: true })`, and fulfilled when the locks have been released. */
     this.released = undefined
     this.stats = new Stats()
     this.#options = options
+    this.options = new OptionResolver(options)
     this.locks = locksOf(this)
     closeWith(source)
   }
 
   get #keyPrefix() {
     return option.current(this.#options, 'keyPrefix')
+  }
+
+  get isReentrant() {
+    const { reentrant = option.DEFAULTS.reentrant } = this.#options
+    return option.boolean('reentrant', reentrant)
   }
 
   /** Whether `value` may be a default that `distLock` itself has written into the options. */
@@ -73,8 +83,8 @@ class Manager {
   }
 
   /** Throws if the manager, or the client it was created from, is closed. */
-  assertOpen(resource) {
-    if (this.isClosed) throw closed(resource, 'the manager')
+  assertOpen(resource, isAcquire = false) {
+    if (isAcquire ? this.isClosing : this.isClosed) throw closed(resource, 'the manager')
     if (this.source.closed()) throw closed(resource)
   }
 
@@ -175,54 +185,6 @@ class Manager {
     const knowsIt = (other) => !other.isClosed && engine.state(other.number, id) !== 'unknown'
     return !this.lockers.some((other) => other !== locker && knowsIt(other))
   }
-
-  /**
-   * Resolves the options of one acquire, with the manager's as defaults. The option names have
-   * already been checked. Consecutive equal results share one object, which must not be modified
-   * because each waiter keeps it.
-   */
-  requestOf(own) {
-    const options = this.#options
-    const { DEFAULTS, callOption } = option
-    const request = {
-      ttl: option.ttl(callOption(own?.ttl, options.ttl, DEFAULTS.ttl)),
-      retryDelay: option.retryDelay(
-        callOption(own?.retryDelay, options.retryDelay, DEFAULTS.retryDelay),
-      ),
-      maxRetries: option.maxRetries(
-        callOption(own?.maxRetries, options.maxRetries, DEFAULTS.maxRetries),
-      ),
-      timeout: option.timeout(own?.timeout),
-      autoExtend: option.boolean(
-        'autoExtend',
-        callOption(own?.autoExtend, options.autoExtend, DEFAULTS.autoExtend),
-      ),
-      maxHold: option.maxHold(callOption(own?.maxHold, options.maxHold, DEFAULTS.maxHold)),
-      signal: option.signal(own?.signal),
-      lockMode: own === undefined ? option.EXCLUSIVE : option.lockMode(own),
-    }
-    if (request.signal !== undefined) return request
-    if (!isSameRequest(this.#request, request)) this.#request = request
-    return this.#request
-  }
-}
-
-/**
- * Compares field by field, because a loop over the names would cost this thread 10 % more per lock.
- */
-function isSameRequest(
-  last,
-  { ttl, retryDelay, maxRetries, timeout, autoExtend, maxHold, lockMode },
-) {
-  return (
-    last?.ttl === ttl &&
-    last.retryDelay === retryDelay &&
-    last.maxRetries === maxRetries &&
-    last.timeout === timeout &&
-    last.autoExtend === autoExtend &&
-    last.maxHold === maxHold &&
-    last.lockMode === lockMode
-  )
 }
 
 module.exports = { Manager }

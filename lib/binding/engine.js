@@ -14,6 +14,7 @@ const { callProvider, providerId } = require('./providers.js')
 /** @typedef {import('../operations/calls.js').Call} Call */
 /** @typedef {import('../operations/calls.js').Acquire} Acquire */
 /** @typedef {import('../operations/inspections.js').List} List */
+/** @typedef {import('./protocol.js').End} End */
 
 /**
  * The JavaScript side of the binding. It keeps the pending calls by number, and decodes their
@@ -161,14 +162,19 @@ function read(at) {
 function valueOf(call, outcome, at) {
   const value = numbers[at + 2]
   const more = numbers[at + 3]
-  if (outcome === GRANTED) return call.granted(text(at, 0), value, more, numbers[at + 4])
+  if (outcome === GRANTED)
+    return call.granted(text(at, 0), value, more, numbers[at + 4], numbers[at + 5])
   if (outcome === YES) return call.done(value, more)
   if (outcome === NO) return false
   if (outcome === HELD) return call.held(text(at, 0), text(at, 1) ?? null, value, more)
   if (outcome === MODE) return call.mode(text(at, 0))
   if (outcome === TEXT) return text(at, 0)
   if (outcome !== FAILED) return null
-  return failure(call.resource, [value, more], ...[0, 1, 2, 3].map((index) => text(at, index)))
+  return failure(
+    call.resource,
+    [value, more, numbers[at + 4]],
+    ...[0, 1, 2, 3].map((index) => text(at, index)),
+  )
 }
 
 /** @param {number} number */
@@ -204,39 +210,50 @@ function finish(call) {
  * @param {number} index
  */
 function text(at, index) {
-  const length = numbers[at + 5 + index]
+  const length = numbers[at + 6 + index]
   if (length < 0) return undefined
   const start = position
   position += length
   return texts.slice(start, position)
 }
 
-/** The watchers of leases, by the number under which Rust reports the end. */
+/**
+ * The watchers of leases, by the number under which Rust reports the end.
+ *
+ * @type {Map<number, (how: End) => void>}
+ */
 const watchers = new Map()
-let nextWatcher = 0
 
 /**
  * Calls `watcher` once, when the lease has ended.
  *
  * @param {number} locker
  * @param {string} id
- * @param {(reason: 'released' | 'gone' | 'over') => void} watcher   must not throw
+ * @param {(how: End) => void} watcher   must not throw
  */
 function watch(locker, id, watcher) {
-  const number = nextWatcher
-  nextWatcher = (nextWatcher + 1) % 2 ** 32
+  onEnd(native.watch(locker, id), watcher)
+}
+
+/**
+ * Sets the watcher for a lease that Rust watches by itself: that of a Web Locks request. It must be
+ * set while the grant is decoded, because the end may be in the same batch.
+ *
+ * @param {number} number
+ * @param {(how: End) => void} watcher   must not throw
+ */
+function onEnd(number, watcher) {
   watchers.set(number, watcher)
-  native.watch(locker, id, number)
 }
 
 /**
  * @param {number} number
- * @param {number} reason   an index into `ENDS`
+ * @param {number} how   an index into `ENDS`
  */
-function ended(number, reason) {
+function ended(number, how) {
   const watcher = watchers.get(number)
   watchers.delete(number)
-  watcher(ENDS[reason])
+  watcher?.(ENDS[how])
 }
 
 /**
@@ -353,11 +370,11 @@ const state = (locker, id) => STATES[native.state(locker, id)]
 const objectState = (locker, id) => STATES[native.objectState(locker, id)]
 
 /**
- * Why a lock was lost: it was revoked (`gone`), or its lease expired (`over`).
+ * How the lease of a lost lock ended.
  *
- * @type {(locker: number, id: string) => 'gone' | 'over'}
+ * @type {(locker: number, id: string) => End}
  */
-const loss = (locker, id) => (native.isRevoked(locker, id) ? 'gone' : 'over')
+const loss = (locker, id) => ENDS[native.loss(locker, id)]
 
 /**
  * @param {number} locker
@@ -448,6 +465,7 @@ module.exports = {
   held,
   loss,
   objectState,
+  onEnd,
   open,
   submissions,
   subscribeToRevocations,

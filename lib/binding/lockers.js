@@ -43,20 +43,16 @@ class Locker {
   }
 
   /**
-   * Runs the work of a Web Locks request. The connection stays open until the work ends, even if
-   * the client is closed, so that the lock can be released.
-   *
-   * @template T
-   * @param {() => Promise<T>} work
+   * Keeps the connection open for a Web Locks request until `release`, even if the client is
+   * closed, so that the request can release its lock.
    */
-  async during(work) {
+  retain() {
     this.#requests += 1
-    try {
-      return await work()
-    } finally {
-      this.#requests -= 1
-      if (this.isClosed) this.#disconnect()
-    }
+  }
+
+  release() {
+    this.#requests -= 1
+    if (this.isClosed) this.#disconnect()
   }
 
   /**

@@ -6,7 +6,12 @@
 const { NativeEngine } = /** @type {any} */ (require('./native.js'))
 
 /** @typedef {'held' | 'suspect' | 'lost' | 'released' | 'unknown'} State */
-/** @typedef {'released' | 'gone' | 'over'} End   released by the holder, revoked, or expired */
+/**
+ * How a lease ended: it was `released`, it was revoked (`gone`), or it expired. `over` is an expiry
+ * without a particular reason; see `Expiry` in `src/lease/state.rs` for the others.
+ *
+ * @typedef {'released' | 'gone' | 'over' | 'maxHold' | 'maxStall' | 'duringRelease'} End
+ */
 
 /**
  * @type {{

@@ -20,7 +20,12 @@ const { SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
  * @property {number} maxRetries
  * @property {number} timeout
  * @property {boolean} autoExtend
+ * @property {number} minHold
  * @property {number} maxHold
+ * @property {number} maxStall
+ * @property {boolean} isScoped   whether this is a Web Locks request, whose lock id is never exposed
+ * @property {boolean} [inTurn]
+ * @property {AbortSignal} [signal]
  * @property {number} lockMode   the lock mode, or the number of permits
  */
 
@@ -82,6 +87,9 @@ class SubmissionQueue {
     numbers[at + 7] = request.autoExtend ? request.maxHold : 0
     numbers[at + 8] = group
     numbers[at + 9] = request.lockMode
+    numbers[at + 10] = request.minHold
+    numbers[at + 11] = request.maxStall
+    numbers[at + 12] = request.isScoped ? 1 : 0
     this.#added()
   }
 

@@ -20,6 +20,9 @@ const DEFAULTS = {
   replicaTimeout: 1000,
   autoExtend: false,
   maxHold: Infinity,
+  maxStall: Infinity,
+  reentrant: false,
+  defaults: undefined,
 }
 
 /** Version 2's options, which it wrote into the caller's object. */
@@ -126,9 +129,13 @@ function maxRetries(value) {
 }
 
 /** Milliseconds, 0 or more; `undefined` and Infinity mean no limit. */
-function timeout(value) {
-  if (value === undefined) return Infinity
-  return duration('timeout', value, 0)
+function timeout(name, value) {
+  return value === undefined ? Infinity : duration(name, value, 0)
+}
+
+function owner(name, value) {
+  if (typeof value === 'string') return value
+  throw new TypeError(`Expected \`${name}\` to be a string; got ${describeValue(value)}`)
 }
 
 /** Lock modes as the core encodes them. A positive number is a semaphore's permit count. */
@@ -137,7 +144,7 @@ const [EXCLUSIVE, SHARED] = [-1, 0]
 const STEAL = -2
 
 /** Converts `mode` or `permits` to the core's encoding. */
-function lockMode({ mode, permits }) {
+function lockMode(mode, permits) {
   if (mode !== undefined && mode !== 'exclusive' && mode !== 'shared') {
     throw new TypeError(
       `Expected \`mode\` to be 'exclusive' or 'shared'; got ${describeValue(mode)}`,
@@ -162,6 +169,29 @@ function boolean(name, value) {
 /** Milliseconds, 1 or more, or Infinity. */
 function maxHold(value) {
   return duration('maxHold', value, 1)
+}
+
+/** Milliseconds, 1 or more, or Infinity. */
+function maxStall(value) {
+  return duration('maxStall', value, 1)
+}
+
+/** Milliseconds, from 0 to `maxHold`. A lock must expire, so Infinity is not accepted. */
+function minHold(value, maxHold) {
+  if (value === undefined) return 0
+  if (duration('minHold', value, 0) <= Math.min(maxHold, Number.MAX_SAFE_INTEGER)) return value
+  const limit = maxHold === Infinity ? Number.MAX_SAFE_INTEGER : `\`maxHold\` (${maxHold})`
+  throw new RangeError(`Expected \`minHold\` to be at most ${limit}; got ${describeValue(value)}`)
+}
+
+/** The time that `close` waits for callbacks, in milliseconds; `undefined` if it does not drain. */
+function drain(value) {
+  if (value === undefined || value === false) return undefined
+  if (value === true) return Infinity
+  if (typeof value === 'number') return duration('drain', value, 0)
+  throw new TypeError(
+    `Expected \`drain\` to be a number of milliseconds or a boolean; got ${describeValue(value)}`,
+  )
 }
 
 /** The connection options and their minimums. Managers share a connection only if all are equal. */
@@ -264,9 +294,13 @@ module.exports = {
   STEAL,
   boolean,
   current,
+  drain,
   isSameConnection,
   maxHold,
   maxRetries,
+  maxStall,
+  minHold,
+  owner,
   assertKnownOptions,
   callOption,
   connectionOptions,

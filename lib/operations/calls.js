@@ -16,6 +16,7 @@ const { OPERATIONS } = require('../binding/protocol.js')
 class Call {
   /** The caller receives the outcome through the callback, or else through the promise. */
   callback = undefined
+  /** @type {((value: any) => void) | undefined} */
   resolve = undefined
   /** @type {((error: unknown) => void) | undefined} */
   reject = undefined
@@ -51,11 +52,13 @@ class Call {
    * @type {number | undefined}
    */
   outcomeCode = undefined
+  /** @type {any} */
   value = undefined
   /**
    * The locker that executes the call, and the full key in Redis, including the client's own
    * prefix.
    */
+  /** @type {any} */
   locker = undefined
   name = undefined
   /** The number of polls that have found the client closed; see `client-watch.js`. */
@@ -67,6 +70,7 @@ class Call {
    */
   constructor(manager, resource) {
     this.manager = manager
+    /** @type {string | string[]} */
     this.resource = resource
     this.key = manager.keyOf(resource)
   }
@@ -116,12 +120,20 @@ async function traced(error) {
 
 class Acquire extends Call {
   operation = OPERATIONS.ACQUIRE
+  /**
+   * For a Web Locks request: receives its locks as soon as they are decoded, with the number under
+   * which Rust reports the end of the first.
+   *
+   * @type {{ granted(locks: Lock[], watcher: number): void } | undefined}
+   */
+  holder = undefined
 
   constructor(manager, resource, owner, request) {
     super(manager, resource)
     this.owner = owner
     this.request = request
     this.signal = request.signal
+    this.isRequest = request.isScoped
   }
 
   get waits() {
@@ -134,7 +146,14 @@ class Acquire extends Call {
     engine.submissions.acquire(number, operation, locker, name, owner, request, group)
   }
 
-  granted(id, attempts, waited, token) {
+  /** @returns {object} the result for the caller */
+  granted(id, attempts, waited, token, watcher) {
+    const lock = this.lockOf(id, attempts, waited, token)
+    this.holder?.granted([lock], watcher)
+    return lock
+  }
+
+  lockOf(id, attempts, waited, token) {
     const lock = new Lock(this, id, this.owner, token || undefined)
     lock.acquiredOnAttempt = attempts
     lock.acquireDelay = waited
@@ -148,9 +167,11 @@ class Acquire extends Call {
     if (lock === false) stats.taken += 1
     else {
       stats.acquire(lock.acquireDelay)
+      // Resolve first, so that a request receives its lock even if a subscriber aborts it.
+      if (this.isRequest) this.resolve(lock)
       this.publish(lock)
     }
-    super.succeed(lock)
+    if (!lock || !this.isRequest) super.succeed(lock)
   }
 
   publish(lock) {
@@ -178,8 +199,9 @@ class Acquire extends Call {
   watchLoss(lock) {
     const granted = performance.now()
     const { resource, key, owner, fencingToken } = this.grantMessage(lock)
-    engine.watch(this.locker.number, lock.id, (reason) => {
-      if (reason === 'released') return
+    engine.watch(this.locker.number, lock.id, (how) => {
+      if (how === 'released') return
+      const reason = how === 'gone' ? how : 'over'
       const held = Math.round(performance.now() - granted)
       channels.lost.publish({ resource, key, owner, fencingToken, held, reason })
     })
@@ -330,6 +352,8 @@ class Release extends Change {
  * background.
  */
 class RollbackRelease extends Release {
+  operation = OPERATIONS.RELEASE_UNUSED
+
   get after() {
     return undefined
   }

@@ -50,7 +50,7 @@ function start(call) {
   if (signal?.aborted) return nextTick(fail, call, reasonOf(signal))
 
   try {
-    manager.assertOpen(call.resource)
+    manager.assertOpen(call.resource, call.waits)
     call.selectLocker()
     // Subscribe before anything is sent, because a third-party signal may throw.
     if (signal) call.ended = onAbort(signal, () => engine.cancel(call, reasonOf(signal)))

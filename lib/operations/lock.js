@@ -6,6 +6,7 @@ const { Date, performance } = require('../runtime/clock.js')
 const { track, untrack } = require('./finalization.js')
 const engine = require('../binding/engine.js')
 const { LockLostError } = require('../errors.js')
+const { INSPECT, inspectAs } = require('../format/inspect.js')
 const { MIN_TTL } = require('../config/options.js')
 
 /** @typedef {import('../binding/protocol.js').End} End */
@@ -241,6 +242,13 @@ class Lock {
       () => {},
       () => {},
     )
+  }
+
+  /** @param {Parameters<typeof inspectAs>[2]} args */
+  [INSPECT](...args) {
+    const { resource, state, fencingToken } = this
+    const data = Object.entries(this).filter(([, value]) => typeof value !== 'function')
+    return inspectAs('Lock', { resource, state, fencingToken, ...Object.fromEntries(data) }, args)
   }
 
   /** Subscribes to revocations, through a new locker if the client was closed and reopened. */

@@ -1,9 +1,11 @@
 'use strict'
 
-const { contextBoundController } = require('./abort.js')
 const { callbackOrPromise, assertCallback } = require('./callback.js')
 const { Acquire } = require('./calls.js')
 const { OPERATIONS } = require('../binding/protocol.js')
+const { LockGroup, largest } = require('./lock-group.js')
+const option = require('../config/options.js')
+const { INSPECT, inspectAs } = require('../format/inspect.js')
 const { describeValue } = require('../format/redact.js')
 
 /**
@@ -35,7 +37,7 @@ class MultiAcquire extends Acquire {
   }
 
   /** @param {string} text   `id:attempts:token` for each lock; for a plain acquire, the id alone */
-  granted(text, attempts, waited, token) {
+  granted(text, attempts, waited, token, watcher) {
     const grants =
       this.resource.length === 1
         ? [[text, attempts, token]]
@@ -45,8 +47,9 @@ class MultiAcquire extends Acquire {
       return Object.assign(one, { locker: this.locker, key: this.key[at], name: this.#names[at] })
     })
     const locks = grants.map(([id, attempts, token], at) => {
-      return this.#each[at].granted(id, Number(attempts), waited, Number(token))
+      return this.#each[at].lockOf(id, Number(attempts), waited, Number(token))
     })
+    this.holder?.granted(locks, watcher)
     return new LocksTogether(locks, waited)
   }
 
@@ -61,13 +64,8 @@ class MultiAcquire extends Acquire {
   }
 }
 
-/** Ordered from best to worst. A multi-lock has the worst state of its locks. */
-const STATES = ['held', 'suspect', 'released', 'lost']
-
 /** The lock object for several locks that were acquired together. */
-class LocksTogether {
-  #controller
-
+class LocksTogether extends LockGroup {
   // Like the methods of a single lock, these also work unbound.
 
   release = (callback) => {
@@ -85,7 +83,7 @@ class LocksTogether {
    * @param {number} waited   how long it took to acquire all of them, in milliseconds
    */
   constructor(locks, waited) {
-    this.locks = locks
+    super(locks)
     this.owner = locks[0].owner
     this.acquiredOnAttempt = largest(locks.map((lock) => lock.acquiredOnAttempt))
     this.acquireDelay = waited
@@ -99,30 +97,6 @@ class LocksTogether {
     return this.locks.map((lock) => lock.key)
   }
 
-  /**
-   * For sequentially acquired locks, only the largest token exceeds those of all earlier holders.
-   */
-  get fencingToken() {
-    const tokens = this.locks.map((lock) => lock.fencingToken)
-    return tokens.includes(undefined) ? undefined : largest(tokens)
-  }
-
-  get remaining() {
-    return -largest(this.locks.map((lock) => -lock.remaining))
-  }
-
-  get state() {
-    return STATES[largest(this.locks.map((lock) => STATES.indexOf(lock.state)))]
-  }
-
-  get signal() {
-    this.#controller ??= this.#watch()
-    // The signals of the individual locks are up to date even after the event loop was blocked.
-    const lost = this.locks.find((lock) => lock.signal.aborted)
-    if (lost) this.#controller.abort(lost.signal.reason)
-    return this.#controller.signal
-  }
-
   [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
     return this.release().then(
       () => {},
@@ -130,18 +104,10 @@ class LocksTogether {
     )
   }
 
-  #watch() {
-    const controller = contextBoundController()
-    for (const { signal } of this.locks) {
-      signal.addEventListener('abort', () => controller.abort(signal.reason), { once: true })
-    }
-    return controller
+  [INSPECT](...args) {
+    const { resource, state, fencingToken, owner } = this
+    return inspectAs('Locks', { resource, state, fencingToken, owner }, args)
   }
-}
-
-/** The maximum of an array of any length. `Math.max` accepts only some ten thousand arguments. */
-function largest(numbers) {
-  return numbers.reduce((one, other) => Math.max(one, other))
 }
 
 /** Waits for all, then fails if one failed; otherwise returns whether all are `true`. */
@@ -158,6 +124,18 @@ function settled(promises) {
   return Promise.all(Array.from(promises, (promise) => Promise.resolve(promise).catch(() => {})))
 }
 
+/**
+ * Validates a multi-lock, and returns its options with `inTurn`. Shared locks and permits can only
+ * be acquired sequentially, not atomically.
+ */
+function checkMultiLock(resources, options, inTurn = false) {
+  checkResources(resources)
+  if (!option.boolean('inTurn', inTurn) && options.lockMode !== option.EXCLUSIVE) {
+    throw new TypeError('Expected `mode` and `permits` for several resources only with `inTurn`')
+  }
+  return { ...options, inTurn }
+}
+
 /** Throws a `TypeError` unless these are distinct names. */
 function checkResources(resources) {
   const expected = 'Expected the resources to be distinct names'
@@ -169,4 +147,4 @@ function checkResources(resources) {
   if (names.size < resources.length) throw new TypeError(`${expected}; got a duplicate`)
 }
 
-module.exports = { MultiAcquire, all, checkResources, settled }
+module.exports = { MultiAcquire, all, checkMultiLock, settled }

@@ -5,7 +5,13 @@
 // Node loads this lazily, which takes 0.7 ms. Load it now, so that the first waiter is not delayed.
 const { performance } = require('node:perf_hooks')
 // Not the globals: under Jest with jsdom, those are the browser's.
-const { clearInterval, setImmediate, setInterval, setTimeout } = require('node:timers')
+const {
+  clearInterval,
+  clearTimeout,
+  setImmediate,
+  setInterval,
+  setTimeout,
+} = require('node:timers')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { runInThisContext } = require('node:vm')
 
@@ -20,6 +26,7 @@ const isNativeImmediate = /\bnew Immediate\b/.test(setImmediate)
  */
 module.exports = {
   clearInterval,
+  clearTimeout,
   // Jest gives each test file its own `process` and `Date`, which may already be fakes.
   Date: runInThisContext('Date'),
   nextTick: runInThisContext('process.nextTick'),

@@ -1,27 +1,33 @@
+// @ts-check
 'use strict'
+
+// The objects that the callbacks of `request` and `lead` receive.
+
+const { INSPECT, inspectAs } = require('../format/inspect.js')
+const { LockGroup } = require('../operations/lock-group.js')
+
+/** @typedef {import('./loss-monitor.js').LossMonitor} LossMonitor */
 
 /** Prevents programs from calling the constructor. */
 const CONSTRUCTOR_KEY = Symbol('made by request')
 
-/**
- * The lock passed to the callback of `request`: the web's `Lock`, plus the members of a distributed
- * lock.
- */
+/** The web's `Lock`, plus the members of a distributed lock. */
 class WebLock {
-  /** The class name in the Web Locks API. */
-  static name = 'Lock'
-
-  #name
-  #mode
-  #lock
   #monitor
+  #mode
+  #signalSource
 
-  constructor(key, name, mode, lock, monitor) {
+  /**
+   * @param {symbol} key
+   * @param {LossMonitor} monitor
+   * @param {string} mode
+   * @param {{ signal: AbortSignal }} signalSource
+   */
+  constructor(key, monitor, mode, signalSource) {
     if (key !== CONSTRUCTOR_KEY) throw new TypeError('Illegal constructor')
-    this.#name = name
-    this.#mode = mode
-    this.#lock = lock
     this.#monitor = monitor
+    this.#mode = mode
+    this.#signalSource = signalSource
     // `extend` also works unbound, as on any other lock.
     Object.defineProperty(this, 'extend', {
       value: this.extend.bind(this),
@@ -30,13 +36,8 @@ class WebLock {
     })
   }
 
-  /** @internal */
-  static of(name, mode, lock, monitor) {
-    return new WebLock(CONSTRUCTOR_KEY, name, mode, lock, monitor)
-  }
-
   get name() {
-    return this.#name
+    return this.#monitor.name
   }
 
   get mode() {
@@ -44,24 +45,32 @@ class WebLock {
   }
 
   get fencingToken() {
-    return this.#lock.fencingToken
+    return this.#monitor.lock.fencingToken
   }
 
   get remaining() {
-    return this.#lock.remaining
+    return this.#monitor.lock.remaining
   }
 
   get state() {
     // Rust drops its record after the request has ended, so the monitor remembers a loss.
-    return ['gone', 'over'].includes(this.#monitor.how) ? 'lost' : this.#lock.state
+    const { how, lock } = this.#monitor
+    return how === undefined || how === 'released' ? lock.state : 'lost'
   }
 
   get signal() {
-    return this.#monitor.signal
+    return this.#signalSource.signal
   }
 
+  /** @param {number} milliseconds */
   extend(milliseconds) {
-    return this.#lock.extend(milliseconds)
+    return this.#monitor.lock.extend(milliseconds)
+  }
+
+  /** @param {Parameters<typeof inspectAs>[2]} args */
+  [INSPECT](...args) {
+    const { name, mode, state, fencingToken } = this
+    return inspectAs('Lock', { name, mode, state, fencingToken }, args)
   }
 }
 
@@ -69,6 +78,43 @@ for (const name of ['name', 'mode', 'fencingToken', 'remaining', 'state', 'signa
   Object.defineProperty(WebLock.prototype, name, { enumerable: true })
 }
 
+// The class name in the Web Locks API.
+Object.defineProperty(WebLock, 'name', { value: 'Lock' })
 Object.defineProperty(WebLock.prototype, Symbol.toStringTag, { value: 'Lock', configurable: true })
 
-module.exports = { WebLock }
+/** The locks of a request for a list of names. */
+class WebLocks extends LockGroup {
+  /** @param {WebLock[]} locks */
+  constructor(locks) {
+    super(locks)
+    this.names = locks.map((lock) => lock.name)
+  }
+
+  /** @param {Parameters<typeof inspectAs>[2]} args */
+  [INSPECT](...args) {
+    const { names, state, fencingToken } = this
+    return inspectAs('Locks', { names, state, fencingToken }, args)
+  }
+}
+
+/**
+ * @param {LossMonitor} monitor
+ * @param {string} mode
+ * @param {{ signal: AbortSignal }} [signalSource]   for a signal that also aborts for other reasons than a loss
+ */
+function webLock(monitor, mode, signalSource = monitor) {
+  return new WebLock(CONSTRUCTOR_KEY, monitor, mode, signalSource)
+}
+
+/**
+ * The argument of the callback of `request`.
+ *
+ * @param {import('./options.js').Request} request
+ * @param {LossMonitor[]} monitors   one for each name
+ */
+function argumentFor({ name, mode }, monitors) {
+  if (typeof name === 'string') return webLock(monitors[0], mode)
+  return new WebLocks(monitors.map((monitor) => webLock(monitor, mode)))
+}
+
+module.exports = { argumentFor, webLock }

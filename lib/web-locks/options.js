@@ -1,34 +1,62 @@
+// @ts-check
 'use strict'
+
+// Validates the arguments of `request`.
 
 const option = require('../config/options.js')
 const { describeValue } = require('../format/redact.js')
+const { limitError } = require('../operations/limits.js')
+const { checkMultiLock } = require('../operations/multi-lock.js')
+const { encode } = require('./name.js')
 
-const OPTIONS = ['mode', 'ifAvailable', 'steal', 'signal']
-const EXTRA_OPTIONS = ['permits', 'owner', 'ttl', 'retryDelay', 'timeout', 'maxHold']
+/** @typedef {import('../api/manager.js').Manager} Manager */
 
 /**
- * Validates the options of a request. The standard options are converted and checked as the Web
- * Locks specification requires, and our own as in `acquire`.
- *
- * @param {import('../api/manager.js').Manager} manager
- * @param {any} options
+ * @typedef {object} Request   the validated arguments of a request, without its callback
+ * @property {string | string[]} name
+ * @property {string | string[]} resource   the name as written in Redis
+ * @property {'exclusive' | 'shared'} mode   a semaphore counts as `shared`
+ * @property {number | undefined} permits
+ * @property {boolean} ifAvailable
+ * @property {string} owner
+ * @property {import('../binding/submission-queue.js').AcquireOptions} options
+ * @property {boolean} [isCampaign]   whether `lead` makes the request
  */
-function requestOptions(manager, options) {
-  if (options === undefined || options === null) options = {}
-  if (typeof options !== 'object' && typeof options !== 'function') {
-    throw new TypeError(`Expected \`options\` to be an object; got ${typeof options}`)
-  }
+
+const STANDARD_OPTIONS = ['mode', 'ifAvailable', 'steal', 'signal']
+const OPTIONS = [
+  ...STANDARD_OPTIONS,
+  'permits',
+  'owner',
+  'ttl',
+  'retryDelay',
+  'timeout',
+  'minHold',
+  'maxHold',
+  'maxStall',
+  'inTurn',
+]
+
+/**
+ * The standard options are converted and checked as the Web Locks specification requires, and our
+ * own as in `acquire`.
+ *
+ * @param {Manager} manager
+ * @param {string | string[]} name
+ * @param {any} given   the options
+ * @returns {Request}
+ */
+function parseRequest(manager, name, given) {
+  given = optionsObject(given)
   // Read in this order, as the web does.
-  const ifAvailable = !!options.ifAvailable
-  const givenMode = options.mode
+  const ifAvailable = !!given?.ifAvailable
+  const givenMode = given?.mode
   const mode = modeOf(givenMode)
-  const signal = option.signal(options.signal)
-  const steal = !!options.steal
-  option.assertKnownOptions('request', [...OPTIONS, ...EXTRA_OPTIONS], options, manager)
-  const { permits, owner = '', ttl, retryDelay, timeout, maxHold } = options
-  if (typeof owner !== 'string') {
-    throw new TypeError(`Expected \`owner\` to be a string; got ${describeValue(owner)}`)
-  }
+  const signal = option.signal(given?.signal)
+  const steal = !!given?.steal
+  if (given !== undefined) option.assertKnownOptions('request', OPTIONS, given, manager)
+  const permits = given?.permits
+  const owner = ownerOf(manager, given?.owner)
 
   if (steal && ifAvailable) throw notSupported('`steal` and `ifAvailable` exclude each other')
   if (steal && mode !== 'exclusive') throw notSupported("`steal` requires `mode: 'exclusive'`")
@@ -39,14 +67,35 @@ function requestOptions(manager, options) {
   if (isLimited && (steal || givenMode !== undefined)) {
     throw notSupported(`\`${steal ? 'steal' : 'mode'}\` and \`permits\` exclude each other`)
   }
-  const maxRetries = ifAvailable ? 0 : -1
-  const ours = { ttl, retryDelay, maxRetries, timeout, autoExtend: true, maxHold, signal }
-  const resolved = manager.requestOf({ ...ours, permits, mode: isLimited ? undefined : mode })
-  const request = steal ? { ...resolved, lockMode: option.STEAL } : resolved
-  // A semaphore is reported as a shared lock with a limited number of holders.
-  return { mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, request }
+  const lockMode = steal ? option.STEAL : option.lockMode(isLimited ? undefined : mode, permits)
+  let options = manager.options.forRequest(given, ifAvailable, lockMode, signal)
+  const resource = resourceOf(manager, name, owner)
+  if (typeof name !== 'string') {
+    if (steal) throw notSupported('`steal` takes one name, not a list')
+    options = checkMultiLock(resource, options, given?.inTurn)
+  }
+  return { name, resource, mode: isLimited ? 'shared' : mode, permits, ifAvailable, owner, options }
 }
 
+/**
+ * @param {unknown} options
+ * @returns {any} `undefined` if there are none
+ */
+function optionsObject(options) {
+  if (options === undefined || options === null) return undefined
+  if (typeof options === 'object' || typeof options === 'function') return options
+  throw new TypeError(`Expected \`options\` to be an object; got ${typeof options}`)
+}
+
+/**
+ * @param {Manager} manager
+ * @param {unknown} owner
+ */
+function ownerOf(manager, owner) {
+  return owner === undefined ? manager.options.defaultOwner() : option.owner('owner', owner)
+}
+
+/** @param {unknown} mode */
 function modeOf(mode) {
   if (mode === undefined) return 'exclusive'
   const text = `${mode}`
@@ -54,8 +103,39 @@ function modeOf(mode) {
   throw new TypeError(`Expected \`mode\` to be 'exclusive' or 'shared'; got ${describeValue(text)}`)
 }
 
+/**
+ * The name or names as written in Redis. Throws a `RangeError` if they exceed a limit before or
+ * after they are encoded.
+ *
+ * @param {Manager} manager
+ * @param {string | string[]} name
+ * @param {string} owner
+ */
+function resourceOf(manager, name, owner) {
+  const tooLarge = limitError(manager, name, owner)
+  if (tooLarge) throw tooLarge
+  const resource = typeof name === 'string' ? encodeName(name) : name.map(encodeName)
+  const tooLargeEncoded = resource !== name && limitError(manager, resource, owner)
+  if (tooLargeEncoded) throw tooLargeEncoded
+  return resource
+}
+
+/** @param {string} name   in a list, an entry of another type is left to `checkMultiLock` */
+function encodeName(name) {
+  if (typeof name !== 'string') return name
+  if (name.startsWith('-')) throw notSupported("a name must not start with '-'")
+  return encode(name)
+}
+
+/** @param {unknown} callback */
+function assertFunction(callback) {
+  if (typeof callback === 'function') return
+  throw new TypeError(`Expected the callback to be a function; got ${describeValue(callback)}`)
+}
+
+/** @param {string} message */
 function notSupported(message) {
   return new DOMException(message, 'NotSupportedError')
 }
 
-module.exports = { notSupported, requestOptions }
+module.exports = { assertFunction, notSupported, optionsObject, ownerOf, parseRequest, resourceOf }

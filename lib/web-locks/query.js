@@ -5,7 +5,7 @@ const { dispatch } = require('../operations/dispatch.js')
 const engine = require('../binding/engine.js')
 const { limitError } = require('../operations/limits.js')
 const { List, Query } = require('../operations/inspections.js')
-const { decode, encode } = require('./name.js')
+const { decode } = require('./name.js')
 
 /** Matches our auxiliary keys, which the scan also finds if the key prefix is empty. */
 const AUXILIARY_KEY = /^dist-lock:(?:fence$|fence:\{|queue:[{#:?])/
@@ -26,8 +26,11 @@ async function query(manager, prefix = '') {
   const tooLarge = limitError(manager, prefix)
   if (tooLarge) throw tooLarge
   // Requests made before the query are included, even if the query overtakes them.
-  const before = [...manager.requests].filter(({ name }) => name.startsWith(prefix))
-  const waited = new Set(before.filter(({ lock, ifAvailable }) => !lock && !ifAvailable))
+  // A request for a list of names waits for only one of them at a time, so only Redis lists it.
+  const before = [...manager.requests].filter(
+    ({ request: { name } }) => typeof name === 'string' && name.startsWith(prefix),
+  )
+  const waited = new Set(before.filter(({ lock, request }) => !lock && !request.ifAvailable))
   const nameOf = (key) => decode(key.slice(call.name.length - prefix.length))
   const { snapshot, positions, add } = collect(nameOf)
   const call = new Query(manager, prefix, add)
@@ -38,17 +41,18 @@ async function query(manager, prefix = '') {
   const isHere = ({ locker }) =>
     locker && (locker === call.locker || engine.client(locker.number, manager.number) === clientId)
   // The manager's `keyPrefix` may also have changed since a request.
-  const hasPrefix = ({ name, call }) => call.key === manager.keyOf(encode(name))
+  const hasPrefix = ({ request, call }) => call.key === manager.keyOf(request.resource)
   const requests = before.filter((request) => isHere(request.call) && hasPrefix(request))
   await completed
   sort(snapshot)
   const missing = await missingOf(snapshot, clientId, requests, (request) => {
     return waited.has(request) && manager.requests.has(request)
   })
-  for (const { name, mode, permits, owner, call } of missing) {
+  for (const { request, startedAt } of missing) {
+    const { name, mode, permits, owner } = request
     const info = { name, mode, clientId, owner }
     if (permits !== undefined) info.permits = permits
-    const age = Math.floor(performance.now() - call.startedAt)
+    const age = Math.floor(performance.now() - startedAt)
     snapshot.pending.push({ ...info, position: increment(positions, name), age })
   }
   return snapshot
@@ -136,16 +140,17 @@ async function missingOf({ held, pending }, clientId, requests, waits) {
     const waiting = count(pending.filter(isOurs))
     /** This manager's locks in the snapshot that have not been matched to a request. */
     const unmatched = new Map(held.filter(isOurs).map((info) => [identityOf(info), info.name]))
-    const missing = requests.filter((request) => {
-      const { name, mode, owner, lock } = request
+    const missing = requests.filter((active) => {
+      const { lock } = active
+      const { name, mode, owner } = active.request
       const isListed =
         lock && unmatched.delete(identityOf({ name, owner, fencingToken: lock.fencingToken }))
       const wasGranted = isListed || lock?.fencingToken < tokens.get(name)
-      return !wasGranted && waits(request) && !decrement(waiting, `${mode} ${name}`)
+      return !wasGranted && waits(active) && !decrement(waiting, `${mode} ${name}`)
     })
     // An unmatched lock may belong to a request whose grant is still in transit.
     const granted = new Set(unmatched.values())
-    const mayHold = ({ name, lock }) => !lock && granted.has(name)
+    const mayHold = ({ request, lock }) => !lock && granted.has(request.name)
     if (!missing.some(mayHold) || performance.now() > limit) return missing
     await sleep(1)
   }

@@ -4,7 +4,8 @@
 //! expires before the key does in Redis.
 //!
 //! [`state`] is the state machine of one lease, [`expiry`] computes its expiry bounds, and
-//! [`table`] keeps the leases of all locks and schedules their renewal.
+//! [`table`] keeps the leases of all locks and schedules their renewal. [`min_hold`] and [`stall`]
+//! are the parts of a lease for the options `minHold` and `maxStall`.
 
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use crate::backend::Token;
 use crate::clock::BootInstant;
 
 pub mod expiry;
+pub mod min_hold;
+pub mod stall;
 pub mod state;
 pub mod table;
 

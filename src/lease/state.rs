@@ -15,6 +15,10 @@
 //! 6. **Revocation.** A "not held" reply ends the lease, unless our own release may have caused it.
 //! 7. **Renewals never shorten.** A renewal may run after a longer extension, so it only sets a
 //!    minimum TTL. A TTL is shortened again only if the holder has shortened it.
+//! 8. **Minimum hold.** No TTL update and no release lets the key expire before the minimum hold
+//!    time has passed (`min_hold.rs`). So the lease lasts at least that long.
+//! 9. **Stall.** No renewal is sent while the holder's event loop has hung for longer than its
+//!    limit (`stall.rs`). The lease is not ended for that: it expires unless the event loop resumes.
 //!
 //! These invariants assume a backend that loses no writes. After a failover,
 //! [`Lease::finish_check`] applies what the new primary reports; `tests/core/watch.rs` tests that
@@ -23,6 +27,8 @@
 use std::time::Duration;
 
 use super::expiry::{ExpiryBounds, Purpose, TtlUpdate};
+use super::min_hold::MinHold;
+use super::stall::StallCheck;
 use super::{Grant, validity};
 use crate::clock::BootInstant;
 use crate::error::Result;
@@ -87,7 +93,31 @@ pub enum End {
     /// The backend reports that the lock is no longer ours: it has another holder, or none.
     Revoked,
     /// The lease ran out.
-    Expired,
+    Expired(Expiry),
+}
+
+/// Why a lease ran out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Expiry {
+    /// It was not renewed or extended in time.
+    Ttl,
+    /// Renewal reached its deadline.
+    MaxHold,
+    /// Renewal was paused, because the holder's event loop hung.
+    MaxStall,
+    /// The holder had begun a release in time, but its reply had not arrived.
+    DuringRelease,
+}
+
+/// What a release sends to the backend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReleaseAction {
+    /// Delete the lock.
+    Delete,
+    /// Set the TTL to what is left of this minimum hold time.
+    Expire(MinHold),
+    /// Nothing: an earlier release has left the lock to expire.
+    Skip,
 }
 
 /// A holder check in flight, which reads the lock from the backend.
@@ -123,6 +153,9 @@ pub struct Lease {
     releases: u32,
     /// How the lease ended. Set when the end is first observed, and never changed.
     ended: Option<End>,
+    /// Boxed like `stall`, because few locks have one.
+    min_hold: Option<Box<MinHold>>,
+    stall: Option<Box<StallCheck>>,
 }
 
 impl Lease {
@@ -140,12 +173,15 @@ impl Lease {
             failed: None,
             releases: 0,
             ended: None,
+            min_hold: None,
+            stall: None,
         }
     }
 
     /// When the lease expires, unless it ends earlier.
     pub fn valid_until(&self) -> BootInstant {
-        self.expiry.earliest(|update| validity(update.ttl))
+        let until = self.expiry.earliest(|update| validity(update.ttl));
+        self.min_hold.as_ref().map_or(until, |min_hold| until.max(min_hold.valid_until))
     }
 
     /// The remaining validity; zero once the lease has ended or a release has begun.
@@ -156,7 +192,7 @@ impl Lease {
     /// The state of the lock at `now`.
     pub fn state(&self, now: BootInstant) -> State {
         match self.ended {
-            Some(End::Revoked | End::Expired) => State::Lost,
+            Some(End::Revoked | End::Expired(_)) => State::Lost,
             Some(End::Released) => State::Released,
             None if self.releases > 0 => State::Released,
             None if self.valid_until() <= now => State::Lost,
@@ -211,9 +247,23 @@ impl Lease {
     /// run out. This also applies during a release, so that watchers need not wait for the reply.
     pub fn is_held(&mut self, now: BootInstant) -> bool {
         if self.ended.is_none() && self.valid_until() <= now {
-            self.end(End::Expired);
+            self.end(End::Expired(self.expiry_reason()));
         }
         self.ended.is_none()
+    }
+
+    fn expiry_reason(&self) -> Expiry {
+        // TTLs are rounded down to whole milliseconds.
+        let key_expiry = self.expiry.earliest(|update| update.ttl) + Duration::from_millis(1);
+        if self.releases > 0 {
+            Expiry::DuringRelease
+        } else if self.is_paused() {
+            Expiry::MaxStall
+        } else if self.renewal_ends().is_some_and(|deadline| deadline <= key_expiry) {
+            Expiry::MaxHold
+        } else {
+            Expiry::Ttl
+        }
     }
 
     /// Ends the lease. If it has already ended, the first reason is kept.
@@ -241,15 +291,24 @@ impl Lease {
         if check.known_since == self.known_since() && now + left < self.valid_until() {
             self.expiry.shorten(check.sent_at + left);
             self.outlasts_renewal &= self.renewal_ends_before(check.sent_at + left);
+            if let Some(min_hold) = &mut self.min_hold {
+                min_hold.valid_until = min_hold.valid_until.min(check.sent_at + validity(left));
+            }
         }
     }
 
     /// Records the start of a release; from now on the lock may have a new holder. A lease that has
     /// already expired counts as lost.
-    pub fn releasing(&mut self, now: BootInstant) {
+    pub fn releasing(&mut self, now: BootInstant) -> ReleaseAction {
         self.is_held(now);
+        let action = match self.running_min_hold(now) {
+            None => ReleaseAction::Delete,
+            Some(_) if self.state(now) == State::Released => return ReleaseAction::Skip,
+            Some(min_hold) => ReleaseAction::Expire(min_hold),
+        };
         self.releases += 1;
         self.is_stopped = true;
+        action
     }
 
     /// Applies the outcome of a release. Without a reply, the release continues in the background,
@@ -300,7 +359,8 @@ impl Lease {
     /// When the next TTL update is due, if any. It is due early if the expiry is uncertain.
     pub fn next(&self) -> Option<BootInstant> {
         let unsure = self.expiry.unsure_until(self.ttl).filter(|_| self.is_open());
-        if self.expiry.renewing_since().is_some() || !(unsure.is_some() || self.is_renewed()) {
+        let is_wanted = (unsure.is_some() || self.is_renewed()) && !self.is_paused();
+        if self.expiry.renewing_since().is_some() || !is_wanted {
             return None;
         }
         // Renewals near the deadline have shrinking TTLs, but must not become more frequent.
@@ -326,7 +386,7 @@ impl Lease {
             self.renewed_until = None;
             return None;
         }
-        let is_wanted = self.is_expiry_uncertain() || self.is_renewed();
+        let is_wanted = (self.is_expiry_uncertain() || self.is_renewed()) && !self.is_paused();
         let corrects = self.expiry.may_exceed(self.ttl, self.extended);
         let purpose = if corrects { Purpose::Corrects } else { Purpose::Renews };
         is_wanted.then(|| self.expiry.sending(ttl, now, purpose))
@@ -371,6 +431,52 @@ impl Lease {
             (self.extended, self.ttl) = (update.number, update.ttl);
             self.outlasts_renewal = self.renewal_ends_before(update.sent_at + update.ttl);
         }
+    }
+}
+
+/// The minimum hold time.
+impl Lease {
+    /// Sets the minimum hold time. `None` removes it, so that a rollback deletes the lock at once.
+    pub fn set_min_hold(&mut self, min_hold: Option<MinHold>) {
+        self.min_hold = min_hold.map(Box::new);
+    }
+
+    /// Moves the end of the minimum hold time to `until`. The next TTL update applies it.
+    pub fn prolong_min_hold(&mut self, until: BootInstant) {
+        if let Some(min_hold) = &mut self.min_hold {
+            min_hold.until = min_hold.until.max(until);
+        }
+    }
+
+    /// The shortest TTL that may be sent at `now`; zero once the minimum hold time has passed.
+    pub fn min_ttl(&self, now: BootInstant) -> Duration {
+        self.running_min_hold(now).map_or(Duration::ZERO, |min_hold| min_hold.left(now))
+    }
+
+    fn running_min_hold(&self, now: BootInstant) -> Option<MinHold> {
+        let min_hold = **self.min_hold.as_ref()?;
+        (now < min_hold.until && self.ended != Some(End::Revoked)).then_some(min_hold)
+    }
+}
+
+/// The stall limit.
+impl Lease {
+    /// Applies a check of the holder's event loop, which pauses or resumes renewal.
+    pub fn stall_checked(&mut self, check: StallCheck) {
+        **self.stall.get_or_insert_with(|| Box::new(check)) = check;
+    }
+
+    /// When the holder's event loop must be checked next, if at all.
+    pub fn next_stall_check(&self) -> Option<BootInstant> {
+        let check = self.stall.as_ref()?;
+        match self.is_paused() {
+            true => Some(check.next_while_paused(self.ttl)),
+            false => Some(check.next_before(self.next()?)),
+        }
+    }
+
+    fn is_paused(&self) -> bool {
+        self.stall.as_ref().is_some_and(|check| check.is_exceeded()) && self.is_renewed()
     }
 }
 

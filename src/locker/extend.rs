@@ -61,7 +61,12 @@ pub struct PendingExtend<'a, B: Backend> {
 impl<B: Backend> PendingExtend<'_, B> {
     /// Sends the update. Returns whether it was executed and the lease is still valid.
     pub async fn execute(mut self, new_ttl: Ttl) -> Result<bool> {
-        let sent = self.update.map_or_else(BootInstant::now, |update| update.sent_at);
+        let (sent, new_ttl) = match self.update {
+            Some(TtlUpdate { sent_at, .. }) => {
+                (sent_at, new_ttl.at_least(self.leases.min_ttl(self.id, sent_at)))
+            }
+            None => (BootInstant::now(), new_ttl),
+        };
         // If the id was exposed, another process may have extended the lock too, and rely on that.
         let rolls_back = self.leases.is_scoped(self.id);
         let result = self.waiters.extend(self.key, self.id, new_ttl, sent).await;

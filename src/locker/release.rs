@@ -3,18 +3,20 @@
 //! Invariant: a release whose first reply was lost never returns "not held". The retry finds no
 //! lock, and cannot know whether the first attempt released it. So the call fails with
 //! `ERR_LOCK_UNKNOWN`, although the lock is certainly no longer ours.
+//!
+//! Before its [minimum hold time](crate::lease::min_hold) has passed, a release only sets the TTL.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all};
 use tokio::runtime::Handle;
 
 use super::{Lock, Locker};
-use crate::backend::{Backend, SharedStr, Waiter};
+use crate::backend::{Backend, SharedStr, Ttl, Waiter};
 use crate::clock::BootInstant;
 use crate::error::{Error, Result};
-use crate::lease::state::{Lease, UpdateOutcome};
+use crate::lease::state::{Lease, ReleaseAction, UpdateOutcome};
 use crate::lease::table::{End, LeaseSummary, OnEnd};
 use crate::retry::Failure;
 use crate::retry::{MAX_ROLLBACK_TIME, Rollback};
@@ -35,9 +37,13 @@ impl<B: Backend> Locker<B> {
         key: &SharedStr,
         id: &SharedStr,
     ) -> Result<Option<LeaseSummary>> {
-        self.leases().with_lease(key, id, Lease::releasing);
+        let action = self.leases().with_lease(key, id, Lease::releasing);
+        let action = action.unwrap_or(ReleaseAction::Delete);
+        if action == ReleaseAction::Skip {
+            return Ok(None);
+        }
         let pending = PendingRelease { locker: self, key, id, order: next_sequence() };
-        let result = match self.release_with_retries(key, id, pending.order).await {
+        let result = match self.release_with_retries(key, id, action, pending.order).await {
             Err(error) if error.is_retryable() => return Err(error),
             result => result,
         };
@@ -61,6 +67,7 @@ impl<B: Backend> Locker<B> {
         &self,
         key: &SharedStr,
         id: &SharedStr,
+        action: ReleaseAction,
         order: Sequence,
     ) -> Result<bool> {
         let mut budget = self.retry_budget();
@@ -70,13 +77,26 @@ impl<B: Backend> Locker<B> {
             let start = || self.waiters.callers.start_rollback(key, order);
             pending.get_or_insert_with(start).failed(failure.clone());
         };
-        let release = || self.waiters.release(key, id);
+        let release = || match action {
+            ReleaseAction::Expire(min_hold) if !min_hold.until.has_passed() => {
+                let now = BootInstant::now();
+                let ttl = Ttl::Exactly(min_hold.left(now).as_millis().max(1) as f64);
+                Either::Left(self.waiters.extend(key, id, ttl, now))
+            }
+            _ => Either::Right(self.waiters.release(key, id)),
+        };
         let result = budget.retry_with(release, block_later_calls).await;
         match budget.error() {
             // An earlier attempt got no reply, and may have released the lock.
             Some(error @ Error::Unknown(_)) if result != Ok(true) => Err(error),
             _ => result,
         }
+    }
+
+    /// Releases a lock that its caller never received, regardless of its minimum hold time.
+    pub async fn release_unused(&self, key: &SharedStr, id: &SharedStr) -> Result<bool> {
+        self.leases().with_lease(key, id, |lease, _| lease.set_min_hold(None));
+        self.release(key, id).await
     }
 
     /// Whether the lease of a lock has expired by `now`, when its caller is about to receive it.
@@ -117,7 +137,7 @@ impl<B: Backend> Locker<B> {
         let runtime = Handle::try_current();
         Box::new(move |end| {
             let _entered = runtime.as_ref().map(Handle::enter);
-            if let Some(waiters) = waiters.upgrade().filter(|_| end != End::Expired) {
+            if let Some(waiters) = waiters.upgrade().filter(|_| !matches!(end, End::Expired(_))) {
                 waiters.roll_back(&key, waiter, true);
             }
         })

@@ -29,7 +29,7 @@ use crate::diagnostics;
 use crate::diagnostics::Warning;
 use crate::error::Result;
 use crate::lease::expiry::Purpose;
-use crate::lease::table::{Due, End, Leases, RENEWAL_BATCH};
+use crate::lease::table::{Due, End, Expiry, Leases, RENEWAL_BATCH};
 use crate::task::sleep_until_some;
 use crate::waiters::Waiters;
 
@@ -106,7 +106,7 @@ async fn subscribe_to_revocations<B: Backend>(leases: &Leases, waiters: &Waiters
 pub async fn expire_detached(leases: Arc<Leases>, id: SharedStr) {
     while let Some(left) = leases.validity(&id) {
         if left.is_zero() {
-            leases.end(&id, End::Expired)
+            leases.end(&id, End::Expired(Expiry::Ttl))
         } else {
             sleep(left.min(CLOCK_CHECK_INTERVAL)).await
         }

@@ -26,7 +26,7 @@ use crate::backend::redis::handshake::credentials::{Login, PeerCertificate};
 use crate::diagnostics;
 use crate::diagnostics::{DiagnosticsSink, Event, Warning};
 use crate::error::{Cause, Error, Result};
-use crate::lease::table::End;
+use crate::lease::table::OnEnd;
 use crate::locker::delivery::Delivery;
 use crate::task::lock;
 
@@ -46,6 +46,7 @@ pub struct CompletionQueue {
     pending: AtomicU32,
     /// Notified when the last call of a closed environment has completed.
     idle: Notify,
+    next_watcher: AtomicU32,
 }
 
 #[derive(Default)]
@@ -102,6 +103,7 @@ impl CompletionQueue {
             contents: Mutex::default(),
             pending: AtomicU32::new(0),
             idle: Notify::new(),
+            next_watcher: AtomicU32::new(0),
         };
         queue.keep_alive(env, false);
         let queue = Arc::new(queue);
@@ -110,10 +112,27 @@ impl CompletionQueue {
         queue
     }
 
-    /// Notifies the JavaScript watcher with this `number` that its lease has ended.
-    pub fn ended(self: &Arc<Self>, number: u32, end: End) {
-        let completion = Completion { call: number, outcome: Outcome::Ended(end) };
-        self.post(lock(&self.contents), completion);
+    /// Reserves `count` consecutive numbers for watchers, and returns the first. Only the env's own
+    /// thread calls this.
+    pub fn reserve_watchers(&self, count: u32) -> u32 {
+        // Wraps within V8's small integers, which are the fastest keys.
+        let first = self.next_watcher.load(Ordering::Relaxed) % (1 << 30);
+        self.next_watcher.store(first + count, Ordering::Relaxed);
+        first
+    }
+
+    /// A watcher that reports the end of its lease to JavaScript under this `number`.
+    pub fn watcher(self: &Arc<Self>, number: u32) -> OnEnd {
+        let queue = self.clone();
+        Box::new(move |end| {
+            let completion = Completion { call: number, outcome: Outcome::Ended(end) };
+            queue.post(lock(&queue.contents), completion);
+        })
+    }
+
+    /// Makes JavaScript drain the queue, even if it is empty.
+    pub fn wake(&self) {
+        self.waker.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }
 
     /// Records that JavaScript is waiting for `count` more calls.
@@ -301,14 +320,11 @@ impl CompletionQueue {
             return;
         }
         let queue = self.clone();
-        let wake = move || {
-            queue.waker.call((), ThreadsafeFunctionCallMode::NonBlocking);
-        };
         match runtime::handle() {
             // The task runs after all tasks that are ready now, so the replies from one socket read
             // cause a single wake-up.
-            Some(runtime) => drop(runtime.spawn(async move { wake() })),
-            None => wake(),
+            Some(runtime) => drop(runtime.spawn(async move { queue.wake() })),
+            None => queue.wake(),
         }
     }
 

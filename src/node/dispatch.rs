@@ -33,6 +33,10 @@ pub fn execute(
         NativeOperation::Release { key, id } => complete(async move {
             Ok(locker.release_with_summary(&key, &id).await?.map_or(Outcome::No, Outcome::Yes))
         }),
+        NativeOperation::ReleaseUnused { key, id } => complete(async move {
+            let is_released = locker.release_unused(&key, &id).await?;
+            Ok(if is_released { Outcome::Yes(LeaseSummary::default()) } else { Outcome::No })
+        }),
         NativeOperation::Extend { key, id, milliseconds } => complete(async move {
             let token = locker.leases().token(&id);
             Ok(if locker.extend(&key, &id, milliseconds).await? {
@@ -99,7 +103,8 @@ fn acquire(
         let Some((lock, request)) = ready!(acquiring.poll_unpin(context))? else {
             return Poll::Ready(Ok(Outcome::No));
         };
-        let (key, ttl, renewal) = (request.key.clone(), request.ttl, request.renewal.clone());
+        let (key, ttl, renewal) =
+            (request.key.clone(), request.initial_ttl(), request.renewal.clone());
         let (locker, retry_operation) =
             (acquiring.locker().clone(), Some(NativeOperation::Acquire(request)));
         let granted = Granted {
@@ -111,6 +116,7 @@ fn acquire(
             renewal: None,
             retry_operation,
             follows_expired: false,
+            watcher: 0,
         };
         Poll::Ready(Ok(Outcome::Granted(granted.defer_renewal(renewal))))
     })
@@ -122,7 +128,10 @@ async fn acquire_all(
     request: Box<Acquire>,
     is_sequential: bool,
 ) -> Result<Outcome> {
-    let (ttl, renewal) = (request.ttl, request.renewal.clone());
+    let (ttl, renewal) = (request.initial_ttl(), request.renewal.clone());
+    if request.waits_for_subscription {
+        locker.subscribe_to_revocations();
+    }
     let locks = if is_sequential {
         locker.acquire_sequentially(keys.clone(), (*request).clone()).await?
     } else {
@@ -141,6 +150,7 @@ async fn acquire_all(
         renewal: None,
         retry_operation,
         follows_expired: false,
+        watcher: 0,
     };
     Ok(Outcome::Granted(granted.defer_renewal(renewal)))
 }

@@ -23,6 +23,13 @@ pub enum NativeOperation {
         /// The lock's id.
         id: SharedStr,
     },
+    /// `Locker::release_unused`.
+    ReleaseUnused {
+        /// The lock's key.
+        key: SharedStr,
+        /// The lock's id.
+        id: SharedStr,
+    },
     /// `Locker::extend`.
     Extend {
         /// The lock's key.

@@ -5,6 +5,7 @@ use std::iter::{once, zip};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use super::completions::CompletionQueue;
 use super::operation::NativeOperation;
 use super::protocol::{COMPLETION_FIELDS as FIELDS, end_code, outcome as code};
 use super::runtime;
@@ -86,6 +87,9 @@ pub struct Granted {
     pub retry_operation: Option<NativeOperation>,
     /// Whether the previous grant of this call expired before JavaScript received it.
     pub follows_expired: bool,
+    /// The number under which the end of a scoped lease is reported, once it is delivered. The
+    /// other locks of a multi-lock have the following numbers.
+    pub watcher: u32,
 }
 
 /// An acquire that has to be repeated, because its grant did not reach JavaScript.
@@ -110,11 +114,19 @@ impl Granted {
         self.locks().for_each(|lock| self.locker.leases().retain_for(&lock.id, thread));
     }
 
-    /// Starts renewal, because JavaScript is receiving the locks.
-    pub fn deliver(&mut self) {
-        if let Some(renewal) = self.renewal.take() {
-            let holds = self.locker.leases();
-            self.locks().for_each(|lock| holds.deliver(&lock.id, Some(renewal.clone())));
+    /// Starts renewal, because JavaScript is receiving the locks. Scoped locks also get a watcher,
+    /// so that JavaScript learns of a loss without a native call.
+    pub fn deliver(&mut self, completions: &Arc<CompletionQueue>) {
+        let Some(renewal) = self.renewal.take() else { return };
+        if renewal.is_scoped {
+            self.watcher = completions.reserve_watchers(self.locks().count() as u32);
+        }
+        let leases = self.locker.leases();
+        for (lock, watcher) in self.locks().zip(self.watcher..) {
+            leases.deliver(&lock.id, Some(renewal.clone()));
+            if renewal.is_scoped {
+                leases.watch(&lock.id, completions.watcher(watcher));
+            }
         }
     }
 
@@ -199,67 +211,79 @@ impl Completion {
     pub fn is_urgent(&self) -> bool {
         matches!(
             self.outcome,
-            Outcome::Ended(End::Revoked | End::Expired) | Outcome::ProviderRequest { .. }
+            Outcome::Ended(End::Revoked | End::Expired(_)) | Outcome::ProviderRequest { .. }
         )
     }
 
     /// Writes the fields into `record` and appends the strings to `texts`.
     pub fn write(&self, record: &mut [f64], texts: &mut String) {
         let (all, message): (String, String);
-        let (outcome, values, written): (u8, [f64; 3], [Option<&str>; 4]) = match &self.outcome {
-            Outcome::Granted(Granted { lock, others: None, .. }) => {
+        let (outcome, values, written): (u8, [f64; 4], [Option<&str>; 4]) = match &self.outcome {
+            Outcome::Granted(Granted { lock, others: None, watcher, .. }) => {
                 // Whole milliseconds, as version 2 counted them.
                 let waited = lock.waited.as_millis() as f64;
-                let values = [lock.attempts as f64, waited, number(lock.token)];
+                let values =
+                    [lock.attempts as f64, waited, number(lock.token), f64::from(*watcher)];
                 (code::GRANTED, values, [Some(&lock.id), None, None, None])
             }
-            Outcome::Granted(Granted { lock, others: Some(others), .. }) => {
+            Outcome::Granted(Granted { lock, others: Some(others), watcher, .. }) => {
                 all = others
                     .iter()
                     .fold(encode_lock(lock), |all, (_, lock)| all + " " + &encode_lock(lock));
-                let values = [0.0, lock.waited.as_millis() as f64, 0.0];
+                let values = [0.0, lock.waited.as_millis() as f64, 0.0, f64::from(*watcher)];
                 (code::GRANTED, values, [Some(&all), None, None, None])
             }
-            Outcome::No => (code::NO, [0.0; 3], [None; 4]),
+            Outcome::No => (code::NO, [0.0; 4], [None; 4]),
             Outcome::Yes(LeaseSummary { token, held }) => {
                 let held = held.map_or(-1.0, |held| held.as_millis() as f64);
-                (code::YES, [held, number(*token), 0.0], [None; 4])
+                (code::YES, [held, number(*token), 0.0, 0.0], [None; 4])
             }
             Outcome::Held(Holder { id, owner, token, ttl_left: left, .. }) => {
                 let left = left.map_or(-1.0, |left| left.as_secs_f64() * 1000.0);
-                (code::HELD, [left, number(*token), 0.0], [Some(id), owner.as_deref(), None, None])
+                (
+                    code::HELD,
+                    [left, number(*token), 0.0, 0.0],
+                    [Some(id), owner.as_deref(), None, None],
+                )
             }
-            Outcome::Free => (code::FREE, [0.0; 3], [None; 4]),
-            Outcome::Cancelled | Outcome::Withdrawn(_) => (code::CANCELLED, [0.0; 3], [None; 4]),
+            Outcome::Free => (code::FREE, [0.0; 4], [None; 4]),
+            Outcome::Cancelled | Outcome::Withdrawn(_) => (code::CANCELLED, [0.0; 4], [None; 4]),
             Outcome::Failed(error) => {
                 message = error.to_string();
                 let (detail, reason) = detail(error);
-                let values = match error {
-                    Error::NotReplicated { wanted, got, .. } => [*wanted, *got, 0].map(f64::from),
-                    _ => [0.0; 3],
+                let (wanted, got) = match error {
+                    Error::NotReplicated { wanted, got, .. } => (*wanted, *got),
+                    _ => (0, 0),
                 };
+                let values = [wanted, got, error.is_outage().into(), 0].map(f64::from);
                 (code::FAILED, values, [Some(error.code()), Some(&message), detail, reason])
             }
-            Outcome::Mode(Mode::Queue) => (code::MODE, [0.0; 3], [None; 4]),
+            Outcome::Mode(Mode::Queue) => (code::MODE, [0.0; 4], [None; 4]),
             Outcome::Mode(Mode::Polling(reason) | Mode::Classic(reason)) => {
-                (code::MODE, [0.0; 3], [Some(reason), None, None, None])
+                (code::MODE, [0.0; 4], [Some(reason), None, None, None])
             }
-            Outcome::Part(text) => (code::PART, [0.0; 3], [Some(text), None, None, None]),
-            Outcome::Text(text) => (code::TEXT, [0.0; 3], [text.as_deref(), None, None, None]),
+            Outcome::Part(text) => (code::PART, [0.0; 4], [Some(text), None, None, None]),
+            Outcome::Text(text) => (code::TEXT, [0.0; 4], [text.as_deref(), None, None, None]),
             Outcome::ProviderRequest { provider, shown } => {
                 let host = shown.as_ref().map(|shown| &*shown.host);
                 let certificates = shown.iter().flat_map(|shown| &shown.certificates);
                 message = certificates.map(|byte| format!("{byte:02x}")).collect();
                 let certificates = host.map(|_| &*message);
                 let provider = f64::from(*provider);
-                (code::PROVIDER_REQUEST, [provider, 0.0, 0.0], [host, certificates, None, None])
+                (
+                    code::PROVIDER_REQUEST,
+                    [provider, 0.0, 0.0, 0.0],
+                    [host, certificates, None, None],
+                )
             }
-            Outcome::Ended(end) => (code::ENDED, [f64::from(end_code(*end)), 0.0, 0.0], [None; 4]),
+            Outcome::Ended(end) => {
+                (code::ENDED, [f64::from(end_code(*end)), 0.0, 0.0, 0.0], [None; 4])
+            }
             Outcome::Warning(warning) => {
                 message = warning.to_string();
                 (
                     code::WARNING,
-                    [0.0; 3],
+                    [0.0; 4],
                     [Some(warning.code()), Some(&message), Some(warning.advice()), None],
                 )
             }
@@ -267,15 +291,15 @@ impl Completion {
                 let is_connected = f64::from(u8::from(*is_connected));
                 (
                     code::EVENT,
-                    [is_connected, 0.0, 0.0],
+                    [is_connected, 0.0, 0.0, 0.0],
                     [Some(server), reason.as_deref(), None, None],
                 )
             }
         };
         record[0] = f64::from(self.call);
         record[1] = f64::from(outcome);
-        record[2..5].copy_from_slice(&values);
-        for (field, text) in record[5..FIELDS].iter_mut().zip(written) {
+        record[2..6].copy_from_slice(&values);
+        for (field, text) in record[6..FIELDS].iter_mut().zip(written) {
             *field = match text {
                 None => -1.0,
                 Some(text) => {
@@ -334,7 +358,7 @@ mod tests {
 
         Completion { call: 7, outcome: Outcome::Held(holder) }.write(&mut record, &mut texts);
 
-        assert_eq!(record, [7.0, 4.0, 5.0, 9.0, 0.0, 2.0, 6.0, -1.0, -1.0]);
+        assert_eq!(record, [7.0, 4.0, 5.0, 9.0, 0.0, 0.0, 2.0, 6.0, -1.0, -1.0]);
         assert_eq!(texts, "beforec1Zoë 🔒");
     }
 }

@@ -5,15 +5,15 @@ use std::collections::HashMap;
 
 use napi_derive::napi;
 
-use crate::lease::table::{End, State};
+use crate::lease::table::{End, Expiry, State};
 
-/// Fields per submitted call: the call number, the operation, the locker number, seven values, and the
+/// Fields per submitted call: the call number, the operation, the locker number, ten values, and the
 /// lengths of two strings in UTF-16 units. `lib/binding/submission-queue.js` writes them.
-pub const SUBMISSION_FIELDS: usize = 12;
+pub const SUBMISSION_FIELDS: usize = 15;
 
-/// Fields per completion: the call number, the outcome, three values, and the lengths of four strings
+/// Fields per completion: the call number, the outcome, four values, and the lengths of four strings
 /// in UTF-16 units (−1 for an absent string). `lib/binding/engine.js` reads them.
-pub const COMPLETION_FIELDS: usize = 9;
+pub const COMPLETION_FIELDS: usize = 10;
 
 /// Defines a module of constants, and a table `ALL` of their names and values.
 macro_rules! codes {
@@ -38,7 +38,7 @@ codes! {
         FORCE_RELEASE = 7,
         QUERY = 8,
         ACQUIRE_ALL = 9,
-        REQUEST = 10,
+        RELEASE_UNUSED = 10,
         LIST = 11,
         ACQUIRE_SEQUENTIALLY = 12,
         AWAIT_ROLLBACKS = 13,
@@ -76,8 +76,14 @@ const STATES: [(State, &str); 5] = [
 ];
 
 /// The ways in which a lease ends, with their names in JavaScript. The index is the number.
-const ENDS: [(End, &str); 3] =
-    [(End::Released, "released"), (End::Revoked, "gone"), (End::Expired, "over")];
+const ENDS: [(End, &str); 6] = [
+    (End::Released, "released"),
+    (End::Revoked, "gone"),
+    (End::Expired(Expiry::Ttl), "over"),
+    (End::Expired(Expiry::MaxHold), "maxHold"),
+    (End::Expired(Expiry::MaxStall), "maxStall"),
+    (End::Expired(Expiry::DuringRelease), "duringRelease"),
+];
 
 /// The number of a state: its index in [`Protocol::states`].
 pub fn state_code(state: State) -> u32 {

@@ -5,12 +5,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Waiters;
 use super::local_queue::Sequence;
 use super::table::next_sequence;
 use crate::backend::{Backend, SharedStr, Waiter};
+use crate::clock::BootInstant;
 use crate::retry::{Failure, MIN_REPLY_TIMEOUT, Rollback};
 use crate::task::in_background;
 
@@ -35,6 +36,9 @@ impl<B: Backend> Waiters<B> {
 
     /// Rolls back an attempt with the given retry policy. Calls with a later sequence number wait
     /// for it.
+    ///
+    /// If the id belongs to a lock that a caller has received, the rollback is deferred until the
+    /// minimum hold time of that lock has passed.
     pub fn roll_back_in_order(
         self: &Arc<Self>,
         sequence: Sequence,
@@ -44,6 +48,17 @@ impl<B: Backend> Waiters<B> {
     ) -> RollbackDone {
         let (waiters, key) = (self.clone(), key.clone());
         let (done_sender, done) = oneshot::channel::<()>();
+        let min_ttl = self.leases.min_ttl(&waiter.id, BootInstant::now());
+        if !min_ttl.is_zero() {
+            let waiters = Arc::downgrade(self);
+            in_background(async move {
+                sleep(min_ttl).await;
+                if let Some(waiters) = waiters.upgrade() {
+                    waiters.roll_back_in_order(next_sequence(), &key, waiter, policy);
+                }
+            });
+            return done;
+        }
         let mut unsent = Some(self.callers.unsent_rollbacks().subscribe());
         let mut guard = Some((self.callers.start_rollback(&key, sequence), done_sender));
         in_background(async move {

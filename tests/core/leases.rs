@@ -9,7 +9,7 @@ use crate::support::holder::*;
 use crate::support::process::*;
 use dist_lock::clock::BootInstant;
 use dist_lock::lease::state::Lease;
-use dist_lock::lease::table::{End, State};
+use dist_lock::lease::table::{End, Expiry, State};
 use dist_lock::lease::{Grant, validity};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Error};
@@ -281,7 +281,10 @@ async fn expired_lock_is_reported_as_expired_rather_than_revoked() {
         let is_held =
             if extends { process.extend(&id, TTL).await } else { process.try_release(&id).await };
 
-        assert_eq!((is_held, process.locker.leases().loss(&id)), (Ok(false), End::Expired));
+        assert_eq!(
+            (is_held, process.locker.leases().loss(&id)),
+            (Ok(false), End::Expired(Expiry::Ttl))
+        );
     }
 }
 

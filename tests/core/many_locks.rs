@@ -9,7 +9,7 @@ use crate::support::process::{processes, request};
 use dist_lock::backend::SharedStr;
 use dist_lock::clock::BootInstant;
 use dist_lock::lease::table::Entry;
-use dist_lock::lease::table::{End, Leases, Renewal, State};
+use dist_lock::lease::table::{End, Expiry, Leases, Renewal, State};
 use dist_lock::lease::{Grant, validity};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::waiters::local_queue::{LocalQueue, RequestKind, Sequence};
@@ -44,11 +44,7 @@ impl ManyLocks {
 
     async fn acquire(&self, number: usize) -> SharedStr {
         let schedule = Schedule::new(Duration::from_millis(50), Some(0), None);
-        let renewal = Some(Renewal {
-            max_hold: None,
-            holder: Arc::downgrade(&self.holder),
-            is_scoped: false,
-        });
+        let renewal = Some(Renewal::new(Arc::downgrade(&self.holder)));
         let request = Acquire {
             renewal,
             ..Acquire::new(format!("k{number}").into(), "".into(), TTL, schedule)
@@ -109,7 +105,7 @@ async fn all_holders_are_notified_at_lease_expiry_when_renewals_get_no_reply() {
     let notified = notified.lock().unwrap();
     assert_eq!(notified.len(), MANY);
     for (end, at) in &*notified {
-        assert_eq!(*end, End::Expired);
+        assert_eq!(*end, End::Expired(Expiry::Ttl));
         let late = (*at - many.granted).abs_diff(validity(TTL));
         assert!(late <= Duration::from_millis(5), "{late:?}");
     }
@@ -122,8 +118,7 @@ async fn due_renewals_are_ordered_by_lease_expiry() {
     let add = |name: String, seconds| {
         let ttl = Duration::from_secs(seconds);
         let grant = Grant { token: None, since: BootInstant::now(), ttl };
-        let renewal =
-            Some(Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false });
+        let renewal = Some(Renewal::new(Arc::downgrade(&holder)));
         let key = name.as_str().into();
         leases.add(&name.into(), Entry::new(key, &grant, Instant::now(), 0, renewal));
     };

@@ -332,8 +332,7 @@ async fn lock_is_renewed_while_a_majority_replies_and_is_lost_in_time_otherwise(
     let nodes = Nodes::new(3);
     let (links, process) = nodes.process();
     let holder = Arc::new(());
-    let renewal =
-        Some(Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false });
+    let renewal = Some(Renewal::new(Arc::downgrade(&holder)));
     let lock = process.acquire(Acquire { renewal, ..once() }).await.unwrap().unwrap();
     links[1].inject_always(Fault::NoReply);
     sleep(TTL * 10).await;

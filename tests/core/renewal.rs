@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::support::flaky::Fault;
 use crate::support::holder::*;
 use crate::support::process::*;
-use dist_lock::lease::table::{End, Renewal, State};
+use dist_lock::lease::table::{End, Expiry, Renewal, State};
 use dist_lock::lease::validity;
 use tokio::time::{Instant, sleep};
 
@@ -87,7 +87,7 @@ async fn lock_is_lost_exactly_at_lease_expiry_when_renewals_keep_failing() {
     sleep(TTL).await;
 
     let notified = notified.lock().unwrap().clone();
-    let [(End::Expired, at)] = notified[..] else { panic!("{notified:?}") };
+    let [(End::Expired(Expiry::Ttl), at)] = notified[..] else { panic!("{notified:?}") };
     assert!(about(at - taken, validity(TTL)));
     assert_eq!(process.state(&id), State::Lost);
 }
@@ -159,7 +159,7 @@ async fn max_hold_stops_renewal_and_the_lock_expires() {
     sleep(seconds(60)).await;
 
     let notified = notified.lock().unwrap().clone();
-    let [(End::Expired, at)] = notified[..] else { panic!("{notified:?}") };
+    let [(End::Expired(Expiry::Ttl), at)] = notified[..] else { panic!("{notified:?}") };
     assert!((seconds(19)..=seconds(20)).contains(&(at - taken)), "{:?}", at - taken);
     assert!(!process.is_holder(&id).await);
     assert_eq!(process.backend.count("extend"), 6, "one for each third of its ttl");

@@ -128,11 +128,8 @@ async fn call_fails_if_the_locks_expire_within_one_round_trip() {
     let (backend, locker) = process_on(&memory);
     backend.inject_always(Fault::ReplyDelayed(SHORT_DELAY));
     let holder = Arc::new(());
-    let renewal = Renewal {
-        max_hold: Some(SHORT_DELAY / 2),
-        holder: Arc::downgrade(&holder),
-        is_scoped: false,
-    };
+    let renewal =
+        Renewal { max_hold: Some(SHORT_DELAY / 2), ..Renewal::new(Arc::downgrade(&holder)) };
     let request = Acquire::new("".into(), "".into(), TTL, Schedule::new(SHORT_DELAY, None, None));
     let request = Acquire { renewal: Some(renewal), ..request };
 
@@ -202,7 +199,7 @@ async fn max_hold_starts_when_all_locks_are_acquired() {
         assert!(acquires(&others, "b", "x", 10 * TTL).await);
         let program = Arc::new(());
         let holder_lives = Arc::downgrade(&program);
-        let renewal = Renewal { max_hold: Some(longest), holder: holder_lives, is_scoped: false };
+        let renewal = Renewal { max_hold: Some(longest), ..Renewal::new(holder_lives) };
         let schedule = Schedule::new(SHORT_DELAY, None, None);
         let request = Acquire::new("".into(), "".into(), TTL, schedule);
         let request = Acquire { renewal: Some(renewal), ..request };

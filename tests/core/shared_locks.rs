@@ -194,7 +194,7 @@ async fn change_during_a_heartbeat_is_checked_right_after_it() {
 async fn shared_lock_is_renewed_and_expires_independently_of_the_others() {
     let [first, second] = processes();
     let holder = Arc::new(());
-    let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
+    let renewal = Renewal::new(Arc::downgrade(&holder));
     let schedule = Schedule::new(DELAY, None, None);
     let request = Acquire::new(KEY.into(), "".into(), 3 * HEARTBEAT, schedule);
     let request = Acquire { mode: SHARED, renewal: Some(renewal), ..request };

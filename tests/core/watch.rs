@@ -4,7 +4,7 @@ use crate::support::flaky::Fault;
 use crate::support::holder::*;
 use crate::support::process::*;
 use dist_lock::backend::{Backend, SharedStr, Ttl};
-use dist_lock::lease::table::{End, Leases, State};
+use dist_lock::lease::table::{End, Expiry, Leases, State};
 use dist_lock::lease::validity;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,7 +20,7 @@ async fn watcher_is_notified_at_lease_expiry_without_any_network() {
     sleep(TTL).await;
 
     let notified = notified.lock().unwrap().clone();
-    let [(End::Expired, at)] = notified[..] else { panic!("{notified:?}") };
+    let [(End::Expired(Expiry::Ttl), at)] = notified[..] else { panic!("{notified:?}") };
     assert!(about(at - taken, validity(TTL)));
 }
 
@@ -84,7 +84,7 @@ async fn lock_reported_as_lost_stays_lost_after_a_late_extension() {
 #[tokio::test(start_paused = true)]
 async fn loss_is_final_once_any_accessor_has_reported_it() {
     let accessors: [fn(&Leases, &SharedStr) -> bool; 4] = [
-        |leases, id| leases.loss(id) == End::Expired,
+        |leases, id| leases.loss(id) == End::Expired(Expiry::Ttl),
         |leases, id| leases.state(id) == State::Lost,
         |leases, id| leases.remaining(id).is_zero(),
         |leases, id| leases.ttl(id).is_none(),
@@ -184,7 +184,7 @@ async fn lease_is_shortened_if_the_new_primary_missed_an_extension() {
     sleep(seconds(4)).await;
     assert!(process.has_valid_lease(&id));
     sleep(seconds(1)).await;
-    assert!(matches!(notified.lock().unwrap()[..], [(End::Expired, _)]));
+    assert!(matches!(notified.lock().unwrap()[..], [(End::Expired(Expiry::Ttl), _)]));
 }
 
 #[tokio::test(start_paused = true)]

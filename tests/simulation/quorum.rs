@@ -76,7 +76,7 @@ async fn work(locks: Locks, leases: Arc<Leases>, mut rng: Rng, until: Instant) {
         let limit = Duration::from_millis(rng.one_of(&[0, 100, 2000]));
         let schedule = Schedule::new(Duration::from_millis(20), None, Some(limit));
         let holder = Arc::new(());
-        let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
+        let renewal = Renewal::new(Arc::downgrade(&holder));
         let renewal = rng.per_mille(300).then_some(renewal);
         let (key, owner): (SharedStr, SharedStr) = ("k".into(), "".into());
         let request = Acquire { renewal, ..Acquire::new(key.clone(), owner, ttl, schedule) };

@@ -16,7 +16,7 @@ pub fn seconds(seconds: u64) -> Duration {
 
 impl Process {
     pub fn renewal(&self, max_hold: Option<Duration>) -> Option<Renewal> {
-        Some(Renewal { max_hold, holder: Arc::downgrade(&self.holder), is_scoped: false })
+        Some(Renewal { max_hold, ..Renewal::new(Arc::downgrade(&self.holder)) })
     }
 
     pub async fn acquire(&self, ttl: Duration, renewal: Option<Renewal>) -> SharedStr {

@@ -19,7 +19,7 @@ use rustc_hash::FxBuildHasher;
 use rand::RngExt;
 use tokio::sync::Notify;
 
-pub use super::state::{End, State};
+pub use super::state::{End, Expiry, State};
 use super::state::{Lease, UpdateOutcome};
 use crate::backend::{SharedStr, Token};
 use crate::clock::BootInstant;
@@ -129,7 +129,7 @@ impl Leases {
     /// Whether anyone may rely on the lock with this id: it is held, it is being released, or it
     /// has only expired locally and another process may have extended it.
     pub fn is_in_use(&self, id: &SharedStr) -> bool {
-        let is_in_use = |entry: &Entry| matches!(entry.lease.ended(), None | Some(End::Expired));
+        let is_in_use = |entry: &Entry| matches!(entry.lease.ended(), None | Some(End::Expired(_)));
         self.table().by_id.get(id).is_some_and(|entry| is_in_use(entry))
     }
 
@@ -158,9 +158,9 @@ impl Leases {
         }
     }
 
-    /// How a lease ended. Defaults to [`End::Expired`].
+    /// How a lease ended. Without a record, it counts as expired.
     pub fn loss(&self, id: &SharedStr) -> End {
-        self.observe(id, |lease, _| lease.ended()).flatten().unwrap_or(End::Expired)
+        self.observe(id, |lease, _| lease.ended()).flatten().unwrap_or(End::Expired(Expiry::Ttl))
     }
 
     /// The TTL that the holder set last; `None` if the lease has ended.
@@ -211,6 +211,11 @@ impl Leases {
         self.table().by_id.get(id).is_some_and(|entry| entry.is_scoped())
     }
 
+    /// What is left of the minimum hold time of a lock; see [`Lease::min_ttl`].
+    pub fn min_ttl(&self, id: &str, now: BootInstant) -> Duration {
+        self.table().by_id.get(id).map_or(Duration::ZERO, |entry| entry.lease.min_ttl(now))
+    }
+
     /// Takes up to `limit` locks that are due for renewal, earliest expiry first. Also ends the
     /// leases that have expired.
     pub fn take_due(&self, limit: usize) -> Vec<Due> {
@@ -224,7 +229,7 @@ impl Leases {
             let Some((at, id)) = schedule.take_until(until) else { break };
             let Some(entry) = by_id.get_mut(&id) else { continue };
             entry.position = None;
-            entry.lease.is_held(now);
+            entry.refresh(now);
             if entry.lease.is_due(now, BATCH_WINDOW) {
                 entry.position = Some(schedule.mark_ready(id, entry.lease.valid_until()));
                 continue;
@@ -239,7 +244,7 @@ impl Leases {
         while let Some(id) = schedule.take_ready(|end| end <= now || taken.len() < limit) {
             let Some(entry) = by_id.get_mut(&id) else { continue };
             entry.position = None;
-            entry.lease.is_held(now);
+            entry.refresh(now);
             taken.extend(entry.take_due(&id, now));
             watchers.extend(entry.take_watchers());
             let next_check = entry.next_check();
@@ -299,7 +304,10 @@ impl Leases {
     /// Removes the record of a lock that was rolled back. No caller received it, so it does not
     /// count as lost.
     pub fn rolled_back(&self, key: &SharedStr, id: &SharedStr) {
-        self.with_lease(key, id, |lease, now| lease.released(UpdateOutcome::Executed, now));
+        self.with_lease(key, id, |lease, now| {
+            lease.set_min_hold(None);
+            lease.released(UpdateOutcome::Executed, now);
+        });
         self.table().by_id.remove(id);
     }
 
@@ -361,7 +369,7 @@ impl Leases {
             entry.on_end.extend(on_end.take());
         });
         // Without a record, the reason is unknown.
-        on_end.into_iter().for_each(|on_end| on_end(End::Expired));
+        on_end.into_iter().for_each(|on_end| on_end(End::Expired(Expiry::Ttl)));
     }
 
     /// Records that the connection on which these locks were acquired has closed. Returns the ids

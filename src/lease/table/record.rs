@@ -11,6 +11,7 @@ use crate::backend::{SharedStr, Token};
 use crate::clock::BootInstant;
 use crate::lease::Grant;
 use crate::lease::expiry::TtlUpdate;
+use crate::lease::stall::{StallCheck, StallLimit};
 use crate::lease::state::{End, Lease, State};
 
 /// How long the record of an unreferenced lock outlives its lease. Another process may have extended the lock,
@@ -22,6 +23,8 @@ const UNREFERENCED_RETENTION: Duration = Duration::from_secs(60);
 pub struct Renewal {
     /// The limit on the total time for which the lock is held, if any.
     pub max_hold: Option<Duration>,
+    /// The limit on a hang of the holder's event loop, if any.
+    pub stall_limit: Option<Arc<StallLimit>>,
     /// Dangling once the holder, and so anything that could release the lock, is gone.
     pub holder: Weak<()>,
     /// Whether the lock id was never exposed, so that the lock is useless once `holder` is gone.
@@ -30,12 +33,19 @@ pub struct Renewal {
 
 impl PartialEq for Renewal {
     fn eq(&self, other: &Self) -> bool {
-        let Renewal { max_hold, holder, is_scoped } = self;
-        (*max_hold, *is_scoped) == (other.max_hold, other.is_scoped) && holder.ptr_eq(&other.holder)
+        let Renewal { max_hold, stall_limit, holder, is_scoped } = self;
+        (*max_hold, stall_limit, *is_scoped)
+            == (other.max_hold, &other.stall_limit, other.is_scoped)
+            && holder.ptr_eq(&other.holder)
     }
 }
 
 impl Renewal {
+    /// Renewal without limits, of a lock that is not scoped.
+    pub fn new(holder: Weak<()>) -> Self {
+        Renewal { max_hold: None, stall_limit: None, holder, is_scoped: false }
+    }
+
     /// The renewal deadline of a lock that is held from `since`.
     fn until(&self, since: BootInstant) -> BootInstant {
         since + self.max_hold.unwrap_or(Duration::MAX)
@@ -103,7 +113,7 @@ impl Entry {
         renewal: Option<Renewal>,
     ) -> Self {
         let renewed_until = renewal.as_ref().map(|renewal| renewal.until(grant.since));
-        Entry {
+        let mut entry = Entry {
             lease: Lease::new(grant, renewed_until),
             key,
             group,
@@ -115,7 +125,9 @@ impl Entry {
             granted,
             handle: Weak::new(),
             renewal,
-        }
+        };
+        entry.check_stall(BootInstant::now());
+        entry
     }
 
     /// Whether the lease has any watchers.
@@ -139,6 +151,21 @@ impl Entry {
     pub fn deliver(&mut self, renewal: Option<Renewal>, now: BootInstant) {
         self.lease.renew_until(renewal.as_ref().map(|renewal| renewal.until(now)));
         self.renewal = renewal;
+        self.check_stall(now);
+    }
+
+    /// Brings the lease up to date: ends it if it has expired, and pauses or resumes its renewal.
+    pub fn refresh(&mut self, now: BootInstant) {
+        if self.lease.is_held(now) {
+            self.check_stall(now);
+        }
+    }
+
+    fn check_stall(&mut self, now: BootInstant) {
+        if let Some(limit) = self.renewal.as_ref().and_then(|one| one.stall_limit.as_ref()) {
+            let stalled_for = limit.event_loop.stalled_for(now);
+            self.lease.stall_checked(StallCheck::new(limit.max_stall, stalled_for, now));
+        }
     }
 
     /// Whether the holder is gone, so that nothing could release the lock.
@@ -151,8 +178,8 @@ impl Entry {
         let reports_expiry = self.is_watched() || self.lease.is_renewed();
         let end =
             (reports_expiry && self.lease.ended().is_none()).then(|| self.lease.valid_until());
-        let next = self.lease.next().filter(|_| !self.is_orphaned());
-        [next, end].into_iter().flatten().min()
+        let work = [self.lease.next(), self.lease.next_stall_check()].into_iter().flatten();
+        work.filter(|_| !self.is_orphaned()).chain(end).min()
     }
 
     /// Starts a renewal, if one is needed.
@@ -183,9 +210,11 @@ impl Entry {
     }
 
     /// Whether the record outlives a successful release. A lock without renewal that had already
-    /// expired keeps reporting `lost`, although the backend still had it.
+    /// expired keeps reporting `lost`, although the backend still had it. During the minimum hold time,
+    /// the record keeps a second release or a rollback from deleting the lock.
     pub fn outlives_release(&self, now: BootInstant) -> bool {
         self.renewal.is_none() && self.lease.state(now) == State::Lost
+            || !self.lease.min_ttl(now).is_zero()
     }
 
     /// Whether its record can be dropped at once: Redis no longer has it, and nobody can read its state.
@@ -201,8 +230,12 @@ impl Entry {
         if self.is_unreferenced {
             retention = retention.min(UNREFERENCED_RETENTION);
         }
+        let is_unused = self.renewal.is_none()
+            || self.is_orphaned()
+            || self.lease.ended() == Some(End::Released);
         self.lease.valid_until() + retention <= now
-            && self.renewal.as_ref().is_none_or(|renewal| renewal.holder.strong_count() == 0)
+            && self.lease.min_ttl(now).is_zero()
+            && is_unused
     }
 }
 

@@ -7,7 +7,7 @@ use crate::lease::Grant;
 fn add(leases: &Leases, id: &str, ttl: Duration) -> SharedStr {
     let id: SharedStr = id.into();
     let grant = Grant { token: Some(2), since: BootInstant::now(), ttl };
-    let renewal = Renewal { max_hold: None, holder: std::sync::Weak::new(), is_scoped: false };
+    let renewal = Renewal::new(std::sync::Weak::new());
     let now = tokio::time::Instant::now();
     leases.add(&id, Entry::new("key".into(), &grant, now, 0, Some(renewal)));
     id
@@ -18,7 +18,7 @@ async fn expiry_is_reported_on_time_while_the_renewal_is_throttled() {
     let (leases, holder, ttl) = (Leases::default(), Arc::new(()), Duration::from_secs(30));
     let id = add(&leases, "id", ttl);
     let holder = Arc::downgrade(&holder);
-    leases.deliver(&id, Some(Renewal { max_hold: None, holder, is_scoped: false }));
+    leases.deliver(&id, Some(Renewal::new(holder)));
     let (sender, mut receiver) = tokio::sync::oneshot::channel();
     leases.watch(&id, Box::new(|end| sender.send(end).unwrap()));
     tokio::time::advance(ttl / 2).await;
@@ -28,7 +28,7 @@ async fn expiry_is_reported_on_time_while_the_renewal_is_throttled() {
     tokio::time::advance(ttl / 2).await;
     leases.take_due(0);
 
-    assert_eq!(receiver.try_recv(), Ok(End::Expired));
+    assert_eq!(receiver.try_recv(), Ok(End::Expired(Expiry::Ttl)));
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn closing_renews_only_scoped_locks_and_releases_only_valid_ones() {
     let ids = [("plain", false), ("scoped", true)].map(|(id, is_scoped)| {
         let id = add(&leases, id, Duration::from_secs(30));
         let holder = Arc::downgrade(&thread);
-        leases.deliver(&id, Some(Renewal { max_hold: None, holder, is_scoped }));
+        leases.deliver(&id, Some(Renewal { is_scoped, ..Renewal::new(holder) }));
         id
     });
     let renewed = || ids.each_ref().map(|id| leases.table().by_id[id].lease.is_renewed());

@@ -35,6 +35,8 @@ pub struct Acquire {
     pub owner: SharedStr,
     /// How long the lock lives unless it is released or extended.
     pub ttl: Duration,
+    /// How long the lock stays busy even if it is released; see [`crate::lease::min_hold`].
+    pub min_hold: Duration,
     /// When to retry and when to give up.
     pub schedule: Schedule,
     /// How to renew the lease, if at all.
@@ -58,6 +60,7 @@ impl Acquire {
             key,
             owner,
             ttl,
+            min_hold: Duration::ZERO,
             schedule,
             renewal: None,
             group: 0,
@@ -78,8 +81,13 @@ impl Acquire {
         AcquireState::new(sequence, is_shared, schedule, retry_limit, self.waits_for_subscription)
     }
 
-    /// The TTL to acquire the lock with: `ttl`, capped at the renewal's `max_hold`.
-    fn initial_ttl(&self) -> Duration {
+    /// The TTL to acquire the lock with.
+    pub fn initial_ttl(&self) -> Duration {
+        self.lease_ttl().max(self.min_hold)
+    }
+
+    /// The TTL of renewals: `ttl`, capped at the renewal's `max_hold`.
+    pub(crate) fn lease_ttl(&self) -> Duration {
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
         max_hold.map_or(self.ttl, |max_hold| self.ttl.min(max_hold.max(MIN_TTL)))
     }

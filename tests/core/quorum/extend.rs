@@ -117,8 +117,7 @@ async fn lock_with_stopped_renewal_does_not_outlast_max_hold() {
     let (_, process) = nodes.process();
     let (ttl, max_hold, holder) =
         (Duration::from_millis(1500), Duration::from_secs(2), Arc::new(()));
-    let renewal =
-        Renewal { max_hold: Some(max_hold), holder: Arc::downgrade(&holder), is_scoped: false };
+    let renewal = Renewal { max_hold: Some(max_hold), ..Renewal::new(Arc::downgrade(&holder)) };
     let lock = process.acquire(Acquire { ttl, renewal: Some(renewal), ..once() }).await;
     sleep(Duration::from_millis(1200)).await;
 
@@ -134,7 +133,7 @@ async fn short_lock_can_be_extended_at_any_time_between_renewals() {
         let nodes = Nodes::new(3);
         let (links, process) = nodes.process();
         let (holder, ttl) = (Arc::new(()), Duration::from_millis(600));
-        let renewal = Renewal { max_hold: None, holder: Arc::downgrade(&holder), is_scoped: false };
+        let renewal = Renewal::new(Arc::downgrade(&holder));
         let request = Acquire { ttl, renewal: Some(renewal), ..once() };
         let id = process.acquire(request).await.unwrap().unwrap().id;
         links

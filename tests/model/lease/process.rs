@@ -346,7 +346,7 @@ impl Process {
                 return Err("sees a released lock reported as revoked");
             }
             let is_kept = self.plan.renews || (is_quiet && self.last_grant.1 > Some(now));
-            if end == End::Expired && is_kept && !self.is_late {
+            if matches!(end, End::Expired(_)) && is_kept && !self.is_late {
                 return Err("loses a lock although every reply came in time");
             }
             return Ok(());

@@ -25,11 +25,9 @@ impl Run {
         let ttl = Duration::from_millis(rng.one_of(&TTLS));
         let holder = Arc::new(());
         let most = rng.per_mille(300).then(|| rng.up_to(2 * LONGEST_TTL));
-        let renewal = rng.per_mille(500).then(|| Renewal {
-            max_hold: most,
-            holder: Arc::downgrade(&holder),
-            is_scoped: false,
-        });
+        let renewal = rng
+            .per_mille(500)
+            .then(|| Renewal { max_hold: most, ..Renewal::new(Arc::downgrade(&holder)) });
         let renews = renewal.is_some();
         // `max_hold` caps the lease.
         let lease = most.filter(|_| renews).map_or(ttl, |most| ttl.min(most));

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use dist_lock::Backend;
 use dist_lock::backend::SharedStr;
-use dist_lock::lease::table::End;
+use dist_lock::lease::table::{End, Expiry};
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ impl Checker {
             if left.is_zero() {
                 let since = *handle.lost_since.get_or_insert(now);
                 if handle.reported_end.is_none() && now - since > TICK {
-                    handle.reported_end = Some(End::Expired);
+                    handle.reported_end = Some(End::Expired(Expiry::Ttl));
                     violations
                         .push(("6: a loss is reported in time", format!("{id} was not notified")));
                 }

@@ -35,7 +35,7 @@ impl<B: Backend> Locker<B> {
     ) -> Result<Option<Vec<Lock>>> {
         let renewal_guard = Arc::new(());
         let holder = Arc::downgrade(&renewal_guard);
-        let interim_renewal = Some(Renewal { max_hold: None, holder, is_scoped: false });
+        let interim_renewal = Some(Renewal::new(holder));
         let mut sorted_keys = keys.clone();
         sorted_keys.sort();
         let mut last_reply: Option<Instant> = None;
@@ -44,7 +44,7 @@ impl<B: Backend> Locker<B> {
         let mut has_expired_before = false;
         loop {
             let mut acquired =
-                PartialLocks { locker: self, ttl: request.ttl, locks: HashMap::new() };
+                PartialLocks { locker: self, ttl: request.initial_ttl(), locks: HashMap::new() };
             for key in &sorted_keys {
                 let single = Acquire {
                     key: key.clone(),
@@ -64,9 +64,10 @@ impl<B: Backend> Locker<B> {
                 was_contended |= lock.was_contended;
                 acquired.locks.insert(key.clone(), lock);
             }
+            acquired.prolong_min_hold(request.min_hold);
             // The locks are still held if the deadline passes before the reply.
             let (deadline, ttl, sent_at) =
-                (request.schedule.deadline(), request.initial_ttl(), BootInstant::now());
+                (request.schedule.deadline(), request.lease_ttl(), BootInstant::now());
             within(deadline, acquired.extend(ttl)).await.transpose()?;
             if acquired.are_held() {
                 let waited = request.schedule.elapsed();
@@ -99,6 +100,14 @@ impl<B: Backend> PartialLocks<'_, B> {
         let ttl = ttl.as_millis() as f64;
         let extended = self.locks.iter().map(|(key, lock)| self.locker.extend(key, &lock.id, ttl));
         try_join_all(extended).await.map(drop)
+    }
+
+    /// Restarts the minimum hold time, which counts from the grant of the last lock.
+    fn prolong_min_hold(&self, min_hold: Duration) {
+        for (key, lock) in &self.locks {
+            let leases = &self.locker.leases;
+            leases.with_lease(key, &lock.id, |lease, now| lease.prolong_min_hold(now + min_hold));
+        }
     }
 
     fn are_held(&self) -> bool {

@@ -1,0 +1,160 @@
+// @ts-check
+'use strict'
+
+// Leader election: a request that is repeated until it is told to stop.
+
+const option = require('../config/options.js')
+const { warn } = require('../diagnostics/warnings.js')
+const { closed, describeLock, isOutage } = require('../errors.js')
+const { describeValue } = require('../format/redact.js')
+const { contextBoundController, onAbort, reasonOf } = require('../operations/abort.js')
+const { clearInterval, performance, setInterval, sleep } = require('../runtime/clock.js')
+const { webLock } = require('./lock.js')
+const { assertFunction, optionsObject, ownerOf, resourceOf } = require('./options.js')
+const { execute } = require('./request.js')
+
+/** @typedef {import('../api/manager.js').Manager} Manager */
+/** @typedef {import('./options.js').Request} Request */
+
+/**
+ * How one term of office ended.
+ *
+ * @typedef {object} Term
+ * @property {boolean} isFinal   whether `lead` settles like the callback
+ * @property {boolean} isRejected
+ * @property {unknown} value   the callback's result or error
+ */
+
+const OPTIONS = ['signal', 'owner', 'ttl', 'retryDelay', 'maxHold', 'maxStall']
+
+/** The backoff between two campaigns, in milliseconds. */
+const [MIN_BACKOFF, MAX_BACKOFF] = [100, 5000]
+
+/**
+ * `locks.lead`: calls the callback each time this process becomes the leader.
+ *
+ * @param {Manager} manager
+ * @param {ArrayLike<any>} args   name[, options], callback
+ */
+async function lead(manager, args) {
+  const name = args[0]
+  if (typeof name !== 'string') {
+    throw new TypeError(`Expected the name to be a string; got ${describeValue(name)}`)
+  }
+  const callback = args.length > 2 ? args[2] : args[1]
+  assertFunction(callback)
+  const given = optionsObject(args.length > 2 ? args[1] : undefined) ?? {}
+  option.assertKnownOptions('lead', OPTIONS, given, manager)
+  const signal = option.signal(given.signal)
+  const owner = ownerOf(manager, given.owner)
+  const stop = new AbortController()
+  /** @type {Request} */
+  const request = {
+    name,
+    resource: resourceOf(manager, name, owner),
+    mode: 'exclusive',
+    permits: undefined,
+    ifAvailable: false,
+    owner,
+    options: manager.options.forLeader(given, stop.signal),
+    isCampaign: true,
+  }
+  if (signal?.aborted || manager.isClosing) return undefined
+
+  const unsubscribe = signal && onAbort(signal, () => stop.abort(reasonOf(signal)))
+  const onClose = () => stop.abort(closed(name, 'the manager'))
+  manager.closeListeners.add(onClose)
+  // A leader may only be waiting for its signal, which does not keep the process alive.
+  const keepAlive = setInterval(() => {}, option.MAX_TIMER_DELAY)
+  try {
+    return await campaign(manager, request, stop.signal, callback)
+  } finally {
+    clearInterval(keepAlive)
+    manager.closeListeners.delete(onClose)
+    unsubscribe?.()
+  }
+}
+
+/**
+ * @param {Manager} manager
+ * @param {Request} request
+ * @param {AbortSignal} stop
+ * @param {(lock: unknown) => unknown} callback
+ */
+async function campaign(manager, request, stop, callback) {
+  let backoff = MIN_BACKOFF
+  let isFailing = false
+  while (!stop.aborted) {
+    const startedAt = performance.now()
+    /** @type {Promise<Term> | undefined} */
+    let term
+    try {
+      await execute(manager, request, (monitors) => {
+        if (monitors) term = serve(monitors[0], stop, callback)
+        return term
+      })
+    } catch (error) {
+      // A loss during a term has reached the callback through its signal.
+      if (term === undefined && !stop.aborted) {
+        if (!isOutage(error)) throw error
+        if (!isFailing) warnOfFailure(request, /** @type {Error} */ (error))
+      }
+    }
+    isFailing = term === undefined
+    const ended = await term
+    if (ended?.isFinal && ended.isRejected) throw ended.value
+    if (ended?.isFinal) return ended.value
+
+    if (ended && performance.now() - startedAt > MAX_BACKOFF) backoff = MIN_BACKOFF
+    const delay = (backoff * (1 + Math.random())) / 2
+    await sleep(delay, undefined, { signal: stop }).catch(() => {})
+    backoff = Math.min(2 * backoff, MAX_BACKOFF)
+  }
+  return undefined
+}
+
+/**
+ * Runs the callback for one term. Never rejects.
+ *
+ * @param {import('./loss-monitor.js').LossMonitor} monitor
+ * @param {AbortSignal} stop
+ * @param {(lock: unknown) => unknown} callback
+ * @returns {Promise<Term>}
+ */
+async function serve(monitor, stop, callback) {
+  const controller = contextBoundController()
+  const unsubscribes = [stop, monitor.signal].map((source) => {
+    if (source.aborted) controller.abort(source.reason)
+    return onAbort(source, () => controller.abort(source.reason))
+  })
+  const current = {
+    get signal() {
+      monitor.refresh()
+      return controller.signal
+    },
+  }
+  try {
+    const value = await callback(webLock(monitor, 'exclusive', current))
+    return { isFinal: !current.signal.aborted, isRejected: false, value }
+  } catch (error) {
+    const { aborted, reason } = current.signal
+    const isAbort = error === reason || /** @type {any} */ (error)?.name === 'AbortError'
+    return { isFinal: !(aborted && isAbort), isRejected: true, value: error }
+  } finally {
+    for (const unsubscribe of unsubscribes) unsubscribe()
+  }
+}
+
+/**
+ * @param {Request} request
+ * @param {Error} error
+ */
+function warnOfFailure({ name }, { message }) {
+  warn(
+    'DIST_LOCK_CAMPAIGN_FAILED',
+    `the campaign for ${describeLock(name)} failed: ${message}`,
+    'lead() keeps trying. This process cannot become the leader until Redis is available.',
+  )
+}
+
+module.exports = { lead }
