@@ -133,7 +133,7 @@ test('repeated password changes leak no connections', async (t) => {
 
   const isOneLeft = async () => {
     const all = (await redis.command('CLIENT', 'LIST')).split('\n')
-    return all.filter((line) => / name=dist-lock .* user=ada/.test(line)).length === 1
+    return all.filter((line) => / name=dist-lock:.* user=ada/.test(line)).length === 1
   }
   await eventually(isOneLeft, 'the connections with old passwords are closed')
 })

@@ -16,7 +16,7 @@ const redis = sharedRedis()
 async function connections() {
   return (await redis.command('CLIENT', 'LIST'))
     .split('\n')
-    .filter((line) => / name=dist-lock /.test(line))
+    .filter((line) => / name=dist-lock:/.test(line))
 }
 
 test('closing the client rejects its waiters, even if a release was sent just before', async (t) => {
@@ -202,7 +202,7 @@ test('closing a manager during the handshake leaves no connection open', async (
   await assert.rejects(call, { code: 'ERR_LOCK_CLOSED' })
   finishHandshake()
 
-  const isAlone = async () => !/ name=dist-lock /.test(await server.command('CLIENT', 'LIST'))
+  const isAlone = async () => !/ name=dist-lock:/.test(await server.command('CLIENT', 'LIST'))
   await eventually(isAlone, 'all are closed')
 })
 

@@ -120,7 +120,7 @@ test('a server is reported as connected again after its command connection was k
   const ours = distLock(server.url)
   // Opens the command connection.
   await Promise.all(Array.from({ length: 30 }, () => ours.getAcquiredLock('a')))
-  const [, id] = (await server.command('CLIENT', 'LIST')).match(/^id=(\d+) .* name=dist-lock /m)
+  const [, id] = (await server.command('CLIENT', 'LIST')).match(/^id=(\d+) .* name=dist-lock:/m)
   await ours.getAcquiredLock('a')
   await server.command('CLIENT', 'KILL', 'ID', id)
   await eventually(() => messages.length === 2, 'the loss')

@@ -13,7 +13,7 @@ const redis = sharedRedis({ args: ['--maxclients', '200'] })
 
 async function connections() {
   const list = await redis.command('CLIENT', 'LIST')
-  return list.split('\n').filter((line) => line.includes(' name=dist-lock ')).length
+  return list.split('\n').filter((line) => line.includes(' name=dist-lock:')).length
 }
 
 /** Creates, uses and drops managers, and reports how much memory has grown. */

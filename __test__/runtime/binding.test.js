@@ -24,7 +24,7 @@ async function run(t, program, data, flags) {
 
 async function connections(server, which = '') {
   const list = (await server.command('CLIENT', 'LIST')).split('\n')
-  return list.filter((line) => line.includes(' name=dist-lock ') && line.includes(which)).length
+  return list.filter((line) => line.includes(' name=dist-lock:') && line.includes(which)).length
 }
 
 test('a process with managers that were never used exits by itself', async (t) => {

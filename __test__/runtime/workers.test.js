@@ -298,7 +298,7 @@ test('a worker that exits in the tick of its calls sends none of them and leaves
     const list = await redis.command('CLIENT', 'LIST')
     return list
       .split('\n')
-      .filter((line) => / db=9 .*name=dist-lock|name=dist-lock .*db=9 /.test(line))
+      .filter((line) => / db=9 .*name=dist-lock|name=dist-lock:.*db=9 /.test(line))
   }
   const child = runChild(t, { url: `${redis.url}/9` }, async ({ thread, send, url }) => {
     const worker = thread({ url }, async ({ distLock, url }) => {

@@ -17,15 +17,17 @@ function diffSnapshots(before, after) {
   const freed = [...had].filter(([lease]) => !has.has(lease)).map(([, lock]) => lock)
   const held = [...has].filter(([lease]) => !had.has(lease)).map(([, lock]) => lock)
   return [
-    ...freed.map(({ name, owner, fencingToken }) => ({
+    ...freed.map(({ name, owner, fencingToken, host, pid }) => ({
       event: 'freed',
       name,
       owner,
       fencingToken,
+      ...(host && { host, pid }),
     })),
-    ...held.map(({ name, owner, mode, fencingToken, remaining }) => ({
+    ...held.map(({ name, owner, mode, fencingToken, remaining, host, pid }) => ({
       ...{ event: 'held', name, owner, mode },
       ...{ fencingToken, remaining },
+      ...(host && { host, pid }),
     })),
     ...queueChanges(waitersOf(before.pending), waitersOf(after.pending)),
   ]

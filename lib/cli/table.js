@@ -31,7 +31,7 @@ function lockTable({ held, pending, mode }, room) {
     return [
       formatName(lock.name),
       modeOf(lock),
-      formatName(lock.owner),
+      formatOwner(lock),
       token,
       formatRemaining(lock),
       count,
@@ -94,4 +94,9 @@ function formatName(text) {
   return sanitize(text ?? '', MAX_NAME_LENGTH).replace(/^\s|\s$/g, '�') || '–'
 }
 
-module.exports = { formatRemaining, lockTable, modeOf, formatName, waitersOf }
+/** The owner of a holder or waiter, or else its `host:pid` if that is known. */
+function formatOwner({ owner, host, pid }) {
+  return formatName(owner || (host && `${host}:${pid}`))
+}
+
+module.exports = { formatOwner, formatRemaining, lockTable, modeOf, formatName, waitersOf }

@@ -54,4 +54,9 @@ class Describe extends Call {
   operation = OPERATIONS.DESCRIBE
 }
 
-module.exports = { Describe, Info, List, Query, Read }
+/** Reads the servers' `CLIENT LIST`. The result is empty if none of them provides it. */
+class ClientList extends Call {
+  operation = OPERATIONS.CLIENT_LIST
+}
+
+module.exports = { ClientList, Describe, Info, List, Query, Read }

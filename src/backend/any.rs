@@ -174,6 +174,10 @@ impl Backend for AnyBackend {
         forward!(self.describe())
     }
 
+    async fn client_list(&self) -> String {
+        forward!(self.client_list())
+    }
+
     fn is_connected(&self) -> bool {
         match self {
             AnyBackend::Memory(backend) => backend.is_connected(),

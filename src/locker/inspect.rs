@@ -102,4 +102,9 @@ impl<B: Backend> Locker<B> {
     pub async fn describe(&self) -> Result<Option<String>> {
         self.retry_budget().retry(|| self.backend().describe()).await
     }
+
+    /// The connections of the servers; see [`Backend::client_list`].
+    pub async fn client_list(&self) -> String {
+        self.backend().client_list().await
+    }
 }

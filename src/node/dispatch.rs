@@ -79,6 +79,9 @@ pub fn execute(
         NativeOperation::Describe => {
             complete(async move { Ok(Outcome::Text(locker.describe().await?)) })
         }
+        NativeOperation::ClientList => {
+            complete(async move { Ok(Outcome::Text(Some(locker.client_list().await))) })
+        }
         NativeOperation::AwaitRollbacks => complete(async move {
             locker.rollbacks_sent().await;
             Ok(Outcome::Text(None))

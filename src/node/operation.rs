@@ -63,6 +63,8 @@ pub enum NativeOperation {
     Mode,
     /// `Locker::describe`.
     Describe,
+    /// `Locker::client_list`.
+    ClientList,
     /// `Locker::rollbacks_sent`.
     AwaitRollbacks,
 }

@@ -42,6 +42,7 @@ codes! {
         LIST = 11,
         ACQUIRE_SEQUENTIALLY = 12,
         AWAIT_ROLLBACKS = 13,
+        CLIENT_LIST = 20,
     }
 }
 

@@ -168,7 +168,7 @@ async fn a_burst_of_acquires_succeeds_over_one_connection() {
     assert!(replies.await.into_iter().all(|reply| matches!(reply, Ok(Acquired::Held(Some(_))))));
 
     let clients: String = server.query(&["CLIENT", "LIST"]);
-    assert_eq!(clients.matches("name=dist-lock ").count(), 1, "{clients}");
+    assert_eq!(clients.matches("name=dist-lock:").count(), 1, "{clients}");
     let size: u64 = server.query(&["DBSIZE"]);
     assert_eq!(size, 3001, "the locks and the last token");
 }

@@ -5,6 +5,7 @@
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { Hosts } = require('../hosts.js')
 const { jsonLines } = require('../json.js')
 const { snapshot: takeSnapshot } = require('../snapshot.js')
 const { stdout } = require('../output.js')
@@ -17,7 +18,8 @@ const help = `Usage: dist-lock ls [options] [PATTERN]
 
 Lists each lock with its holders, remaining time and number of waiters. In PATTERN, * matches any
 characters and ? matches one; quote it so that the shell does not expand it. Scans the whole
-database incrementally. In the table, – marks a value that is absent or unknown.
+database incrementally. A holder without an owner is shown as HOST:PID, if CLIENT LIST names its
+connection. In the table, – marks a value that is absent or unknown.
 
 Examples:
   dist-lock ls
@@ -30,6 +32,7 @@ Options:
                          pending: [{ name, mode, owner, position, age, … }], mode }
                          Times are in milliseconds. remaining is absent if the lock has no expiry,
                          and null if unknown. mode is classic in polling mode, where waiters are unknown.
+                         An entry without an owner has host and pid, if they are known.
 
 Exit codes:
   0    success, even if there are no locks
@@ -40,7 +43,9 @@ Exit codes:
 async function execute({ values, positionals }) {
   if (positionals.length > 1)
     throw new UsageError('Expected one pattern; quote it: dist-lock ls "a*"')
-  const snapshot = await takeSnapshot(connect(values), positionals[0])
+  const manager = connect(values)
+  const snapshot = await takeSnapshot(manager, positionals[0])
+  await new Hosts(manager).addTo(snapshot)
   await stdout.writeLines(values.json ? jsonLines(snapshot) : draw(snapshot))
   return exitCodes.OK
 }

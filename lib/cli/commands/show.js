@@ -6,12 +6,13 @@ const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { Hosts } = require('../hosts.js')
 const { jsonLines } = require('../json.js')
 const { layOut } = require('../layout.js')
 const { snapshotOne } = require('../snapshot.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
-const { formatRemaining, modeOf, formatName } = require('../table.js')
+const { formatOwner, formatRemaining, modeOf, formatName } = require('../table.js')
 
 const summary = 'show the holders and waiters of one lock'
 
@@ -37,7 +38,9 @@ async function execute({ values, positionals }) {
   const [name, ...others] = positionals
   if (!name || others.length > 0) throw new UsageError('Expected the name of one resource')
 
-  const document = { name, ...(await snapshotOne(connect(values), name)) }
+  const manager = connect(values)
+  const document = { name, ...(await snapshotOne(manager, name)) }
+  await new Hosts(manager).addTo(document)
   const { held, pending } = document
   await stdout.writeLines(values.json ? jsonLines(document) : draw(document))
   return held.length + pending.length > 0 ? exitCodes.OK : exitCodes.NO
@@ -55,21 +58,11 @@ function* draw({ name, held, pending, mode }) {
 }
 
 function cellsOfHolder(lock) {
-  return [
-    formatName(lock.owner),
-    modeOf(lock),
-    String(lock.fencingToken ?? '–'),
-    formatRemaining(lock),
-  ]
+  return [formatOwner(lock), modeOf(lock), String(lock.fencingToken ?? '–'), formatRemaining(lock)]
 }
 
 function cellsOfWaiter(waiter) {
-  return [
-    String(waiter.position),
-    formatName(waiter.owner),
-    modeOf(waiter),
-    formatDuration(waiter.age),
-  ]
+  return [String(waiter.position), formatOwner(waiter), modeOf(waiter), formatDuration(waiter.age)]
 }
 
 module.exports = { summary, help, options: CONNECTION_OPTIONS, execute }

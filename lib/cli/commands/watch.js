@@ -11,11 +11,12 @@ const { CONNECTION_OPTIONS, address, connect } = require('../connection.js')
 const { duration, formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { Hosts } = require('../hosts.js')
 const { snapshot: takeSnapshot } = require('../snapshot.js')
 const { stderr, stdout } = require('../output.js')
 const { Screen } = require('../screen.js')
 const { onSignal } = require('../signals.js')
-const { formatName } = require('../table.js')
+const { formatName, formatOwner } = require('../table.js')
 
 const summary = 'watch locks being acquired and released'
 
@@ -37,6 +38,7 @@ Options:
                          held     a new holder: owner, mode, fencingToken, remaining
                          freed    a holder is gone: owner, fencingToken
                          waiting  the number of waiters changed: waiting
+                         A holder without an owner has host and pid, if they are known.
 
 Exit codes:
   0    ended by Ctrl-C or --count
@@ -62,6 +64,7 @@ async function execute({ values, positionals }) {
     )
   }
   const manager = connect(values)
+  const hosts = new Hosts(manager)
   const where = sanitize(address(manager.source.settings()))
   const title = `${where}, every ${formatDuration(interval)}`
   const isScreen = stdout.isTTY && !values.json && process.env.TERM !== 'dumb'
@@ -78,6 +81,7 @@ async function execute({ values, positionals }) {
       const snapshot = await takeSnapshot(manager, positionals[0])
       clearTimeout(staleTimer)
       const took = performance.now() - began
+      await hosts.addTo(snapshot)
       await view.show(snapshot)
       if (polls >= count) return
       // If polls are slow, idle for as long as they take, to limit the load on Redis. A single slow
@@ -140,11 +144,11 @@ class Log {
   }
 }
 
-function formatChange({ event, name, owner, fencingToken, waiting }) {
+function formatChange({ event, name, fencingToken, waiting, ...holder }) {
   const what =
     event === 'waiting'
       ? `${waiting} waiting`
-      : `by ${formatName(owner)}, token ${fencingToken ?? '–'}`
+      : `by ${formatOwner(holder)}, token ${fencingToken ?? '–'}`
   return `${event.padEnd(7)}  ${formatName(name)}  ${what}`
 }
 

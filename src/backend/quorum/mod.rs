@@ -18,6 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+
 use super::{
     Acquired, AcquiredAll, AnyBackend, Backend, Heartbeat, Holder, Listing, LockMode, Messages,
     Mode, Released, Settings as NodeSettings, SharedStr, Ttl, Wait, Waiter, read_each,
@@ -347,6 +350,23 @@ impl<B: Backend> Backend for Quorum<B> {
         self.run_on_majority(usize::MAX, operation, |_| {})
             .await
             .map(|_| Mode::Classic(NO_QUEUE.into()))
+    }
+
+    async fn client_list(&self) -> String {
+        // Not a `Round`, because a failure of this optional command says nothing about a node's health.
+        // The futures are boxed, because the type of a node's future includes this one.
+        let mut replies: FuturesUnordered<_> =
+            self.nodes.iter().map(|node| node.backend().client_list().boxed()).collect();
+        let mut lists = Vec::new();
+        // Any two majorities overlap, so every holder is connected to one of these nodes.
+        while lists.len() < tally::majority(self.nodes.len())
+            && let Some(list) = replies.next().await
+        {
+            if !list.is_empty() {
+                lists.push(list);
+            }
+        }
+        lists.concat()
     }
 
     fn is_connected(&self) -> bool {

@@ -53,6 +53,9 @@ pub trait Router: Send + Sync + 'static {
     /// The server's `INFO` output, for diagnostics.
     fn describe(&self) -> impl Future<Output = Result<String>> + Send;
 
+    /// See [`crate::Backend::client_list`].
+    fn client_list(&self) -> impl Future<Output = String> + Send;
+
     /// See [`crate::Backend::is_connected`].
     fn is_connected(&self) -> bool;
 
@@ -138,6 +141,10 @@ impl Router for Connection {
 
     async fn describe(&self) -> Result<String> {
         self.connector().describe().await
+    }
+
+    async fn client_list(&self) -> String {
+        self.connector().client_list().await
     }
 
     fn is_connected(&self) -> bool {

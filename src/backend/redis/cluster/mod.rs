@@ -12,7 +12,7 @@
 use std::sync::{Arc, OnceLock};
 
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use redis::Value;
 use tokio::sync::mpsc::unbounded_channel;
@@ -238,6 +238,15 @@ impl Router for Cluster {
 
     async fn describe(&self) -> Result<String> {
         self.topology.describe().await
+    }
+
+    async fn client_list(&self) -> String {
+        // A process may be connected only to the node of its lock.
+        let list = async |node: &Arc<Node>| {
+            self.connector().for_endpoint(node.endpoint().clone()).client_list().await
+        };
+        let primaries = self.topology.primaries().await.unwrap_or_default();
+        join_all(primaries.iter().map(list)).await.concat()
     }
 
     fn is_connected(&self) -> bool {

@@ -26,7 +26,7 @@ use super::command::pending::Pending;
 use super::command::script::ScriptOptions;
 use super::command::{reply, script};
 use super::handshake::server::{Server, Topic};
-use super::handshake::{Handshake, HandshakeInfo, auth, eviction};
+use super::handshake::{Handshake, HandshakeInfo, auth, eviction, name};
 use super::pubsub::Subscriber;
 use super::sentinel::primary::{Candidate, FailoverSignal, Primary};
 use super::settings::{Endpoint, Login, Settings, Target};
@@ -439,6 +439,14 @@ impl Connector {
         Ok(text)
     }
 
+    /// The server's `CLIENT LIST`, or an empty string if one attempt does not get it. It uses a
+    /// dedicated connection, because a proxy may disconnect on this command.
+    pub async fn client_list(&self) -> String {
+        let query = self.query(redis::cmd("CLIENT").arg("LIST").clone());
+        let reply = timeout(self.settings.attempt_timeout(), query).await;
+        reply.ok().and_then(Result::ok).and_then(reply::info).unwrap_or_default()
+    }
+
     /// Sends `command` on a dedicated connection and returns the reply. The command connection may
     /// be stuck, or its handshake may be rejected.
     pub async fn query(&self, command: Cmd) -> Result<Value> {
@@ -481,9 +489,11 @@ impl Connector {
         if let Some(command) = command {
             commands.add_command(command);
         }
+        let name = name::of(&self.process);
         let send = async |candidate: &Candidate| {
             let mut client = self.connect(&candidate.endpoint).await?;
-            let handshake = auth::authenticate(&mut client, login.as_ref(), commands.clone());
+            let handshake =
+                auth::authenticate(&mut client, login.as_ref(), &name, commands.clone());
             let replies = self.transport.handshake(&candidate.endpoint, handshake).await?;
             Ok::<_, Error>((client, replies.into_iter()))
         };

@@ -8,9 +8,6 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::settings::{Endpoint, Login};
 use crate::error::{Cause, Error, Result};
 
-/// The connection name in `CLIENT LIST`.
-const CLIENT_NAME: &str = "dist-lock";
-
 /// The `AUTH` errors of a server that has no password: Redis 6 and later, then older versions. They
 /// are ignored, as in the Node clients.
 const NO_PASSWORD_SET: [&str; 2] = ["without any password configured", "no password is set"];
@@ -18,11 +15,13 @@ const NO_PASSWORD_SET: [&str; 2] = ["without any password configured", "no passw
 /// The error that a server at its `maxclients` limit sends before it closes a new connection.
 const MAX_CLIENTS: &str = "max number of clients";
 
-/// Authenticates, then sends `commands` and returns their replies. The commands wait for `AUTH`,
-/// because Redis disconnects an unauthenticated client that sends a long command.
+/// Authenticates and sets the connection's `name`, then sends `commands` and returns their replies.
+/// The commands wait for `AUTH`, because Redis disconnects an unauthenticated client that sends a
+/// long command.
 pub async fn authenticate(
     client: &mut Client,
     login: Option<&Login>,
+    name: &str,
     commands: Pipeline,
 ) -> Result<Vec<redis::Value>> {
     let mut handshake = Pipeline::new();
@@ -30,7 +29,7 @@ pub async fn authenticate(
         handshake.cmd("AUTH").arg(username).arg(password);
     }
     // The name is only a debugging aid, so it does not matter if the command is denied.
-    handshake.cmd("CLIENT").arg("SETNAME").arg(CLIENT_NAME);
+    handshake.cmd("CLIENT").arg("SETNAME").arg(name);
 
     let mut replies = exchange(client, &handshake).await?.into_iter();
     if let Some(login) = login

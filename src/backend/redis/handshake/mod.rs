@@ -20,6 +20,7 @@ pub mod capabilities;
 pub mod credentials;
 pub mod eviction;
 pub mod identity;
+pub mod name;
 pub mod server;
 
 /// The parameters of a handshake.
@@ -72,7 +73,8 @@ impl Handshake<'_> {
             .add_command(script::probe(self.process, slot))
             .add_command(script::server_id(self.process, slot));
 
-        let mut replies = authenticate(client, self.login, commands).await?;
+        let mut replies =
+            authenticate(client, self.login, &name::of(self.process), commands).await?;
         let (mut server_id, mut probed, version_2) = (replies.pop(), replies.pop(), replies.pop());
         if let Some(cause) = probed.iter().chain(&server_id).find_map(proxy::failure) {
             return Err(Error::Unreachable(cause));

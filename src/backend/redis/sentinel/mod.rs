@@ -186,7 +186,8 @@ impl Sentinel {
         commands: Pipeline,
     ) -> Result<(Client, Vec<Value>)> {
         let mut client = Client::new(self.transport.open(sentinel).await?).await?;
-        let handshake = auth::authenticate(&mut client, self.settings.login.as_ref(), commands);
+        let handshake =
+            auth::authenticate(&mut client, self.settings.login.as_ref(), "dist-lock", commands);
         let replies = self.transport.handshake(sentinel, handshake).await.map_err(from_sentinel)?;
         Ok((client, replies))
     }
