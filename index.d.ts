@@ -39,6 +39,25 @@ declare namespace distLock {
     readonly LockLostError: LockLostErrorClass
   }
 
+  // Fallback overloads. If no overload matches, TypeScript reports the mismatch of the last one
+  // that it tried, so these accept any name and leave the blame to the options. It tries the first
+  // declaration of a merged interface last, while `Parameters` and `ReturnType` use the last one.
+  interface DistLock {
+    /** @hidden */
+    acquire(
+      oneOrSeveral: string | readonly string[],
+      ownerOrOptions?: string | options.Given<TogetherOptions>,
+      // Makes a fourth overload with three parameters. With fewer, TypeScript 5 reports them all.
+      callback?: undefined,
+    ): Promise<Lock | Locks | false>
+    /** @hidden */
+    acquire(
+      oneOrSeveral: string | readonly string[],
+      ownerOrOptions: string | options.Given<TogetherOptions>,
+      callback: Callback<Lock | Locks | false>,
+    ): void
+  }
+
   /** A lock manager. Its methods are bound, so they can be destructured. */
   interface DistLock extends web.WebLocks {
     /**
@@ -80,16 +99,32 @@ declare namespace distLock {
       resources: readonly string[],
       ownerOrOptions?: string | options.Given<TogetherOptions>,
     ): Promise<Locks | false>
-    acquire(
-      oneOrSeveral: string | readonly string[],
-      ownerOrOptions?: string | options.Given<TogetherOptions>,
-    ): Promise<Lock | Locks | false>
     acquire(resources: readonly string[], callback: Callback<Locks | false>): void
     acquire(
       resources: readonly string[],
       ownerOrOptions: string | options.Given<TogetherOptions>,
       callback: Callback<Locks | false>,
     ): void
+
+    /**
+     * Campaigns for leadership, and calls `callback` with a {@link WebLock} each time this process
+     * becomes the leader. `lock.signal` aborts when leadership is lost, `signal` aborts or the
+     * manager closes. After a loss or an outage, `lead` campaigns again, with backoff, once the
+     * callback has settled. It keeps the process alive. The manager's `maxHold` does not apply.
+     *
+     * After `signal` aborts or the manager closes, it renews the lock until the callback settles,
+     * releases it and resolves. If the callback settles before `lock.signal` aborts, `lead`
+     * releases the lock and settles the same way.
+     *
+     * Rejects if retrying cannot help, as with a wrong password, or if the callback throws. Once
+     * `lock.signal` has aborted, its reason and any `AbortError` are ignored.
+     */
+    lead<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T> | undefined>
+    lead<T>(
+      name: string,
+      options: options.Given<LeadOptions>,
+      callback: (lock: WebLock) => T,
+    ): Promise<Awaited<T> | undefined>
 
     /**
      * Releases a lock by its `id`, from any process. Resolves with `false` if that lock was already
@@ -155,7 +190,11 @@ declare namespace distLock {
     /**
      * Closes the manager. Waiting and later calls reject with `ERR_LOCK_CLOSED`. Locks from
      * `acquire` are no longer renewed and expire after their TTL. Running `request` callbacks keep
-     * their locks, and `close` does not wait for them.
+     * their locks, and by default `close` does not wait for them. The signals of `lead` abort.
+     *
+     * With `drain`, it first waits up to that many milliseconds (`true`: without limit) for running
+     * callbacks. New calls for a lock reject at once, but renewal, `release`, `extend` and
+     * reentrant requests keep working.
      *
      * With `{ release: true }`, it also releases every lock of this manager, even if the work is
      * still running. Running requests then reject with `ERR_LOCK_CLOSED`, and `close` rejects if a
@@ -165,7 +204,7 @@ declare namespace distLock {
      *
      * @example
      * ```js
-     * await locks.close({ release: true }).catch(console.error)
+     * await locks.close({ drain: 10000, release: true }).catch(console.error)
      * ```
      */
     close(callback: ErrorCallback): void
@@ -211,6 +250,8 @@ declare namespace distLock {
   interface Options extends options.Options {}
   interface AcquireOptions extends options.AcquireOptions {}
   interface TogetherOptions extends options.TogetherOptions {}
+  interface LeadOptions extends options.LeadOptions {}
+  interface Defaults extends options.Defaults {}
   interface CloseOptions extends options.CloseOptions {}
   interface Signal extends options.Signal {}
 
@@ -218,6 +259,7 @@ declare namespace distLock {
   interface LockError extends errors.LockError {}
   type LockErrorCode = errors.LockErrorCode
   interface LockLostError extends errors.LockLostError {}
+  interface RequestError extends errors.RequestError {}
   interface LockErrorClass extends errors.LockErrorClass {}
   interface LockLostErrorClass extends errors.LockLostErrorClass {}
 
@@ -230,7 +272,9 @@ declare namespace distLock {
 
   /** Options of `request`; see `types/web-locks.d.ts`. */
   type RequestOptions = web.RequestOptions
+  type MultiRequestOptions = web.MultiRequestOptions
   type WebLock = web.WebLock
+  type MultiWebLock = web.MultiWebLock
   type LockSnapshot = web.LockSnapshot
   type LockInfo = web.LockInfo
   type HeldLock = web.HeldLock

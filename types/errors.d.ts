@@ -1,8 +1,8 @@
 import type * as index from '../index'
 
 /**
- * The error of a call that failed, usually because Redis is unreachable or refused it. A busy lock
- * never causes a `LockError`.
+ * The error of a call that failed, usually because Redis is unreachable or refused it. A call never
+ * rejects with a `LockError` because the lock is busy.
  *
  * @example
  * ```js
@@ -49,6 +49,9 @@ export interface LockError extends Error {
  *   polling mode.
  * - `ERR_LOCK_CROSS_SLOT`: the names of an atomic multi-lock are in different hash slots.
  * - `ERR_LOCK_PERMITS`: other callers use this lock with a different `permits` value.
+ * - `ERR_LOCK_DEADLOCK`: a reentrant request cannot run under the lock that its caller holds.
+ * - `ERR_LOCK_TIMEOUT`: the lock was still busy after `timeout`; the `cause` of a
+ *   {@link RequestError}.
  * - `ERR_LOCK_CLOSED`: the application closed the manager, or the client that it was created from.
  * - `ERR_LOCK_LOST`: a held lock expired or was revoked; see {@link LockLostError}.
  */
@@ -60,6 +63,8 @@ export type LockErrorCode =
   | 'ERR_LOCK_UNSUPPORTED'
   | 'ERR_LOCK_CROSS_SLOT'
   | 'ERR_LOCK_PERMITS'
+  | 'ERR_LOCK_DEADLOCK'
+  | 'ERR_LOCK_TIMEOUT'
   | 'ERR_LOCK_CLOSED'
   | 'ERR_LOCK_LOST'
 
@@ -68,6 +73,20 @@ export interface LockLostError extends index.LockError {
   name: 'LockLostError'
   code: 'ERR_LOCK_LOST'
   resource: string
+}
+
+/** The `DOMException` with which `request` rejects when it times out or loses its lock. */
+export interface RequestError extends Error {
+  name: 'TimeoutError' | 'AbortError'
+
+  /** The numeric code of the `DOMException`. */
+  code: number
+
+  /** The name or names that the request was for. */
+  resource: string | string[]
+
+  /** An error with the code `ERR_LOCK_TIMEOUT`, or the {@link LockLostError}. */
+  cause: index.LockError
 }
 
 export interface LockErrorClass {

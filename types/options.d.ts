@@ -79,12 +79,40 @@ export interface Options {
    * @default Infinity
    */
   maxHold?: number
+
+  /**
+   * Pauses renewal once the event loop has been blocked for this long, so that a hung process loses
+   * its lock. If it is not set anywhere, `lead` uses the `ttl`.
+   * @default Infinity
+   */
+  maxStall?: number
+
+  /**
+   * Lets a `request` inside the callback of another for the same name run under that lock.
+   * @default false
+   */
+  reentrant?: boolean
+
+  /**
+   * `{ owner, timeout }` for calls that do not set them. `lead` takes only the owner.
+   * @default none
+   */
+  defaults?: Given<index.Defaults>
+}
+
+/** The manager's `defaults`. */
+export interface Defaults {
+  /** The `owner` of `acquire`, `request` and `lead`. */
+  owner?: string
+
+  /** The `timeout` of `acquire` and `request`. */
+  timeout?: number
 }
 
 /** Options of `acquire`. Those that the manager also has default to the manager's values. */
 export interface AcquireOptions extends Pick<
   index.Options,
-  'ttl' | 'retryDelay' | 'maxRetries' | 'autoExtend' | 'maxHold'
+  'ttl' | 'retryDelay' | 'maxRetries' | 'autoExtend' | 'maxHold' | 'maxStall'
 > {
   /**
    * A label for the holder, shown by `query` and the command line.
@@ -114,11 +142,18 @@ export interface AcquireOptions extends Pick<
   timeout?: number
 
   /**
-   * Cancels the wait; the call rejects with the signal's reason. For a time limit, prefer
-   * `timeout`.
+   * Cancels the wait; `acquire` and `request` reject with the signal's reason. For a time limit,
+   * prefer `timeout`.
    * @default none
    */
   signal?: index.Signal
+
+  /**
+   * Keeps the lock busy for this long after the grant, even after a release or a crash. At most
+   * `maxHold`.
+   * @default 0
+   */
+  minHold?: number
 }
 
 /** Options of `acquire` with a list of names. */
@@ -131,8 +166,35 @@ export interface TogetherOptions extends index.AcquireOptions {
   inTurn?: boolean
 }
 
+/** Options of `lead`. */
+export interface LeadOptions extends Pick<index.RequestOptions, 'owner' | 'ttl' | 'retryDelay'> {
+  /**
+   * Ends the campaign, and makes a leader step down.
+   * @default none
+   */
+  signal?: index.Signal
+
+  /**
+   * Milliseconds that one term lasts at most. The manager's `maxHold` does not apply.
+   * @default Infinity
+   */
+  maxHold?: number
+
+  /**
+   * Milliseconds of a blocked event loop after which renewal pauses. Defaults to the manager's
+   * `maxStall` if that is set, and otherwise to the `ttl`.
+   */
+  maxStall?: number
+}
+
 /** Options of `close`. */
 export interface CloseOptions {
+  /**
+   * Milliseconds to wait for running callbacks before closing; `true` waits without limit.
+   * @default false
+   */
+  drain?: number | boolean
+
   /**
    * Also releases every lock that this manager still holds.
    * @default false

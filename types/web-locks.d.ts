@@ -1,6 +1,34 @@
 import type * as index from '../index'
 import type { Given } from './options'
 
+// TypeScript tries these overloads after those below, so a name of type `any` counts as one name.
+// The last one is a fallback that leaves the blame for a mismatch to the options; see `DistLock`.
+export interface WebLocks {
+  /**
+   * Given a list of names, acquires them as `acquire` does and passes a {@link MultiWebLock}.
+   * If one lock is lost, the request rejects, and the others stay held until the callback settles.
+   * `steal` is not supported.
+   */
+  request<T>(names: readonly string[], callback: (locks: MultiWebLock) => T): Promise<Awaited<T>>
+  request<T>(
+    names: readonly string[],
+    options: Given<MultiRequestOptions & { ifAvailable?: false }>,
+    callback: (locks: MultiWebLock) => T,
+  ): Promise<Awaited<T>>
+  request<T>(
+    names: readonly string[],
+    options: Given<MultiRequestOptions>,
+    callback: (locks: MultiWebLock | null) => T,
+  ): Promise<Awaited<T>>
+
+  /** @hidden */
+  request<T>(
+    oneOrSeveral: string | readonly string[],
+    options: Given<MultiRequestOptions>,
+    callback: (lock: WebLock | MultiWebLock | null) => T,
+  ): Promise<Awaited<T>>
+}
+
 /** The W3C Web Locks API, across all processes that use the same Redis. */
 export interface WebLocks {
   /**
@@ -102,10 +130,27 @@ export interface RequestOptions {
 
   /** Milliseconds for which renewal keeps the lock at most. Defaults to the manager's `maxHold`. */
   maxHold?: number
+
+  /**
+   * Milliseconds of a blocked event loop after which renewal pauses. Defaults to the manager's
+   * `maxStall`.
+   */
+  maxStall?: number
+
+  /**
+   * Milliseconds for which the lock stays busy after the grant, even if the callback settles or the
+   * process crashes earlier. At most `maxHold`.
+   * @default 0
+   */
+  minHold?: number
 }
 
+/** Options of `request` with a list of names. */
+export interface MultiRequestOptions
+  extends RequestOptions, Pick<index.TogetherOptions, 'inTurn'> {}
+
 /**
- * The lock that a `request` callback receives. It has no `release()`: return from the callback
+ * The lock that a `request` or `lead` callback receives. It has no `release()`: return from the callback
  * instead.
  */
 export interface WebLock {
@@ -130,6 +175,21 @@ export interface WebLock {
 
   /** As on {@link index.Lock}. */
   extend(milliseconds: number): Promise<boolean>
+}
+
+/**
+ * What the callback of a `request` for a list receives. Its `fencingToken`, `remaining`, `state`
+ * and `signal` apply to the whole set, as on {@link index.Locks}: losing any lock aborts the signal.
+ */
+export interface MultiWebLock extends Pick<
+  index.Locks,
+  'fencingToken' | 'remaining' | 'state' | 'signal'
+> {
+  /** The names. */
+  readonly names: readonly string[]
+
+  /** A {@link WebLock} for each name, in the same order. */
+  readonly locks: readonly WebLock[]
 }
 
 /** The result of `query()`. */

@@ -53,6 +53,32 @@ test('web-locks.d.ts declares exactly the options that request reads', async () 
   assert.deepEqual(members(web, 'RequestOptions'), options.names())
 })
 
+test('web-locks.d.ts declares exactly the options that request reads for a list', async () => {
+  const options = recorder()
+
+  await distLock('memory:').request(['options', 'list'], options.proxy, () => {})
+
+  assert.deepEqual(members(web, 'MultiRequestOptions'), options.names())
+})
+
+test('index.d.ts declares exactly the options that lead reads', async () => {
+  const options = recorder()
+
+  await distLock('memory:').lead('options', options.proxy, () => {})
+
+  assert.deepEqual(members(index, 'LeadOptions'), options.names())
+})
+
+test('web-locks.d.ts declares exactly the properties of what request passes for a list', async () => {
+  await distLock('memory:').request(['properties', 'list'], (locks) => {
+    const names = []
+    for (let object = locks; object !== Object.prototype; object = Object.getPrototypeOf(object))
+      names.push(...Object.getOwnPropertyNames(object))
+    const declared = members(web, 'MultiWebLock')
+    assert.deepEqual(declared, names.filter((name) => name !== 'constructor').sort())
+  })
+})
+
 test('web-locks.d.ts declares exactly the properties of the lock that request passes', async () => {
   await distLock('memory:').request('properties', (lock) => {
     const names = Object.getOwnPropertyNames(Object.getPrototypeOf(lock))
@@ -175,9 +201,11 @@ test('index.d.ts declares exactly the error codes in the source', () => {
 test('index.d.ts declares exactly the options that a manager and acquire read', async () => {
   const options = recorder()
   const own = recorder()
+  const locks = distLock('memory:', options.proxy)
 
-  const lock = await distLock('memory:', options.proxy).acquire('options', own.proxy)
+  const lock = await locks.acquire('options', own.proxy)
   await lock.release()
+  await locks.request('options', () => {}) // reads `reentrant`
 
   assert.deepEqual(members(index, 'Options'), options.names())
   assert.deepEqual(members(index, 'AcquireOptions'), own.names())

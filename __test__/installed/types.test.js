@@ -21,6 +21,20 @@ for (const compiler of ['typescript', 'typescript-7']) {
     test('needs neither Node nor DOM types', async () => {
       assert.equal(await compile(compiler, 'tsconfig.bare.json'), '')
     })
+
+    test("blames a misspelt option, not the lock's name", async () => {
+      const lines = fs.readFileSync(path.join(TYPES, 'misspelt.mts'), 'utf8').split('\n')
+      const typos = lines.flatMap((line, index) =>
+        line.includes('tll') ? `${index + 1},${line.indexOf('tll') + 1}` : [],
+      )
+
+      const output = await compile(compiler, 'tsconfig.misspelt.json', ...QUICK)
+
+      const errors = output.split(/^(?=\S)/m)
+      const positions = errors.map((error) => error.match(/\((\d+,\d+)\)/)?.[1])
+      assert.deepEqual(positions, typos, output)
+      for (const error of errors) assert.match(error, /'tll' does not exist/)
+    })
   })
 }
 

@@ -81,6 +81,9 @@ distLock('memory:', {
   replicaTimeout: 500,
   autoExtend: true,
   maxHold: 60000,
+  maxStall: 5000,
+  reentrant: true,
+  defaults: { owner: 'web-1', timeout: 2000 } satisfies distLock.Defaults,
 })
 distLock('memory:', Object.freeze({ ttl: 1000 }) satisfies Options)
 
@@ -97,6 +100,8 @@ expectType<Lock | false>()(
     signal: AbortSignal.timeout(1000),
     autoExtend: true,
     maxHold: Infinity,
+    minHold: 1000,
+    maxStall: 5000,
   }),
   true,
 )
@@ -106,6 +111,8 @@ expectType<LockDetails | null>()(await locks.getAcquiredLock('a'), true)
 expectType<Info>()(await locks.info(), true)
 expectType<void>()(await locks.close(), true)
 expectType<void>()(await locks.close({ release: true } satisfies CloseOptions), true)
+expectType<void>()(await locks.close({ drain: 10000, release: true }), true)
+expectType<void>()(await locks.close({ drain: true }), true)
 
 // Callbacks: checking the error narrows the value.
 expectType<void>()(
@@ -225,6 +232,60 @@ export { options, sources, callback, open, block }
 
 // Web locks
 expectType<number>()(await locks.request('a', { permits: 2 }, ({ mode }) => mode.length), true)
+await locks.request('a', { maxStall: 5000 }, (lock) => expectType<distLock.WebLock>()(lock, true))
+await locks.request('a', { ifAvailable: true, minHold: 60000 }, (lock) => {
+  expectType<distLock.WebLock | null>()(lock, true)
+})
+declare const failure: distLock.RequestError
+expectType<'TimeoutError' | 'AbortError'>()(failure.name, true)
+expectType<string | string[]>()(failure.resource, true)
+expectType<LockErrorCode>()(failure.cause.code, true)
+
+// Web locks with a list of names
+const transferred = await locks.request(['a', 'b'] as const, async (both) => {
+  expectType<readonly string[]>()(both.names, true)
+  expectType<readonly distLock.WebLock[]>()(both.locks, true)
+  expectType<number | undefined>()(both.fencingToken, true)
+  expectType<AbortSignal>()(both.signal, true)
+  expectType<Lock['state']>()(both.state, true)
+  return both.remaining
+})
+expectType<number>()(transferred, true)
+await locks.request(['a', 'b'], { inTurn: true, mode: 'shared' }, (both) => {
+  expectType<distLock.MultiWebLock>()(both, true)
+})
+await locks.request(['a', 'b'], { ifAvailable: true }, (both) => {
+  expectType<distLock.MultiWebLock | null>()(both, true)
+})
+
+// Leader election
+expectType<string | undefined>()(await locks.lead('a', async (lock) => lock.name), true)
+await locks.lead(
+  'a',
+  {
+    signal: AbortSignal.abort(),
+    owner: 'ada',
+    ttl: 5000,
+    retryDelay: 10,
+    maxHold: 60000,
+    maxStall: Infinity,
+  },
+  (lock) => expectType<distLock.WebLock>()(lock, true),
+)
+
+// The fallback overloads are chosen last and do not affect `Parameters`. `any` counts as one name.
+locks.acquire(['a', 'b'], { timeout: 0 }, (error, both) => {
+  if (!error) expectType<distLock.Locks | false>()(both, true)
+})
+await locks.request('a' as any, (lock) => expectType<distLock.WebLock>()(lock, true))
+await locks.request('a' as any, {}, (lock) => expectType<distLock.WebLock>()(lock, true))
+await locks.request('a', {} as any, (lock) => expectType<distLock.WebLock>()(lock, true))
+declare const acquireArguments: Parameters<DistLock['acquire']>
+expectType<readonly string[]>()(acquireArguments[0], true)
+expectType<Callback<distLock.Locks | false>>()(acquireArguments[2], true)
+declare const requestArguments: Parameters<DistLock['request']>
+expectType<string>()(requestArguments[0], true)
+expectType<(lock: distLock.WebLock | null) => unknown>()(requestArguments[2], true)
 
 // Options may be `undefined`, because programs forward optional values. `Required<…>` still removes
 // `undefined`.
@@ -236,6 +297,9 @@ expectType<Lock | distLock.Locks | false>()(oneOrSeveral, true)
 if (oneOrSeveral) await oneOrSeveral.release()
 await locks.acquire(['a', 'b'], absent<distLock.TogetherOptions>())
 await locks.request('a', absent<distLock.RequestOptions>(), () => {})
+await locks.request(['a', 'b'], absent<distLock.MultiRequestOptions>(), () => {})
+await locks.lead('a', absent<distLock.LeadOptions>(), () => {})
+distLock('memory:', { defaults: absent<distLock.Defaults>() })
 await locks.close(absent<CloseOptions>())
 declare const complete: Required<Options & AcquireOptions & distLock.RequestOptions>
 expectType<number>()(complete.ttl, true)

@@ -46,6 +46,14 @@ distLock('memory:', { minReplicas: true })
 distLock('memory:', { autoExtend: 1000 })
 // @ts-expect-error maxHold is a number
 distLock('memory:', { maxHold: '1m' })
+// @ts-expect-error maxStall is a number
+distLock('memory:', { maxStall: true })
+// @ts-expect-error minHold is an option of a call, not of the manager
+distLock('memory:', { minHold: 1000 })
+// @ts-expect-error reentrant is a boolean
+distLock('memory:', { reentrant: 1 })
+// @ts-expect-error defaults has only owner and timeout
+distLock('memory:', { defaults: { ttl: 1000 } })
 
 const locks = distLock('memory:')
 
@@ -67,6 +75,23 @@ void locks.releaseLock('a')
 void locks.extendLock('a', 'id')
 // @ts-expect-error release is a boolean
 void locks.close({ release: 'all' })
+// @ts-expect-error drain is a number or a boolean
+void locks.close({ drain: '10s' })
+
+// @ts-expect-error reentrant is an option of the manager
+void locks.request('a', { reentrant: true }, () => {})
+// @ts-expect-error a list has names, not a name
+void locks.request(['a', 'b'], (both) => both.name)
+// @ts-expect-error the locks may be null
+void locks.request(['a', 'b'], { ifAvailable: true }, (both) => both.names)
+// @ts-expect-error lead needs a callback
+void locks.lead('a', { ttl: 5000 })
+// @ts-expect-error lead takes one name
+void locks.lead(['a', 'b'], () => {})
+// @ts-expect-error lead waits without a time limit
+void locks.lead('a', { timeout: 1000 }, () => {})
+// @ts-expect-error lead has no minHold
+void locks.lead('a', { minHold: 1000 }, () => {})
 
 const lock = await locks.acquire('a')
 // @ts-expect-error the result may be false
