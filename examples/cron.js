@@ -7,23 +7,11 @@
 const cron = require('node-cron')
 const distLock = require('../index.js') // in your project: require('dist-lock')
 
-/**
- * Schedules a job that runs on one host per occurrence and never overlaps its previous run.
- *
- * @param {string} name   must be the same on all hosts
- */
+/** Schedules a job that runs on one host per occurrence and never overlaps its previous run. */
 function schedule(locks, expression, name, job) {
-  const run = async ({ date }) => {
-    // This lock is named after the scheduled time and is never released, so a host that is up to an
-    // hour late still finds it busy.
-    const turn = `${name}:${date.toISOString()}`
-    if (!(await locks.acquire(turn, { ttl: 3600000, timeout: 0 }))) return
-
-    // Skip this occurrence if the previous one is still running.
-    await locks.request(name, { ifAvailable: true }, async (lock) => {
-      if (lock) await job(date, lock.signal)
-    })
-  }
+  // `minHold` must exceed the difference between the hosts' start times, and end before the next run.
+  const options = { ifAvailable: true, minHold: 1500 }
+  const run = ({ date }) => locks.request(name, options, (lock) => lock && job(date, lock.signal))
   // The random delay spreads the runs over the hosts.
   return cron.schedule(expression, run, { maxRandomDelay: 300 })
 }
@@ -34,7 +22,7 @@ async function main() {
     const locks = distLock(process.env.REDIS_URL || 'redis://localhost:6379', {
       keyPrefix: `cron-${process.pid}:`,
     })
-    const task = schedule(locks, '* * * * * *', 'backup', async (date) => {
+    const task = schedule(locks, '*/2 * * * * *', 'backup', async (date) => {
       runs.push(date.toISOString())
       console.log(`${date.toISOString()} runs on ${host}`)
     })
@@ -44,7 +32,7 @@ async function main() {
   while (runs.length < 2) await new Promise((resolve) => setTimeout(resolve, 50))
   for (const { locks, task } of hosts) {
     await task.destroy()
-    await locks.close() // `release: true` would also release this occurrence's lock
+    await locks.close()
   }
   if (new Set(runs).size !== runs.length) process.exitCode = 1
 }

@@ -19,7 +19,7 @@ class LocksModule implements OnApplicationShutdown {
   constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
 
   onApplicationShutdown() {
-    return this.locks.close()
+    return this.locks.close({ drain: 10000 })
   }
 }
 
@@ -44,7 +44,7 @@ class InvoiceService {
 class AppModule {}
 
 const app = await NestFactory.createApplicationContext(AppModule, { logger: false })
-// `process.exit()` releases the locks of requests that are still running.
+// `process.exit()` releases the locks of requests that are still running after the drain.
 app.enableShutdownHooks([], { useProcessExit: true })
 
 const invoices = app.get(InvoiceService)

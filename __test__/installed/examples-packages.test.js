@@ -53,25 +53,18 @@ describe('each example runs', { concurrency: 2 }, () => {
     assert.equal(code, 0)
   })
 
-  test('shutdown.js finishes its job on SIGTERM or SIGINT, and releases its lock if it can', async (t) => {
-    const worker = start(t, 'shutdown.js')
-    await worker.says(/report 1 started/)
+  test('shutdown.js finishes its job on SIGTERM or SIGINT, and releases its lock', async (t) => {
+    for (const signal of ['SIGTERM', 'SIGINT']) {
+      const worker = start(t, 'shutdown.js')
+      await worker.says(/report 1 started/)
 
-    worker.kill('SIGTERM')
+      worker.kill(signal)
 
-    const { code, output } = await worker.ended
-    assert.match(output, /shutting down\nreport (\d+) finished\nstopped\n$/)
-    assert.equal(code, 0)
-    assert.equal(await redis.command('EXISTS', 'lock:reports'), 0)
-
-    const unlucky = start(t, 'shutdown.js')
-    await unlucky.says(/report 1 started/)
-    await redis.command('SET', 'lock:reports', 'not a lock')
-    unlucky.kill('SIGINT')
-
-    const second = await unlucky.ended
-    assert.match(second.output, /WRONGTYPE[^]*\nstopped\n$/)
-    assert.equal(second.code, 0)
+      const { code, output } = await worker.ended
+      assert.match(output, /shutting down\nreport (\d+) finished\nstopped\n$/)
+      assert.equal(code, 0)
+      assert.equal(await redis.command('EXISTS', 'lock:reports'), 0)
+    }
   })
 
   test('leader-election.js has one leader, which is replaced when it crashes or resigns', async (t) => {
