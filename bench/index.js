@@ -1,48 +1,148 @@
 'use strict'
 
-// `npm run bench`: measures what a lock costs with this package, with the original and with others.
+// Compares dist-lock with other libraries. docs/benchmarks.md has the results and the method.
 
-const { installContenders, buildBare } = require('./install.js')
-const { readOptions } = require('./options.js')
-const { buildAddon } = require('../scripts/addon.js')
+const fs = require('node:fs')
+const path = require('node:path')
+const { parseArgs } = require('node:util')
 const { startRedis } = require('../__test__/support/redis.js')
-const { measureInRounds } = require('./rounds.js')
-const { describeMachine } = require('./report/machine.js')
-const { printRun, saveRun, writeReport } = require('./report/index.js')
+const { installPackages } = require('../scripts/packages.js')
+const { fail } = require('../scripts/progress.js')
+const bare = require('./bare.js')
+const { CONTENDERS } = require('./contenders.js')
+const { print, publish } = require('./report.js')
+const { startSession } = require('./session.js')
+const { WORKLOADS } = require('./workloads.js')
+
+const USAGE = `Usage: npm run bench -- [options]   builds an optimized addon first
+       node bench/index.js [options]   uses the current addon
+
+  --workload A,B     run only these workloads
+  --contenders A,B   run only these contenders
+  --rounds N         run N rounds of each workload
+  --checkout DIR     also run acquire and request from another checkout, which has its own addon
+  --publish          write the results to docs/benchmarks.md and README.md
+
+Workloads and their contenders:
+${Object.entries(WORKLOADS)
+  .map(([name, { contenders }]) => `  ${name.padEnd(19)}${contenders.join(', ')}`)
+  .join('\n')}`
 
 async function main() {
-  const { chosen, isReport, save } = readOptions()
-  if (isReport) return writeReport()
+  const options = readOptions()
+  if (options.help) return console.log(USAGE)
 
-  // Replaces a debug addon, which must never be measured.
-  await buildAddon('release')
-  installContenders()
-  buildBare()
+  const plans = options.workloads
+    .map((name) => ({ name, contenders: contendersOf(WORKLOADS[name], options) }))
+    .filter(({ contenders }) => contenders.length > 0)
+  if (plans.length === 0) fail('none of these contenders takes part in these workloads; see --help')
 
-  const redis = await startRedis()
-  try {
-    const machine = await describeMachine(redis)
-    for (const { workload, plan } of chosen) {
-      const run = await runOne(redis, workload, plan, machine)
-      printRun(workload, run)
-      if (save) saveRun(workload, run)
+  checkAddon(path.join(__dirname, '..'))
+  if (options.checkout) checkAddon(options.checkout)
+  installPackages(__dirname)
+  if (plans.some(({ contenders }) => contenders.some(({ id }) => id === 'bare'))) bare.build()
+
+  const results = []
+  for (const { name, contenders } of plans) {
+    const workload = WORKLOADS[name]
+    const rounds = options.rounds ?? workload.rounds
+    const start = Date.now()
+    console.log(`\n${workload.title} (${name})`)
+    const result = { workload, samples: await measure(workload, contenders, rounds) }
+    print(result)
+    console.log(`  rounds: ${rounds}, in ${Math.round((Date.now() - start) / 1000)} s`)
+    results.push(result)
+  }
+  if (options.publish) await publish(results, await serverVersion())
+}
+
+/** Measures each contender once per round. The order rotates, so that none is always first. */
+async function measure(workload, contenders, rounds) {
+  const samples = new Map(contenders.map(({ id }) => [id, []]))
+  const warmSessions = new Map()
+
+  for (let round = 0; round < rounds; round++) {
+    const first = round % contenders.length
+    for (const contender of [...contenders.slice(first), ...contenders.slice(0, first)]) {
+      try {
+        const session = warmSessions.get(contender) ?? (await startSession(workload, contender))
+        if (workload.warmUp && round === 0) {
+          await workload.warmUp(session)
+          warmSessions.set(contender, session)
+        }
+        samples.get(contender.id).push(await workload.measure(session))
+        if (!workload.warmUp) await session.close()
+      } catch (cause) {
+        throw new Error(`${contender.id} failed`, { cause })
+      }
     }
-    if (save) console.log('\nSaved in bench/results/ and in the README.')
-  } finally {
-    await redis.close()
+  }
+  for (const session of warmSessions.values()) await session.close()
+  return samples
+}
+
+function contendersOf(workload, { contenders, checkout }) {
+  return workload.contenders
+    .filter((name) => contenders.includes(name))
+    .flatMap((name) => {
+      const own = { id: name, name }
+      const hasTwin = checkout && (name === 'acquire' || name === 'request')
+      return hasTwin ? [own, { id: `${name}@checkout`, name, checkout }] : [own]
+    })
+}
+
+function readOptions() {
+  const [string, boolean] = [{ type: 'string' }, { type: 'boolean' }]
+  const options = { workload: string, contenders: string, rounds: string, checkout: string }
+  let values
+  try {
+    values = parseArgs({ options: { ...options, publish: boolean, help: boolean } }).values
+  } catch (error) {
+    fail(`${error.message}; see --help`)
+  }
+
+  const { workload, contenders, rounds, checkout } = values
+  if (rounds !== undefined && !/^[1-9]\d*$/.test(rounds)) fail('--rounds must be 1 or more')
+  if (values.publish && (workload || contenders || checkout)) {
+    fail('--publish needs a full run, without --workload, --contenders or --checkout')
+  }
+  return {
+    ...values,
+    workloads: select('workload', workload, WORKLOADS),
+    contenders: select('contender', contenders, CONTENDERS),
+    rounds: rounds && Number(rounds),
+    checkout: checkout && path.resolve(checkout),
   }
 }
 
-async function runOne(redis, workload, plan, machine) {
-  const started = Date.now()
-  const seconds = () => Math.round((Date.now() - started) / 1000)
-  const samples = await measureInRounds(redis, workload, plan, (round) => {
-    console.log(`${workload.name}: round ${round} of ${plan.rounds}, after ${seconds()} s…`)
-  })
-  return { machine, plan, took: seconds(), samples }
+/** Returns the names in a comma-separated list, or all names if there is no list. */
+function select(kind, list, available) {
+  const names = list?.split(',') ?? Object.keys(available)
+  const unknown = names.find((name) => !Object.hasOwn(available, name))
+  if (unknown !== undefined) fail(`unknown ${kind} '${unknown}'; see --help`)
+  return names
+}
+
+/** Refuses a debug addon, by the record that the build writes beside it. */
+function checkAddon(checkout) {
+  const files = fs.existsSync(checkout) ? fs.readdirSync(checkout) : []
+  const isDebug = files
+    .filter((file) => file.endsWith('.node.built'))
+    .some((file) => JSON.parse(fs.readFileSync(path.join(checkout, file))).way === 'debug')
+  if (isDebug || !files.some((file) => file.endsWith('.node'))) {
+    fail(`${checkout} has no optimized addon: run \`npm run build\` there`)
+  }
+}
+
+async function serverVersion() {
+  const redis = await startRedis()
+  const info = await redis.command('INFO', 'server')
+  await redis.close()
+  const valkey = /valkey_version:(\S+)/.exec(info)
+  return valkey ? `Valkey ${valkey[1]}` : `Redis ${/redis_version:(\S+)/.exec(info)[1]}`
 }
 
 main().catch((error) => {
   console.error(error)
-  process.exitCode = 1
+  process.exit(1) // Also stops the workers and the servers.
 })

@@ -1,21 +1,24 @@
 'use strict'
 
-/** The value below which a share `q` of the values lies: 0.5 gives the median. */
-function quantile(values, q) {
+function sum(values) {
+  return values.reduce((total, value) => total + value, 0)
+}
+
+/** Interpolates between the two nearest values. */
+function quantile(values, fraction) {
   const sorted = Float64Array.from(values).sort()
-  const place = (sorted.length - 1) * q
-  const below = Math.floor(place)
-  const next = sorted[Math.min(below + 1, sorted.length - 1)]
-  return sorted[below] + (next - sorted[below]) * (place - below)
+  const position = (sorted.length - 1) * fraction
+  const [below, above] = [sorted[Math.floor(position)], sorted[Math.ceil(position)]]
+  return below + (above - below) * (position % 1)
 }
 
-/** The median, and the quartiles as a measure of noise: half of the values lie between them. */
-function spread(values) {
-  return {
-    median: quantile(values, 0.5),
-    low: quantile(values, 0.25),
-    high: quantile(values, 0.75),
-  }
+function median(values) {
+  return quantile(values, 0.5)
 }
 
-module.exports = { quantile, spread }
+/** Jain's fairness index: 1 if all counts are equal, and 1/n if only one of n is not 0. */
+function jainIndex(counts) {
+  return sum(counts) ** 2 / (counts.length * sum(counts.map((count) => count ** 2)))
+}
+
+module.exports = { sum, quantile, median, jainIndex }

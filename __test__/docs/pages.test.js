@@ -4,8 +4,6 @@ const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const path = require('node:path')
 const { describe, test } = require('node:test')
-const { generatedParts } = require('../../bench/report/pages.js')
-const { readRuns } = require('../../bench/report/runs.js')
 const distLock = require('../..')
 const { anchors } = require('../../scripts/anchor.js')
 const { apiPage } = require('../../scripts/api.js')
@@ -70,12 +68,28 @@ test('every guarantee links to a test', () => {
   for (const text of guarantees) assert.match(text, /Tests: \[.+?\]\(\.\.\/(tests|__test__)\//)
 })
 
-test('the benchmark figures match bench/results/latest.json', () => {
-  for (const [page, paragraphs] of Object.entries(generatedParts(readRuns()))) {
-    const isCurrent = read(page).includes(paragraphs.join('\n\n'))
-    assert.ok(isCurrent, `${page} is out of date: run \`node bench/index.js --report\``)
-  }
+test("the README's benchmark figures match docs/benchmarks.md", () => {
+  const figures = generatedFigures('docs/benchmarks.md')
+  const headline = generatedFigures('README.md')
+
+  assert.ok(headline.length > 0)
+  assert.deepEqual(
+    headline.filter((figure) => !figures.includes(figure)),
+    [],
+  )
 })
+
+/** The cells of a page's generated tables, each with its row and column, and without its spread. */
+function generatedFigures(page) {
+  const [generated] = read(page).match(/<!-- generated .*<!-- \/generated -->/s)
+  return generated.match(/(^\|.*\n)+/gm).flatMap((table) => {
+    const lines = table.trim().split('\n')
+    const [columns, , ...rows] = lines.map((line) => line.split(/ *\| */).slice(1, -1))
+    return rows.flatMap((row) =>
+      row.map((cell, index) => `${row[0]}, ${columns[index]}: ${cell.replace(/ \(.*\)$/, '')}`),
+    )
+  })
+}
 
 function sourcesIn(folder) {
   return fs.readdirSync(path.join(ROOT, folder), { withFileTypes: true }).flatMap((entry) => {

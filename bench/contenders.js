@@ -1,0 +1,201 @@
+'use strict'
+
+// The libraries under test, with their settings. Each uses its default retry delay, but never stops
+// retrying. To add one, list it in package.json, here and in the workloads that it takes part in.
+
+const path = require('node:path')
+
+/**
+ * @typedef {object} Contender
+ * @property {string} column its column in the published tables
+ * @property {string} [library] its npm package
+ * @property {(url: string, checkout?: string) => Client | Promise<Client>} connect
+ *
+ * @typedef {object} Client has either `acquire` and `release`, or `using` and `isHeld`
+ * @property {(name: string) => Promise<any>} [acquire] waits until it has the lock
+ * @property {(lock: any) => Promise<unknown>} [release]
+ * @property {(name: string, work: Function, ttl?: number) => Promise<unknown>} [using] holds and
+ *   renews the lock while `work` runs
+ * @property {(argument: any) => boolean} [isHeld] whether the library reports the lock as held,
+ *   given the argument that `work` received
+ */
+
+/** The default of dist-lock, in milliseconds. */
+const TTL = 30_000
+
+const ROOT = path.join(__dirname, '..')
+
+/** @type {Record<string, Contender>} */
+const CONTENDERS = {
+  acquire: {
+    column: '`acquire`',
+    connect(url, checkout = ROOT) {
+      const locks = require(checkout)(url)
+      return { acquire: (name) => locks.acquire(name), release: (lock) => lock.release() }
+    },
+  },
+
+  request: {
+    column: '`request`',
+    connect(url, checkout = ROOT) {
+      const locks = require(checkout)(url)
+      return {
+        using: (name, work, ttl) =>
+          ttl ? locks.request(name, { ttl }, work) : locks.request(name, work),
+        isHeld: (lock) => lock.state === 'held',
+      }
+    },
+  },
+
+  'version-2': {
+    column: 'Version 2',
+    library: 'dist-lock-2',
+    connect(url) {
+      const locks = require('dist-lock-2')(require('redis-3').createClient(url))
+      // Not util.promisify, which would be slow to call for each lock.
+      return {
+        acquire: (name) =>
+          new Promise((resolve, reject) => {
+            locks.acquire(name, (error, lock) => (error ? reject(error) : resolve(lock)))
+          }),
+        release: (lock) =>
+          new Promise((resolve, reject) => {
+            lock.release((error) => (error ? reject(error) : resolve()))
+          }),
+      }
+    },
+  },
+
+  redlock: {
+    column: 'redlock',
+    library: 'redlock',
+    connect(url) {
+      const redlock = connectRedlock(url)
+      return {
+        acquire: (name) => redlock.acquire([name], TTL, { retryCount: -1 }),
+        release: (lock) => lock.release(),
+      }
+    },
+  },
+
+  'redlock-using': {
+    column: 'redlock',
+    library: 'redlock',
+    connect(url) {
+      const redlock = connectRedlock(url)
+      return {
+        using: (name, work, ttl = TTL) => redlock.using([name], ttl, { retryCount: -1 }, work),
+        isHeld: (signal) => !signal.aborted,
+      }
+    },
+  },
+
+  'redis-semaphore': {
+    column: 'redis-semaphore',
+    library: 'redis-semaphore',
+    connect(url) {
+      const { Mutex } = require('redis-semaphore')
+      const client = connectIoredis(url)
+      // Renewal is off, as it is in the other libraries' acquire.
+      const options = { lockTimeout: TTL, acquireTimeout: Infinity, refreshInterval: 0 }
+      return {
+        async acquire(name) {
+          const mutex = new Mutex(client, name, options)
+          await mutex.acquire()
+          return mutex
+        },
+        release: (mutex) => mutex.release(),
+      }
+    },
+  },
+
+  'redis-semaphore-refresh': {
+    column: 'redis-semaphore',
+    library: 'redis-semaphore',
+    connect(url) {
+      const { Mutex } = require('redis-semaphore')
+      const client = connectIoredis(url)
+      const onLockLost = () => {} // The default ends the process.
+      return {
+        async using(name, work, lockTimeout = TTL) {
+          const options = { lockTimeout, acquireTimeout: Infinity, onLockLost }
+          const mutex = new Mutex(client, name, options)
+          await mutex.acquire()
+          try {
+            return await work(mutex)
+          } finally {
+            await mutex.release()
+          }
+        },
+        isHeld: (mutex) => mutex.isAcquired,
+      }
+    },
+  },
+
+  'ioredis-lock': {
+    column: 'Other',
+    library: '@microfleet/ioredis-lock',
+    async connect(url) {
+      const { createLock } = await import('@microfleet/ioredis-lock')
+      const client = connectIoredis(url)
+      const options = { timeout: TTL, retries: Infinity, delay: 50, jitter: 1.2 }
+      return {
+        acquire: (name) => createLock(client, options).acquire(name),
+        release: (lock) => lock.release(),
+      }
+    },
+  },
+
+  'redlock-universal': {
+    column: 'Other',
+    library: 'redlock-universal',
+    async connect(url) {
+      const { createLock, NodeRedisAdapter } = require('redlock-universal')
+      // node-redis is the faster of its clients, and "lean" is its fastest mode.
+      const options = {
+        adapter: new NodeRedisAdapter(await connectNodeRedis(url)),
+        performance: 'lean',
+        ttl: TTL,
+        retryDelay: 100,
+        retryAttempts: Number.MAX_SAFE_INTEGER,
+      }
+      return {
+        async acquire(key) {
+          const lock = createLock({ ...options, key })
+          return { lock, handle: await lock.acquire() }
+        },
+        release: ({ lock, handle }) => lock.release(handle),
+      }
+    },
+  },
+
+  'simple-redis-mutex': {
+    column: 'Other',
+    library: 'simple-redis-mutex',
+    async connect(url) {
+      const { lock } = require('simple-redis-mutex')
+      const client = await connectNodeRedis(url)
+      return { acquire: (name) => lock(client, name), release: (release) => release() }
+    },
+  },
+
+  // Not a library: it runs the whole uncontended workload itself.
+  bare: { column: 'Bare client', connect: (url) => require('./bare.js').connect(url) },
+}
+
+function connectIoredis(url) {
+  const Redis = require('ioredis')
+  return new Redis(url)
+}
+
+function connectNodeRedis(url) {
+  return require('redis').createClient({ url }).connect()
+}
+
+function connectRedlock(url) {
+  const { default: Redlock } = require('redlock')
+  // The settings from its README.
+  return new Redlock([connectIoredis(url)], { retryDelay: 200, retryJitter: 200 })
+}
+
+module.exports = { CONTENDERS }

@@ -1,0 +1,134 @@
+'use strict'
+
+// Turns samples into tables: for the terminal, for docs/benchmarks.md and for README.md.
+
+const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
+const { CONTENDERS } = require('./contenders.js')
+const { packages } = require('./package-lock.json')
+const { median, quantile } = require('./statistics.js')
+
+/**
+ * @typedef {object} Result
+ * @property {import('./workloads.js').Workload} workload
+ * @property {Map<string, Record<string, number>[]>} samples by contender, one for each round
+ */
+
+const COLUMNS = [...new Set(Object.values(CONTENDERS).map(({ column }) => column))]
+
+/** Prints one table, with a row for each contender. */
+function print({ workload, samples }) {
+  const ids = [...samples.keys()]
+  const columns = [['', ...ids]]
+  const addColumn = (title, cell) => columns.push([title, ...ids.map(cell)])
+
+  for (const figure of workload.figures) {
+    const values = valuesOf(samples, figure)
+    const ratio = (id, to) => (values.has(to) ? formatRatio(values.get(id), values.get(to)) : '')
+    addColumn(figure.unit, (id) => formatValue(values.get(id), figure))
+
+    const reference = referenceOf(values, figure)
+    if (reference) addColumn(`÷ ${reference}`, (id) => ratio(id, reference))
+    if (!figure.isYesNo && ids.some((id) => id.endsWith('@checkout'))) {
+      addColumn('÷ checkout', (id) => ratio(id, `${id}@checkout`))
+    }
+  }
+
+  const widths = columns.map((cells) => Math.max(...cells.map((cell) => cell.length)))
+  for (let row = 0; row <= ids.length; row++) {
+    const cells = columns.map((column, index) => column[row].padEnd(widths[index]))
+    console.log(`  ${cells.join('   ')}`.trimEnd())
+  }
+}
+
+/** Rewrites the generated parts of docs/benchmarks.md and README.md from the results of a full run. */
+async function publish(results, server) {
+  const rows = results.flatMap(({ workload, samples }) =>
+    workload.figures.map((figure) => toRow(workload, figure, valuesOf(samples, figure))),
+  )
+  const ratios = rows.filter(({ figure }) => figure.relativeTo)
+  const absolute = rows.filter(({ figure }) => !figure.relativeTo)
+  const headline = rows.filter(({ figure }) => figure.isHeadline)
+  const except = (...names) => COLUMNS.filter((column) => !names.includes(column))
+
+  const libraries = new Set(Object.values(CONTENDERS).flatMap(({ library }) => library ?? []))
+  const versions = [...libraries].map((library) => {
+    const { name = library, version } = packages[`node_modules/${library}`]
+    return `${name} ${version}`
+  })
+  const cpus = os.cpus()
+  const machine = `${cpus.length} × ${cpus[0].model.trim()} (${os.type()} ${os.arch()})`
+  const date = new Date().toISOString().slice(0, 10)
+
+  await replaceGenerated('docs/benchmarks.md', [
+    `Measured on ${date} with ${server} and Node ${process.version}, on ${machine}.\n` +
+      `Versions: ${versions.join(', ')}.`,
+    markdownTable(ratios, COLUMNS),
+    markdownTable(absolute, except('Bare client')),
+  ])
+  await replaceGenerated('README.md', [
+    markdownTable(headline, except('Other', 'Bare client')).replaceAll(/ \([\d.]+–[\d.]+\)/g, ''),
+  ])
+}
+
+/** The reference of a ratio shows its own value, and the other cells show multiples of it. */
+function toRow(workload, figure, values) {
+  const reference = referenceOf(values, figure)
+  const cells = {}
+  for (const [id, own] of values) {
+    const { column } = CONTENDERS[id]
+    const isRatio = reference && id !== reference
+    const text = isRatio ? formatRatio(own, values.get(reference)) : formatValue(own, figure)
+    cells[column] = column === 'Other' ? `${id}: ${text}` : text
+  }
+  return { figure, title: `${workload.title}: ${figure.unit}`, cells }
+}
+
+function valuesOf(samples, { key }) {
+  return new Map([...samples].map(([id, rounds]) => [id, rounds.map((sample) => sample[key])]))
+}
+
+/** The contender that a figure is divided by, if it took part. */
+function referenceOf(values, { relativeTo }) {
+  if (relativeTo !== 'best other') return values.has(relativeTo) ? relativeTo : undefined
+  const others = [...values.keys()].filter((id) => CONTENDERS[id]?.library)
+  return others.sort((a, b) => median(values.get(b)) - median(values.get(a)))[0]
+}
+
+function formatValue(values, { isYesNo }) {
+  if (!isYesNo) return median(values).toLocaleString('en', { maximumSignificantDigits: 3 })
+  if (values.every(Boolean)) return 'yes'
+  return values.some(Boolean) ? 'sometimes' : 'no'
+}
+
+/** The median of the ratios within each round, and their interquartile range. */
+function formatRatio(values, references) {
+  const ratios = values.map((value, round) => value / references[round])
+  const [low, middle, high] = [0.25, 0.5, 0.75].map((at) => quantile(ratios, at).toFixed(2))
+  return ratios.length > 1 ? `${middle}× (${low}–${high})` : `${middle}×`
+}
+
+function markdownTable(rows, columns) {
+  const lines = [
+    ['', ...columns],
+    ['---', ...columns.map(() => '--:')],
+    ...rows.map(({ title, cells }) => [title, ...columns.map((column) => cells[column] ?? '–')]),
+  ]
+  return lines.map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+}
+
+async function replaceGenerated(page, paragraphs) {
+  const filepath = path.join(__dirname, '..', page)
+  const text = fs.readFileSync(filepath, 'utf8')
+  const generated =
+    /(?<=<!-- generated by `npm run bench -- --publish` -->).*?(?=<!-- \/generated -->)/s
+  if (!generated.test(text)) throw new Error(`${page} has no markers for the generated tables`)
+
+  const prettier = require('prettier')
+  const updated = text.replace(generated, () => `\n\n${paragraphs.join('\n\n')}\n\n`)
+  const options = { ...(await prettier.resolveConfig(filepath)), filepath }
+  fs.writeFileSync(filepath, await prettier.format(updated, options))
+}
+
+module.exports = { print, publish }

@@ -1,0 +1,151 @@
+'use strict'
+
+// A child process that uses one contender. `session.js` starts it and calls the functions in TASKS.
+// All durations are in milliseconds.
+
+const { setTimeout: sleep } = require('node:timers/promises')
+const { now, spin } = require('./clock.js')
+const { CONTENDERS } = require('./contenders.js')
+const { jainIndex, median, sum } = require('./statistics.js')
+
+/** @type {import('./contenders.js').Client} */
+let client
+
+/** The locks that this process holds until it ends. */
+const held = []
+
+/** Keeps unfinished calls from being garbage collected. */
+const pending = []
+
+const TASKS = {
+  async connect({ name, url, checkout }) {
+    client = await CONTENDERS[name].connect(url, checkout)
+  },
+
+  /** Each of `inFlight` callers acquires and releases its own lock in a loop. */
+  async uncontended({ inFlight, duration }) {
+    if (client.uncontended) return client.uncontended({ inFlight, duration })
+
+    const latencies = []
+    const start = performance.now()
+    await concurrently(inFlight, async (caller) => {
+      const name = `bench:${caller}`
+      for (let before = performance.now(); before < start + duration;) {
+        await withLock(name, doNothing)
+        const after = performance.now()
+        latencies.push(after - before)
+        before = after
+      }
+    })
+    const seconds = (performance.now() - start) / 1000
+    return { rate: latencies.length / seconds, latency: median(latencies) }
+  },
+
+  /** All callers acquire and release the same lock in a loop, until the process ends. */
+  async contended({ callers, warmUp, duration }) {
+    const grants = Array.from({ length: callers }, () => 0)
+    concurrently(callers, async (caller) => {
+      const count = () => grants[caller]++
+      for (;;) await withLock('bench:0', count)
+    })
+    await sleep(warmUp)
+
+    const before = sum(grants)
+    const start = performance.now()
+    await sleep(duration)
+    const seconds = (performance.now() - start) / 1000
+    // Fairness includes the warm-up, so that each of 1,000 callers can have had several grants.
+    return { rate: (sum(grants) - before) / seconds, jain: jainIndex(grants) }
+  },
+
+  /**
+   * One caller takes a lock in a loop until the time `end`. Returns the times of each call; the last
+   * one may still be waiting.
+   */
+  async compete({ holdFor, end }) {
+    const calls = []
+    const loop = async () => {
+      while (now() < end) {
+        const call = { started: now() }
+        calls.push(call)
+        await withLock('bench:0', () => {
+          call.granted = now()
+          spin(holdFor)
+          call.released = now()
+        })
+      }
+    }
+    await Promise.race([loop(), sleep(end - now())])
+    return calls
+  },
+
+  /** Acquires `count` locks, at most 1,000 at a time. */
+  async hold({ count, ttl }) {
+    let next = 0
+    await concurrently(1000, async () => {
+      while (next < count) await acquireAndKeep(`bench:${next++}`, ttl)
+    })
+  },
+
+  /** Starts `count` calls in one tick, spread over `locks` locks that another process holds. */
+  wait({ count, locks }) {
+    for (let index = 0; index < count; index++) {
+      pending.push(acquireAndKeep(`bench:${index % locks}`))
+    }
+  },
+
+  countHeld: () => held.length,
+
+  /** Blocks the event loop. Returns whether the library then reports its first lock as held. */
+  block({ duration }) {
+    spin(duration)
+    return client.isHeld(held[0])
+  },
+
+  /** Returns the resident memory in bytes, after garbage collection. */
+  async memory() {
+    globalThis.gc()
+    await sleep(100) // V8 returns free pages in the background.
+    globalThis.gc()
+    return process.memoryUsage.rss()
+  },
+}
+
+function doNothing() {}
+
+function concurrently(count, run) {
+  return Promise.all(Array.from({ length: count }, (_, index) => run(index)))
+}
+
+/** Calls the synchronous function `work` while holding the lock. */
+function withLock(name, work) {
+  return client.using ? client.using(name, work) : acquireAndRelease(name, work)
+}
+
+async function acquireAndRelease(name, work) {
+  const lock = await client.acquire(name)
+  if (!lock) throw new Error(`gave up waiting for ${name}`)
+  work()
+  await client.release(lock)
+}
+
+function acquireAndKeep(name, ttl) {
+  if (!client.using) return client.acquire(name).then(keep)
+  return new Promise((resolve, reject) => {
+    // The promise never settles. Its resolver is kept, as pending I/O would keep it.
+    const work = (lock) => new Promise((finish) => resolve(keep(lock, finish)))
+    client.using(name, work, ttl).catch(reject)
+  })
+}
+
+function keep(lock, finish) {
+  if (!lock) throw new Error('gave up waiting')
+  held.push(lock)
+  if (finish) pending.push(finish)
+}
+
+// Any error ends this process, which fails the run.
+process.on('message', async ({ task, options }) => {
+  process.send({ result: await TASKS[task](options) })
+})
+process.on('disconnect', () => process.exit())

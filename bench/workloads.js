@@ -1,0 +1,225 @@
+'use strict'
+
+// What is measured, and for which contenders. All durations are in milliseconds.
+
+const assert = require('node:assert/strict')
+const { setTimeout: sleep } = require('node:timers/promises')
+const { now } = require('./clock.js')
+const { jainIndex } = require('./statistics.js')
+
+/**
+ * @typedef {object} Workload
+ * @property {string} title
+ * @property {string[]} contenders
+ * @property {number} rounds
+ * @property {Figure[]} figures
+ * @property {(session: object) => Promise<Record<string, number>>} measure one contender, once
+ * @property {(session: object) => Promise<unknown>} [warmUp] if present, a contender's processes are
+ *   warmed up once and serve all rounds. Otherwise each round starts new ones.
+ * @property {number} [processes] per contender
+ * @property {number} [delay] per request
+ * @property {string[]} [nodeFlags]
+ *
+ * @typedef {object} Figure
+ * @property {string} key in the result of `measure`
+ * @property {string} unit
+ * @property {'version-2' | 'best other'} [relativeTo] reports it as a ratio
+ * @property {boolean} [isYesNo] the result is 1 or 0
+ * @property {boolean} [isHeadline] the README repeats it
+ */
+
+/** V8 is still compiling during the first 2,000 locks or so, with every library. */
+const WARM_UP = 1000
+const DURATION = 500
+
+const OTHERS = ['version-2', 'redlock', 'redis-semaphore']
+const RENEWING = ['request', 'redlock-using', 'redis-semaphore-refresh']
+
+const THROUGHPUT = { key: 'rate', unit: 'locks/s', relativeTo: 'version-2' }
+const LATENCY = { key: 'latency', unit: 'median latency in ms', relativeTo: 'version-2' }
+const GRANTS = { key: 'rate', unit: 'grants/s', relativeTo: 'version-2' }
+const FAIRNESS = { key: 'jain', unit: 'Jain index' }
+
+/** @type {Record<string, Workload>} */
+const WORKLOADS = {
+  'request-1000': {
+    title: '1,000 in flight, with renewal',
+    contenders: [...RENEWING, 'version-2', 'bare'],
+    figures: [{ ...THROUGHPUT, isHeadline: true }],
+    ...uncontended(1000),
+  },
+  'acquire-1000': {
+    title: '1,000 in flight',
+    contenders: ['acquire', ...OTHERS, 'ioredis-lock', 'bare'],
+    figures: [{ ...THROUGHPUT, isHeadline: true }],
+    ...uncontended(1000),
+  },
+  'acquire-100': {
+    title: '100 in flight',
+    contenders: ['acquire', ...OTHERS, 'redlock-universal', 'bare'],
+    figures: [THROUGHPUT],
+    ...uncontended(100),
+  },
+  latency: {
+    title: 'One at a time',
+    contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
+    figures: [{ ...LATENCY, isHeadline: true }],
+    ...uncontended(1),
+  },
+  'latency-delayed': {
+    title: 'One at a time, 0.4 ms of delay per request',
+    contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
+    figures: [LATENCY],
+    ...uncontended(1),
+    delay: 0.4,
+    async warmUp({ workers: [worker] }) {
+      // With the delay, a single caller would take too few locks to warm up.
+      await worker.run('uncontended', { inFlight: 50, duration: WARM_UP / 2 })
+      await worker.run('uncontended', { inFlight: 1, duration: WARM_UP })
+    },
+  },
+  'waiters-10': {
+    title: '10 waiters in one process',
+    contenders: ['acquire', ...OTHERS, 'ioredis-lock'],
+    figures: [{ ...GRANTS, relativeTo: 'best other' }, FAIRNESS],
+    ...contended(10),
+  },
+  'waiters-1000': {
+    title: '1,000 waiters in one process',
+    contenders: ['acquire', ...OTHERS, 'redlock-universal'],
+    figures: [{ ...GRANTS, relativeTo: 'best other' }, FAIRNESS],
+    ...contended(1000),
+  },
+  'processes-8': {
+    title: '8 processes on one lock',
+    contenders: ['acquire', ...OTHERS, 'ioredis-lock'],
+    figures: [
+      { ...GRANTS, isHeadline: true },
+      FAIRNESS,
+      { key: 'longestWait', unit: 'longest wait in ms', isHeadline: true },
+    ],
+    rounds: 5,
+    processes: 8,
+    measure: measureProcesses,
+  },
+  idle: {
+    title: '1,000 idle waiters',
+    contenders: ['acquire', ...OTHERS, 'simple-redis-mutex'],
+    figures: [{ key: 'commands', unit: 'commands/s' }],
+    rounds: 1,
+    processes: 2,
+    measure: measureIdleWaiters,
+  },
+  blocked: {
+    title: 'Event loop blocked for 3 s',
+    contenders: RENEWING,
+    figures: [
+      { key: 'isKept', unit: 'keeps the lock', isYesNo: true },
+      { key: 'isReportedCorrectly', unit: 'reports its state correctly', isYesNo: true },
+    ],
+    rounds: 1,
+    processes: 2,
+    measure: measureBlockedEventLoop,
+  },
+  'memory-10000': { contenders: ['acquire', 'request', ...OTHERS], ...memory(10_000) },
+  // Libraries that poll cannot serve this many waiters.
+  'memory-100000': { contenders: ['acquire', 'request'], ...memory(100_000) },
+}
+
+function uncontended(inFlight) {
+  return {
+    rounds: 7,
+    warmUp: ({ workers: [worker] }) => worker.run('uncontended', { inFlight, duration: WARM_UP }),
+    measure: ({ workers: [worker] }) => worker.run('uncontended', { inFlight, duration: DURATION }),
+  }
+}
+
+function contended(callers) {
+  return {
+    rounds: 5,
+    measure: ({ workers: [worker] }) =>
+      worker.run('contended', { callers, warmUp: WARM_UP, duration: DURATION }),
+  }
+}
+
+async function measureProcesses({ workers }) {
+  const seconds = 1
+  const start = now() + WARM_UP
+  const end = start + seconds * 1000
+  const callsByProcess = await Promise.all(
+    workers.map((worker) => worker.run('compete', { holdFor: 1, end })),
+  )
+  const calls = callsByProcess.flat()
+
+  const grants = calls.filter((call) => call.granted).sort((a, b) => a.granted - b.granted)
+  const isExclusive = grants.slice(1).every((call, index) => call.granted >= grants[index].released)
+  assert.ok(isExclusive, 'two processes held the lock at once')
+
+  const isMeasured = ({ granted }) => granted >= start && granted < end
+  // A call that is still waiting counts with its wait so far.
+  const waits = calls
+    .filter((call) => isMeasured(call) || !call.granted)
+    .map(({ started, granted = end }) => granted - started)
+  return {
+    rate: calls.filter(isMeasured).length / seconds,
+    jain: jainIndex(callsByProcess.map((own) => own.filter(isMeasured).length)),
+    longestWait: Math.max(...waits),
+  }
+}
+
+async function measureIdleWaiters({ redis, workers: [holder, waiter] }) {
+  await holder.run('hold', { count: 1 })
+  await waiter.run('wait', { count: 1000, locks: 1 })
+  await sleep(1500) // Midway between two of dist-lock's heartbeats, so that the count is stable.
+
+  // INFO would also count the commands that scripts call.
+  const seconds = 2
+  const monitor = await redis.monitor()
+  await sleep(seconds * 1000)
+  const commands = (await monitor.lines()).filter((line) => !/^[\d.]+ \[\d+ lua\]/.test(line))
+  assert.equal(await waiter.run('countHeld'), 0, 'a waiter got a lock that was held')
+  return { commands: commands.length / seconds }
+}
+
+async function measureBlockedEventLoop({ workers: [holder, waiter] }) {
+  await holder.run('hold', { count: 1, ttl: 1000 })
+  await waiter.run('wait', { count: 1, locks: 1 })
+  const isReportedHeld = await holder.run('block', { duration: 3000 })
+  const isKept = (await waiter.run('countHeld')) === 0
+  return { isKept: Number(isKept), isReportedCorrectly: Number(isReportedHeld === isKept) }
+}
+
+function memory(count) {
+  return {
+    title: `Memory at ${count.toLocaleString('en')}`,
+    figures: [
+      { key: 'held', unit: 'bytes per held lock' },
+      { key: 'waiter', unit: 'bytes per waiter' },
+    ],
+    rounds: 1,
+    processes: 2,
+    // A young generation that grows by tens of megabytes would hide what the locks take.
+    nodeFlags: ['--expose-gc', '--max-semi-space-size=1'],
+    measure: (session) => measureMemory(session, count),
+  }
+}
+
+async function measureMemory({ workers }, count) {
+  for (const worker of workers) {
+    await worker.run('uncontended', { inFlight: 100, duration: WARM_UP / 2 })
+  }
+  const [holder, waiter] = workers
+
+  const beforeHolding = await holder.run('memory')
+  await holder.run('hold', { count })
+  const held = ((await holder.run('memory')) - beforeHolding) / count
+
+  const beforeWaiting = await waiter.run('memory')
+  await waiter.run('wait', { count, locks: count / 10 })
+  await sleep(1000 + count / 25) // Until all calls have reached the queue.
+  const afterWaiting = await waiter.run('memory')
+  assert.equal(await waiter.run('countHeld'), 0, 'a waiter got a lock that was held')
+  return { held, waiter: (afterWaiting - beforeWaiting) / count }
+}
+
+module.exports = { WORKLOADS }
