@@ -24,6 +24,7 @@ const LINKS = {
   Lock: '#lock',
   Locks: '#locks',
   WebLock: '#weblock',
+  MultiWebLock: '#multiweblock',
   Settings: '#settings',
   TlsSettings: '#tls-settings',
   LockError: 'errors.md',
@@ -31,11 +32,26 @@ const LINKS = {
 }
 
 /** These are listed first. The others follow in the order of their declarations. */
-const COMMON_OPTIONS = ['ttl', 'timeout', 'ifAvailable', 'signal', 'autoExtend', 'maxHold', 'owner']
+const COMMON_OPTIONS = [
+  'ttl',
+  'timeout',
+  'ifAvailable',
+  'signal',
+  'autoExtend',
+  'minHold',
+  'maxHold',
+  'maxStall',
+  'owner',
+]
 const COMMON_PROPERTIES = ['state', 'remaining', 'signal', 'fencingToken', 'resource', 'key', 'id']
 
 /** The values of the "Set on" column, with the interface that each stands for. */
-const OPTION_SCOPES = { manager: 'Options', acquire: 'TogetherOptions', request: 'RequestOptions' }
+const OPTION_SCOPES = {
+  manager: 'Options',
+  acquire: 'TogetherOptions',
+  request: 'MultiRequestOptions',
+  lead: 'LeadOptions',
+}
 
 const SETTINGS = ['HostSettings', 'SocketSettings', 'SentinelSettings', 'ClusterSettings']
 const MESSAGES = ['Grant', 'Release', 'Extend', 'Lost', 'Connection'].map(
@@ -56,6 +72,7 @@ function outline(api) {
     ['distLock()', code('distLock(source: Source, options?: Options): DistLock'), api.factory()],
     method('request'),
     method('acquire'),
+    method('lead'),
     [
       'Options',
       'Durations are in milliseconds. Options of a call override those of the manager. An unknown option is a `TypeError` on a call and a warning on the manager.',
@@ -65,6 +82,7 @@ function outline(api) {
     lockMethod('release'),
     lockMethod('extend'),
     type('WebLock'),
+    type('MultiWebLock', api.ownMembers('MultiWebLock')),
     type('Locks', api.ownMembers('Locks')),
     method('close'),
     method('releaseLock'),
@@ -139,8 +157,12 @@ function readDeclarations() {
   }
 }
 
-/** @param {ts.Declaration[]} declarations   of a property, or the overloads of a method */
-function readMember(declarations) {
+/** @param {ts.Declaration[]} all   the declarations of a property, or the overloads of a method */
+function readMember(all) {
+  // In the order in which TypeScript tries them: later declarations of a merged interface first.
+  const declarations = all
+    .filter((node) => readComment(node).text !== '@hidden')
+    .sort((one, other) => other.parent.pos - one.parent.pos)
   const [first] = declarations
   return {
     name: first.name.getText(),
