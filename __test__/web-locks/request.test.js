@@ -116,7 +116,7 @@ onRedis(({ open, source }) => {
       ['a', {}],
       ['a', {}, {}],
       [Symbol('a'), () => {}],
-      [['a', 'b'], () => {}],
+      [['a', 'a'], () => {}],
     ]) {
       await assert.rejects(startRequest(...wrong), isTypeError)
     }
