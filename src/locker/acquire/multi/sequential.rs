@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::backend::{Backend, SharedStr};
 use crate::clock::BootInstant;
 use crate::error::Result;
+use crate::lease::min_hold::MinHold;
 use crate::lease::table::Renewal;
 use crate::lease::validity;
 use crate::locker::acquire::attempt::expired_grant;
@@ -64,11 +65,14 @@ impl<B: Backend> Locker<B> {
                 was_contended |= lock.was_contended;
                 acquired.locks.insert(key.clone(), lock);
             }
-            acquired.prolong_min_hold(request.min_hold);
             // The locks are still held if the deadline passes before the reply.
             let (deadline, ttl, sent_at) =
                 (request.schedule.deadline(), request.lease_ttl(), BootInstant::now());
-            within(deadline, acquired.extend(ttl)).await.transpose()?;
+            acquired.prolong_min_hold(request.min_hold);
+            let extended = within(deadline, acquired.extend(ttl)).await.transpose()?;
+            if extended.is_some() && !request.min_hold.is_zero() {
+                acquired.confirm_min_hold(request.min_hold, sent_at);
+            }
             if acquired.are_held() {
                 let waited = request.schedule.elapsed();
                 let locks = keys.iter().filter_map(|key| acquired.locks.remove(key));
@@ -107,6 +111,15 @@ impl<B: Backend> PartialLocks<'_, B> {
         for (key, lock) in &self.locks {
             let leases = &self.locker.leases;
             leases.with_lease(key, &lock.id, |lease, now| lease.prolong_min_hold(now + min_hold));
+        }
+    }
+
+    /// Makes the leases last for the restarted minimum hold time, once the backend has applied it.
+    fn confirm_min_hold(&self, min_hold: Duration, since: BootInstant) {
+        for (key, lock) in &self.locks {
+            self.locker.leases.with_lease(key, &lock.id, |lease, now| {
+                lease.set_min_hold(Some(MinHold::new(min_hold, since, now)))
+            });
         }
     }
 
