@@ -159,7 +159,7 @@ async fn max_hold_stops_renewal_and_the_lock_expires() {
     sleep(seconds(60)).await;
 
     let notified = notified.lock().unwrap().clone();
-    let [(End::Expired(Expiry::Ttl), at)] = notified[..] else { panic!("{notified:?}") };
+    let [(End::Expired(Expiry::MaxHold), at)] = notified[..] else { panic!("{notified:?}") };
     assert!((seconds(19)..=seconds(20)).contains(&(at - taken)), "{:?}", at - taken);
     assert!(!process.is_holder(&id).await);
     assert_eq!(process.backend.count("extend"), 6, "one for each third of its ttl");
