@@ -32,14 +32,21 @@ impl explore::World for World {
     }
 
     fn is_fault(next: Move) -> bool {
-        matches!(next, Move::Break(..) | Move::Refuse(..) | Move::Pause(_))
+        matches!(next, Move::Break(..) | Move::Refuse(..) | Move::Pause(_) | Move::Stall(_))
     }
 }
 
 const SHORT: Duration = Duration::from_secs(3);
 const LONG: Duration = Duration::from_secs(18);
 
-const HOLDS: Plan = Plan { steals: false, renews: false, extensions: &[], releases: 0 };
+const HOLDS: Plan = Plan {
+    steals: false,
+    renews: false,
+    extensions: &[],
+    releases: 0,
+    min_hold: Duration::ZERO,
+    max_stall: None,
+};
 const STEALS: Plan = Plan { steals: true, ..HOLDS };
 
 const NO_FAULTS: Scope = Scope {
@@ -80,7 +87,43 @@ const FOLLOWED: Scope = Scope { plans: &[HOLDS, HOLDS], pauses: 1, ..NO_FAULTS }
 const STOLEN: Scope =
     Scope { plans: &[Plan { renews: true, ..HOLDS }, STEALS], duration: SHORT_RUN, ..NO_FAULTS };
 
-const WORLDS: [Scope; 9] = [
+const LONG_MIN_HOLD: Duration = Duration::from_secs(12);
+const HAS_MIN_HOLD: Plan = Plan { min_hold: Duration::from_secs(6), ..HOLDS };
+const RELEASED_EARLY: Scope = Scope {
+    plans: &[Plan { releases: 1, ..HAS_MIN_HOLD }],
+    faults: 1,
+    duration: SHORT_RUN,
+    ..NO_FAULTS
+};
+const SHORTENED_BELOW_MIN_HOLD: Scope = Scope {
+    plans: &[Plan { extensions: &[SHORT], ..HAS_MIN_HOLD }],
+    faults: 1,
+    duration: Duration::from_secs(7),
+    ..NO_FAULTS
+};
+const RENEWED_WITH_MIN_HOLD: Scope = Scope {
+    plans: &[Plan { renews: true, ..HAS_MIN_HOLD }],
+    faults: 1,
+    duration: SHORT_RUN,
+    ..NO_FAULTS
+};
+const MIN_HOLD_ABOVE_TTL: Scope = Scope {
+    plans: &[Plan { min_hold: LONG_MIN_HOLD, ..HOLDS }],
+    faults: 1,
+    duration: LONG_MIN_HOLD,
+    ..NO_FAULTS
+};
+
+const MAY_STALL: Plan = Plan { renews: true, max_stall: Some(Duration::from_secs(2)), ..HOLDS };
+const STALLED: Scope = Scope { plans: &[MAY_STALL], ..NO_FAULTS };
+const STALLED_WITH_FAULTS: Scope = Scope { faults: 1, ..STALLED };
+const STALLED_WITH_MIN_HOLD: Scope = Scope {
+    plans: &[Plan { min_hold: LONG_MIN_HOLD, ..MAY_STALL }],
+    duration: LONG_MIN_HOLD,
+    ..NO_FAULTS
+};
+
+const WORLDS: [Scope; 16] = [
     EXTENDED,
     EXTENDED_WITH_FAULTS,
     SHORTENED_WITH_FAULTS,
@@ -90,6 +133,13 @@ const WORLDS: [Scope; 9] = [
     RELEASED_TWICE,
     FOLLOWED,
     STOLEN,
+    RELEASED_EARLY,
+    SHORTENED_BELOW_MIN_HOLD,
+    RENEWED_WITH_MIN_HOLD,
+    MIN_HOLD_ABOVE_TTL,
+    STALLED,
+    STALLED_WITH_FAULTS,
+    STALLED_WITH_MIN_HOLD,
 ];
 
 /// These take minutes: `LONG=1 cargo test --release model::lease -- --include-ignored`.
@@ -127,6 +177,14 @@ fn disabling_any_rule_violates_an_invariant() {
         (Without::EarlyRevocation, STOLEN, "has a valid lease without the lock"),
         (Without::LateCleanup, RELEASED_TWICE, "leaves a lock behind after its lease ended"),
         (Without::NeverShorter, RENEWED_LATE, "has a valid lease without the lock"),
+        (Without::MinHoldOnAcquire, MIN_HOLD_ABOVE_TTL, "frees the lock too early"),
+        (Without::MinHoldOnUpdate, SHORTENED_BELOW_MIN_HOLD, "frees the lock too early"),
+        (Without::MinHoldOnRelease, RELEASED_EARLY, "frees the lock too early"),
+        (Without::MinHoldOnRollback, RELEASED_EARLY, "frees the lock too early"),
+        (Without::MinHoldInLease, MIN_HOLD_ABOVE_TTL, "loses a lock although every reply came"),
+        (Without::StallPause, STALLED, "renews the lock during a stall"),
+        (Without::StallResume, STALLED, "loses a lock although every reply came in time"),
+        (Without::StallFinality, STALLED, "renews a lease that expired during a stall"),
     ] {
         let fault = explore::explore::<World>(&Scope { without, ..scope }).err();
         let is_found = fault.is_some_and(|fault| fault.contains(expected));

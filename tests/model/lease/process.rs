@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use dist_lock::clock::BootInstant;
 use dist_lock::lease::expiry::TtlUpdate;
-use dist_lock::lease::state::{End, Lease, State, UpdateOutcome};
+use dist_lock::lease::min_hold::MinHold;
+use dist_lock::lease::state::{End, Lease, ReleaseAction, State, UpdateOutcome};
 use dist_lock::lease::{Grant, validity};
 
+use super::event_loop::EventLoop;
 use super::{Held, Move, Plan, TTL, Without};
 
 /// The kind of a request to the backend.
@@ -29,6 +31,10 @@ pub struct Sent {
     pub reply: Option<bool>,
     /// The token of the lock that the request acquired.
     pub token: u8,
+    /// The shortest TTL that the request sets, or zero. A release that has one only sets the TTL.
+    pub min_ttl: Duration,
+    /// The end of the minimum hold time, counted from when the backend executed this acquire.
+    pub busy_until: Option<BootInstant>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -74,6 +80,13 @@ pub struct Process {
     /// The sequence number of the last successful acquire or extension, and the end of its
     /// validity.
     last_grant: (u8, Option<BootInstant>),
+    /// The backend must keep the lock until then, because of its minimum hold time.
+    busy_until: Option<BootInstant>,
+    /// The lease must last until then, for the same reason.
+    min_validity: Option<BootInstant>,
+    event_loop: EventLoop,
+    /// The lease ran out while the stall limit was exceeded, with no renewal in flight.
+    has_expired_in_stall: bool,
 }
 
 impl Process {
@@ -101,13 +114,40 @@ impl Process {
             extensions: plan.extensions.to_vec(),
             releases: plan.releases,
             last_grant: (0, None),
+            busy_until: None,
+            min_validity: None,
+            event_loop: EventLoop::new(plan.max_stall),
+            has_expired_in_stall: false,
         }
     }
 
     /// Whether the process has finished or has not started.
     pub fn is_idle(&self) -> bool {
+        self.is_done() && !self.needs_rollback
+    }
+
+    /// Whether all that is left to do is a rollback after the minimum hold time.
+    pub fn defers_rollback(&self, now: BootInstant) -> bool {
+        self.is_done() && self.needs_rollback && !self.min_ttl(now).is_zero()
+    }
+
+    fn is_done(&self) -> bool {
         let wants = self.wants && self.sent > 0;
-        !self.is_open() && !wants && !self.needs_rollback && self.in_flight.is_empty()
+        !self.is_open() && !wants && self.in_flight.is_empty()
+    }
+
+    /// What is left of the minimum hold time, as the lease reports it.
+    fn min_ttl(&self, now: BootInstant) -> Duration {
+        self.hold.as_ref().map_or(Duration::ZERO, |hold| hold.min_ttl(now))
+    }
+
+    fn is_rollback_due(&self, without: Without, now: BootInstant) -> bool {
+        self.needs_rollback
+            && (self.min_ttl(now).is_zero() || without == Without::MinHoldOnRollback)
+    }
+
+    fn is_stall_check_due(&self, now: BootInstant) -> bool {
+        self.is_open() && self.event_loop.has_changed(now)
     }
 
     fn is_open(&self) -> bool {
@@ -138,7 +178,8 @@ impl Process {
     /// Whether the process must act before time can advance.
     pub fn is_busy(&self, without: Without, now: BootInstant) -> bool {
         let is_renewed = self.hold.as_ref().is_some_and(Lease::is_renewed);
-        let is_busy = self.needs_rollback
+        let is_busy = self.is_rollback_due(without, now)
+            || self.is_stall_check_due(now)
             || self.is_due(without, now)
             || (is_renewed && self.has_expired(now));
         is_busy && !self.is_paused
@@ -169,25 +210,55 @@ impl Process {
         let acquires = self.wants && !self.is_in_flight(Request::Acquire);
         let releases = self.is_open() || (self.is_in_flight(Request::Release) && self.releases > 0);
         may(acquires && (!ends || self.sent > 0), Move::Acquire(p));
-        may(self.needs_rollback, Move::RollBack(p));
+        may(self.is_rollback_due(without, now), Move::RollBack(p));
         may(self.revoked.is_some(), Move::Message(p));
-        may(self.is_due(without, now), Move::Renew(p));
+        // The renewal task checks the event loop before each renewal.
+        may(self.is_stall_check_due(now), Move::CheckStall(p));
+        may(self.is_due(without, now) && !self.is_stall_check_due(now), Move::Renew(p));
         may(self.has_expired(now), Move::ReadState(p));
-        may(!self.has_ended && releases, Move::Release(p));
+        may(self.event_loop.may_stall() && self.is_open() && !ends, Move::Stall(p));
+        may(self.event_loop.is_stalled(), Move::Resume(p));
+        let may_call = !self.has_ended && !self.event_loop.is_stalled();
+        may(may_call && releases, Move::Release(p));
         for ttl in &self.extensions {
-            may(!self.has_ended && self.is_open() && !ends, Move::Extend(p, *ttl));
+            may(may_call && self.is_open() && !ends, Move::Extend(p, *ttl));
         }
         moves
     }
 
-    fn send(&mut self, request: Request, at: BootInstant) {
+    fn send(&mut self, request: Request, min_ttl: Duration, at: BootInstant) {
         self.sent += 1;
-        self.in_flight.push(Sent { request, at, number: self.sent, reply: None, token: 0 });
+        let number = self.sent;
+        self.in_flight.push(Sent {
+            request,
+            at,
+            number,
+            reply: None,
+            token: 0,
+            min_ttl,
+            busy_until: None,
+        });
     }
 
     pub fn apply(&mut self, next: Move, without: Without, now: BootInstant) {
+        let unless = |rule, min_ttl| if without == rule { Duration::ZERO } else { min_ttl };
+        let min_ttl = unless(Without::MinHoldOnUpdate, self.min_ttl(now));
         match (next, &mut self.hold) {
-            (Move::Acquire(_), _) => self.send(Request::Acquire, now),
+            (Move::Acquire(_), _) => self.send(
+                Request::Acquire,
+                unless(Without::MinHoldOnAcquire, self.plan.min_hold),
+                now,
+            ),
+            (Move::Stall(_), _) => self.event_loop.stall(now),
+            (Move::Resume(_), _) => self.event_loop.resume(),
+            (Move::CheckStall(_), Some(hold)) => {
+                let check = self.event_loop.check(now);
+                let rule =
+                    if check.is_exceeded() { Without::StallPause } else { Without::StallResume };
+                if (without == Without::StallFinality || hold.is_held(now)) && without != rule {
+                    hold.stall_checked(check);
+                }
+            }
             (Move::Wake(_), _) => self.is_paused = false,
             (Move::Message(_), hold) => {
                 let revoked = self.revoked.take();
@@ -200,19 +271,22 @@ impl Process {
             (Move::Extend(_, ttl), Some(hold)) => {
                 let call = (without != Without::EarliestEnd).then(|| hold.extending(ttl, now));
                 self.extensions.retain(|one| *one != ttl);
-                self.send(Request::Extend(call, ttl), now);
+                self.send(Request::Extend(call, ttl), min_ttl, now);
             }
             (Move::Renew(_), Some(hold)) => {
                 if let Some(call) = hold.renewing(now) {
-                    self.send(Request::Renew(call), now);
+                    self.send(Request::Renew(call), min_ttl, now);
                 }
             }
             (Move::Release(_), Some(hold)) => {
-                if without != Without::EarlyInvalidation {
-                    hold.releasing(now);
-                }
+                let action = (without != Without::EarlyInvalidation).then(|| hold.releasing(now));
                 self.releases -= u8::from(self.is_in_flight(Request::Release));
-                self.send(Request::Release, now);
+                let left = match action {
+                    Some(ReleaseAction::Skip) => return,
+                    Some(ReleaseAction::Expire(min_hold)) => min_hold.left(now),
+                    Some(ReleaseAction::Delete) | None => Duration::ZERO,
+                };
+                self.send(Request::Release, unless(Without::MinHoldOnRelease, left), now);
             }
             (Move::ReadState(_), Some(hold)) => {
                 if without != Without::Finality {
@@ -237,7 +311,7 @@ impl Process {
         self.is_late |= !is_done && self.counts(call);
         self.is_left |= reply == UpdateOutcome::Unknown && call.request != Request::Acquire;
         match (call.request, &mut self.hold) {
-            (Request::Acquire, _) => self.handle_acquire_reply(call, reply, now),
+            (Request::Acquire, _) => self.handle_acquire_reply(call, reply, without, now),
             (Request::Extend(noted, ttl), Some(hold)) => {
                 let noted = noted.unwrap_or_else(|| hold.extending(ttl, call.at));
                 is_held = hold.update_finished(noted, reply, now);
@@ -270,14 +344,29 @@ impl Process {
     }
 
     /// Handles the outcome of an acquire attempt.
-    fn handle_acquire_reply(&mut self, call: &Sent, reply: UpdateOutcome, now: BootInstant) {
+    fn handle_acquire_reply(
+        &mut self,
+        call: &Sent,
+        reply: UpdateOutcome,
+        without: Without,
+        now: BootInstant,
+    ) {
         match reply {
             // The grant has expired on arrival, so the process tries again.
             UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum
-                if call.at + validity(TTL) <= now => {}
+                if call.at + validity(TTL.max(call.min_ttl)) <= now => {}
             UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum => {
                 let grant = Grant { token: None, since: call.at, ttl: TTL };
                 let mut hold = Lease::new(&grant, self.renewed_until);
+                if call.busy_until.is_some() {
+                    let mut min_hold = MinHold::new(self.plan.min_hold, call.at, now);
+                    if without == Without::MinHoldInLease {
+                        min_hold.valid_until = call.at;
+                    }
+                    hold.set_min_hold(Some(min_hold));
+                    self.busy_until = call.busy_until;
+                    self.min_validity = Some(call.at + validity(self.plan.min_hold));
+                }
                 self.token = call.token;
                 if self.missed == Some(call.token) {
                     hold.end(End::Revoked);
@@ -298,6 +387,16 @@ impl Process {
     /// Records that a release was executed for the lock with this token.
     pub fn frees(&mut self, token: Option<u8>) {
         self.has_freed |= token == Some(self.token);
+    }
+
+    /// Records that an early release was executed. The key remains, so a TTL update that the
+    /// release has overtaken still applies, and the lock may then last for that TTL.
+    pub fn frees_early(&mut self, token: u8) {
+        self.frees(Some(token));
+        let is_overtaken = |call: &Sent| {
+            call.reply.is_none() && matches!(call.request, Request::Extend(..) | Request::Renew(_))
+        };
+        self.is_left |= self.in_flight.iter().any(is_overtaken);
     }
 
     /// Handles an acquire attempt that was executed late. Cleanup repeats until no more attempts
@@ -328,7 +427,20 @@ impl Process {
         if self.sent > 15 {
             return Err("sends requests endlessly");
         }
+        if self.busy_until > Some(now) && held.map(|held| held.ends) < self.busy_until {
+            return Err("frees the lock too early for its minimum hold time");
+        }
         let valid_until = hold.valid_until();
+        let renewal = self.in_flight.iter().find(|call| matches!(call.request, Request::Renew(_)));
+        if self.event_loop.is_exceeded(now) {
+            if renewal.is_some_and(|call| call.at == now) {
+                return Err("renews the lock during a stall");
+            }
+            self.has_expired_in_stall |= renewal.is_none() && valid_until <= now;
+        }
+        if self.has_expired_in_stall && renewal.is_some() {
+            return Err("renews a lease that expired during a stall");
+        }
         let is_valid = hold.is_open() && valid_until > now;
         if is_valid
             && self.revoked != Some(self.token)
@@ -345,7 +457,9 @@ impl Process {
             if self.has_freed && end == End::Revoked {
                 return Err("sees a released lock reported as revoked");
             }
-            let is_kept = self.plan.renews || (is_quiet && self.last_grant.1 > Some(now));
+            let is_kept = (self.plan.renews && !self.has_expired_in_stall)
+                || (is_quiet && self.last_grant.1 > Some(now))
+                || self.min_validity > Some(now);
             if matches!(end, End::Expired(_)) && is_kept && !self.is_late {
                 return Err("loses a lock although every reply came in time");
             }

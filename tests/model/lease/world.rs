@@ -9,6 +9,8 @@ use dist_lock::lease::expiry::{Purpose, TtlUpdate};
 use dist_lock::lease::state::UpdateOutcome;
 use dist_lock::lease::validity;
 
+#[path = "event_loop.rs"]
+mod event_loop;
 #[path = "process.rs"]
 mod process;
 
@@ -36,6 +38,22 @@ pub enum Without {
     LateCleanup,
     /// A renewal sets the TTL even if that shortens the lock.
     NeverShorter,
+    /// A lock is acquired with a TTL below its minimum hold time.
+    MinHoldOnAcquire,
+    /// A TTL update can go below what is left of the minimum hold time.
+    MinHoldOnUpdate,
+    /// An early release deletes the lock.
+    MinHoldOnRelease,
+    /// A rollback does not wait for the minimum hold time.
+    MinHoldOnRollback,
+    /// A lease ends with its TTL, although the minimum hold time is longer.
+    MinHoldInLease,
+    /// Renewal continues during a stall.
+    StallPause,
+    /// Renewal stays paused after a stall.
+    StallResume,
+    /// Renewal resumes after a stall even if the lease has expired.
+    StallFinality,
 }
 
 /// The bounds of a model.
@@ -65,6 +83,10 @@ pub struct Plan {
     pub extensions: &'static [Duration],
     /// The number of additional releases while one is already in flight.
     pub releases: u8,
+    /// The minimum hold time, or zero.
+    pub min_hold: Duration,
+    /// The stall limit. Only a process that has one stalls.
+    pub max_stall: Option<Duration>,
 }
 
 /// The TTL of a lock.
@@ -82,7 +104,7 @@ pub struct Held {
     /// Larger than those of all earlier holders.
     pub token: u8,
     pub ends: BootInstant,
-    /// The end of the validity that the last request granted.
+    /// The end of the validity that the last request granted, without the minimum hold time.
     pub lease: BootInstant,
 }
 
@@ -118,6 +140,11 @@ pub enum Move {
     Late(usize, usize),
     Pause(usize),
     Wake(usize),
+    /// The event loop hangs. Unlike in a pause, the renewal task keeps running.
+    Stall(usize),
+    Resume(usize),
+    /// The renewal task checks the event loop.
+    CheckStall(usize),
     Pass,
 }
 
@@ -167,9 +194,12 @@ impl World {
             moves.extend((!is_awake).then_some(Move::Wake(p)));
         }
         let is_busy = |process: &Process| process.is_busy(scope.without, self.now);
-        // At the end of the run, time advances only to expire a lock that has no valid lease.
-        let is_waited_for =
-            !ends || (self.backend.is_some() && self.processes.iter().all(Process::is_idle));
+        // At the end of the run, time advances only to expire a lock that has no valid lease, or to
+        // reach a deferred rollback.
+        let defers = |process: &Process| process.defers_rollback(self.now);
+        let is_pending = self.backend.is_some() || self.processes.iter().any(defers);
+        let is_waiting = |process: &Process| process.is_idle() || defers(process);
+        let is_waited_for = !ends || (is_pending && self.processes.iter().all(is_waiting));
         if is_waited_for && !self.processes.iter().any(is_busy) {
             moves.push(Move::Pass);
         }
@@ -186,6 +216,10 @@ impl World {
                 let process = &mut self.processes[p];
                 process.in_flight[number].reply = Some(reply);
                 process.in_flight[number].token = self.backend.map_or(0, |held| held.token);
+                let min_hold = process.plan.min_hold;
+                if call.request == Request::Acquire && !min_hold.is_zero() {
+                    process.in_flight[number].busy_until = Some(now + min_hold);
+                }
                 // Requests that a broken connection left in the server or a proxy are executed soon
                 // or never.
                 let shortens = process.plan.extensions.iter().any(|ttl| *ttl < TTL);
@@ -242,6 +276,9 @@ impl World {
             | Move::Release(p)
             | Move::ReadState(p)
             | Move::Message(p)
+            | Move::Stall(p)
+            | Move::Resume(p)
+            | Move::CheckStall(p)
             | Move::Wake(p) => self.processes[p].apply(next, without, now),
         }
         for (p, process) in self.processes.iter_mut().enumerate() {
@@ -258,8 +295,8 @@ impl World {
         match call.request {
             Request::Acquire => {
                 let token = self.token + 1;
-                let mut held =
-                    Held { by: p, token, ends: self.now + TTL, lease: call.at + validity(TTL) };
+                let ends = self.now + TTL.max(call.min_ttl);
+                let mut held = Held { by: p, token, ends, lease: call.at + validity(TTL) };
                 match self.backend {
                     // A retried acquire never shortens the lock.
                     Some(before) if is_holder => {
@@ -276,11 +313,20 @@ impl World {
                 true
             }
             Request::Extend(_, ttl) | Request::Renew(TtlUpdate { ttl, .. }) => {
-                let (ends, shortens) =
-                    (self.now + ttl, !renews(call) || without == Without::NeverShorter);
+                let (ends, shortens) = (
+                    self.now + ttl.max(call.min_ttl),
+                    !renews(call) || without == Without::NeverShorter,
+                );
                 let changes = |held: &&mut Held| is_holder && (shortens || held.ends <= ends);
                 if let Some(held) = self.backend.as_mut().filter(changes) {
                     (held.ends, held.lease) = (ends, call.at + validity(ttl));
+                }
+                is_holder
+            }
+            Request::Release if !call.min_ttl.is_zero() => {
+                if let Some(held) = self.backend.as_mut().filter(|_| is_holder) {
+                    (held.ends, held.lease) = (self.now + call.min_ttl, call.at);
+                    self.processes[p].frees_early(held.token);
                 }
                 is_holder
             }
