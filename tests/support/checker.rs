@@ -4,6 +4,7 @@
 //! numbered guarantees in `docs/guarantees.md`.
 
 mod history;
+mod hold_limits;
 mod invariants;
 
 use std::collections::HashMap;
@@ -18,6 +19,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::network::{Audit, Conditions, Effects, Operation, Process};
+use hold_limits::HoldLimits;
 
 /// The maximum interval between two heartbeats.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -75,6 +77,7 @@ struct History {
     stolen: HashMap<SharedStr, Instant>,
     /// The call behind each lock that was granted from the queue.
     granted: HashMap<SharedStr, usize>,
+    hold_limits: HoldLimits,
 }
 
 /// The observed state of one key.
@@ -330,6 +333,7 @@ impl Audit for Checker {
         }
         history.record_tokens(&operation.key, tokens);
         history.record_operation(operation, effects, &holders);
+        history.check_renewal_pause(operation);
         history.record_holders(
             &operation.key,
             holders,

@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use dist_lock::backend::{LockMode, SharedStr};
 use dist_lock::clock::BootInstant;
+use dist_lock::lease::stall::StallLimit;
 use dist_lock::lease::table::Renewal;
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Error, Lock};
 use tokio::time::{Instant, sleep};
 
 use super::{KEYS, LONGEST_TTL, MODES, Run, TTLS};
-use crate::support::network::Thread;
+use crate::support::network::{Audit, Bug, Thread};
 use crate::support::rng::Rng;
+
+const MIN_HOLDS: [u64; 4] = [50, 400, 1500, 4000];
+const MAX_STALLS: [u64; 4] = [20, 200, 1000, 2500];
 
 impl Run {
     /// Acquires a lock, uses it, and then releases it or forgets to.
@@ -25,9 +29,24 @@ impl Run {
         let ttl = Duration::from_millis(rng.one_of(&TTLS));
         let holder = Arc::new(());
         let most = rng.per_mille(300).then(|| rng.up_to(2 * LONGEST_TTL));
-        let renewal = rng
-            .per_mille(500)
-            .then(|| Renewal { max_hold: most, ..Renewal::new(Arc::downgrade(&holder)) });
+        let max_stall = (self.plan.stalls && rng.per_mille(600))
+            .then(|| Duration::from_millis(rng.one_of(&MAX_STALLS)));
+        let stall_limit = max_stall
+            .filter(|_| self.plan.bug != Some(Bug::RenewalsIgnoreStalls))
+            .map(|max_stall| {
+                Arc::new(StallLimit { max_stall, event_loop: thread.event_loop.clone() })
+            });
+        let renewal = rng.per_mille(500).then(|| Renewal {
+            max_hold: most,
+            stall_limit,
+            ..Renewal::new(Arc::downgrade(&holder))
+        });
+        let min_hold =
+            if self.plan.min_holds && rng.per_mille(250) { rng.one_of(&MIN_HOLDS) } else { 0 };
+        // The API rejects a `min_hold` above `max_hold`.
+        let min_hold = Some(Duration::from_millis(min_hold))
+            .filter(|min_hold| most.is_none_or(|most| *min_hold <= most))
+            .unwrap_or_default();
         let renews = renewal.is_some();
         // `max_hold` caps the lease.
         let lease = most.filter(|_| renews).map_or(ttl, |most| ttl.min(most));
@@ -63,7 +82,7 @@ impl Run {
         let (started, deadline) = (Instant::now(), schedule.deadline());
         let request = Acquire::new(key.clone(), owner, ttl, schedule);
         let waits_for_subscription = rng.per_mille(300);
-        let request = Acquire { renewal, mode, steal, waits_for_subscription, ..request };
+        let request = Acquire { renewal, min_hold, mode, steal, waits_for_subscription, ..request };
         let keys = match is_sequential {
             None => vec![key.clone()],
             Some(_) => {
@@ -95,13 +114,22 @@ impl Run {
         let Ok(Some(locks)) = reply else { return self.checker.record_failure(call) };
         if locks.iter().any(|lock| locker.has_expired(lock, BootInstant::now())) {
             // The lease expired while the thread was busy.
-            let roll_back =
-                |(key, lock): (&SharedStr, Lock)| locker.roll_back(key.clone(), lock.id, ttl);
+            let roll_back = |(key, lock): (&SharedStr, Lock)| {
+                locker.roll_back(key.clone(), lock.id, ttl.max(min_hold))
+            };
             keys.iter().zip(locks).for_each(roll_back);
             return self.checker.record_failure(call);
         }
         for (key, lock) in keys.iter().zip(&locks) {
             self.checker.record_grant(call, key, lock);
+            self.checker.record_min_hold(&lock.id, min_hold);
+        }
+        if let Some(max_stall) = max_stall.filter(|_| renews && rng.per_mille(400)) {
+            let duration = rng.up_to(max_stall + ttl.min(Duration::from_secs(3)) * 3 / 2);
+            locks.iter().for_each(|lock| self.checker.record_stall(&lock.id, max_stall, duration));
+            self.checker.disturbed(process, Instant::now() + duration);
+            thread.block_for(duration);
+            thread.wait_until_idle().await;
         }
         for (key, lock) in keys.iter().zip(&locks) {
             self.hold(thread, key, lock, ttl, rng).await;
@@ -154,6 +182,11 @@ impl Run {
 
     async fn release(&self, thread: &Thread, key: &SharedStr, lock: &Lock) {
         self.checker.record_release(&lock.id);
-        let _ = thread.call(thread.locker.release(key, &lock.id)).await;
+        let _ = match self.plan.bug {
+            Some(Bug::ReleasesIgnoreMinHold) => {
+                thread.call(thread.locker.release_unused(key, &lock.id)).await
+            }
+            _ => thread.call(thread.locker.release(key, &lock.id)).await,
+        };
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the checker itself: it must detect bugs that are injected into the backend.
+//! Tests of the checker itself: it must detect injected bugs.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ fn assert_detected(bug: Bug, conditions: Conditions, guarantees: &[&str]) {
             shares: matches!(bug, Bug::OnePermitMore),
             steals: matches!(bug, Bug::SilentRevocation),
             multi_locks: false,
+            min_holds: matches!(bug, Bug::ReleasesIgnoreMinHold),
+            stalls: matches!(bug, Bug::RenewalsIgnoreStalls),
             bug: Some(bug),
             uses_redis_protocol: false,
         }
@@ -96,4 +98,14 @@ fn checker_detects_one_permit_too_many() {
 #[test]
 fn checker_detects_an_unreported_revocation() {
     assert_detected(Bug::SilentRevocation, Conditions::RELIABLE, &["6: a revocation is reported"]);
+}
+
+#[test]
+fn checker_detects_a_release_that_ignores_the_minimum_hold_time() {
+    assert_detected(Bug::ReleasesIgnoreMinHold, Conditions::RELIABLE, &["18: minimum hold"]);
+}
+
+#[test]
+fn checker_detects_renewals_during_a_stall() {
+    assert_detected(Bug::RenewalsIgnoreStalls, Conditions::RELIABLE, &["13: renewal pauses"]);
 }

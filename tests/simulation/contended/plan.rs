@@ -24,6 +24,10 @@ pub struct Plan {
     pub steals: bool,
     /// Some callers acquire two locks, atomically or sequentially.
     pub multi_locks: bool,
+    /// Some locks have a minimum hold time.
+    pub min_holds: bool,
+    /// Some locks have a stall limit, and holders sometimes block their event loop.
+    pub stalls: bool,
     pub bug: Option<Bug>,
     /// Processes connect over real sockets with the Redis protocol.
     pub uses_redis_protocol: bool,
@@ -68,6 +72,8 @@ impl Plan {
             shares: has_queue && rng.per_mille(700),
             steals: has_queue && rng.per_mille(300),
             multi_locks: has_queue && rng.per_mille(500),
+            min_holds: rng.per_mille(600),
+            stalls: rng.per_mille(400),
             bug: None,
             uses_redis_protocol: false,
         }

@@ -139,6 +139,7 @@ impl History {
                 self.record_violation("11: FIFO order", details);
             }
         }
+        self.check_min_holds(&before, &holders);
         self.check_idle(name, &holders);
     }
 

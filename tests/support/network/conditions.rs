@@ -1,4 +1,4 @@
-//! Network conditions, and bugs that can be injected into the backend.
+//! Network conditions, and bugs that can be injected.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Conditions {
     };
 }
 
-/// A deliberate bug in the backend, to test that the checker detects it.
+/// A deliberate bug in the backend or in a holder, to test that the checker detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// Every acquire succeeds.
@@ -64,4 +64,8 @@ pub enum Bug {
     OnePermitMore,
     /// Revocations are not published.
     SilentRevocation,
+    /// A release deletes the lock before its minimum hold time has passed.
+    ReleasesIgnoreMinHold,
+    /// Renewal continues however long the holder's event loop hangs.
+    RenewalsIgnoreStalls,
 }
