@@ -14,25 +14,27 @@ class Contenders {
   #history
   #random
   #data
+  #program
   #running = new Map()
   #next = 0
 
   /**
    * @param {import('./history.js').History} history   receives their events
    * @param {import('./random.js').Random} random
-   * @param {object} data   for `contender.js`
+   * @param {object} data   for the program
+   * @param {string} [program]   the file that each process runs
    */
-  constructor(history, random, data) {
+  constructor(history, random, data, program = 'contender.js') {
     this.#history = history
     this.#random = random
     this.#data = data
+    this.#program = path.join(__dirname, program)
   }
 
   start() {
     const number = this.#next++
     const data = { ...this.#data, seed: Math.floor(this.#random.between(0, 2 ** 32)) }
-    const program = path.join(__dirname, 'contender.js')
-    const child = spawn(process.execPath, [program, JSON.stringify(data)])
+    const child = spawn(process.execPath, [this.#program, JSON.stringify(data)])
     const contender = { number, child, isDone: false, isKilled: false, errors: '' }
     const lines = readline.createInterface({ input: child.stdout })
     lines.on('line', (line) => {
@@ -61,8 +63,9 @@ class Contenders {
     throw new Error(`all processes have ended:\n${this.crashes.join('\n')}`)
   }
 
-  async pauseOne(milliseconds) {
-    const { number, child } = this.#any()
+  /** Pauses the process with the `preferred` number if it is running, and otherwise a random one. */
+  async pauseOne(milliseconds, preferred) {
+    const { number, child } = this.#any(preferred)
     const from = now()
     child.kill('SIGSTOP')
     await sleep(milliseconds)
@@ -70,8 +73,8 @@ class Contenders {
     this.#history.paused(number, from, now())
   }
 
-  async replaceOne() {
-    const contender = this.#any()
+  async replaceOne(preferred) {
+    const contender = this.#any(preferred)
     contender.isKilled = true
     contender.child.kill('SIGKILL')
     await contender.ended
@@ -102,9 +105,9 @@ class Contenders {
     }
   }
 
-  #any() {
+  #any(preferred) {
     this.assertAlive()
-    return this.#random.oneOf([...this.#running.values()])
+    return this.#running.get(preferred) ?? this.#random.oneOf([...this.#running.values()])
   }
 }
 

@@ -9,6 +9,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
  * @property {import('./topologies.js').Topology} topology
  * @property {import('./random.js').Random} random
  * @property {import('./contenders.js').Contenders} contenders
+ * @property {import('./election.js').Election} election
  *
  * @type {Record<string, (scene: Scene) => Promise<unknown>>}
  */
@@ -55,6 +56,9 @@ const COMMON_FAULTS = {
   },
   'a process is paused': ({ contenders, random }) => contenders.pauseOne(random.between(100, 3000)),
   'a process is killed': ({ contenders }) => contenders.replaceOne(),
+  'the leader is paused': ({ election, random }) => election.pauseLeader(random.between(100, 3000)),
+  'the leader is killed': ({ election }) => election.replaceLeader(),
+  'a candidate is killed': ({ election }) => election.replaceAny(),
 }
 
 /** The fault in which asynchronous replication is known to lose locks. */

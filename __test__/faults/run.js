@@ -57,6 +57,7 @@ function report(result, found) {
   console.log(
     `${topology}: seed ${seed}, ${seconds} s, ${number} faults, ${calls} calls, ${grants} grants; ` +
       `${found.length} violations; ${lost.length} locks lost and detected, ${overlaps.length} overlaps; ` +
+      `${result.terms} terms of leaders, ${result.leaderOverlaps.length} overlaps; ` +
       `recovered after ${Math.round(recovery)} ms`,
   )
   if (values.verbose) console.log({ faults, outcomes: result.outcomes, overlaps, lost })

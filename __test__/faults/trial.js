@@ -4,6 +4,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { Random } = require('./random.js')
 const { now } = require('./clock.js')
 const { Contenders } = require('./contenders.js')
+const { Election } = require('./election.js')
 const { faultsOf } = require('./faults.js')
 const { History, TIMING_SLACK } = require('./history.js')
 const { topologies } = require('./topologies.js')
@@ -11,11 +12,13 @@ const { topologies } = require('./topologies.js')
 const OPTIONS = { connectTimeout: 6000, commandTimeout: 1000, nodeTimeout: 250 }
 /** The longest interval between two heartbeats of a waiting process. */
 const HEARTBEAT_INTERVAL = 1000
+/** The longest backoff of `lead` between two campaigns. */
+const MAX_BACKOFF = 5000
 /** The trial fails if the processes have not acquired locks within this time. */
 const STARTUP_TIMEOUT = 60_000
 
 /**
- * Runs contending processes on a topology while injecting faults, and returns the results.
+ * Runs contending processes and a leader election on a topology while injecting faults, and returns the results.
  *
  * @param {{ after(fn: () => unknown): void }} t registers the cleanup of servers and processes
  * @param {object} plan
@@ -39,7 +42,10 @@ async function trial(t, plan) {
   const contenders = new Contenders(history, random.fork(), data)
   t.after(() => contenders.kill())
   for (let number = 0; number < processes; number++) contenders.start()
+  const election = new Election(random.fork(), { source, options, ttl }, plan.log)
+  t.after(() => election.kill())
   await waitForFirstGrants(history, contenders)
+  if (!(await election.hasLeaderWithin(STARTUP_TIMEOUT))) throw new Error('no leader was elected')
 
   // Once the servers are back, a dead holder's lock expires with its TTL and a heartbeat detects that.
   const limit = 2 * ttl + HEARTBEAT_INTERVAL + OPTIONS.commandTimeout + TIMING_SLACK
@@ -52,11 +58,19 @@ async function trial(t, plan) {
     history.note('recovered', { after: recovery() })
     return recovery()
   }
+  const hasLeader = async () => {
+    if (await election.hasLeaderWithin(limit + MAX_BACKOFF)) return true
+    if (!topology.waitUntilHealthy) return false
+    // The fault may have set off a slow failover, which does not count against the limit.
+    await topology.waitUntilHealthy()
+    return election.hasLeaderWithin(limit + MAX_BACKOFF)
+  }
   await topology.watch?.((more) => history.note('sentinel', more))
-  const scene = { topology, contenders, history, random, seconds, only: plan.only, recover }
-  const { faults, recovery } = await injectFaults(scene)
+  const scene = { topology, contenders, election, history, random, seconds, only: plan.only }
+  const { faults, recovery, leaderless } = await injectFaults(scene, recover, hasLeader)
   history.note('stop')
-  const stuck = await contenders.stop(2 * ttl + OPTIONS.connectTimeout + 2 * TIMING_SLACK)
+  const stopLimit = 2 * ttl + OPTIONS.connectTimeout + 2 * TIMING_SLACK
+  const [stuck, leaders] = await Promise.all([contenders.stop(stopLimit), election.stop(stopLimit)])
   await sleep(2 * ttl)
 
   const overlaps = history.overlaps()
@@ -73,9 +87,16 @@ async function trial(t, plan) {
     lost: history.lost(),
     isAsynchronous: topology.isAsynchronous,
     tokenRegressions: history.tokenRegressions(),
-    hung: [...history.hung(), ...Array(stuck).fill('a process')],
+    hung: [
+      ...history.hung(),
+      ...Array(stuck).fill('a process'),
+      ...Array(leaders.stuck).fill('a candidate'),
+    ],
     late,
-    crashes: contenders.crashes,
+    crashes: [...contenders.crashes, ...leaders.crashes],
+    terms: leaders.terms,
+    leaderOverlaps: leaders.overlaps,
+    leaderless,
     left: await left(topology),
     recovery,
     recoversWithin: limit,
@@ -95,22 +116,32 @@ async function waitForFirstGrants(history, contenders) {
   }
 }
 
-/** Injects faults. Returns their counts by name and the longest recovery time. */
-async function injectFaults({ topology, contenders, history, random, seconds, only, recover }) {
+/**
+ * Injects faults. Returns their counts by name, the longest recovery time, and the faults after which there
+ * was no leader.
+ */
+async function injectFaults(scene, recover, hasLeader) {
+  const { topology, contenders, election, history, random, seconds, only } = scene
   const end = now() + seconds * 1000
   const counts = {}
+  const leaderless = []
   let recovery = 0
   while (now() < end) {
-    await sleep(random.between(50, 600))
     const [name, fault] = random.oneOf(faultsOf(topology, only))
     counts[name] = (counts[name] ?? 0) + 1
     history.note('fault', { name })
-    await fault({ topology, contenders, random: random.fork() })
+    await fault({ topology, contenders, election, random: random.fork() })
     history.note('mended', { name })
-    // Usually the next fault hits processes that are still recovering from this one.
-    if (random.is(RECOVERY_CHECK_RATE)) recovery = Math.max(recovery, await recover())
+    // Usually the next fault waits only for a leader, and hits contenders that are still recovering.
+    const [isLed, recovered] = await Promise.all([
+      hasLeader(),
+      random.is(RECOVERY_CHECK_RATE) ? recover() : 0,
+      sleep(random.between(50, 600)),
+    ])
+    if (!isLed) leaderless.push(name)
+    recovery = Math.max(recovery, recovered)
   }
-  return { faults: counts, recovery: Math.max(recovery, await recover()) }
+  return { faults: counts, recovery: Math.max(recovery, await recover()), leaderless }
 }
 
 /** Returns the remaining lock keys and any keys without a TTL. */
@@ -135,6 +166,8 @@ async function left({ nodes }) {
 function violations(result) {
   const {
     overlaps,
+    leaderOverlaps,
+    leaderless,
     isAsynchronous,
     tokenRegressions,
     hung,
@@ -150,9 +183,11 @@ function violations(result) {
     ...late.map((call) => `ended too late: ${JSON.stringify(call)}`),
     ...crashes.map((errors) => `a process crashed: ${errors}`),
     ...left.map((key) => `left behind: ${key}`),
+    ...leaderless.map((fault) => `no leader after this fault: ${fault}`),
   ]
   if (!isAsynchronous) {
     found.push(...overlaps.map((pair) => `two holders at once: ${JSON.stringify(pair)}`))
+    found.push(...leaderOverlaps.map((pair) => `two leaders at once: ${JSON.stringify(pair)}`))
   }
   if (!(recovery <= recoversWithin)) found.push(`back after ${recovery} ms, not ${recoversWithin}`)
   return found
