@@ -1,0 +1,97 @@
+'use strict'
+
+// The errors of `request`: DOMExceptions that name the lock and have a `cause` with a stable code.
+
+const assert = require('node:assert/strict')
+const channels = require('node:diagnostics_channel')
+const { describe, test } = require('node:test')
+const { LockError } = require('../..')
+const { block, never, twoManagers } = require('../support/holders.js')
+const { EXPIRED_MESSAGE, REVOKED_MESSAGE, assertLost, failure } = require('../support/outcome.js')
+const { managerFor } = require('../support/manager.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis } = require('../support/redis.js')
+const { hold, isAbort } = require('../support/web-locks.js')
+
+const redis = sharedRedis()
+
+/** Asserts that a request for `report` rejects as lost, with this reason in its messages. */
+async function assertLoss(request, reason) {
+  const error = await failure(request, 3000)
+  isAbort(error)
+  assert.equal(error.resource, 'report')
+  assertLost(error.cause, 'report')
+  for (const { message } of [error, error.cause]) {
+    assert.match(message, /'report'/)
+    assert.match(message, reason)
+  }
+}
+
+/** Records the reasons that `dist-lock:lost` publishes. */
+function lossReasons(t) {
+  const reasons = []
+  const listen = ({ reason }) => reasons.push(reason)
+  channels.subscribe('dist-lock:lost', listen)
+  t.after(() => channels.unsubscribe('dist-lock:lost', listen))
+  return reasons
+}
+
+test('a timeout is a TimeoutError whose cause has the code ERR_LOCK_TIMEOUT', async (t) => {
+  const { locks, other } = twoManagers(t, redis)
+  await other.acquire('report')
+  await locks.info()
+  const error = await failure(locks.request('report', { timeout: 1000 }, never), 1000)
+
+  assert.ok(error instanceof DOMException)
+  assert.deepEqual([error.name, error.code, error.resource], ['TimeoutError', 23, 'report'])
+  assert.match(error.message, /'report'.*1000 ms/)
+  assert.ok(error.cause instanceof LockError)
+  assert.deepEqual([error.cause.code, error.cause.resource], ['ERR_LOCK_TIMEOUT', 'report'])
+})
+
+describe('a loss is an AbortError whose cause is the LockLostError', () => {
+  test('after a revocation', async (t) => {
+    const { locks, other } = twoManagers(t, redis)
+    const reasons = lossReasons(t)
+    const { done } = await hold(locks, 'report')
+    await other.forceRelease('report')
+    await assertLoss(done, REVOKED_MESSAGE)
+    assert.deepEqual(reasons, ['gone'])
+  })
+
+  test('after an outage, which is not blamed on maxHold or maxStall', async (t) => {
+    const proxy = await startProxy(t, redis)
+    const locks = managerFor(t, proxy.url, { ttl: 1000, maxHold: 60_000, maxStall: 60_000 })
+    const { done } = await hold(locks, 'report')
+    proxy.close()
+    await assertLoss(done, EXPIRED_MESSAGE)
+  })
+
+  test('at maxHold, which the message names', async (t) => {
+    const { locks } = twoManagers(t, redis, { ttl: 1000, maxHold: 1000 })
+    const reasons = lossReasons(t)
+    await assertLoss((await hold(locks, 'report')).done, /maxHold/)
+    assert.deepEqual(reasons, ['over'])
+  })
+
+  test('after maxStall, which the message names', async (t) => {
+    const { locks } = twoManagers(t, redis, { ttl: 1000, maxStall: 1 })
+    const reasons = lossReasons(t)
+    await assertLoss(
+      locks.request('report', () => block(2000)),
+      /maxStall/,
+    )
+    assert.deepEqual(reasons, ['over'])
+  })
+})
+
+test("the callback's own error and the reason of a signal are passed on unchanged", async (t) => {
+  const { locks } = twoManagers(t, redis)
+  const error = new DOMException('its own', 'TimeoutError')
+  const isUnchanged = (thrown) => thrown === error && !('resource' in error) && !error.cause
+  await assert.rejects(
+    locks.request('a', () => Promise.reject(error)),
+    isUnchanged,
+  )
+  await assert.rejects(locks.request('a', { signal: AbortSignal.abort(error) }, never), isUnchanged)
+})

@@ -1,0 +1,263 @@
+'use strict'
+
+// `lead`: leader election. locking/max-stall.test.js covers a leader whose event loop hangs.
+
+const assert = require('node:assert/strict')
+const { describe, test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
+const { runChild } = require('../support/child.js')
+const { aborted, assertPending, badOption, never, twoManagers } = require('../support/holders.js')
+const { managerFor } = require('../support/manager.js')
+const { assertLost, eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { sharedRedis, startRedis } = require('../support/redis.js')
+const { deferred, isFree } = require('../support/web-locks.js')
+
+const redis = sharedRedis()
+
+const warnings = []
+process.on('warning', (warning) => warnings.push(warning))
+
+/**
+ * Calls `lead`. `term(n)` waits for the nth call of the callback, which runs until the test calls
+ * the term's `open` or `reject`.
+ */
+function campaign(t, locks, options, name = 'a') {
+  const controller = new AbortController()
+  const terms = []
+  const done = locks.lead(name, { signal: controller.signal, ...options }, (lock) => {
+    terms.push({ lock, ...deferred() })
+    return terms.at(-1).promise
+  })
+  done.catch(() => {})
+  t.after(() => {
+    controller.abort()
+    for (const { open } of terms) open()
+  })
+  const term = (number) => eventually(() => terms[number - 1], `term ${number}`)
+  return { done, terms, term, stop: (reason) => controller.abort(reason) }
+}
+
+const waits = (locks) =>
+  eventually(async () => (await locks.query()).pending.length === 1, 'a waiting candidate')
+
+describe('lead', { concurrency: 4 }, () => {
+  test('one candidate leads, and the next takes over when it steps down', async (t) => {
+    const { locks, other } = twoManagers(t, redis)
+    const first = campaign(t, locks)
+    const { lock, open } = await first.term(1)
+    const second = campaign(t, other)
+    await waits(locks)
+    assert.deepEqual([lock.name, lock.mode, lock.state], ['a', 'exclusive', 'held'])
+    assert.equal(second.terms.length, 0)
+
+    first.stop()
+    open()
+    assert.ok((await second.term(1)).lock.fencingToken > lock.fencingToken)
+  })
+
+  test('after a loss, it campaigns again, but only once the callback has settled', async (t) => {
+    const { locks, other } = twoManagers(t, redis)
+    const candidate = campaign(t, locks)
+    const { lock, open } = await candidate.term(1)
+    await other.forceRelease('a')
+    assertLost(await aborted(lock.signal))
+    assert.equal(lock.state, 'lost')
+
+    // Several times the first backoff.
+    await sleep(500)
+    assert.equal(await isFree(other, 'a'), true)
+    open('ignored')
+    const next = (await candidate.term(2)).lock
+    assert.ok(next.fencingToken > lock.fencingToken)
+    assert.equal(next.signal.aborted, false)
+  })
+
+  test('the backoff grows while terms keep ending in a loss', async (t) => {
+    const { locks, other } = twoManagers(t, redis)
+    const candidate = campaign(t, locks)
+    for (const [index, shortest] of [50, 100, 200, 400].entries()) {
+      const { lock, open } = await candidate.term(index + 1)
+      await other.forceRelease('a')
+      await aborted(lock.signal)
+      const since = performance.now()
+      open()
+      await candidate.term(index + 2)
+      assert.ok(performance.now() - since >= 0.8 * shortest)
+    }
+  })
+
+  test('it leads again after an outage, and warns once about the failed campaigns', async (t) => {
+    const { keyPrefix } = twoManagers(t, redis)
+    const proxy = await startProxy(t, redis)
+    const locks = managerFor(t, proxy.url, { keyPrefix, connectTimeout: 200 })
+    const candidate = campaign(t, locks, { ttl: 1000 }, 'outage')
+    const { lock, open } = await candidate.term(1)
+    const failures = () =>
+      warnings.filter(
+        ({ code, message }) => code === 'DIST_LOCK_CAMPAIGN_FAILED' && message.includes('outage'),
+      )
+
+    proxy.close()
+    assertLost(await aborted(lock.signal), 'outage')
+    open()
+    await eventually(() => failures().length > 0, 'the warning')
+    // Long enough for another campaign to fail.
+    await sleep(800)
+    await proxy.accept()
+    assert.equal((await candidate.term(2)).lock.state, 'held')
+    assert.equal(failures().length, 1)
+  })
+
+  for (const [cause, stepDown, isReason] of [
+    ['its signal aborts', ({ stop }) => stop('shutdown'), (reason) => reason === 'shutdown'],
+    ['the manager closes', (_, locks) => locks.close(), ({ code }) => code === 'ERR_LOCK_CLOSED'],
+  ]) {
+    test(`when ${cause}, it renews the lock until the callback settles, then releases and resolves`, async (t) => {
+      const { locks, other, keyPrefix, pttl } = twoManagers(t, redis)
+      const candidate = campaign(t, locks, { ttl: 1500 })
+      const { lock, open } = await candidate.term(1)
+
+      stepDown(candidate, locks)
+      assert.ok(isReason(await aborted(lock.signal)))
+      await redis.renewed(`${keyPrefix}a`)
+      assert.equal(lock.state, 'held')
+      await assertPending(candidate.done, other)
+      open('ignored')
+      assert.equal(await candidate.done, undefined)
+      assert.equal(await pttl('a'), -2)
+    })
+
+    test(`when ${cause}, a waiting candidate resolves and leaves the queue`, async (t) => {
+      const { locks, other } = twoManagers(t, redis)
+      await other.acquire('a')
+      const candidate = campaign(t, locks)
+      await waits(other)
+
+      stepDown(candidate, locks)
+      assert.equal(await candidate.done, undefined)
+      assert.equal(candidate.terms.length, 0)
+      await eventually(async () => (await other.query()).pending.length === 0, 'an empty queue')
+    })
+  }
+
+  test('close({ release: true }) releases at once, and lead waits for the callback', async (t) => {
+    const { locks, other } = twoManagers(t, redis)
+    const candidate = campaign(t, locks)
+    const { lock, open } = await candidate.term(1)
+    await locks.close({ release: true })
+
+    assert.equal(lock.signal.aborted, true)
+    assert.equal(await isFree(other, 'a'), true)
+    await assertPending(candidate.done, other)
+    open()
+    assert.equal(await candidate.done, undefined)
+  })
+
+  test('it resolves at once with an aborted signal or a closed manager', async (t) => {
+    const { locks } = twoManagers(t, redis)
+    assert.equal(await locks.lead('a', { signal: AbortSignal.abort() }, never), undefined)
+    await locks.close()
+    assert.equal(await locks.lead('a', never), undefined)
+  })
+
+  test('if the callback settles first, it releases the lock and settles the same way', async (t) => {
+    const { locks, pttl } = twoManagers(t, redis)
+    assert.equal(await locks.lead('a', async () => 'result'), 'result')
+    assert.equal(await pttl('a'), -2)
+    for (const error of [new Error('failed'), new DOMException('its own', 'AbortError')]) {
+      const leading = locks.lead('a', () => {
+        throw error
+      })
+      await assert.rejects(leading, (thrown) => thrown === error)
+      assert.equal(await pttl('a'), -2)
+    }
+  })
+
+  for (const [what, errorOf] of [
+    ['the reason of the abort', (signal) => signal.reason],
+    ['an AbortError', (signal) => sleep(1, undefined, { signal }).catch((error) => error)],
+  ]) {
+    test(`after an abort, a rejection with ${what} is ignored`, async (t) => {
+      const { locks, other } = twoManagers(t, redis)
+      const candidate = campaign(t, locks)
+      const first = await candidate.term(1)
+      await other.forceRelease('a')
+      await aborted(first.lock.signal)
+      first.reject(await errorOf(first.lock.signal))
+
+      const second = await candidate.term(2)
+      candidate.stop(new Error('shutdown'))
+      second.reject(await errorOf(second.lock.signal))
+      assert.equal(await candidate.done, undefined)
+    })
+  }
+
+  test('after an abort, any other rejection rejects lead', async (t) => {
+    const { locks, other } = twoManagers(t, redis)
+    for (const abort of [({ stop }) => stop(), () => other.forceRelease('a')]) {
+      const candidate = campaign(t, locks)
+      const { lock, reject } = await candidate.term(1)
+      await abort(candidate)
+      await aborted(lock.signal)
+      reject(new Error('failed'))
+      await assert.rejects(candidate.done, /failed/)
+    }
+  })
+
+  test("its own maxHold ends a term, and the manager's does not", async (t) => {
+    const { locks } = twoManagers(t, redis, { ttl: 1000, maxHold: 1 })
+    const unlimited = await campaign(t, locks, {}, 'b').term(1)
+    const limited = await campaign(t, locks, { maxHold: 1500 }).term(1)
+    assert.match((await aborted(limited.lock.signal)).message, /maxHold/)
+    assert.equal(unlimited.lock.state, 'held')
+  })
+
+  test('it keeps the process alive while it is pending, and no longer', async (t) => {
+    const { code, messages } = await runChild(t, {}, async ({ distLock, send }) => {
+      // The timer of this signal does not keep the process alive.
+      const signal = AbortSignal.timeout(1000)
+      await distLock('memory:').lead('a', { signal }, async (lock) => {
+        await require('node:events').once(lock.signal, 'abort')
+        send('stepped down')
+      })
+      send('resolved')
+    })
+    assert.deepEqual([code, messages], [0, [['stepped down'], ['resolved']]])
+  })
+
+  test('a wrong password rejects', async (t) => {
+    const { host, port } = await startRedis(t, { password: 'right' })
+    const locks = managerFor(t, { host, port, password: 'wrong' })
+    await assert.rejects(locks.lead('a', never), { code: 'ERR_LOCK_REDIS', redisCode: 'WRONGPASS' })
+  })
+
+  test("it rejects at its next campaign if the manager's client was closed", async (t) => {
+    const { other, keyPrefix } = twoManagers(t, redis)
+    const client = require('redis-5').createClient({ url: redis.url })
+    await client.connect()
+    const candidate = campaign(t, managerFor(t, client, { keyPrefix }), { ttl: 1500 })
+    const { lock, open } = await candidate.term(1)
+    await client.close()
+    await other.forceRelease('a')
+    await aborted(lock.signal)
+    open()
+    await assert.rejects(candidate.done, { code: 'ERR_LOCK_CLOSED' })
+  })
+
+  test('a bad argument is rejected with its name, the expectation and the value', async (t) => {
+    const { locks } = twoManagers(t, redis)
+    for (const [args, ...expectation] of [
+      [[['a', 'b'], never], TypeError, 'name', /string/, /array|object/i],
+      [['a', {}], TypeError, 'callback', /function/, /object/i],
+      [['a', 5, never], TypeError, 'options', /object/, /number/],
+      [['a', { ttl: 0 }, never], RangeError, 'ttl', /integer/, /0/],
+      [['a', { signal: 5 }, never], TypeError, 'signal', /AbortSignal/, /5/],
+      [['a', { owner: 5 }, never], TypeError, 'owner', /string/, /5/],
+      [['a', { timeout: 5 }, never], TypeError, 'lead', /signal, owner/, /timeout/],
+      [['a', { minHold: 5 }, never], TypeError, 'lead', /signal, owner/, /minHold/],
+    ]) {
+      await assert.rejects(locks.lead(...args), badOption(...expectation))
+    }
+  })
+})

@@ -1,0 +1,267 @@
+'use strict'
+
+// The manager option `reentrant`, and the warning about a nested request without it.
+
+const assert = require('node:assert/strict')
+const { describe, test } = require('node:test')
+const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises')
+const distLock = require('../..')
+const {
+  assertExpiry,
+  assertPending,
+  badOption,
+  never,
+  twoManagers,
+} = require('../support/holders.js')
+const { managerFor } = require('../support/manager.js')
+const { eventually } = require('../support/outcome.js')
+const { sharedRedis } = require('../support/redis.js')
+const { deferred, hold, isAbort, isFree } = require('../support/web-locks.js')
+
+const redis = sharedRedis()
+
+const reentrant = (t) => twoManagers(t, redis, { reentrant: true })
+const tokenOf = (lock) => lock.fencingToken
+
+/** Makes concurrent requests for `a`, and returns the order in which they start (+) and end (-). */
+async function interleaving(locks, allOptions) {
+  const events = []
+  const work = async (number) => {
+    events.push(`+${number}`)
+    await turn()
+    events.push(`-${number}`)
+  }
+  await Promise.all(allOptions.map((options, at) => locks.request('a', options, () => work(at))))
+  return events.join(' ')
+}
+
+describe('a reentrant manager', { concurrency: 4 }, () => {
+  test('runs nested requests under the same lock and fencing token', async (t) => {
+    const { locks, other } = reentrant(t)
+    await locks.request('a', async (outer) => {
+      await sleep(1)
+      const token = await locks.request('b', () =>
+        locks.request('a', () => locks.request('a', tokenOf)),
+      )
+      assert.equal(token, outer.fencingToken)
+      assert.deepEqual([outer.state, await isFree(other, 'a')], ['held', false])
+    })
+    assert.equal(await isFree(other, 'a'), true)
+  })
+
+  test('keeps the lock until inner callbacks that were not awaited have settled', async (t) => {
+    const { locks, other } = reentrant(t)
+    const [started, end] = [deferred(), deferred()]
+    const outer = locks.request('a', () => {
+      locks.request('a', () => (started.open(), end.promise))
+      return 'result'
+    })
+    await started.promise
+    await assertPending(outer, locks)
+    assert.equal(await isFree(other, 'a'), false)
+
+    end.open()
+    assert.equal(await outer, 'result')
+    assert.equal(await isFree(other, 'a'), true)
+  })
+
+  test('passes the error of an inner callback to its caller, which keeps the lock', async (t) => {
+    const { locks } = reentrant(t)
+    await locks.request('a', async (outer) => {
+      const failing = locks.request('a', () => Promise.reject(new Error('failed')))
+      await assert.rejects(failing, /failed/)
+      assert.equal(await locks.request('a', tokenOf), outer.fencingToken)
+    })
+  })
+
+  const SHARED = { mode: 'shared' }
+  const PERMIT = { permits: 2 }
+  for (const [title, outer, inner, expected] of [
+    ['exclusive inner requests one at a time', {}, [{}, {}, {}], '+0 -0 +1 -1 +2 -2'],
+    ['shared inner requests together', SHARED, [SHARED, SHARED], '+0 +1 -0 -1'],
+    ['shared and exclusive inner requests apart', {}, [SHARED, {}, SHARED], '+0 -0 +1 -1 +2 -2'],
+    ['inner requests for a permit one at a time', PERMIT, [PERMIT, PERMIT], '+0 -0 +1 -1'],
+    ['an inner steal like an exclusive request', {}, [{}, { steal: true }], '+0 -0 +1 -1'],
+  ]) {
+    test(`runs ${title}`, async (t) => {
+      const { locks } = reentrant(t)
+      assert.equal(await locks.request('a', outer, () => interleaving(locks, inner)), expected)
+    })
+  }
+
+  test('honours ifAvailable, timeout and signal while a sibling runs', async (t) => {
+    const { locks } = reentrant(t)
+    await locks.request('a', async () => {
+      const sibling = await hold(locks, 'a')
+      assert.equal(await isFree(locks, 'a'), false)
+      await assert.rejects(locks.request('a', { timeout: 10 }, never), { name: 'TimeoutError' })
+      const controller = new AbortController()
+      const waiting = locks.request('a', { signal: controller.signal }, never)
+      controller.abort('stop')
+      await assert.rejects(waiting, (reason) => reason === 'stop')
+
+      sibling.open()
+      await sibling.done
+      assert.equal(await isFree(locks, 'a'), true)
+    })
+  })
+
+  test('ignores the ttl and owner of an inner request', async (t) => {
+    const { locks, other, pttl } = reentrant(t)
+    const since = performance.now()
+    await locks.request('a', { ttl: 600_000, owner: 'outer' }, () =>
+      locks.request('a', { ttl: 1000, owner: 'inner' }, async () => {
+        assert.equal((await other.getAcquiredLock('a')).owner, 'outer')
+        await assertExpiry(pttl('a'), 600_000, since)
+      }),
+    )
+  })
+
+  test('queues a request from a context that has ended', async (t) => {
+    const { locks, other } = reentrant(t)
+    const go = deferred()
+    let late
+    await locks.request('a', () => {
+      late = go.promise.then(() => locks.request('a', tokenOf))
+    })
+    const holder = await hold(locks, 'a')
+    go.open()
+    await assertPending(late, other)
+    holder.open()
+    assert.ok((await late) > holder.lock.fencingToken)
+  })
+
+  test('queues an unrelated request of the same process', async (t) => {
+    const { locks, other } = reentrant(t)
+    const holder = await hold(locks, 'a')
+    const unrelated = locks.request('a', tokenOf)
+    await assertPending(unrelated, other)
+    holder.open()
+    assert.ok((await unrelated) > holder.lock.fencingToken)
+  })
+
+  test('does not share its lock with acquire or with another manager', async (t) => {
+    const { locks, keyPrefix } = reentrant(t)
+    const second = managerFor(t, redis.url, { keyPrefix, reentrant: true })
+    await locks.request('a', async () => {
+      assert.equal(await locks.acquire('a', { timeout: 0 }), false)
+      assert.equal(await isFree(second, 'a'), false)
+    })
+  })
+
+  test('takes a new lock if the same name is now another key or database', async (t) => {
+    const client = new (require('ioredis-5'))(redis.url)
+    t.after(() => client.disconnect())
+    const options = { keyPrefix: 'before:', reentrant: true }
+    const locks = managerFor(t, client, options)
+    await locks.request('a', async (outer) => {
+      options.keyPrefix = 'after:'
+      assert.notEqual(await locks.request('a', tokenOf), outer.fencingToken)
+      options.keyPrefix = 'before:'
+      await client.select(1)
+      assert.notEqual(await locks.request('a', tokenOf), outer.fencingToken)
+    })
+  })
+
+  test('runs a name or a list under a list that includes it', async (t) => {
+    const { locks } = reentrant(t)
+    await locks.request(['a', 'b', 'c'], async (outer) => {
+      const [a, b, c] = outer.locks.map(tokenOf)
+      assert.equal(await locks.request('b', tokenOf), b)
+      assert.deepEqual(await locks.request(['c', 'a'], (inner) => inner.locks.map(tokenOf)), [c, a])
+    })
+  })
+
+  for (const [title, outer, name, inner] of [
+    ['an exclusive request inside a shared one', SHARED, 'a', {}],
+    ['another number of permits', PERMIT, 'a', { permits: 3 }],
+    ['a permit inside an exclusive request', {}, 'a', PERMIT],
+    ['an exclusive request inside a permit', PERMIT, 'a', {}],
+    ['a list of which only a part is held', {}, ['a', 'b'], {}],
+  ]) {
+    test(`rejects ${title} with ERR_LOCK_DEADLOCK`, async (t) => {
+      const { locks } = reentrant(t)
+      await locks.request('a', outer, async (lock) => {
+        const deadlock = { name: 'LockError', code: 'ERR_LOCK_DEADLOCK', resource: name }
+        await assert.rejects(locks.request(name, inner, never), { ...deadlock, message: /'a'/ })
+        assert.equal(lock.state, 'held')
+      })
+    })
+  }
+
+  test('rejects an inner minHold above the outer one', async (t) => {
+    const { locks } = reentrant(t)
+    await locks.request('a', { minHold: 1000 }, async () => {
+      assert.equal(await locks.request('a', { minHold: 1000 }, () => 'ran'), 'ran')
+      const isExpected = badOption({ name: 'NotSupportedError' }, 'minHold', /1000/, /1001/)
+      await assert.rejects(locks.request('a', { minHold: 1001 }, never), isExpected)
+    })
+  })
+
+  test('rejects the outer, the running and the waiting request when the lock is lost', async (t) => {
+    const { locks, other } = reentrant(t)
+    const started = deferred()
+    const outer = locks.request('a', async () => {
+      const running = await hold(locks, 'a')
+      started.open({ running, waiting: locks.request('a', never) })
+      await new Promise(() => {})
+    })
+    const { running, waiting } = await started.promise
+    const rejections = [outer, running.done, waiting].map((one) => assert.rejects(one, isAbort))
+    await Promise.all([other.forceRelease('a'), ...rejections])
+    assert.equal(running.lock.signal.aborted, true)
+  })
+
+  test('must be configured with a boolean', async () => {
+    const requesting = async () => distLock('memory:', { reentrant: 1 }).request('a', never)
+    await assert.rejects(requesting, badOption(TypeError, 'reentrant', /boolean/, /1/))
+  })
+})
+
+describe('DIST_LOCK_LONG_WAIT', { concurrency: true }, () => {
+  const ttl = 1000
+  /** By this time, a wait behind one holder has caused the warning. */
+  const LONG = 4.5 * ttl
+
+  const warnings = []
+  process.on('warning', (warning) => warnings.push(warning))
+  const warningsFor = (name) =>
+    warnings.filter((one) => one.code === 'DIST_LOCK_LONG_WAIT' && one.message.includes(name))
+
+  test('a nested request keeps waiting, and causes one warning with the lock and the option', async (t) => {
+    const { locks, other } = twoManagers(t, redis, { ttl })
+    let inner
+    await locks.request('nested', async () => {
+      const since = performance.now()
+      inner = Promise.all([1, 2].map((number) => locks.request('nested', () => number)))
+      const warning = await eventually(() => warningsFor('nested')[0], 'the warning')
+      assert.ok(performance.now() - since >= 2 * ttl)
+      assert.match(warning.detail, /reentrant: true/)
+      await sleep(1.2 * ttl)
+      await assertPending(inner, other)
+    })
+    assert.deepEqual(await inner, [1, 2])
+    assert.equal(warningsFor('nested').length, 1)
+  })
+
+  test('a long wait behind changing holders causes none', async (t) => {
+    const { locks } = twoManagers(t, redis, { ttl })
+    const request = () => locks.request('changing', () => sleep(LONG / 9))
+    await Promise.all(Array.from({ length: 10 }, request))
+    assert.deepEqual(warningsFor('changing'), [])
+  })
+
+  test('a long wait behind another manager causes none', async (t) => {
+    const { locks, other } = twoManagers(t, redis, { ttl })
+    const holder = await hold(other, 'foreign')
+    const waiters = [1, 2].map(() => locks.request('foreign', () => {}))
+    await Promise.all([...waiters, sleep(LONG).then(holder.open)])
+    assert.deepEqual(warningsFor('foreign'), [])
+  })
+
+  test('a long wait on a reentrant manager causes none', async (t) => {
+    const { locks } = twoManagers(t, redis, { ttl, reentrant: true })
+    await Promise.all([LONG, 0].map((time) => locks.request('unrelated', () => sleep(time))))
+    assert.deepEqual(warningsFor('unrelated'), [])
+  })
+})
