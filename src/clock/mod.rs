@@ -2,17 +2,17 @@
 //! suspended.
 
 use std::ops::{Add, Sub};
-#[cfg(unix)]
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 pub mod jump;
 
-/// An instant on the lease clock. In tests with paused time, it follows tokio's clock.
+/// An instant on the lease clock, in nanoseconds. Arithmetic saturates after five centuries. In
+/// tests with paused time, the clock follows tokio's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct BootInstant(Instant);
+pub struct BootInstant(u64);
 
 /// Replaces a duration that would overflow the clock.
 pub const FAR_FUTURE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
@@ -24,7 +24,8 @@ impl BootInstant {
     /// The current instant.
     pub fn now() -> Self {
         // Tests pause tokio's clock.
-        BootInstant(if cfg!(feature = "paused-time") { Instant::now() } else { boot_time() })
+        let time = if cfg!(feature = "paused-time") { timer_time() } else { boot_time() };
+        BootInstant(nanoseconds(time))
     }
 
     /// The time until this instant; zero if it has passed.
@@ -42,7 +43,7 @@ impl Add<Duration> for BootInstant {
     type Output = BootInstant;
 
     fn add(self, duration: Duration) -> BootInstant {
-        BootInstant(self.0.checked_add(duration).unwrap_or(self.0 + FAR_FUTURE))
+        BootInstant(self.0.saturating_add(nanoseconds(duration)))
     }
 }
 
@@ -50,7 +51,7 @@ impl Sub<Duration> for BootInstant {
     type Output = BootInstant;
 
     fn sub(self, duration: Duration) -> BootInstant {
-        BootInstant(self.0.checked_sub(duration).unwrap_or(self.0))
+        BootInstant(self.0.saturating_sub(nanoseconds(duration)))
     }
 }
 
@@ -59,39 +60,42 @@ impl Sub for BootInstant {
 
     /// Zero if `other` is the later one.
     fn sub(self, other: BootInstant) -> Duration {
-        self.0.saturating_duration_since(other.0)
+        Duration::from_nanos(self.0.saturating_sub(other.0))
     }
 }
 
-/// The current time, including time spent suspended, as a tokio `Instant`. Reads only one system
-/// clock, because every lock needs several readings.
+fn nanoseconds(duration: Duration) -> u64 {
+    duration.as_nanos().try_into().unwrap_or(u64::MAX)
+}
+
+/// The time on tokio's clock, from an arbitrary origin.
+fn timer_time() -> Duration {
+    // A paused clock may be behind the first reading, which another test has taken.
+    const ORIGIN: Duration = Duration::from_secs(24 * 60 * 60);
+    static FIRST: LazyLock<Instant> = LazyLock::new(|| std::time::Instant::now().into());
+    let (first, now) = (*FIRST, Instant::now());
+    (ORIGIN + now.saturating_duration_since(first)) - first.saturating_duration_since(now)
+}
+
+/// The time since boot, including time spent suspended.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-fn boot_time() -> Instant {
-    since_start(libc::CLOCK_BOOTTIME)
+fn boot_time() -> Duration {
+    read(libc::CLOCK_BOOTTIME)
 }
 
-/// The current time, including time spent suspended, which the standard library's clock omits.
+/// The time since boot, including time spent suspended, which the standard library's clock omits.
 #[cfg(target_vendor = "apple")]
-fn boot_time() -> Instant {
-    since_start(libc::CLOCK_MONOTONIC_RAW)
+fn boot_time() -> Duration {
+    read(libc::CLOCK_MONOTONIC_RAW)
 }
 
-/// The current time. On other systems, either the standard library's clock counts suspended time,
-/// or no clock does.
+/// On other systems, either the standard library's clock counts suspended time, or no clock does.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-fn boot_time() -> Instant {
-    Instant::now()
+fn boot_time() -> Duration {
+    timer_time()
 }
 
-/// The first reading's `Instant`, plus the time that `clock` has counted since then.
-#[cfg(unix)]
-fn since_start(clock: libc::clockid_t) -> Instant {
-    static START: OnceLock<(Instant, Duration)> = OnceLock::new();
-    let (start, first) = *START.get_or_init(|| (Instant::now(), read(clock)));
-    start + read(clock).saturating_sub(first)
-}
-
-#[cfg(unix)]
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 fn read(clock: libc::clockid_t) -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes to `time`, which lives on this stack, and to nothing else.

@@ -20,7 +20,7 @@ pub mod table;
 
 /// The margin for clock drift is 1 % of the TTL, as in the Redlock description. Two more
 /// milliseconds cover the granularity of key expiry in Redis.
-const DRIFT: f64 = 0.01;
+const DRIFT_DIVISOR: u32 = 100;
 const GRANULARITY: Duration = Duration::from_millis(2);
 
 /// The shortest TTL, in whole milliseconds, whose lease is not empty.
@@ -51,7 +51,7 @@ impl Grant {
 
 /// The duration of a lease: the TTL minus a margin for clock drift.
 pub fn validity(ttl: Duration) -> Duration {
-    ttl.saturating_sub(ttl.mul_f64(DRIFT) + GRANULARITY)
+    ttl.saturating_sub(ttl / DRIFT_DIVISOR + GRANULARITY)
 }
 
 #[cfg(test)]
