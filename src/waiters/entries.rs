@@ -3,7 +3,6 @@
 //! Entries are ordered by ticket, as in Redis. Redis grants the lock to a process's first waiter,
 //! so the reply to a heartbeat for that waiter reveals every grant whose message was lost.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use tokio::time::Instant;
 
 use super::heartbeat::{Heartbeats, Interval};
 use super::local_queue::Sequence;
+use super::small_map::SmallMap;
 use crate::backend::{LockMode, SharedStr, Ticket, Token, Waiter};
 use crate::clock::BootInstant;
 use crate::error::{Cause, Error};
@@ -43,7 +43,7 @@ pub enum GrantSource {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Queue {
     /// By id.
-    waiters: BTreeMap<SharedStr, Entry>,
+    waiters: SmallMap<SharedStr, Entry>,
     /// The number of waiters in state [`Entry::Queued`].
     queued_count: usize,
     /// The terms of the latest waiter. Most waiters of a lock have equal terms, and share this
@@ -95,7 +95,9 @@ impl Queue {
 
     /// Records that a waiter is about to join the queue under this id.
     pub fn joining(&mut self, id: &SharedStr) {
-        self.waiters.entry(id.clone()).or_insert(Entry::Unconfirmed);
+        if !self.waiters.contains_key(id) {
+            self.waiters.insert(id.clone(), Entry::Unconfirmed);
+        }
     }
 
     /// Records that a call has joined the queue with this `ticket`. The next heartbeat is `due`

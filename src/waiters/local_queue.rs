@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::small_map::SmallMap;
 use crate::retry::Failure;
 
 /// The sequence number of a call: its position among all calls of this process.
@@ -50,10 +51,10 @@ pub enum RequestKind {
 /// The calls for one lock that have no entry in the Redis queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct LocalQueue {
-    callers: BTreeMap<Sequence, Caller>,
+    callers: SmallMap<Sequence, Caller>,
     /// The calls that block all later ones. The others are shared calls on their first attempt,
     /// which block only exclusive calls.
-    blocking: BTreeSet<Sequence>,
+    blocking: SmallMap<Sequence, ()>,
     /// The number of pending rollbacks of each call that has left.
     rollbacks: BTreeMap<Sequence, usize>,
     /// The calls whose rollback is failing, and why.
@@ -75,7 +76,7 @@ pub struct LocalQueue {
     /// The recent maximum round-trip time.
     took: Duration,
     /// The retry delays of the queued calls, each with the number of calls that use it.
-    delays: BTreeMap<Duration, usize>,
+    delays: SmallMap<Duration, usize>,
     /// The current failure of the head's attempts.
     failure: Option<Box<Failure>>,
     woken: Vec<Sequence>,
@@ -120,12 +121,12 @@ impl LocalQueue {
 
     /// Adds a call with its retry `delay`. `shares`: it requests a shared lock or a permit.
     pub fn join(&mut self, sequence: Sequence, shares: bool, delay: Duration) {
-        if self.delays.first_key_value().is_none_or(|(shortest, _)| delay < *shortest) {
+        if self.delays.first_key().is_none_or(|shortest| delay < *shortest) {
             self.wake_first();
         }
-        *self.delays.entry(delay).or_default() += 1;
+        self.delays.insert(delay, self.delays.get(&delay).map_or(1, |count| count + 1));
         let joined_at = self.sent;
-        self.blocking.insert(sequence);
+        self.blocking.insert(sequence, ());
         let caller = Caller { shares, joined_at, attempt: joined_at, is_requested: false, delay };
         self.callers.insert(sequence, caller);
     }
@@ -135,7 +136,10 @@ impl LocalQueue {
         self.timed_out.remove(&sequence);
         self.blocking.remove(&sequence);
         let Some(left) = self.callers.remove(&sequence) else { return };
-        decrement(&mut self.delays, left.delay);
+        match self.delays.get_mut(&left.delay) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.delays.remove(&left.delay),
+        }
         // The next call takes over a requested attempt, since the lock may be free.
         if left.is_requested {
             self.request_attempt();
@@ -145,8 +149,6 @@ impl LocalQueue {
         if self.callers.is_empty() {
             // The failures of earlier calls must not count against later ones.
             (self.in_flight_since, self.failure) = (None, None);
-            // An emptied B-tree keeps its root node, which is as large as several waiters.
-            (self.callers, self.blocking, self.delays) = Default::default();
         }
     }
 
@@ -202,8 +204,8 @@ impl LocalQueue {
     /// Whether no call in the local queue blocks this one.
     fn is_next(&self, sequence: Sequence) -> bool {
         let first = match self.shares(sequence) {
-            true => self.blocking.first(),
-            false => self.callers.keys().next(),
+            true => self.blocking.first_key(),
+            false => self.callers.first_key(),
         };
         first.is_none_or(|first| *first >= sequence) || !self.keeps(Rule::Order)
     }
@@ -267,7 +269,7 @@ impl LocalQueue {
 
     fn mark_blocking(&mut self, sequence: Sequence) {
         if self.callers.contains_key(&sequence) {
-            self.blocking.insert(sequence);
+            self.blocking.insert(sequence, ());
         }
     }
 
@@ -282,8 +284,8 @@ impl LocalQueue {
 
     /// Makes the head send an attempt now.
     pub fn request_attempt(&mut self) {
-        if let Some(mut first) = self.callers.first_entry() {
-            first.get_mut().is_requested = true;
+        if let Some(first) = self.callers.first_mut() {
+            first.is_requested = true;
             self.wake_first();
         }
     }
@@ -323,7 +325,7 @@ impl LocalQueue {
     /// When the head should retry: at its `own` time, or earlier if a later call has a shorter
     /// delay.
     pub fn next_try(&self, own: Instant) -> Instant {
-        let shortest = self.delays.first_key_value().map(|(delay, _)| *delay);
+        let shortest = self.delays.first_key().copied();
         let due = self.last_reply.zip(shortest).and_then(|(last, delay)| last.checked_add(delay));
         due.map_or(own, |due| due.min(own))
     }
@@ -335,11 +337,11 @@ impl LocalQueue {
 
     /// Wakes all calls.
     pub fn wake_all(&mut self) {
-        self.woken.extend(self.callers.keys());
+        self.woken.extend(self.callers.iter().map(|(sequence, _)| sequence));
     }
 
     fn wake_first(&mut self) {
-        self.woken.extend(self.blocking.first());
+        self.woken.extend(self.blocking.first_key());
     }
 }
 

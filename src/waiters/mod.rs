@@ -33,6 +33,7 @@ pub mod heartbeat;
 pub mod local_queue;
 mod replay;
 mod rollback;
+mod small_map;
 pub mod subscription;
 pub mod table;
 mod worker;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -72,7 +72,15 @@ impl KeyWaiters {
 impl Callers {
     /// Changes the state for `key`, then wakes the affected calls.
     pub fn with<T>(&self, key: &SharedStr, change: impl FnOnce(&mut KeyWaiters) -> T) -> T {
-        let mut table = lock(&self.0.table);
+        self.apply(lock(&self.0.table), key, change)
+    }
+
+    fn apply<T>(
+        &self,
+        mut table: MutexGuard<'_, Table>,
+        key: &SharedStr,
+        change: impl FnOnce(&mut KeyWaiters) -> T,
+    ) -> T {
         let Table { by_key, due, awake_by } = &mut *table;
         // Most calls are uncontended and leave no state, so they cause no table insertion.
         let mut fresh = KeyWaiters::default();
@@ -97,6 +105,16 @@ impl Callers {
         changed
     }
 
+    /// Like [`with`](Self::with), but does nothing if no call is pending for `key`.
+    pub fn with_existing<T>(
+        &self,
+        key: &SharedStr,
+        change: impl FnOnce(&mut KeyWaiters) -> T,
+    ) -> Option<T> {
+        let table = lock(&self.0.table);
+        table.by_key.contains_key(key).then(|| self.apply(table, key, change))
+    }
+
     /// A channel with one receiver for each rollback whose first attempt is not finished.
     pub fn unsent_rollbacks(&self) -> &watch::Sender<()> {
         &self.0.unsent_rollbacks
@@ -116,7 +134,7 @@ impl Callers {
     /// Makes the head of the local queue for `key` send an attempt now, because the lock may be
     /// free.
     pub fn request_attempt(&self, key: &SharedStr) {
-        self.with(key, |callers| callers.local.request_attempt());
+        self.with_existing(key, |callers| callers.local.request_attempt());
     }
 
     /// Blocks later calls for `key` while a call's attempt is rolled back, until the guard is

@@ -324,10 +324,11 @@ impl<'a, B: Backend> Driver<'a, B> {
         let sequence = self.attempt.sequence();
         match outcome {
             Outcome::Granted(grant) => {
-                let (requests, busy_replies) = self.with_queues(|_, queues| {
+                let counts = waiters.callers.with_existing(self.attempt.key(), |queues| {
                     queues.local.reply_received(now);
                     (queues.local.attempts(sequence), queues.local.busy_replies(sequence))
                 });
+                let (requests, busy_replies) = counts.unwrap_or_default();
                 if busy_replies > 0 {
                     self.attempt.mark_contended();
                 }
