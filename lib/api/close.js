@@ -36,7 +36,7 @@ async function close(manager, options) {
   if (!release) return void (await shutDown(manager, false))
   // Notify the requests first: the next holders may start long before the releases are confirmed.
   manager.isClosed = true
-  for (const { monitors = [] } of manager.requests) {
+  for (const { monitors = [] } of manager.requests.values()) {
     for (const monitor of monitors) monitor.notifyClosing()
   }
   const releaseRest = () => shutDown(manager, true)
@@ -48,9 +48,7 @@ async function close(manager, options) {
 
 /** @param {Manager} manager */
 function callsOf(manager) {
-  return engine.calls
-    .filter((call) => call !== undefined)
-    .filter((call) => call.manager === manager)
+  return engine.calls.values().filter((call) => call.manager === manager)
 }
 
 /** @param {Manager} manager */
@@ -90,7 +88,7 @@ function shutDown(manager, release) {
   if (release) waitFor(calls, manager)
   manager.isClosed = true
   // These now include the rollbacks of grants to the calls that were just cancelled.
-  const pending = [...engine.calls, ...engine.delayed.keys()]
+  const pending = [...engine.calls.values(), ...engine.delayed.keys()]
   const inFlight = pending
     .filter((call) => call instanceof Release)
     .filter((call) => release && call.manager === manager)

@@ -77,9 +77,9 @@ class Manager {
   }
 
   statsSnapshot() {
-    const isOurs = (call) => call?.manager === this && call.waits && !call.isCancelled
+    const isOurs = (call) => call.manager === this && call.waits && !call.isCancelled
     const leaseStats = engine.leaseStats(this.lockers, this.number)
-    return this.stats.snapshot(engine.calls.filter(isOurs).length, leaseStats)
+    return this.stats.snapshot(engine.calls.values().filter(isOurs).length, leaseStats)
   }
 
   /** Throws if the manager, or the client it was created from, is closed. */
@@ -166,8 +166,8 @@ class Manager {
     // A release that is waiting for the client is not in `engine.calls` yet.
     if (this.unfinished.size > 0) return
     for (const locker of this.#lockers) {
-      const isCalled = (call) => call?.manager === this && call.locker === locker
-      if (locker === this.#locker || engine.calls.some(isCalled)) continue
+      const isCalled = (call) => call.manager === this && call.locker === locker
+      if (locker === this.#locker || engine.calls.values().some(isCalled)) continue
       if (this.#holdsOnlyIn(locker)) continue
       this.stats.lostInDetachedLockers += engine.takeLost(locker.number, this.number)
       this.#lockers.delete(locker)

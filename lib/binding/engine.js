@@ -6,6 +6,7 @@ const { NativeEngine } = /** @type {any} */ (require('./native.js'))
 const { closed, failure } = require('../errors.js')
 const { onExit } = require('../runtime/exit.js')
 const { Float64Array, weakly } = /** @type {any} */ (require('../runtime/main-context.js'))
+const { Slots } = require('../runtime/slots.js')
 const warnings = require('../diagnostics/warnings.js')
 const { SubmissionQueue } = require('./submission-queue.js')
 const { COMPLETION_FIELDS: FIELDS, ENDS, OUTCOMES, STATES } = require('./protocol.js')
@@ -38,17 +39,20 @@ submissions.submit = native.submitter()
 submissions.end = end
 onExit(weakly(end))
 
-/** @type {(Call | undefined)[]} */
-const calls = []
-/** @type {number[]} */
-const unused = []
+/**
+ * The pending calls, by number.
+ *
+ * @type {Slots<Call>}
+ */
+const calls = new Slots()
 
 /**
- * The handlers of the decoded completions, in order. More may be added while one is running.
+ * The decoded completions, in order: the call that has completed, or a function that handles a
+ * notification. More may be added while one is being handled.
  *
- * @type {(() => void)[]}
+ * @type {(Call | (() => void))[]}
  */
-const handlers = []
+const decoded = []
 let handled = 0
 /** The joined strings of the batch that is being decoded; `position` is the read offset. */
 let texts = ''
@@ -64,13 +68,8 @@ function begin(call) {
   // Pending calls must keep this copy of the package alive: their callers may be all that still
   // refers to it, and nothing else refers to them while they wait.
   wake.kept = drain
-  const number = unused.pop() ?? calls.length
-  calls[number] = call
-  return number
+  return calls.add(call)
 }
-
-/** @param {number} number   of a call that is pending */
-const callAt = (number) => /** @type {Call} */ (calls[number])
 
 /**
  * Cancels a call. It completes shortly afterwards, with `reason` as its error.
@@ -105,48 +104,60 @@ function drain() {
 }
 
 /**
- * Decodes the batch of completions in `numbers`, and runs their handlers.
+ * Decodes the batch of completions in `numbers`, and handles them.
  *
  * @param {string} all   the joined strings of the batch
  */
 function processBatch(all) {
-  submissions.halve(calls.length - unused.length)
+  submissions.halve(calls.size)
   const [count] = numbers
   texts = all
   position = 0
-  for (let at = 1; at <= count * FIELDS; at += FIELDS) handlers.push(read(at))
+  for (let at = 1; at <= count * FIELDS; at += FIELDS) decoded.push(read(at))
   // More completions may be queued, but yield to the event loop first.
   if (count === BATCH_SIZE) drain()
-  while (handled < handlers.length) {
-    const handler = handlers[handled++]
+  while (handled < decoded.length) {
+    const next = decoded[handled++]
     // If the thread is terminated in a callback, Rust rolls back the grants among the remaining
     // completions.
-    numbers[0] = handlers.length - handled
-    handler()
+    numbers[0] = decoded.length - handled
+    if (typeof next === 'function') next()
+    else complete(next)
   }
-  handlers.length = handled = 0
+  decoded.length = handled = 0
 }
 
 /**
- * Decodes one completion, and returns its handler.
+ * Decodes one completion.
  *
  * @param {number} at   its offset in `numbers`
- * @returns {() => void}
+ * @returns {Call | (() => void)}
  */
 function read(at) {
   const number = numbers[at]
   const outcome = numbers[at + 1]
   const value = numbers[at + 2]
   if (outcome < FIRST_NOTIFICATION) {
-    const call = callAt(number)
+    const call = /** @type {Call} */ (calls.get(number))
     call.outcomeCode = outcome
     call.value = valueOf(call, outcome, at)
-    return () => complete(number)
+    return call
   }
+  if (outcome === ENDED) return takeWatcher(number, ENDS[value])
+  return readNotification(number, outcome, value, at)
+}
+
+/**
+ * @param {number} number
+ * @param {number} outcome
+ * @param {number} value
+ * @param {number} at
+ * @returns {() => void} its handler
+ */
+function readNotification(number, outcome, value, at) {
   const [first, second, third] = [0, 1, 2].map((index) => text(at, index))
   if (outcome === PROVIDER_REQUEST) return () => callProvider(native, number, value, first, second)
-  if (outcome === ENDED) return () => ended(number, value)
-  if (outcome === PART) return () => /** @type {List} */ (calls[number]).part(first ?? '')
+  if (outcome === PART) return () => /** @type {List} */ (calls.get(number)).part(first ?? '')
   // Deferred, because a program may have replaced `emitWarning` with a function that throws.
   if (outcome === WARNING) return () => nextTick(warnings.warn, first, second, third)
   return () => warnings.publishConnectionState(first, value === 1, second)
@@ -177,9 +188,8 @@ function valueOf(call, outcome, at) {
   )
 }
 
-/** @param {number} number */
-function complete(number) {
-  const call = callAt(number)
+/** @param {Call} call */
+function complete(call) {
   const { outcomeCode, value } = call
   // The client may have been closed meanwhile, and then the program could not release the lock.
   if (outcomeCode === GRANTED && call.manager.source.closed()) cancel(call, closed(call.resource))
@@ -196,10 +206,8 @@ function complete(number) {
  * @param {Call} call
  */
 function finish(call) {
-  const number = /** @type {number} */ (call.number)
-  calls[number] = undefined
-  unused.push(number)
-  if (unused.length === calls.length) wake.kept = undefined
+  calls.delete(/** @type {number} */ (call.number))
+  if (calls.size === 0) wake.kept = undefined
   call.ended?.()
 }
 
@@ -220,9 +228,9 @@ function text(at, index) {
 /**
  * The watchers of leases, by the number under which Rust reports the end.
  *
- * @type {Map<number, (how: End) => void>}
+ * @type {(((how: End) => void) | undefined)[]}
  */
-const watchers = new Map()
+const watchers = []
 
 /**
  * Calls `watcher` once, when the lease has ended.
@@ -243,17 +251,20 @@ function watch(locker, id, watcher) {
  * @param {(how: End) => void} watcher   must not throw
  */
 function onEnd(number, watcher) {
-  watchers.set(number, watcher)
+  watchers[number] = watcher
 }
 
 /**
+ * Removes a watcher at once, because the next completion may reuse its number.
+ *
  * @param {number} number
- * @param {number} how   an index into `ENDS`
+ * @param {End} how
+ * @returns {() => void} calls the watcher
  */
-function ended(number, how) {
-  const watcher = watchers.get(number)
-  watchers.delete(number)
-  watcher?.(ENDS[how])
+function takeWatcher(number, how) {
+  const watcher = watchers[number]
+  watchers[number] = undefined
+  return () => watcher?.(how)
 }
 
 /**
@@ -333,7 +344,7 @@ async function submitAfter(call, before, submit) {
  */
 function end() {
   for (const submit of delayed.values()) submit()
-  for (const call of calls) if (call?.outcomeCode === GRANTED) cancel(call)
+  for (const call of calls.values()) if (call.outcomeCode === GRANTED) cancel(call)
   // All drained grants were rolled back above, so none is left for Rust.
   numbers[0] = 0
   submissions.flush()

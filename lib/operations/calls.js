@@ -122,7 +122,7 @@ class Acquire extends Call {
   operation = OPERATIONS.ACQUIRE
   /**
    * For a Web Locks request: receives its locks as soon as they are decoded, with the number under
-   * which Rust reports the end of the first.
+   * which Rust reports the end of a single one.
    *
    * @type {{ granted(locks: Lock[], watcher: number): void } | undefined}
    */

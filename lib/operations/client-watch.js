@@ -55,14 +55,14 @@ function poll() {
 }
 
 function prune() {
-  const calling = new Set(engine.calls.map((call) => call?.manager.source))
+  const calling = new Set(engine.calls.values().map((call) => call.manager.source))
   for (const source of watched) {
     if (!calling.has(source)) watched.delete(source)
   }
 }
 
 function cancelCallsOf(source) {
-  for (const call of engine.calls) if (call?.manager.source === source) cancel(call)
+  for (const call of engine.calls.values()) if (call.manager.source === source) cancel(call)
 }
 
 /**

@@ -7,6 +7,7 @@
 // milliseconds. So a lock is only registered if it is still unreleased a moment later.
 
 const { setTimeout } = require('../runtime/clock.js')
+const { Slots } = require('../runtime/slots.js')
 const engine = require('../binding/engine.js')
 
 /** @typedef {{ locker: { number: number }, id: string }} Handle   identifies a lock in Rust */
@@ -19,33 +20,37 @@ const registry = new FinalizationRegistry(({ locker, id }) => engine.forget(lock
 /**
  * The locks that are not registered yet.
  *
- * @type {Map<object, Handle>}
+ * @type {Slots<Handle & { lock: object }>}
  */
-const recent = new Map()
+let recent = new Slots()
 let isScheduled = false
 
 /**
  * Reports the collection of `lock`, unless it is released soon.
  *
  * @param {object} lock
- * @param {Handle} handle   must not refer to `lock`
+ * @param {Handle['locker']} locker
+ * @param {string} id
+ * @returns {number} the argument for `untrack`
  */
-function track(lock, handle) {
-  recent.set(lock, handle)
-  if (isScheduled) return
+function track(lock, locker, id) {
+  if (!isScheduled) setTimeout(registerRecent, REGISTRATION_DELAY).unref()
   isScheduled = true
-  setTimeout(registerRecent, REGISTRATION_DELAY).unref()
+  return recent.add({ lock, locker, id })
 }
 
-/** @param {object} lock   was released, so Rust has already dropped its record */
-function untrack(lock) {
-  recent.delete(lock)
+/**
+ * @param {object} lock   was released, so Rust has already dropped its record
+ * @param {number} slot   from `track`
+ */
+function untrack(lock, slot) {
+  if (recent.get(slot)?.lock === lock) recent.delete(slot)
 }
 
 function registerRecent() {
   isScheduled = false
-  for (const [lock, handle] of recent) registry.register(lock, handle)
-  recent.clear()
+  for (const { lock, locker, id } of recent.values()) registry.register(lock, { locker, id })
+  recent = new Slots()
 }
 
 module.exports = { track, untrack }

@@ -49,6 +49,8 @@ class Lock {
   #id
   #token
   #isReleased = false
+  /** See `finalization.js`. */
+  #slot = 0
   /**
    * Set only for a snapshot: a lock that `getAcquiredLock` has read from Redis, and for which Rust may
    * have no lease. Holds its expiry by two clocks, because the monotonic clock may stop during system
@@ -122,7 +124,7 @@ class Lock {
   static changed(lock, milliseconds, startedAt) {
     if (milliseconds < MIN_TTL) {
       lock.#isReleased = true
-      untrack(lock)
+      untrack(lock, lock.#slot)
     } else if (lock.#snapshot) {
       const leased = engine.remaining(lock.#locker.number, lock.#id)
       Lock.setSnapshot(lock, leased > 0 ? leased : milliseconds - (performance.now() - startedAt))
@@ -145,7 +147,7 @@ class Lock {
    * @param {Lock} lock
    */
   static track(lock) {
-    track(lock, { locker: lock.#locker, id: lock.#id })
+    lock.#slot = track(lock, lock.#locker, lock.#id)
   }
 
   /**

@@ -23,57 +23,69 @@ const ADVICE =
 class LongWaitDetector {
   #requests
   /**
-   * The number of requests for each name.
+   * The number of requests that hold each name, and of those that wait and may be nested.
    *
-   * @type {Map<string, number>}
+   * @type {Map<string, { holders: number, waiters: number }>}
    */
   #counts = new Map()
   /** @type {WeakSet<ActiveRequest>} */
   #reportedHolders = new WeakSet()
   /**
-   * Runs only while several requests have the same name.
+   * Runs only while a request waits for a name that the manager holds.
    *
    * @type {NodeJS.Timeout | undefined}
    */
   #timer
   #interval = Infinity
 
-  /** @param {Iterable<ActiveRequest>} requests   all requests of the manager */
+  /** @param {{ values(): ActiveRequest[] }} requests   all requests of the manager */
   constructor(requests) {
     this.#requests = requests
   }
 
-  /** @param {ActiveRequest} active */
+  /** @param {ActiveRequest} active   has begun to wait */
   added(active) {
-    const { name } = active.request
-    if (typeof name === 'string') this.#increment(name, active)
-    else for (const one of name) this.#increment(one, active)
+    if (active.mayWaitForItself) this.#count(active, 1, 0)
   }
 
-  /** @param {ActiveRequest} active */
-  deleted({ request: { name } }) {
-    if (typeof name === 'string') this.#decrement(name)
-    else for (const one of name) this.#decrement(one)
+  /** @param {ActiveRequest} active   has received its locks */
+  granted(active) {
+    this.#count(active, active.mayWaitForItself ? -1 : 0, 1)
+  }
+
+  /** @param {ActiveRequest} active   has ended */
+  deleted(active) {
+    if (active.monitors !== undefined) this.#count(active, 0, -1)
+    else if (active.mayWaitForItself) this.#count(active, -1, 0)
   }
 
   /**
-   * @param {string} name
    * @param {ActiveRequest} active
+   * @param {number} waiters
+   * @param {number} holders
    */
-  #increment(name, active) {
-    const count = this.#counts.get(name) ?? 0
-    this.#counts.set(name, count + 1)
-    if (count === 0 || !mayWaitForItself(active) || intervalOf(active) >= this.#interval) return
-    clearInterval(this.#timer)
-    this.#interval = intervalOf(active)
-    this.#timer = setInterval(() => this.#check(), this.#interval).unref()
+  #count(active, waiters, holders) {
+    const { name, mode, permits } = active.request
+    const capacity = permits ?? (mode === 'shared' ? Infinity : 1)
+    for (const one of typeof name === 'string' ? [name] : name) {
+      let counts = this.#counts.get(one)
+      if (counts === undefined) this.#counts.set(one, (counts = { holders: 0, waiters: 0 }))
+      counts.waiters += waiters
+      counts.holders += holders
+      const total = counts.waiters + counts.holders
+      if (total === 0) this.#counts.delete(one)
+      // Even a shared request may wait for its shared caller, behind a writer in another process.
+      const isBlocked = waiters > 0 || (holders > 0 && total > capacity)
+      if (isBlocked && counts.waiters > 0 && counts.holders > 0) this.#start(intervalOf(active))
+    }
   }
 
-  /** @param {string} name */
-  #decrement(name) {
-    const count = this.#counts.get(name) ?? 1
-    if (count === 1) this.#counts.delete(name)
-    else this.#counts.set(name, count - 1)
+  /** @param {number} interval */
+  #start(interval) {
+    if (interval >= this.#interval) return
+    clearInterval(this.#timer)
+    this.#interval = interval
+    this.#timer = setInterval(() => this.#check(), interval).unref()
   }
 
   #check() {
@@ -82,11 +94,12 @@ class LongWaitDetector {
     const holders = new Map()
     /** @type {[name: string, waiter: ActiveRequest][]} */
     const waiters = []
-    for (const active of this.#requests) {
+    for (const active of this.#requests.values()) {
       for (const name of [active.request.name].flat()) {
-        if (this.#counts.get(name) === 1) continue
+        const counts = this.#counts.get(name)
+        if (!counts?.holders || !counts.waiters) continue
         if (active.monitors !== undefined) holders.set(name, holders.get(name) ?? active)
-        else if (mayWaitForItself(active)) waiters.push([name, active])
+        else if (active.mayWaitForItself) waiters.push([name, active])
       }
     }
     for (const [name, waiter] of waiters) {
@@ -102,11 +115,6 @@ class LongWaitDetector {
     clearInterval(this.#timer)
     this.#interval = Infinity
   }
-}
-
-/** @param {ActiveRequest} active */
-function mayWaitForItself({ manager, request }) {
-  return !request.ifAvailable && !request.isCampaign && !manager.isReentrant
 }
 
 /** @param {ActiveRequest} active */

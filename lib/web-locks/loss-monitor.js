@@ -33,14 +33,18 @@ class LossMonitor {
   /**
    * @param {string} name
    * @param {Lock} lock
-   * @param {number} watcher   the number under which Rust reports the end of the lease
+   * @param {number} watcher   the number under which Rust reports the end of the lease; negative for
+   *   the locks of a multi-lock, which it does not watch by itself
    */
   constructor(name, lock, watcher) {
     this.name = name
     this.lock = lock
-    engine.onEnd(watcher, (how) => {
+    /** @param {End} how */
+    const ended = (how) => {
       if (how !== 'released' || !this.isReleasing) this.report(how)
-    })
+    }
+    if (watcher < 0) Lock.onEnd(lock, ended)
+    else engine.onEnd(watcher, ended)
   }
 
   /** Whether the lock ended before the request began to release it. */

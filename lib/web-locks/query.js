@@ -27,9 +27,9 @@ async function query(manager, prefix = '') {
   if (tooLarge) throw tooLarge
   // Requests made before the query are included, even if the query overtakes them.
   // A request for a list of names waits for only one of them at a time, so only Redis lists it.
-  const before = [...manager.requests].filter(
-    ({ request: { name } }) => typeof name === 'string' && name.startsWith(prefix),
-  )
+  const before = manager.requests
+    .values()
+    .filter(({ request: { name } }) => typeof name === 'string' && name.startsWith(prefix))
   const waited = new Set(before.filter(({ lock, request }) => !lock && !request.ifAvailable))
   const nameOf = (key) => decode(key.slice(call.name.length - prefix.length))
   const { snapshot, positions, add } = collect(nameOf)

@@ -151,7 +151,9 @@ async function withReentrancy(manager, request, work) {
  */
 function keysOf(manager, { resource }) {
   const settings = manager.source.settings()
-  const databases = (settings.nodes ?? [settings]).map((/** @type {{ db?: number }} */ { db }) => db)
+  const databases = (settings.nodes ?? [settings]).map(
+    (/** @type {{ db?: number }} */ { db }) => db,
+  )
   return [resource]
     .flat()
     .map((one) => `${databases} ${manager.source.prefix()}${manager.keyOf(one)}`)

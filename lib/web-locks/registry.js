@@ -1,14 +1,15 @@
 // @ts-check
 'use strict'
 
+const { Slots } = require('../runtime/slots.js')
 const { LongWaitDetector } = require('./long-wait.js')
 
 /** @typedef {import('./with-locks.js').ActiveRequest} ActiveRequest */
 
-/** The Web Locks requests of one manager that are waiting or running, in call order. */
+/** The Web Locks requests of one manager that are waiting or running. */
 class RequestRegistry {
-  /** @type {Set<ActiveRequest>} */
-  #requests = new Set()
+  /** @type {Slots<ActiveRequest>} */
+  #requests = new Slots()
   #longWaits = new LongWaitDetector(this.#requests)
   /** The number of callbacks that are still running after their request has lost its lock. */
   #lostCallbacks = 0
@@ -19,24 +20,30 @@ class RequestRegistry {
     return this.#requests.size
   }
 
-  [Symbol.iterator]() {
-    return this.#requests.values()
+  /** A snapshot of the requests, in call order. */
+  values() {
+    return this.#requests.values().sort((one, other) => one.startedAt - other.startedAt)
   }
 
   /** @param {ActiveRequest} request */
   has(request) {
-    return this.#requests.has(request)
+    return this.#requests.get(request.slot) === request
   }
 
   /** @param {ActiveRequest} request */
   add(request) {
-    this.#requests.add(request)
+    request.slot = this.#requests.add(request)
     this.#longWaits.added(request)
+  }
+
+  /** @param {ActiveRequest} request   has received its locks */
+  granted(request) {
+    this.#longWaits.granted(request)
   }
 
   /** @param {ActiveRequest} request */
   delete(request) {
-    this.#requests.delete(request)
+    this.#requests.delete(request.slot)
     this.#longWaits.deleted(request)
     this.#notifyIfDrained()
   }

@@ -39,6 +39,8 @@ class ActiveRequest {
   #granted = undefined
   /** Whether the callback has started and not yet settled. */
   isRunning = false
+  /** Its number in the manager's registry. */
+  slot = -1
   startedAt = performance.now()
 
   /**
@@ -49,6 +51,7 @@ class ActiveRequest {
     const { resource, owner, options } = request
     this.manager = manager
     this.request = request
+    this.mayWaitForItself = !request.ifAvailable && !request.isCampaign && !manager.isReentrant
     this.call =
       typeof resource === 'string'
         ? new Acquire(manager, resource, owner, options)
@@ -73,13 +76,14 @@ class ActiveRequest {
   granted(locks, watcher) {
     const { name } = this.request
     this.#granted = locks.map(
-      (lock, at) => new LossMonitor(typeof name === 'string' ? name : name[at], lock, watcher + at),
+      (lock, at) => new LossMonitor(typeof name === 'string' ? name : name[at], lock, watcher),
     )
   }
 
   /** Takes over the granted locks. */
   begin() {
     this.call.locker.retain()
+    this.manager.requests.granted(this)
     return (this.monitors = this.#granted ?? [])
   }
 

@@ -26,7 +26,7 @@ use crate::backend::redis::handshake::credentials::{Login, PeerCertificate};
 use crate::diagnostics;
 use crate::diagnostics::{DiagnosticsSink, Event, Warning};
 use crate::error::{Cause, Error, Result};
-use crate::lease::table::OnEnd;
+use crate::lease::table::End;
 use crate::locker::delivery::Delivery;
 use crate::task::lock;
 
@@ -39,14 +39,11 @@ pub type Waker = ThreadsafeFunction<(), (), (), Status, false>;
 /// The completion queue of one Node-API env.
 pub struct CompletionQueue {
     waker: Waker,
-    /// Dangling once the environment has ended.
-    alive: Weak<()>,
     contents: Mutex<Contents>,
     /// The number of calls that JavaScript is waiting for. They keep the process alive.
     pending: AtomicU32,
     /// Notified when the last call of a closed environment has completed.
     idle: Notify,
-    next_watcher: AtomicU32,
 }
 
 #[derive(Default)]
@@ -96,14 +93,12 @@ impl Contents {
 impl CompletionQueue {
     /// A queue that wakes JavaScript through `waker`. The waker alone does not keep the event loop
     /// alive.
-    pub fn new(env: &Env, waker: Waker, alive: Weak<()>) -> Arc<Self> {
+    pub fn new(env: &Env, waker: Waker) -> Arc<Self> {
         let queue = CompletionQueue {
             waker,
-            alive,
             contents: Mutex::default(),
             pending: AtomicU32::new(0),
             idle: Notify::new(),
-            next_watcher: AtomicU32::new(0),
         };
         queue.keep_alive(env, false);
         let queue = Arc::new(queue);
@@ -112,22 +107,10 @@ impl CompletionQueue {
         queue
     }
 
-    /// Reserves `count` consecutive numbers for watchers, and returns the first. Only the env's own
-    /// thread calls this.
-    pub fn reserve_watchers(&self, count: u32) -> u32 {
-        // Wraps within V8's small integers, which are the fastest keys.
-        let first = self.next_watcher.load(Ordering::Relaxed) % (1 << 30);
-        self.next_watcher.store(first + count, Ordering::Relaxed);
-        first
-    }
-
-    /// A watcher that reports the end of its lease to JavaScript under this `number`.
-    pub fn watcher(self: &Arc<Self>, number: u32) -> OnEnd {
-        let queue = self.clone();
-        Box::new(move |end| {
-            let completion = Completion { call: number, outcome: Outcome::Ended(end) };
-            queue.post(lock(&queue.contents), completion);
-        })
+    /// Notifies the JavaScript watcher with this `number` that its lease has ended.
+    pub fn post_end(self: &Arc<Self>, number: u32, end: End) {
+        let completion = Completion { call: number, outcome: Outcome::Ended(end) };
+        self.post(lock(&self.contents), completion);
     }
 
     /// Makes JavaScript drain the queue, even if it is empty.
@@ -257,10 +240,6 @@ impl CompletionQueue {
 
     /// Queues the final outcome of a call.
     pub fn complete(self: &Arc<Self>, call: u32, outcome: Outcome) {
-        if let Outcome::Granted(grant) = &outcome {
-            // Done here, on the tokio thread, so that it costs the JavaScript thread nothing.
-            grant.retain_for(&self.alive);
-        }
         let mut contents = lock(&self.contents);
         let mut outcome = if contents.cancelled.remove(&call) {
             outcome.roll_back();

@@ -8,10 +8,11 @@ use futures_util::FutureExt;
 
 use super::calls::Task;
 use super::completions::CompletionQueue;
+use super::grant::{AcquireCall, Granted, Locks, MultiLock, Wanted};
 use super::listing;
 use super::operation::NativeOperation;
-use super::outcome::{Granted, Outcome, Retry};
-use crate::backend::{AnyBackend, SharedStr};
+use super::outcome::Outcome;
+use crate::backend::AnyBackend;
 use crate::error::Result;
 use crate::lease::table::LeaseSummary;
 use crate::locker::acquire::attempt;
@@ -26,10 +27,7 @@ pub fn execute(
     work: NativeOperation,
 ) -> Task {
     match work {
-        NativeOperation::Acquire(request) => complete(acquire(locker, request)),
-        NativeOperation::AcquireAll { keys, request, is_sequential } => {
-            complete(acquire_all(locker, keys, request, is_sequential))
-        }
+        NativeOperation::Acquire(wanted) => acquire(AcquireCall { locker, wanted }),
         NativeOperation::Release { key, id } => complete(async move {
             Ok(locker.release_with_summary(&key, &id).await?.map_or(Outcome::No, Outcome::Yes))
         }),
@@ -95,9 +93,16 @@ fn complete(work: impl Future<Output = Result<Outcome>> + Send + 'static) -> Tas
     Box::pin(work.map(|outcome| outcome.unwrap_or_else(Outcome::Failed)))
 }
 
+fn acquire(AcquireCall { locker, wanted: Wanted { request, multi } }: AcquireCall) -> Task {
+    match multi {
+        None => complete(acquire_one(locker, request)),
+        Some(multi) => complete(acquire_multi(locker, request, multi)),
+    }
+}
+
 /// Not an `async fn`, whose future would take more memory than the parked waiter for the whole
 /// wait.
-fn acquire(
+fn acquire_one(
     locker: Arc<Locker<AnyBackend>>,
     request: Box<Acquire>,
 ) -> impl Future<Output = Result<Outcome>> + Send {
@@ -106,88 +111,45 @@ fn acquire(
         let Some((lock, request)) = ready!(acquiring.poll_unpin(context))? else {
             return Poll::Ready(Ok(Outcome::No));
         };
-        let (key, ttl, renewal) =
-            (request.key.clone(), request.initial_ttl(), request.renewal.clone());
-        let (locker, retry_operation) =
-            (acquiring.locker().clone(), Some(NativeOperation::Acquire(request)));
-        let granted = Granted {
-            locker,
-            key,
-            ttl,
-            lock,
-            others: None,
-            renewal: None,
-            retry_operation,
-            follows_expired: false,
-            watcher: 0,
-        };
-        Poll::Ready(Ok(Outcome::Granted(granted.defer_renewal(renewal))))
+        let wanted = Wanted { request, multi: None };
+        let call = AcquireCall { locker: acquiring.locker().clone(), wanted };
+        Poll::Ready(Ok(Outcome::Granted(Granted::new(call, Locks::One(lock)))))
     })
 }
 
-async fn acquire_all(
+async fn acquire_multi(
     locker: Arc<Locker<AnyBackend>>,
-    keys: Vec<SharedStr>,
     request: Box<Acquire>,
-    is_sequential: bool,
+    multi: Box<MultiLock>,
 ) -> Result<Outcome> {
-    let (ttl, renewal) = (request.initial_ttl(), request.renewal.clone());
-    if request.waits_for_subscription {
-        locker.subscribe_to_revocations();
-    }
-    let locks = if is_sequential {
-        locker.acquire_sequentially(keys.clone(), (*request).clone()).await?
+    let locks = if multi.is_sequential {
+        locker.acquire_sequentially(multi.keys.clone(), (*request).clone()).await?
     } else {
-        locker.acquire_all(keys.clone(), (*request).clone()).await?
+        locker.acquire_all(multi.keys.clone(), (*request).clone()).await?
     };
-    let mut locks = keys.clone().into_iter().zip(locks.into_iter().flatten());
-    let Some((key, lock)) = locks.next() else { return Ok(Outcome::No) };
-    let (others, retry_operation) =
-        (Some(locks.collect()), Some(NativeOperation::AcquireAll { keys, request, is_sequential }));
-    let granted = Granted {
-        locker,
-        key,
-        ttl,
-        lock,
-        others,
-        renewal: None,
-        retry_operation,
-        follows_expired: false,
-        watcher: 0,
-    };
-    Ok(Outcome::Granted(granted.defer_renewal(renewal)))
+    let call = AcquireCall { locker, wanted: Wanted { request, multi: Some(multi) } };
+    Ok(locks.map_or(Outcome::No, |locks| Outcome::Granted(Granted::new(call, Locks::Many(locks)))))
 }
 
 /// Releases a lock whose lease ended before JavaScript received it, and acquires it again. If that happens
 /// twice in a row, the call fails.
-pub fn replace_expired(mut expired: Granted) -> Task {
-    let retry = expired.take_retry().filter(|_| !expired.follows_expired);
+pub fn replace_expired(expired: Granted) -> Task {
     // Not inside the task, which may be cancelled before it starts.
     expired.start_rollback(next_sequence());
-    complete(async move {
-        Ok(match acquire_again(retry.ok_or_else(attempt::expired_grant)?).await? {
-            Outcome::Granted(grant) => Outcome::Granted(Granted { follows_expired: true, ..grant }),
-            other => other,
-        })
-    })
-}
-
-/// Queues a call again whose grant was withdrawn.
-pub fn replace_withdrawn(retry: Retry) -> Task {
-    complete(acquire_again(retry))
-}
-
-/// The call keeps its deadline, but gets one attempt even if that has passed.
-async fn acquire_again(Retry { locker, work }: Retry) -> Result<Outcome> {
-    let with_one_attempt = |mut request: Box<Acquire>| {
-        request.schedule = request.schedule.or_once();
-        request
-    };
-    match work {
-        NativeOperation::Acquire(request) => acquire(locker, with_one_attempt(request)).await,
-        NativeOperation::AcquireAll { keys, request, is_sequential } => {
-            acquire_all(locker, keys, with_one_attempt(request), is_sequential).await
-        }
-        _ => Err(attempt::expired_grant()),
+    if expired.follows_expired {
+        return complete(async { Err(attempt::expired_grant()) });
     }
+    Box::pin(acquire_again(expired.call).map(|outcome| match outcome {
+        Outcome::Granted(grant) => Outcome::Granted(Granted { follows_expired: true, ..grant }),
+        other => other,
+    }))
+}
+
+/// Repeats a call whose grant did not reach JavaScript. It keeps its deadline, but gets one attempt
+/// even if that has passed.
+pub fn acquire_again(mut call: AcquireCall) -> Task {
+    Box::pin(async move {
+        call.wanted.request.schedule = call.wanted.request.schedule.clone().or_once();
+        acquire(call).await
+    })
 }

@@ -1,21 +1,12 @@
 //! The operations that JavaScript can submit, as plain data.
 
+use super::grant::Wanted;
 use crate::backend::SharedStr;
-use crate::locker::Acquire;
 
 /// A decoded call. Each variant names the method of `Locker` that executes it.
 pub enum NativeOperation {
-    /// `Locker::acquire`.
-    Acquire(Box<Acquire>),
-    /// `Locker::acquire_all` or `Locker::acquire_sequentially`.
-    AcquireAll {
-        /// The keys of the locks.
-        keys: Vec<SharedStr>,
-        /// The options that apply to all keys.
-        request: Box<Acquire>,
-        /// Whether to acquire the locks one after the other.
-        is_sequential: bool,
-    },
+    /// `Locker::acquire`, `Locker::acquire_all` or `Locker::acquire_sequentially`.
+    Acquire(Wanted),
     /// `Locker::release`.
     Release {
         /// The lock's key.
@@ -72,6 +63,6 @@ pub enum NativeOperation {
 impl NativeOperation {
     /// Whether the call acquires locks.
     pub fn is_acquire(&self) -> bool {
-        matches!(self, NativeOperation::Acquire(_) | NativeOperation::AcquireAll { .. })
+        matches!(self, NativeOperation::Acquire(_))
     }
 }

@@ -1,23 +1,14 @@
 //! The outcomes of calls, and their encoding for JavaScript. Numbers go into one array and strings
 //! into one string, because creating an object per call costs more than the whole round trip.
 
-use std::iter::{once, zip};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
-
-use super::completions::CompletionQueue;
-use super::operation::NativeOperation;
+use super::grant::{AcquireCall, Granted, Locks};
 use super::protocol::{COMPLETION_FIELDS as FIELDS, end_code, outcome as code};
-use super::runtime;
 use crate::backend::redis::handshake::credentials::PeerCertificate;
-use crate::backend::{AnyBackend, Holder, Mode, Token};
-use crate::clock::BootInstant;
+use crate::backend::{Holder, Mode, Token};
 use crate::diagnostics::{Event, Warning};
 use crate::error::Error;
-use crate::lease::table::{End, LeaseSummary, Renewal};
-use crate::locker::{Lock, Locker};
-use crate::waiters::local_queue::Sequence;
-use crate::waiters::table::next_sequence;
+use crate::lease::table::{End, LeaseSummary};
+use crate::locker::Lock;
 
 /// One entry of the completion queue.
 pub struct Completion {
@@ -34,7 +25,7 @@ pub enum Outcome {
     Granted(Granted),
     /// A lock was acquired and released again, because the event loop hung. The call is retried when this is
     /// drained, so JavaScript never sees it.
-    Withdrawn(Retry),
+    Withdrawn(AcquireCall),
     /// The lock is busy, or `id` does not hold it.
     No,
     /// The release or extension succeeded.
@@ -68,108 +59,6 @@ pub enum Outcome {
     Event(Event),
 }
 
-/// A grant that has not reached JavaScript yet, and may never do so.
-pub struct Granted {
-    /// Where the lock was acquired.
-    pub locker: Arc<Locker<AnyBackend>>,
-    /// Its key.
-    pub key: Arc<str>,
-    /// Its time to live.
-    pub ttl: Duration,
-    /// The lock.
-    pub lock: Lock,
-    /// The other locks of a multi-lock, with their keys; `None` for a single lock.
-    pub others: Option<Vec<(Arc<str>, Lock)>>,
-    /// The renewal to start when JavaScript receives the locks. Until then they are not renewed, so
-    /// a hung program loses the locks that it has not begun to use.
-    pub renewal: Option<Renewal>,
-    /// The operation that acquires the locks again; `None` once a [`Retry`] has taken it.
-    pub retry_operation: Option<NativeOperation>,
-    /// Whether the previous grant of this call expired before JavaScript received it.
-    pub follows_expired: bool,
-    /// The number under which the end of a scoped lease is reported, once it is delivered. The
-    /// other locks of a multi-lock have the following numbers.
-    pub watcher: u32,
-}
-
-/// An acquire that has to be repeated, because its grant did not reach JavaScript.
-pub struct Retry {
-    /// Where the lock was acquired.
-    pub locker: Arc<Locker<AnyBackend>>,
-    /// What to acquire.
-    pub work: NativeOperation,
-}
-
-impl Granted {
-    /// Suspends renewal until [`deliver`](Self::deliver) is called.
-    pub fn defer_renewal(self, renewal: Option<Renewal>) -> Self {
-        if renewal.is_some() {
-            self.locks().for_each(|lock| self.locker.leases().stop_renewal(&lock.id));
-        }
-        Granted { renewal, ..self }
-    }
-
-    /// Keeps the state of the leases available to the lock objects that `thread` is going to create.
-    pub fn retain_for(&self, thread: &Weak<()>) {
-        self.locks().for_each(|lock| self.locker.leases().retain_for(&lock.id, thread));
-    }
-
-    /// Starts renewal, because JavaScript is receiving the locks. Scoped locks also get a watcher,
-    /// so that JavaScript learns of a loss without a native call.
-    pub fn deliver(&mut self, completions: &Arc<CompletionQueue>) {
-        let Some(renewal) = self.renewal.take() else { return };
-        if renewal.is_scoped {
-            self.watcher = completions.reserve_watchers(self.locks().count() as u32);
-        }
-        let leases = self.locker.leases();
-        for (lock, watcher) in self.locks().zip(self.watcher..) {
-            leases.deliver(&lock.id, Some(renewal.clone()));
-            if renewal.is_scoped {
-                leases.watch(&lock.id, completions.watcher(watcher));
-            }
-        }
-    }
-
-    fn locks(&self) -> impl Iterator<Item = &Lock> {
-        once(&self.lock).chain(self.others.iter().flatten().map(|(_, lock)| lock))
-    }
-
-    /// Takes what is needed to acquire the locks again.
-    pub fn take_retry(&mut self) -> Option<Retry> {
-        Some(Retry { locker: self.locker.clone(), work: self.retry_operation.take()? })
-    }
-
-    /// Whether [`Locker::has_expired`] is true for any of the locks.
-    pub fn has_expired(&self, now: BootInstant) -> bool {
-        self.locks().any(|lock| self.locker.has_expired(lock, now))
-    }
-
-    /// Rolls the grant back in the background, because no caller will receive it. Later acquires
-    /// wait for the rollback instead of finding the lock busy.
-    pub fn roll_back(self) {
-        let keys = once(&self.key).chain(self.others.iter().flatten().map(|(key, _)| key));
-        let order = next_sequence();
-        let start_rollback = |key| self.locker.waiters.callers.start_rollback(key, order);
-        let rollbacks: Vec<_> = keys.clone().map(start_rollback).collect();
-        // Remove the leases now, so that neither `stats()` nor `close()` finds them.
-        zip(keys, self.locks())
-            .for_each(|(key, lock)| self.locker.leases().rolled_back(key, &lock.id));
-        let unsent = self.locker.callers().unsent_rollbacks().subscribe();
-        runtime::spawn(async move {
-            self.start_rollback(order);
-            drop((rollbacks, unsent));
-        });
-    }
-
-    /// Starts the rollback with this sequence number. Runs on the tokio thread.
-    pub fn start_rollback(self, order: Sequence) {
-        self.locker.roll_back_in_order(order, self.key, self.lock.id, self.ttl);
-        for (key, lock) in self.others.into_iter().flatten() {
-            self.locker.roll_back_in_order(order, key, lock.id, self.ttl);
-        }
-    }
-}
-
 impl Outcome {
     /// Discards an outcome that JavaScript will not receive. A grant is rolled back.
     pub fn roll_back(self) {
@@ -180,15 +69,14 @@ impl Outcome {
 
     /// Whether this grants a lock that the call had to wait for, so that others are likely to want it, too.
     pub fn is_contended_grant(&self) -> bool {
-        matches!(self, Outcome::Granted(grant) if grant.locks().any(|lock| lock.was_contended))
+        matches!(self, Outcome::Granted(grant) if grant.locks().iter().any(|lock| lock.was_contended))
     }
 
     /// Releases the locks of a grant, and leaves the call to be retried.
     pub fn withdraw(&mut self) {
-        if let Outcome::Granted(grant) = self
-            && let Some(retry) = grant.take_retry()
-        {
-            std::mem::replace(self, Outcome::Withdrawn(retry)).roll_back();
+        if let Outcome::Granted(Granted { call, .. }) = self {
+            let withdrawn = Outcome::Withdrawn(call.clone());
+            std::mem::replace(self, withdrawn).roll_back();
         }
     }
 
@@ -219,19 +107,21 @@ impl Completion {
     pub fn write(&self, record: &mut [f64], texts: &mut String) {
         let (all, message): (String, String);
         let (outcome, values, written): (u8, [f64; 4], [Option<&str>; 4]) = match &self.outcome {
-            Outcome::Granted(Granted { lock, others: None, watcher, .. }) => {
+            Outcome::Granted(Granted { locks: Locks::One(lock), watcher, .. }) => {
                 // Whole milliseconds, as version 2 counted them.
                 let waited = lock.waited.as_millis() as f64;
-                let values =
-                    [lock.attempts as f64, waited, number(lock.token), f64::from(*watcher)];
+                let values = [
+                    lock.attempts as f64,
+                    waited,
+                    number(lock.token),
+                    watcher.map_or(-1.0, f64::from),
+                ];
                 (code::GRANTED, values, [Some(&lock.id), None, None, None])
             }
-            Outcome::Granted(Granted { lock, others: Some(others), watcher, .. }) => {
-                all = others
-                    .iter()
-                    .fold(encode_lock(lock), |all, (_, lock)| all + " " + &encode_lock(lock));
-                let values = [0.0, lock.waited.as_millis() as f64, 0.0, f64::from(*watcher)];
-                (code::GRANTED, values, [Some(&all), None, None, None])
+            Outcome::Granted(Granted { locks: Locks::Many(locks), .. }) => {
+                all = locks.iter().map(encode_lock).collect::<Vec<_>>().join(" ");
+                let waited = locks.first().map_or(0, |lock| lock.waited.as_millis());
+                (code::GRANTED, [0.0, waited as f64, 0.0, -1.0], [Some(&all), None, None, None])
             }
             Outcome::No => (code::NO, [0.0; 4], [None; 4]),
             Outcome::Yes(LeaseSummary { token, held }) => {
@@ -345,6 +235,8 @@ fn detail(error: &Error) -> (Option<&str>, Option<&str>) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::backend::LockMode;
 

@@ -33,7 +33,7 @@ mod schedule;
 mod stats;
 
 use record::notify_watchers;
-pub use record::{Due, Entry, LeaseSummary, OnEnd, Renewal};
+pub use record::{Due, Entry, LeaseSummary, OnEnd, Receiver, Renewal};
 use revocation::Revocations;
 use schedule::RenewalSchedule;
 pub use stats::LeaseStats;
@@ -149,7 +149,7 @@ impl Leases {
         self.observe(id, Lease::state).unwrap_or(State::Unknown)
     }
 
-    /// The state to report to the lock object; see [`retain_for`](Self::retain_for). Never `Unknown`.
+    /// The state to report to the lock object; see [`Entry::await_delivery`]. Never `Unknown`.
     pub fn object_state(&self, id: &SharedStr) -> State {
         match self.state(id) {
             State::Unknown if self.table().tombstones.contains_key(id) => State::Lost,
@@ -311,12 +311,9 @@ impl Leases {
         self.table().by_id.remove(id);
     }
 
-    /// Remembers a loss of this lock for its lock object: until the lock is released,
-    /// [`forget`](Self::forget) is called, or `thread` is dropped.
-    pub fn retain_for(&self, id: &str, thread: &Weak<()>) {
-        if let Some(entry) = self.table().by_id.get_mut(id) {
-            entry.handle = thread.clone();
-        }
+    /// See [`Entry::await_delivery`].
+    pub fn await_delivery(&self, id: &SharedStr, receiver: &Receiver) {
+        self.change(id, |entry, _| entry.await_delivery(receiver));
     }
 
     /// Stops renewing the locks of a group whose manager is closing, and returns the keys and ids of

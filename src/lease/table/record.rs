@@ -52,6 +52,16 @@ impl Renewal {
     }
 }
 
+/// The thread that receives a lock some time after its grant. Dangling once the thread has ended.
+#[derive(Debug, Clone)]
+pub struct Receiver(pub Weak<()>);
+
+impl PartialEq for Receiver {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
 /// A renewal that is due.
 #[derive(Debug)]
 pub struct Due {
@@ -144,6 +154,14 @@ impl Entry {
     pub fn is_scoped_to(&self, holder: &Arc<()>) -> bool {
         let matches = |one: &Renewal| one.is_scoped && one.holder.as_ptr() == Arc::as_ptr(holder);
         self.renewal.as_ref().is_some_and(matches)
+    }
+
+    /// Holds renewal back until the lock is [delivered](Self::deliver) to `receiver`, so that a hung
+    /// program loses the locks that it has not begun to use. A loss is remembered for the lock
+    /// object until the lock is released or forgotten, or `receiver` ends.
+    pub fn await_delivery(&mut self, receiver: &Receiver) {
+        self.lease.renew_until(None);
+        self.handle = receiver.0.clone();
     }
 
     /// Replaces the renewal settings when the caller receives the lock. `max_hold` counts from

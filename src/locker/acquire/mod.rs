@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::backend::{LockMode, SharedStr, Token, Waiter};
 use crate::clock::BootInstant;
 use crate::lease::MIN_TTL;
-use crate::lease::table::Renewal;
+use crate::lease::table::{Receiver, Renewal};
 use crate::waiters::local_queue::Sequence;
 use schedule::Schedule;
 use state::AcquireState;
@@ -41,6 +41,8 @@ pub struct Acquire {
     pub schedule: Schedule,
     /// How to renew the lease, if at all.
     pub renewal: Option<Renewal>,
+    /// The thread to which the lock will be delivered, if the caller is not its holder.
+    pub receiver: Option<Receiver>,
     /// The id of the manager that owns the lock, see
     /// [`Leases::of_group`](crate::lease::table::Leases::of_group).
     pub group: u64,
@@ -63,6 +65,7 @@ impl Acquire {
             min_hold: Duration::ZERO,
             schedule,
             renewal: None,
+            receiver: None,
             group: 0,
             mode: LockMode::Exclusive,
             steal: false,

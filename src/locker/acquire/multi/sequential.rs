@@ -51,6 +51,7 @@ impl<B: Backend> Locker<B> {
                     key: key.clone(),
                     schedule: request.schedule.remaining(),
                     renewal: interim_renewal.clone(),
+                    receiver: None,
                     ..request.clone()
                 };
                 let result = self.acquire(single).await;
@@ -78,6 +79,9 @@ impl<B: Backend> Locker<B> {
                 let locks = keys.iter().filter_map(|key| acquired.locks.remove(key));
                 let deliver = |lock: Lock| {
                     self.leases.deliver(&lock.id, request.renewal.clone());
+                    if let Some(receiver) = &request.receiver {
+                        self.leases.await_delivery(&lock.id, receiver);
+                    }
                     Lock { waited, ..lock }
                 };
                 return Ok(Some(locks.map(deliver).collect()));
