@@ -148,3 +148,16 @@ describe('a request for several names', { concurrency: 4 }, () => {
     }
   })
 })
+
+test('concurrent requests for lists and single names learn only of their own losses', async (t) => {
+  const { locks } = twoManagers(t, redis)
+  const loop = async (caller) => {
+    for (let round = 0; round < 100; round++) {
+      await locks.request(caller % 2 ? [`a${caller}`, `b${caller}`] : `a${caller}`, async () => {})
+    }
+  }
+
+  await Promise.all(Array.from({ length: 10 }, (_, caller) => loop(caller)))
+
+  assert.deepEqual((await locks.query()).held, [])
+})

@@ -255,7 +255,7 @@ function onEnd(number, watcher) {
 }
 
 /**
- * Removes a watcher at once, because the next completion may reuse its number.
+ * Removes a watcher at once, because Rust may reuse its number before the batch is handled.
  *
  * @param {number} number
  * @param {End} how

@@ -28,7 +28,8 @@ impl Watchers {
         (number, Box::new(move |end| completions.post_end(number, end)))
     }
 
-    /// Frees the number of a watcher whose report JavaScript is receiving.
+    /// Frees the number of a watcher. JavaScript must have decoded its report: it may add watchers
+    /// while it decodes a batch.
     pub fn remove(&self, number: u32) {
         self.free.borrow_mut().push(number);
     }
