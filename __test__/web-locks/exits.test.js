@@ -169,3 +169,17 @@ test('a request that is revoked at once rejects, even if nothing else keeps its 
 
   assert.deepEqual(messages.flat(), Array(5).fill('AbortError'))
 })
+
+test('a process does not exit before it has reported a loss during a blocked callback', async (t) => {
+  const { messages } = await runChild(t, { source: redis.url }, ({ distLock, send, source }) => {
+    const work = () => {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)
+      return new Promise(() => {})
+    }
+    distLock(source)
+      .request('a', { maxHold: 500 }, work)
+      .catch((error) => send(error.name))
+  })
+
+  assert.deepEqual(messages, [['AbortError']])
+})

@@ -261,3 +261,33 @@ describe('lead', { concurrency: 4 }, () => {
     }
   })
 })
+
+test('lead resolves if its callback fails to acquire another lock during a shutdown', async (t) => {
+  const { locks } = twoManagers(t, redis)
+  const leading = deferred()
+  const done = locks.lead('a', async (lock) => {
+    leading.open()
+    await aborted(lock.signal)
+    await locks.request('b', never)
+  })
+  await leading.promise
+
+  await locks.close({ drain: true })
+
+  assert.equal(await done, undefined)
+})
+
+test('the signal of a reentrant request aborts when its leader steps down', async (t) => {
+  const { locks } = twoManagers(t, redis, { reentrant: true })
+  const stop = new AbortController()
+  let reason
+
+  await locks.lead('a', { signal: stop.signal }, () =>
+    locks.request('a', (inner) => {
+      stop.abort('shutdown')
+      reason = inner.signal.reason
+    }),
+  )
+
+  assert.equal(reason, 'shutdown')
+})

@@ -10,6 +10,7 @@ const {
   assertExpiry,
   assertPending,
   badOption,
+  block,
   never,
   twoManagers,
 } = require('../support/holders.js')
@@ -264,4 +265,17 @@ describe('DIST_LOCK_LONG_WAIT', { concurrency: true }, () => {
     await Promise.all([LONG, 0].map((time) => locks.request('unrelated', () => sleep(time))))
     assert.deepEqual(warningsFor('unrelated'), [])
   })
+})
+
+test('an inner request rejects if the lease expires while its callback blocks', async (t) => {
+  const { locks } = reentrant(t)
+  let inner
+
+  const outer = locks.request('a', { maxHold: 500 }, () => {
+    inner = locks.request('a', () => block(1000))
+    return inner
+  })
+
+  await assert.rejects(outer, { name: 'AbortError' })
+  await assert.rejects(inner, { name: 'AbortError' })
 })

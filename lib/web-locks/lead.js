@@ -9,7 +9,7 @@ const { closed, describeLock, isOutage } = require('../errors.js')
 const { describeValue } = require('../format/redact.js')
 const { contextBoundController, onAbort, reasonOf } = require('../operations/abort.js')
 const { clearInterval, performance, setInterval, sleep } = require('../runtime/clock.js')
-const { webLock } = require('./lock.js')
+const { argumentFor } = require('./lock.js')
 const { assertFunction, optionsObject, ownerOf, resourceOf } = require('./options.js')
 const { execute } = require('./request.js')
 
@@ -90,7 +90,7 @@ async function campaign(manager, request, stop, callback) {
     let term
     try {
       await execute(manager, request, (monitors) => {
-        if (monitors) term = serve(monitors[0], stop, callback)
+        if (monitors) term = serve(request, monitors[0], stop, callback)
         return term
       })
     } catch (error) {
@@ -116,33 +116,40 @@ async function campaign(manager, request, stop, callback) {
 /**
  * Runs the callback for one term. Never rejects.
  *
+ * @param {Request} request
  * @param {import('./loss-monitor.js').LossMonitor} monitor
  * @param {AbortSignal} stop
  * @param {(lock: unknown) => unknown} callback
  * @returns {Promise<Term>}
  */
-async function serve(monitor, stop, callback) {
+async function serve(request, monitor, stop, callback) {
   const controller = contextBoundController()
   const unsubscribes = [stop, monitor.signal].map((source) => {
     if (source.aborted) controller.abort(source.reason)
     return onAbort(source, () => controller.abort(source.reason))
   })
-  const current = {
-    get signal() {
-      monitor.refresh()
-      return controller.signal
-    },
-  }
+  monitor.termSignal = controller.signal
   try {
-    const value = await callback(webLock(monitor, 'exclusive', current))
-    return { isFinal: !current.signal.aborted, isRejected: false, value }
+    const value = await callback(argumentFor(request, [monitor]))
+    return { isFinal: !monitor.callbackSignal.aborted, isRejected: false, value }
   } catch (error) {
-    const { aborted, reason } = current.signal
-    const isAbort = error === reason || /** @type {any} */ (error)?.name === 'AbortError'
-    return { isFinal: !(aborted && isAbort), isRejected: true, value: error }
+    const { aborted, reason } = monitor.callbackSignal
+    return { isFinal: !(aborted && isCausedBy(error, reason)), isRejected: true, value: error }
   } finally {
     for (const unsubscribe of unsubscribes) unsubscribe()
   }
+}
+
+/**
+ * Whether a callback has failed only because its term was aborted. When the manager closes, so do the
+ * callback's own requests.
+ *
+ * @param {any} error
+ * @param {any} reason   of the abort
+ */
+function isCausedBy(error, reason) {
+  const isClosed = error?.code === 'ERR_LOCK_CLOSED' && reason?.code === error.code
+  return error === reason || error?.name === 'AbortError' || isClosed
 }
 
 /**

@@ -15,19 +15,16 @@ const CONSTRUCTOR_KEY = Symbol('made by request')
 class WebLock {
   #monitor
   #mode
-  #signalSource
 
   /**
    * @param {symbol} key
    * @param {LossMonitor} monitor
    * @param {string} mode
-   * @param {{ signal: AbortSignal }} signalSource
    */
-  constructor(key, monitor, mode, signalSource) {
+  constructor(key, monitor, mode) {
     if (key !== CONSTRUCTOR_KEY) throw new TypeError('Illegal constructor')
     this.#monitor = monitor
     this.#mode = mode
-    this.#signalSource = signalSource
     // `extend` also works unbound, as on any other lock.
     Object.defineProperty(this, 'extend', {
       value: this.extend.bind(this),
@@ -59,7 +56,7 @@ class WebLock {
   }
 
   get signal() {
-    return this.#signalSource.signal
+    return this.#monitor.callbackSignal
   }
 
   /** @param {number} milliseconds */
@@ -98,23 +95,14 @@ class WebLocks extends LockGroup {
 }
 
 /**
- * @param {LossMonitor} monitor
- * @param {string} mode
- * @param {{ signal: AbortSignal }} [signalSource]   for a signal that also aborts for other reasons than a loss
- */
-function webLock(monitor, mode, signalSource = monitor) {
-  return new WebLock(CONSTRUCTOR_KEY, monitor, mode, signalSource)
-}
-
-/**
- * The argument of the callback of `request`.
+ * The argument of the callback of `request` or `lead`.
  *
  * @param {import('./options.js').Request} request
  * @param {LossMonitor[]} monitors   one for each name
  */
 function argumentFor({ name, mode }, monitors) {
-  if (typeof name === 'string') return webLock(monitors[0], mode)
-  return new WebLocks(monitors.map((monitor) => webLock(monitor, mode)))
+  if (typeof name === 'string') return new WebLock(CONSTRUCTOR_KEY, monitors[0], mode)
+  return new WebLocks(monitors.map((monitor) => new WebLock(CONSTRUCTOR_KEY, monitor, mode)))
 }
 
-module.exports = { argumentFor, webLock }
+module.exports = { argumentFor }

@@ -27,6 +27,12 @@ class LossMonitor {
    * @type {(() => void) | undefined}
    */
   onEnd = undefined
+  /**
+   * Set by `lead`: aborts like `signal`, and also when the leader steps down.
+   *
+   * @type {AbortSignal | undefined}
+   */
+  termSignal = undefined
   /** @type {AbortController | undefined} */
   #controller = undefined
 
@@ -58,6 +64,13 @@ class LossMonitor {
     this.refresh()
     if (this.how !== undefined) this.#controller.abort(this.loss)
     return this.#controller.signal
+  }
+
+  /** The `lock.signal` of the request's callback, and of reentrant requests inside it. */
+  get callbackSignal() {
+    // Reading it checks for a loss.
+    const { signal } = this
+    return this.termSignal ?? signal
   }
 
   /** The error that describes the loss. */

@@ -248,12 +248,13 @@ function takeTurn(manager, { name, options: { signal, timeout } }, outer, access
     }
     left.then(() => unsubscribes.forEach((unsubscribe) => unsubscribe()))
 
+    // A callback may have blocked the event loop until the lease expired.
+    const checkForLoss = () => outer.forEach(({ monitor }) => monitor.refresh())
     after(outer.map((hold) => hold.enqueue(access, left))).then(() => {
-      // An earlier callback may have blocked the event loop until the lease expired.
-      for (const { monitor } of outer) monitor.refresh()
+      checkForLoss()
       if (!isWaiting) return
       isWaiting = false
-      const result = run()
+      const result = run().finally(checkForLoss)
       result.then(leave, leave)
       result.then(resolve, reject)
     })

@@ -10,7 +10,7 @@ const { execute } = require('../operations/dispatch.js')
 const { Lock } = require('../operations/lock.js')
 const { MultiAcquire } = require('../operations/multi-lock.js')
 const { dispatchAcquire } = require('../operations/tracing.js')
-const { performance } = require('../runtime/clock.js')
+const { performance, setImmediate } = require('../runtime/clock.js')
 const { lost, timedOut } = require('./errors.js')
 const { LossMonitor } = require('./loss-monitor.js')
 
@@ -184,6 +184,7 @@ async function rejected(error) {
  * @returns {Promise<void>}
  */
 function untilSettledOrLost(active, result) {
+  stayAliveForOneTurn()
   return new Promise((resolve) => {
     active.isRunning = true
     const settled = () => {
@@ -196,6 +197,18 @@ function untilSettledOrLost(active, result) {
       monitor.onEnd = resolve
     }
   })
+}
+
+let isStayingAlive = false
+
+/**
+ * A callback may have blocked the event loop beyond its lease. The report of that loss does not keep
+ * the process alive, so give it time to arrive.
+ */
+function stayAliveForOneTurn() {
+  if (isStayingAlive) return
+  isStayingAlive = true
+  setImmediate(() => (isStayingAlive = false))
 }
 
 /**
