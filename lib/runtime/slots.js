@@ -1,6 +1,9 @@
 // @ts-check
 'use strict'
 
+/** An empty collection keeps at most this many slots, so that a burst does not slow down `values`. */
+const MAX_SPARE = 4096
+
 /**
  * A collection whose items are addressed by small, reused numbers.
  *
@@ -39,6 +42,7 @@ class Slots {
   delete(number) {
     this.#items[number] = undefined
     this.#free.push(number)
+    if (this.#free.length > MAX_SPARE && this.size === 0) [this.#items, this.#free] = [[], []]
   }
 
   /** A snapshot of the items, in no particular order. */

@@ -76,7 +76,7 @@ pub struct LocalQueue {
     /// The recent maximum round-trip time.
     took: Duration,
     /// The retry delays of the queued calls, each with the number of calls that use it.
-    delays: SmallMap<Duration, usize>,
+    delays: BTreeMap<Duration, usize>,
     /// The current failure of the head's attempts.
     failure: Option<Box<Failure>>,
     woken: Vec<Sequence>,
@@ -121,10 +121,10 @@ impl LocalQueue {
 
     /// Adds a call with its retry `delay`. `shares`: it requests a shared lock or a permit.
     pub fn join(&mut self, sequence: Sequence, shares: bool, delay: Duration) {
-        if self.delays.first_key().is_none_or(|shortest| delay < *shortest) {
+        if self.delays.first_key_value().is_none_or(|(shortest, _)| delay < *shortest) {
             self.wake_first();
         }
-        self.delays.insert(delay, self.delays.get(&delay).map_or(1, |count| count + 1));
+        *self.delays.entry(delay).or_default() += 1;
         let joined_at = self.sent;
         self.blocking.insert(sequence, ());
         let caller = Caller { shares, joined_at, attempt: joined_at, is_requested: false, delay };
@@ -136,10 +136,7 @@ impl LocalQueue {
         self.timed_out.remove(&sequence);
         self.blocking.remove(&sequence);
         let Some(left) = self.callers.remove(&sequence) else { return };
-        match self.delays.get_mut(&left.delay) {
-            Some(count) if *count > 1 => *count -= 1,
-            _ => _ = self.delays.remove(&left.delay),
-        }
+        decrement(&mut self.delays, left.delay);
         // The next call takes over a requested attempt, since the lock may be free.
         if left.is_requested {
             self.request_attempt();
@@ -149,6 +146,8 @@ impl LocalQueue {
         if self.callers.is_empty() {
             // The failures of earlier calls must not count against later ones.
             (self.in_flight_since, self.failure) = (None, None);
+            // An emptied B-tree keeps its root node, which is as large as several waiters.
+            self.delays = BTreeMap::new();
         }
     }
 
@@ -325,7 +324,7 @@ impl LocalQueue {
     /// When the head should retry: at its `own` time, or earlier if a later call has a shorter
     /// delay.
     pub fn next_try(&self, own: Instant) -> Instant {
-        let shortest = self.delays.first_key().copied();
+        let shortest = self.delays.first_key_value().map(|(delay, _)| *delay);
         let due = self.last_reply.zip(shortest).and_then(|(last, delay)| last.checked_add(delay));
         due.map_or(own, |due| due.min(own))
     }
