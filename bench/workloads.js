@@ -61,7 +61,7 @@ const WORKLOADS = {
     ...uncontended(100),
   },
   latency: {
-    title: 'One at a time',
+    title: 'One at a time, back to back',
     contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
     figures: [{ ...LATENCY, isHeadline: true }],
     ...uncontended(1),
