@@ -24,6 +24,9 @@ const WINDOW: Duration = Duration::from_micros(150);
 /// The most waits without polling between two tries.
 const MAX_SKIPPED: u32 = 128;
 
+/// The waits without polling after a batch. Under load, a few calls often trail a batch.
+const SKIPPED_AFTER_BATCH: u32 = 4;
+
 /// The most calls that do not count as a batch. A handoff involves a release and two acquires.
 const MAX_UNBATCHED: usize = 3;
 
@@ -52,7 +55,11 @@ pub async fn run() {
         let backoff = match *expected.borrow_and_update() {
             Some(Event::Call) => &mut for_calls,
             Some(Event::Reply) if for_calls.is_succeeding() => &mut for_replies,
-            _ => continue,
+            Some(Event::Reply) => continue,
+            None => {
+                for_calls.left = for_calls.left.max(SKIPPED_AFTER_BATCH);
+                continue;
+            }
         };
         if backoff.skips() {
             continue;
@@ -81,7 +88,7 @@ impl PollBackoff {
     }
 
     fn is_succeeding(&self) -> bool {
-        self.length <= 1
+        self.length <= 1 && self.left == 0
     }
 
     fn record(&mut self, was_in_time: bool) {
