@@ -31,7 +31,6 @@ class Call {
    * @type {number | undefined}
    */
   number = undefined
-  signal = undefined
   /**
    * Called on completion. For a call with a signal, it removes the abort listener.
    *
@@ -41,11 +40,6 @@ class Call {
   isCancelled = false
   /** @type {unknown} */
   reason = undefined
-  /**
-   * Whether this is a Web Locks request, which can be cancelled until `engine.finish` and then
-   * rejects at once.
-   */
-  isRequest = false
   /**
    * The outcome that Rust has reported, and its value. The caller may not have received them yet.
    *
@@ -78,6 +72,19 @@ class Call {
   /** Whether the call may wait for another holder, not only for Redis. */
   get waits() {
     return false
+  }
+
+  /**
+   * Whether this is a Web Locks request, which can be cancelled until `engine.finish` and then
+   * rejects at once.
+   */
+  get isRequest() {
+    return false
+  }
+
+  /** @returns {AbortSignal | undefined} */
+  get signal() {
+    return undefined
   }
 
   /** Selects the server, database and prefix that the caller's client uses now. */
@@ -132,12 +139,18 @@ class Acquire extends Call {
     super(manager, resource)
     this.owner = owner
     this.request = request
-    this.signal = request.signal
-    this.isRequest = request.isScoped
   }
 
   get waits() {
     return true
+  }
+
+  get isRequest() {
+    return this.request.isScoped
+  }
+
+  get signal() {
+    return this.request.signal
   }
 
   submit(number) {
