@@ -304,7 +304,9 @@ test('replies that arrive while the process is stopped do not time out', async (
         const names = Array.from({ length: 40 }, (_, number) => `${name}:${number}`)
         return Promise.all(names.map((name) => locks.acquire(name, { maxRetries: 0 })))
       }
-      await acquireAll('before')
+      // Subscribe now, or a reply to the subscription could be mistaken for that of the batch.
+      await locks.info()
+      await Promise.all((await acquireAll('before')).map((lock) => lock.release()))
       send('ready')
       await waitFor('go')
       send('all', (await acquireAll('then')).every(Boolean))
