@@ -267,11 +267,12 @@ function outline(value, key = '') {
   return Object.fromEntries(names.map((name) => [name, outline(value[name], name)]))
 }
 
-/** Returns the names of the properties that an object inherits from its class. */
+/** Returns the names of the properties that an object inherits from its classes. */
 function inheritedNames(value) {
   const prototype = Object.getPrototypeOf(value)
   if (!prototype || prototype === Object.prototype) return []
-  return Object.getOwnPropertyNames(prototype).filter((name) => name !== 'constructor')
+  const names = Object.getOwnPropertyNames(prototype).filter((name) => name !== 'constructor')
+  return [...names, ...inheritedNames(prototype)]
 }
 
 module.exports = { makeCalls }
