@@ -261,7 +261,8 @@ function outline(value, key = '') {
   // Messages may be reworded.
   if (value instanceof Error || value instanceof DOMException) {
     const { name, code, resource, redisCode } = value
-    return outline({ name, code, resource, redisCode })
+    // An error may gain a `resource`, as any object may gain a property.
+    return outline({ name, code, redisCode, ...('resource' in value && { resource }) })
   }
   const names = [...Object.getOwnPropertyNames(value), ...inheritedNames(value)]
   return Object.fromEntries(names.map((name) => [name, outline(value[name], name)]))
