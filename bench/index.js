@@ -11,6 +11,7 @@ const { fail } = require('../scripts/progress.js')
 const bare = require('./bare.js')
 const { CONTENDERS } = require('./contenders.js')
 const { print, publish } = require('./report.js')
+const { describeSteal } = require('./steal.js')
 const { startSession } = require('./session.js')
 const { WORKLOADS } = require('./workloads.js')
 
@@ -53,6 +54,7 @@ async function main() {
     console.log(`  rounds: ${rounds}, in ${Math.round((Date.now() - start) / 1000)} s`)
     results.push(result)
   }
+  console.log(`\n${describeSteal()}`)
   if (options.publish) await publish(results, await serverVersion())
 }
 

@@ -5,6 +5,7 @@
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
+const { describeSteal } = require('./steal.js')
 const { CONTENDERS } = require('./contenders.js')
 const { packages } = require('./package-lock.json')
 const { median, quantile } = require('./statistics.js')
@@ -62,7 +63,7 @@ async function publish(results, server) {
   const date = new Date().toISOString().slice(0, 10)
 
   await replaceGenerated('docs/benchmarks.md', [
-    `Measured on ${date} with ${server} and Node ${process.version}, on ${machine}.\n` +
+    `Measured on ${date} with ${server} and Node ${process.version}, on ${machine}. ${describeSteal()}\n` +
       `Versions: ${versions.join(', ')}.`,
     markdownTable(ratios, COLUMNS),
     markdownTable(absolute, except('Bare client')),
