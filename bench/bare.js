@@ -41,7 +41,9 @@ async function record(url, inFlight) {
   const names = Array.from({ length: inFlight }, (_, index) => `bench:${index}`)
   const acquireAll = () => Promise.all(names.map((name) => locks.acquire(name)))
 
-  // The first pass also connects and loads the scripts.
+  // Subscribe now. A later subscription would check the held locks, and that would be recorded.
+  await locks.info()
+  // The first pass also loads the scripts.
   await Promise.all((await acquireAll()).map((lock) => lock.release()))
   takeCommands()
 
