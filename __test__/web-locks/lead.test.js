@@ -5,6 +5,8 @@
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
+// Loading this inside a test can block the event loop beyond a concurrent test's `maxStall`.
+const { createClient } = require('redis-5')
 const { runChild } = require('../support/child.js')
 const { aborted, assertPending, badOption, never, twoManagers } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
@@ -234,7 +236,7 @@ describe('lead', { concurrency: 4 }, () => {
 
   test("it rejects at its next campaign if the manager's client was closed", async (t) => {
     const { other, keyPrefix } = twoManagers(t, redis)
-    const client = require('redis-5').createClient({ url: redis.url })
+    const client = createClient({ url: redis.url })
     await client.connect()
     const candidate = campaign(t, managerFor(t, client, { keyPrefix }), { ttl: 1500 })
     const { lock, open } = await candidate.term(1)
