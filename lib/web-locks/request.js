@@ -4,7 +4,7 @@
 const { argumentFor } = require('./lock.js')
 const { assertFunction, parseRequest } = require('./options.js')
 const { withReentrancy } = require('./reentrancy.js')
-const { withLocks } = require('./with-locks.js')
+const { rejected, withLocks } = require('./with-locks.js')
 
 /** @typedef {import('../api/manager.js').Manager} Manager */
 
@@ -39,11 +39,6 @@ function request(manager, args) {
  */
 function execute(manager, request, work) {
   return (manager.isReentrant ? withReentrancy : withLocks)(manager, request, work)
-}
-
-/** @param {unknown} error */
-async function rejected(error) {
-  throw error
 }
 
 module.exports = { execute, request }

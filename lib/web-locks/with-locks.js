@@ -264,4 +264,4 @@ async function finishAfterLoss(active, result) {
   active.finish()
 }
 
-module.exports = { ActiveRequest, withLocks }
+module.exports = { ActiveRequest, rejected, withLocks }
