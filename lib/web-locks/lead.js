@@ -1,7 +1,7 @@
 // @ts-check
 'use strict'
 
-// Leader election: a request that is repeated until it is told to stop.
+// Leader election: a request that is repeated until its signal aborts or the manager closes.
 
 const option = require('../config/options.js')
 const { warn } = require('../diagnostics/warnings.js')

@@ -49,7 +49,7 @@ class RequestRegistry {
   }
 
   /**
-   * Makes `drained` wait for the result of a callback whose lock was lost.
+   * Makes `onDrained` wait for the result of a callback whose lock was lost.
    *
    * @param {unknown} result
    * @returns {Promise<void>} fulfilled when it has settled
