@@ -95,10 +95,14 @@ describe('lead', { concurrency: 4 }, () => {
     const locks = managerFor(t, proxy.url, { keyPrefix, connectTimeout: 200 })
     const candidate = campaign(t, locks, { ttl: 1000 }, 'outage')
     const { lock, open } = await candidate.term(1)
+    // On a busy machine, the first connection may have timed out too, with a warning of its own.
+    const earlier = warnings.length
     const failures = () =>
-      warnings.filter(
-        ({ code, message }) => code === 'DIST_LOCK_CAMPAIGN_FAILED' && message.includes('outage'),
-      )
+      warnings
+        .slice(earlier)
+        .filter(
+          ({ code, message }) => code === 'DIST_LOCK_CAMPAIGN_FAILED' && message.includes('outage'),
+        )
 
     proxy.close()
     assertLost(await aborted(lock.signal), 'outage')
@@ -208,7 +212,7 @@ describe('lead', { concurrency: 4 }, () => {
   })
 
   test("its own maxHold ends a term, and the manager's does not", async (t) => {
-    const { locks } = twoManagers(t, redis, { ttl: 1000, maxHold: 1 })
+    const { locks } = twoManagers(t, redis, { ttl: 1000, maxHold: 1, maxStall: Infinity })
     const unlimited = await campaign(t, locks, {}, 'b').term(1)
     const limited = await campaign(t, locks, { maxHold: 1500 }).term(1)
     assert.match((await aborted(limited.lock.signal)).message, /maxHold/)
