@@ -70,6 +70,16 @@ async fn serve_as(run_id: u16, error: Option<&str>, stream: &mut TcpStream, coun
     }
 }
 
+/// Reads `count` commands without replying.
+async fn receive(stream: &mut TcpStream, count: usize) {
+    let mut commands = Commands::default();
+    for _ in 0..count {
+        while commands.pop().is_none() {
+            assert!(stream.read_buf(&mut commands.0).await.unwrap() > 0);
+        }
+    }
+}
+
 /// A subscription, and the server's end of its connection.
 async fn subscribe(connector: &Arc<Connector>, listener: &TcpListener) -> (Messages, TcpStream) {
     // `CLIENT SETNAME` and `SUBSCRIBE`.
@@ -153,15 +163,34 @@ async fn a_subscription_ends_when_the_command_server_counts_no_subscriber() {
 }
 
 #[tokio::test]
-async fn a_subscriber_count_for_an_earlier_subscription_ends_no_connection() {
+async fn a_missing_subscriber_closes_the_connection_only_after_the_last_reply() {
+    let (listener, connector) = listen().await;
+    let (mut messages, _subscriber) = subscribe(&connector, &listener).await;
+    let connection = Connection::new(connector);
+    let heartbeat = Action::Heartbeat { first: Waiter::with_id("a".into(), LIMIT), delay: LIMIT };
+    let _heartbeat = connection.send(Operation::new("k".into(), heartbeat));
+    let mut server = accept(&listener, HANDSHAKE).await;
+    // The heartbeat, the check for version 2, the subscriber count and `INFO`.
+    receive(&mut server, 4).await;
+    let released = connection.send(release("k"));
+    receive(&mut server, 1).await;
+
+    server.write_all(b":1\r\n:1\r\n:0\r\n:1\r\n").await.unwrap();
+    assert_eq!(timeout(LIMIT, messages.recv()).await, Ok(None));
+    let _ = server.write_all(b":1\r\n").await;
+
+    assert_eq!(released.await, Ok(Value::Int(1)));
+    let end = timeout(LIMIT, server.read(&mut [0])).await;
+    assert!(matches!(end, Ok(Ok(0) | Err(_))), "the connection stays open: {end:?}");
+}
+
+#[tokio::test]
+async fn a_subscriber_count_for_an_earlier_subscription_suggests_no_failover() {
     let (_listener, connector) = listen().await;
     let earlier = connector.server().subscribed().unwrap();
     let _later = connector.server().subscribed().unwrap();
-    let mut failover = connector.primary.find().await.unwrap().confirm();
 
-    connector.record_check(Topic::Subscribers(earlier), Value::Int(0));
-
-    assert!(timeout(Duration::ZERO, failover.wait()).await.is_err());
+    assert!(!connector.record_check(Topic::Subscribers(earlier), Value::Int(0)));
 }
 
 #[tokio::test]

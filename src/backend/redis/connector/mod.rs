@@ -190,18 +190,20 @@ impl Connector {
         self.server().due_checks(&self.process, operations)
     }
 
-    /// Records the reply to one of the [`due_checks`](Self::due_checks).
-    pub fn record_check(&self, topic: Topic, reply: Value) {
+    /// Records the reply to one of the [`due_checks`](Self::due_checks). Returns whether it suggests
+    /// a failover behind a fixed address.
+    pub fn record_check(&self, topic: Topic, reply: Value) -> bool {
         match topic {
             Topic::Info => eviction::check_policy(&reply, &self.settings.target),
             Topic::Version2 => self.server().record_version_2(&reply),
             Topic::Capabilities { is_last } => self.server().probed_again(reply, is_last),
             Topic::Subscribers(subscription) => {
-                if reply == Value::Int(0) && self.server().record_no_subscriber(&subscription) {
-                    self.primary.suspect_failover();
-                }
+                return reply == Value::Int(0)
+                    && self.server().record_no_subscriber(&subscription)
+                    && !self.primary.uses_sentinel();
             }
         }
+        false
     }
 
     /// Opens a command connection, which is valid until its server is no longer the primary.
