@@ -128,6 +128,13 @@ pub struct HolderCheck {
     known_since: BootInstant,
 }
 
+/// The retry of a failed renewal.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct RenewalRetry {
+    backoff: Duration,
+    at: BootInstant,
+}
+
 /// The lease of one lock, which may have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lease {
@@ -147,13 +154,12 @@ pub struct Lease {
     is_stopped: bool,
     /// How much earlier than usual the first renewal is due.
     early: Duration,
-    /// If the last renewal failed: the current backoff, and the time of the retry.
-    failed: Option<(Duration, BootInstant)>,
     /// The number of releases in flight. During a release, the lock may already have a new holder.
     releases: u32,
     /// How the lease ended. Set when the end is first observed, and never changed.
     ended: Option<End>,
-    /// Boxed like `stall`, because few locks have one.
+    /// Set if the last renewal failed. Boxed like the next two fields, because few locks have one.
+    retry: Option<Box<RenewalRetry>>,
     min_hold: Option<Box<MinHold>>,
     stall: Option<Box<StallCheck>>,
 }
@@ -170,9 +176,9 @@ impl Lease {
             outlasts_renewal: false,
             is_stopped: false,
             early: Duration::ZERO,
-            failed: None,
             releases: 0,
             ended: None,
+            retry: None,
             min_hold: None,
             stall: None,
         }
@@ -196,7 +202,7 @@ impl Lease {
             Some(End::Released) => State::Released,
             None if self.releases > 0 => State::Released,
             None if self.valid_until() <= now => State::Lost,
-            None if self.is_renewed() && (self.failed.is_some() || self.is_overdue(now)) => {
+            None if self.is_renewed() && (self.retry.is_some() || self.is_overdue(now)) => {
                 State::Suspect
             }
             None => State::Held,
@@ -370,7 +376,7 @@ impl Lease {
         let ttl = |update: &TtlUpdate| if is_truncated(update) { self.ttl } else { update.ttl };
         let renewal = self.expiry.earliest(|update| renewal_interval(ttl(update))) - self.early;
         let planned = unsure.map_or(renewal, |until| until.min(renewal));
-        Some(self.failed.map_or(planned, |(_, retry_at)| retry_at))
+        Some(self.retry.as_ref().map_or(planned, |retry| retry.at))
     }
 
     /// Whether a TTL update is due. It may be up to `early` ahead of time, but at most a sixteenth
@@ -414,19 +420,19 @@ impl Lease {
             UpdateOutcome::Unknown => self.expiry.maybe_executed(update, now),
         }
         if !outcome.is_executed() && update.purpose != Purpose::Extends {
-            let backoff =
-                RENEWAL_BACKOFF.next(self.failed.map_or(Duration::ZERO, |(backoff, _)| backoff));
+            let previous = self.retry.as_ref().map_or(Duration::ZERO, |retry| retry.backoff);
+            let backoff = RENEWAL_BACKOFF.next(previous);
             // Retry more often as the lease runs out: the backend may recover just in time.
             let longest =
                 ((self.valid_until() - now) / 3).max(RENEWAL_BACKOFF.initial).min(self.ttl / 8);
-            self.failed = Some((backoff, now + backoff.min(longest)));
+            self.retry = Some(Box::new(RenewalRetry { backoff, at: now + backoff.min(longest) }));
         }
         self.is_held(now)
     }
 
     fn confirm(&mut self, update: TtlUpdate, lost: Option<BootInstant>) {
         self.expiry.executed(update, lost);
-        (self.failed, self.early) = (None, Duration::ZERO);
+        (self.retry, self.early) = (None, Duration::ZERO);
         if update.purpose == Purpose::Extends && update.number > self.extended {
             (self.extended, self.ttl) = (update.number, update.ttl);
             self.outlasts_renewal = self.renewal_ends_before(update.sent_at + update.ttl);

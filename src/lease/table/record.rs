@@ -110,7 +110,7 @@ pub struct Entry {
     /// Alive as long as the thread that has the lock object. Dangling if there is no such object.
     pub handle: Weak<()>,
     /// The renewal settings. They are kept when renewal stops.
-    renewal: Option<Renewal>,
+    renewal: Option<Box<Renewal>>,
 }
 
 impl Entry {
@@ -134,9 +134,9 @@ impl Entry {
             is_unreferenced: false,
             granted,
             handle: Weak::new(),
-            renewal,
+            renewal: renewal.map(Box::new),
         };
-        entry.check_stall(BootInstant::now());
+        entry.check_stall(BootInstant::now);
         entry
     }
 
@@ -153,7 +153,7 @@ impl Entry {
     /// Whether this is a scoped lock of `holder`.
     pub fn is_scoped_to(&self, holder: &Arc<()>) -> bool {
         let matches = |one: &Renewal| one.is_scoped && one.holder.as_ptr() == Arc::as_ptr(holder);
-        self.renewal.as_ref().is_some_and(matches)
+        self.renewal.as_deref().is_some_and(matches)
     }
 
     /// Holds renewal back until the lock is [delivered](Self::deliver) to `receiver`, so that a hung
@@ -168,19 +168,20 @@ impl Entry {
     /// `now`.
     pub fn deliver(&mut self, renewal: Option<Renewal>, now: BootInstant) {
         self.lease.renew_until(renewal.as_ref().map(|renewal| renewal.until(now)));
-        self.renewal = renewal;
-        self.check_stall(now);
+        self.renewal = renewal.map(Box::new);
+        self.check_stall(|| now);
     }
 
     /// Brings the lease up to date: ends it if it has expired, and pauses or resumes its renewal.
     pub fn refresh(&mut self, now: BootInstant) {
         if self.lease.is_held(now) {
-            self.check_stall(now);
+            self.check_stall(|| now);
         }
     }
 
-    fn check_stall(&mut self, now: BootInstant) {
+    fn check_stall(&mut self, now: impl FnOnce() -> BootInstant) {
         if let Some(limit) = self.renewal.as_ref().and_then(|one| one.stall_limit.as_ref()) {
+            let now = now();
             let stalled_for = limit.event_loop.stalled_for(now);
             self.lease.stall_checked(StallCheck::new(limit.max_stall, stalled_for, now));
         }

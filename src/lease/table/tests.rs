@@ -131,3 +131,9 @@ async fn closing_renews_only_scoped_locks_and_releases_only_valid_ones() {
     assert_eq!(released, ids.clone().map(|id| ("key".into(), id)));
     assert_eq!(renewed(), [false, false]);
 }
+
+/// The allocator's next size class is 384 bytes, for each of up to 100,000 held locks.
+#[test]
+fn a_record_takes_at_most_320_bytes() {
+    assert!(size_of::<record::Entry>() <= 320, "{} bytes", size_of::<record::Entry>());
+}
