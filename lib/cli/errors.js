@@ -27,11 +27,11 @@ function withCliOptionNames(message) {
 }
 
 /**
- * Whether the error is an outage that has used up the retry budget. Another request would take as
- * long to fail.
+ * Whether Redis has replied that it is unavailable, for the whole retry budget. Another request
+ * would take as long to fail.
  */
-function isOutage(error) {
+function isServerUnavailable(error) {
   return ['CLUSTERDOWN', 'LOADING', 'MASTERDOWN'].includes(error.redisCode)
 }
 
-module.exports = { UsageError, explain, isOutage }
+module.exports = { UsageError, explain, isServerUnavailable }

@@ -17,7 +17,7 @@ const { number } = require('../arguments.js')
 const { Child } = require('../child.js')
 const { CONNECTION_OPTIONS, connect, waitForRemainingNodes } = require('../connection.js')
 const { duration, formatDuration } = require('../duration.js')
-const { UsageError, explain, isOutage } = require('../errors.js')
+const { UsageError, explain, isServerUnavailable } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { explainSpawnError, formatCommand } = require('../spawn-error.js')
 const { stderr } = require('../output.js')
@@ -194,7 +194,7 @@ async function wait({ locks, source }, resource, request, signal, report) {
   try {
     // Connect first, so that connecting does not count against --wait.
     const connected = preconnect(locks, source, resource).catch((error) => {
-      if (!error.redisCode || isOutage(error)) throw error
+      if (!error.redisCode || isServerUnavailable(error)) throw error
     })
     await Promise.race([connected, aborted(signal)])
     reportHolder(locks, resource, waiting.signal, report)

@@ -5,7 +5,7 @@
 const { randomUUID } = require('node:crypto')
 const { dispatch } = require('../../operations/dispatch.js')
 const { Describe } = require('../../operations/inspections.js')
-const { isOutage } = require('../errors.js')
+const { isServerUnavailable } = require('../errors.js')
 
 /** How many hand-offs are measured. */
 const HANDOFFS = 5
@@ -62,7 +62,7 @@ async function describe(manager) {
   } catch (error) {
     // A user that may lock need not be allowed to run INFO, and some proxies do not support it. Any
     // other problem surfaces with the first test lock.
-    if (error.code !== 'ERR_LOCK_REDIS' || isOutage(error)) throw error
+    if (error.code !== 'ERR_LOCK_REDIS' || isServerUnavailable(error)) throw error
     return [{ refusal: error.message }]
   }
 }
