@@ -9,6 +9,7 @@ const { closed, describeLock, isOutage } = require('../errors.js')
 const { describeValue } = require('../format/redact.js')
 const { contextBoundController, onAbort, reasonOf } = require('../operations/abort.js')
 const { clearInterval, performance, setInterval, sleep } = require('../runtime/clock.js')
+const { CampaignBackoff } = require('./backoff.js')
 const { argumentFor } = require('./lock.js')
 const { assertFunction, optionsObject, ownerOf, resourceOf } = require('./options.js')
 const { execute } = require('./request.js')
@@ -26,9 +27,6 @@ const { execute } = require('./request.js')
  */
 
 const OPTIONS = ['signal', 'owner', 'ttl', 'retryDelay', 'maxHold', 'maxStall']
-
-/** The backoff between two campaigns, in milliseconds. */
-const [MIN_BACKOFF, MAX_BACKOFF] = [100, 5000]
 
 /**
  * `locks.lead`: calls the callback each time this process becomes the leader.
@@ -82,7 +80,7 @@ async function lead(manager, args) {
  * @param {(lock: unknown) => unknown} callback
  */
 async function campaign(manager, request, stop, callback) {
-  let backoff = MIN_BACKOFF
+  const backoff = new CampaignBackoff()
   let isFailing = false
   while (!stop.aborted) {
     const startedAt = performance.now()
@@ -105,10 +103,8 @@ async function campaign(manager, request, stop, callback) {
     if (ended?.isFinal && ended.isRejected) throw ended.value
     if (ended?.isFinal) return ended.value
 
-    if (ended && performance.now() - startedAt > MAX_BACKOFF) backoff = MIN_BACKOFF
-    const delay = (backoff * (1 + Math.random())) / 2
+    const delay = backoff.next(ended ? performance.now() - startedAt : 0)
     await sleep(delay, undefined, { signal: stop }).catch(() => {})
-    backoff = Math.min(2 * backoff, MAX_BACKOFF)
   }
   return undefined
 }
