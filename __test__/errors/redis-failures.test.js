@@ -4,7 +4,7 @@
 // recovery.
 
 const assert = require('node:assert/strict')
-const { once } = require('node:events')
+const { on, once } = require('node:events')
 const { describe, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
@@ -304,8 +304,6 @@ test('replies that arrive while the process is stopped do not time out', async (
         const names = Array.from({ length: 40 }, (_, number) => `${name}:${number}`)
         return Promise.all(names.map((name) => locks.acquire(name, { maxRetries: 0 })))
       }
-      // Subscribe now, or a reply to the subscription could be mistaken for that of the batch.
-      await locks.info()
       await Promise.all((await acquireAll('before')).map((lock) => lock.release()))
       send('ready')
       await waitFor('go')
@@ -316,7 +314,8 @@ test('replies that arrive while the process is stopped do not time out', async (
   let arrive
   proxy.delay.reply = new Promise((resolve) => (arrive = resolve))
   child.send('go')
-  await once(proxy, 'reply')
+  // The calls are sent in several commands.
+  for await (const [chunk] of on(proxy, 'request')) if (chunk.includes('lock:then:39')) break
 
   await child.kill('SIGSTOP')
   arrive()

@@ -6,11 +6,12 @@ mod outages;
 use std::future::pending;
 use std::io::ErrorKind;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{advance, pause, resume, sleep, timeout};
 
 use super::*;
 use crate::backend::redis::command::operation::Action;
@@ -197,9 +198,33 @@ async fn a_subscriber_count_for_an_earlier_subscription_suggests_no_failover() {
 async fn a_subscription_detects_a_silent_server_within_seconds() {
     let (listener, connector) = listen().await;
     let (mut messages, _server) = subscribe(&connector, &listener).await;
-    tokio::time::pause();
+    pause();
 
     assert_eq!(timeout(Duration::from_secs(10), messages.recv()).await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_reply_that_arrives_while_the_process_is_stopped_does_not_time_out() {
+    let (listener, connector) = listen().await;
+    let connection = Arc::new(Connection::new(connector));
+    // The first operation is followed by `INFO`.
+    let (_, mut server) =
+        tokio::join!(connection.send(release("k")), accept(&listener, HANDSHAKE + 2));
+    sleep(2 * TIMEOUT_CHECK_INTERVAL).await;
+
+    let reply = connection.send(release("k"));
+    let sender = connection.clone();
+    // This task runs directly after the connection's task, before the runtime polls for I/O.
+    let stop = tokio::spawn(async move {
+        server.write_all(b":1\r\n").now_or_never().unwrap().unwrap();
+        pause();
+        advance(LIMIT).now_or_never();
+        resume();
+        (server, sender.send(release("wakes the connection's task")))
+    });
+
+    assert_eq!(reply.await, Ok(Value::Int(1)));
+    drop(stop);
 }
 
 #[tokio::test]

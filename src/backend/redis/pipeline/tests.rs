@@ -237,18 +237,31 @@ async fn a_silent_connection_fails_after_a_successful_probe_unless_bytes_arrive(
     advance(MIN_SILENCE / 2).await;
     assert!(!fixture.pipeline.is_silent());
     advance(MIN_SILENCE / 2).await;
-    assert!(fixture.pipeline.is_silent() && fixture.pipeline.check_timeout().is_ok());
+    assert!(
+        fixture.pipeline.is_silent() && fixture.pipeline.check_timeout(BootInstant::now()).is_ok()
+    );
 
     fixture.pipeline.probe_succeeded();
-    assert!(fixture.pipeline.check_timeout().is_err());
+    // A server that resumes after a stall may reply to the probe first.
+    assert!(
+        !fixture.pipeline.needs_probe()
+            && fixture.pipeline.check_timeout(BootInstant::now()).is_ok()
+    );
+    advance(PROBE_GRACE).await;
+    assert!(fixture.pipeline.check_timeout(BootInstant::now()).is_err());
 
     // Part of a reply is a sign of life.
     fixture.reply("*1\r").unwrap();
-    assert!(!fixture.pipeline.is_silent() && fixture.pipeline.check_timeout().is_ok());
+    assert!(
+        !fixture.pipeline.is_silent() && fixture.pipeline.check_timeout(BootInstant::now()).is_ok()
+    );
     fixture.pipeline.probe_succeeded();
-    assert!(fixture.pipeline.check_timeout().is_ok());
+    assert!(fixture.pipeline.check_timeout(BootInstant::now()).is_ok());
     advance(LIMIT - MIN_SILENCE).await;
-    assert_eq!(fixture.pipeline.check_timeout().unwrap_err().code, Some("ETIMEDOUT"));
+    assert_eq!(
+        fixture.pipeline.check_timeout(BootInstant::now()).unwrap_err().code,
+        Some("ETIMEDOUT")
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -295,7 +308,7 @@ async fn wait_holds_back_the_grant_and_new_operations_and_extends_the_timeouts()
     advance(MIN_SILENCE).await;
     assert!(fixture.pipeline.is_silent());
     advance(LIMIT - MIN_SILENCE - TWO_REPLICAS.timeout).await;
-    assert!(fixture.pipeline.check_timeout().is_ok());
+    assert!(fixture.pipeline.check_timeout(BootInstant::now()).is_ok());
     advance(TWO_REPLICAS.timeout).await;
-    assert!(fixture.pipeline.check_timeout().is_err());
+    assert!(fixture.pipeline.check_timeout(BootInstant::now()).is_err());
 }
