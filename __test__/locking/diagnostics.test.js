@@ -357,6 +357,7 @@ test('managers that share a connection are counted separately', async () => {
 test('wait and hold times are counted in the matching histogram bucket', async () => {
   const lock = await locks.acquire('a')
   const waiting = locks.acquire('a')
+  await eventually(async () => (await locks.query()).pending.length === 1, 'the call is queued')
   await sleep(60)
   await lock.release()
   await (await waiting).release()
