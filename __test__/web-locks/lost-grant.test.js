@@ -91,6 +91,16 @@ test('a request that is stolen in the tick in which it was made rejects', async 
   await Promise.all([first, locks.request('stolen', { steal: true }, () => {})])
 })
 
+test('a steal of another lock does not keep a revoked grant from being acquired again', async (t) => {
+  const { locks, keyPrefix } = twoManagers(t, redis)
+  const tokens = onGrant(t, 1, () => inOtherProcess(keyPrefix, "locks.forceRelease('a')"))
+
+  const request = locks.request('a', stateOf)
+  const seen = await locks.request('b', { steal: true }, () => request)
+
+  assert.deepEqual(seen, { state: 'held', fencingToken: tokens[1] })
+})
+
 test('a key that outlives its lease is released once the callback has settled', async (t) => {
   const { locks, other, keyPrefix } = twoManagers(t, redis)
   const { lock, open, done } = await hold(locks, 'a', { ttl: 1000, maxStall: 1 })

@@ -33,8 +33,12 @@ const PROMPT_START = 1
 /** How often a request acquires its locks again if they are lost before its callback starts. */
 const MAX_REACQUIRES = 3
 
-/** When this thread last made a request with `steal`. */
-let lastStealAt = -Infinity
+/**
+ * The unfinished requests of this thread that have `steal`.
+ *
+ * @type {Set<ActiveRequest>}
+ */
+const steals = new Set()
 
 /** A request that is waiting for its locks or holding them. */
 class ActiveRequest {
@@ -68,7 +72,7 @@ class ActiveRequest {
     this.mayWaitForItself =
       !request.ifAvailable && request.term === undefined && request.options.adopt === undefined
     this.call = this.#newCall(request.options)
-    if (request.options.lockMode === STEAL) lastStealAt = this.startedAt
+    if (request.options.lockMode === STEAL) steals.add(this)
   }
 
   /** @param {Request['options']} options */
@@ -130,13 +134,21 @@ class ActiveRequest {
     this.call.rollBack(this.call.value)
     const timeout = options.timeout && options.timeout - (performance.now() - this.startedAt)
     // The Web Locks API rejects a request whose lock a later request steals, even in the same tick.
-    const mayBeStolen = ended.isRevoked && lastStealAt >= this.startedAt
+    const mayBeStolen = ended.isRevoked && this.#hasLaterSteal(ended.lock)
     const isExhausted = timeout < 0 || ++this.#reacquires > MAX_REACQUIRES
     const revokes = options.lockMode === STEAL || options.adopt !== undefined
     const isFinal = revokes || mayBeStolen || isExhausted
     // A candidate for leadership never gives up.
     if (isFinal && term === undefined) throw lost(this.manager, name, ended)
     this.call = this.#newCall({ ...options, timeout })
+  }
+
+  /** @param {Lock} lock */
+  #hasLaterSteal(lock) {
+    const { name } = Lock.locationOf(lock)
+    return [...steals].some(
+      (steal) => steal.call.name === name && steal.startedAt >= this.startedAt,
+    )
   }
 
   /** Takes over the granted locks. */
@@ -153,6 +165,7 @@ class ActiveRequest {
     const { manager } = this
     if (!manager.requests.has(this)) return
     if (this.monitors !== undefined) this.call.locker.release()
+    if (steals.size > 0) steals.delete(this)
     manager.requests.delete(this)
     manager.detach()
   }
