@@ -165,6 +165,72 @@ test('a release waits for the commands of a Cluster client', async (t) => {
   }
 })
 
+test('a release waits for a write that ioredis resends after a reconnect', async (t) => {
+  const { client, locks } = await setUp(t)
+  const lock = await locks.acquire('a')
+  slowWrite(client)
+  client.stream.destroy()
+  await once(client, 'connect')
+  client.stream.pause()
+
+  const released = lock.release()
+
+  await assertStillHeld(client)
+  client.stream.resume()
+  assert.equal(await released, true)
+  assert.equal(await redis.command('GET', 'x'), 'new')
+})
+
+test('on a Cluster', async (t) => {
+  const cluster = await startCluster(t, { args: ['--cluster-require-full-coverage', 'no'] })
+  const node = await cluster.ownerOf('x')
+  const [near, far] = await cluster.namesOn([node, cluster.primaries.find((one) => one !== node)])
+  const open = async (t, name, settings) => {
+    const client = new (require(name).Cluster)(cluster.source.cluster, settings)
+    t.after(() => client.disconnect())
+    await client.del('x')
+    const connection = client.nodes().find(({ options }) => options.port === node.port)
+    return { client, connection, locks: distLock(client, { ...OPTIONS }) }
+  }
+
+  for (const { name } of ioKinds) {
+    await t.test(`${name}: only the node that owns the lock gets the full wait`, async (t) => {
+      const { client, connection, locks } = await open(t, name)
+      const [first, second] = await Promise.all(
+        [1, 2].map(() => locks.acquire(near, { permits: 2 })),
+      )
+      const other = await locks.acquire(far)
+      const resume = stall(connection)
+      client.set('x', 'new')
+      const releases = [first.release()]
+
+      assert.equal(await other.release(), true)
+
+      assert.notEqual(
+        toSource(client).pendingReplies(OPTIONS.connectTimeout, second.key),
+        undefined,
+      )
+      releases.push(second.release())
+      await roundTrips(locks)
+      assert.deepEqual([first.state, second.state], ['held', 'held'])
+      resume()
+      assert.deepEqual(await Promise.all(releases), [true, true])
+    })
+  }
+
+  await t.test('a release waits for a write that the client retries', async (t) => {
+    const { client, connection, locks } = await open(t, 'ioredis-5', { retryDelayOnTryAgain: 200 })
+    const lock = await locks.acquire(far)
+    const failOnce = `if redis.call('INCR', KEYS[1]) == 1 then return { err = 'TRYAGAIN later' } end`
+    client.eval(failOnce, 1, 'x')
+    await connection.ping()
+
+    await lock.release()
+
+    assert.equal(await node.command('GET', 'x'), '2')
+  })
+})
+
 test('a release waits for the commands of any client of a quorum', async (t) => {
   const { client } = await setUp(t)
   const source = ['memory:one', client, 'memory:two']
@@ -258,12 +324,50 @@ test('a release gives up on a command behind a blocking one', async (t) => {
   assert.equal(await lock.release(), true)
 })
 
-test('a command that was given up on does not delay the next release', async (t) => {
-  const { client } = await setUp(t)
-  slowWrite(client)
-  await toSource(client).pendingReplies(1)
+for (const kind of kinds) {
+  test(`${kind.name}: after a wait has run out, the connection is skipped until it replies`, async (t) => {
+    const { client } = await setUp(t, { kind })
+    const source = toSource(client)
+    const resume = slowWrite(client)
+    await source.pendingReplies(1)
+    const written = kind.command(client, 'SET', 'y', 'new')
 
-  assert.equal(toSource(client).pendingReplies(1), undefined)
+    assert.equal(source.pendingReplies(1), undefined)
+
+    resume()
+    await written
+    client.set('z', 'new', () => {})
+    assert.notEqual(source.pendingReplies(1), undefined)
+  })
+}
+
+test('the clean-up after a loss does not hold up close', async (t) => {
+  const { client, locks } = await setUp(t)
+  const request = locks.request('a', ({ signal }) => {
+    slowWrite(client)
+    return Promise.all([once(signal, 'abort'), distLock(redis.url).forceRelease('a')])
+  })
+  await assert.rejects(request, { name: 'AbortError' })
+
+  assert.equal(await locks.close({ drain: true }), undefined)
+})
+
+test('a command that times out in the client causes no scan of its queue', async (t) => {
+  const { client } = await setUp(t)
+  stall(client)
+  const count = 200
+  // Each one times out in a later turn of the event loop.
+  const reads = Array.from({ length: count }, (_, number) => {
+    client.options.commandTimeout = 2 * (number + 1)
+    return assert.rejects(client.get('x'), /timed out/)
+  })
+  toSource(client).pendingReplies(OPTIONS.connectTimeout)
+  let examined = 0
+  client.commandQueue.get = (index) => (examined++, client.commandQueue.peekAt(index))
+
+  await Promise.all(reads)
+
+  assert.ok(examined < 20 * count, `${examined / count} scans`)
 })
 
 test("an extension waits for its own lock's release, but not for another holder's", async (t) => {

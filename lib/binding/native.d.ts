@@ -60,6 +60,9 @@ export interface ConnectionSettings {
   replicaTimeout: number
 }
 
+/** The Cluster hash slot of a key. */
+function keySlot(key: string): number
+
 /** The leases of a multi-lock; see [`Ranking`]. */
 export declare class LeaseRanking {
   /** The indexes of the locks that determine the state and the remaining validity of all. */

@@ -4,6 +4,7 @@
 
 const { isDeepStrictEqual } = require('node:util')
 const { Redacted } = require('../format/redact.js')
+const { SHORT_WAIT } = require('./clients/connection-backlog.js')
 const { shallowEqual } = require('./objects.js')
 
 /**
@@ -80,10 +81,17 @@ class QuorumSource {
     return open.length <= this.#nodes.length / 2
   }
 
-  /** Waits for all clients, because the application may have written through any of them. */
+  /**
+   * Waits for all clients, because the application may have written through any of them, but only
+   * briefly, because no lock depends on a single server.
+   */
   pendingReplies(limit) {
-    const waits = this.#nodes.map((node) => node.pendingReplies(limit))
+    const waits = this.#nodes.map((node) => node.pendingReplies(Math.min(limit, SHORT_WAIT)))
     return waits.some(Boolean) ? Promise.all(waits) : undefined
+  }
+
+  onConnect(listener) {
+    for (const node of this.#nodes) node.onConnect(listener)
   }
 
   onEnd(listener) {

@@ -108,6 +108,8 @@ class FixedSource {
     return undefined
   }
 
+  onConnect() {}
+
   onEnd() {}
 }
 
@@ -184,10 +186,16 @@ class ClientSource {
    * executes them after `quit`.
    *
    * @param {number} limit   the maximum wait, in milliseconds
-   * @returns {Promise<void> | undefined}
+   * @param {string} [key]   of the lock, which selects the Cluster node that gets the full wait
+   * @returns {Promise<unknown> | undefined}
    */
-  pendingReplies(limit) {
-    return this.#backlog?.wait(limit)
+  pendingReplies(limit, key) {
+    return this.#backlog?.wait(limit, key)
+  }
+
+  /** Calls `listener` when the client connects. A Cluster client of redis emits no 'ready'. */
+  onConnect(listener) {
+    for (const event of ['connect', 'ready']) this.#client.on(event, listener)
   }
 
   /** Calls `listener` when the client may have been closed; check with `closed()`. */

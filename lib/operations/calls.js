@@ -99,6 +99,11 @@ class Call {
     return false
   }
 
+  /** The longest that the call waits for those commands, in milliseconds. */
+  get maxClientWait() {
+    return this.locker.options.connectTimeout
+  }
+
   /** @returns {string[]} the keys in Redis whose delayed releases the call must not overtake */
   get orderedKeys() {
     if (!Array.isArray(this.key)) return [this.name]
@@ -441,6 +446,10 @@ class RollbackRelease extends Release {
  * neither delays nor fails a shutdown. Publishes nothing, because the loss has been published.
  */
 class CleanupRelease extends Release {
+  get maxClientWait() {
+    return CLEANUP_TIMEOUT
+  }
+
   submit(number) {
     super.submit(number)
     const timer = setTimeout(() => engine.cancel(this), CLEANUP_TIMEOUT)

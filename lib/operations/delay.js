@@ -30,7 +30,7 @@ const latestReleases = new Map()
 function submitInOrder(call) {
   const { source } = call.manager
   const replies = call.followsClient
-    ? source.pendingReplies(call.locker.options.connectTimeout)
+    ? source.pendingReplies(call.maxClientWait, call.name)
     : undefined
   if (replies === undefined && latestReleases.size === 0) return call.submit(call.number)
 

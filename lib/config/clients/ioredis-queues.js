@@ -3,14 +3,16 @@
 
 // The command queues of ioredis and iovalkey, for `backlog.js`.
 
+const { keySlot } = require('../../binding/native.js')
+
 /** @typedef {import('./backlog.js').Queues} Queues */
 
-/** The `resolve` functions that report to a backlog. A retried pipeline gives its commands new ones. */
-const observers = new WeakSet()
+/** The backlog to which a `resolve` function reports. A retried pipeline gives its commands new ones. */
+const observers = new WeakMap()
 
 /** @type {Queues} */
 const serverQueues = {
-  byConnection: (client) => (willNotReply(client) ? [] : [queuesOf(client)]),
+  connections: (client) => (willNotReply(client) ? [] : [connectionOf(client)]),
   // Pipelines hold bare commands.
   commandOf: (item) => item.command ?? item,
   nameOf: (command) => command.name,
@@ -18,16 +20,16 @@ const serverQueues = {
   // Attaching a handler to the command's promise would suppress an unhandled rejection.
   observeCommand(command, backlog) {
     const { resolve, reject } = command
-    if (observers.has(resolve)) return
+    if (observers.get(resolve) === backlog) return
     command.resolve = (/** @type {unknown} */ reply) => {
       backlog.settle(command)
       return resolve.call(command, reply)
     }
-    observers.add(command.resolve)
-    // A command that timed out may still be executed, and a redirected one is sent again.
-    command.reject = (/** @type {unknown} */ error) => {
+    observers.set(command.resolve, backlog)
+    command.reject = (/** @type {Error | undefined} */ error) => {
       const result = reject.call(command, error)
-      backlog.sweepSoon()
+      // After `commandTimeout`, a command stays queued and may still be executed.
+      if (error?.message !== 'Command timed out') backlog.fail(command)
       return result
     }
   },
@@ -37,28 +39,38 @@ const serverQueues = {
 const clusterQueues = {
   ...serverQueues,
 
-  byConnection(cluster) {
+  connections(cluster) {
     const connections = new Map()
     for (const node of cluster.nodes()) {
-      const { host, port } = node.options
-      if (!willNotReply(node)) connections.set(`${host}:${port}`, queuesOf(node))
+      const address = `${node.options.host}:${node.options.port}`
+      if (!willNotReply(node)) connections.set(address, connectionOf(node, address))
     }
     if (willNotSend(cluster)) return [...connections.values()]
-    const unrouted = [cluster.offlineQueue]
     // The key of an auto-pipeline lists the addresses of a shard, starting with its primary.
     for (const [key, pipeline] of cluster._autoPipelines ?? []) {
       const [address] = key.split(/,|:read$|:write$/)
-      const queues = connections.get(address) ?? unrouted
-      queues.push(pipeline._queue)
+      if (!connections.has(address)) connections.set(address, { address, queues: [] })
+      connections.get(address).queues.push(pipeline._queue)
     }
-    return [...connections.values(), unrouted]
+    return [...connections.values()]
   },
 
-  // Closures hold the pipelines that wait for the slot map, and the commands that wait for a retry.
-  hidesCommands: (cluster) =>
+  addressOf: (cluster, key) => cluster.slots[keySlot(key)]?.[0],
+
+  hasUnrouted: (cluster) =>
     !willNotSend(cluster) &&
-    (cluster._readyDelayedCallbacks?.length > 0 ||
+    (cluster.offlineQueue.length > 0 ||
+      cluster._readyDelayedCallbacks?.length > 0 ||
       Object.values(cluster.delayQueue.queues).some((queue) => queue?.length > 0)),
+}
+
+/**
+ * @param {any} client   of one server
+ * @param {string} [address]
+ */
+function connectionOf(client, address) {
+  const socket = client.status === 'ready' ? client.stream : undefined
+  return { address, queues: queuesOf(client), socket }
 }
 
 /** @param {any} client   of one server */

@@ -8,8 +8,11 @@ const { commandAt, toArray } = require('./pending.js')
 
 /** @type {import('./backlog.js').Queues} */
 const queues = {
-  byConnection: (client, state) =>
-    willNotReply(client, state) ? [] : [[client.command_queue, client.offline_queue]],
+  connections(client, state) {
+    if (willNotReply(client, state)) return []
+    const socket = client.ready ? client.stream : undefined
+    return [{ queues: [client.command_queue, client.offline_queue], socket }]
+  },
   commandOf: (command) => command,
   nameOf: ({ command }) => command,
 
