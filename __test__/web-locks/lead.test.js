@@ -271,15 +271,35 @@ describe('lead', { concurrency: 4 }, () => {
     const standby = campaign(t, locks)
     await waits(other)
 
-    await client.close()
+    client.destroy()
 
-    await eventually(() => lock.signal.aborted, 'the abort')
+    assert.equal(lock.signal.aborted, true)
     assert.deepEqual([lock.signal.reason.code, lock.state], ['ERR_LOCK_CLOSED', 'held'])
     assert.equal(await standby.done, undefined)
     open('ignored')
     assert.equal(await leader.done, undefined)
     assert.ok(await other.acquire('a', { timeout: 10_000 }))
     await assert.rejects(locks.lead('a', never), { code: 'ERR_LOCK_CLOSED' })
+  })
+
+  test('a reconnected client causes a warning for each campaign that is not resumed', async (t) => {
+    const client = await createClient({ url: redis.url }).connect()
+    const locks = managerFor(t, client)
+    t.after(() => client.destroy())
+    const all = ['resumed', 'stopped', 'forgotten'].map((name) => campaign(t, locks, {}, name))
+    const terms = await Promise.all(all.map(({ term }) => term(1)))
+    await client.close()
+    for (const { lock, open } of terms) open(lock.signal.reason)
+    await Promise.all(all.map(({ done }) => done))
+    all[1].stop()
+
+    await client.connect()
+    campaign(t, locks, {}, 'resumed')
+
+    const ended = () => warnings.filter(({ code }) => code === 'DIST_LOCK_CAMPAIGN_ENDED')
+    await eventually(() => ended().length > 0, 'the warning')
+    assert.equal(ended().length, 1)
+    assert.match(ended()[0].message, /'forgotten'/)
   })
 
   for (const settle of ['open', 'reject']) {

@@ -13,6 +13,7 @@ const { contextBoundController, onAbort, reasonOf } = require('../operations/abo
 const { clearInterval, performance, setInterval, sleep } = require('../runtime/clock.js')
 const { CampaignBackoff } = require('./backoff.js')
 const { isCancellation } = require('./cancellation.js')
+const { campaignEnded, campaignStarted } = require('./ended-campaigns.js')
 const { argumentFor } = require('./lock.js')
 const { assertFunction, optionsObject, ownerOf, resourceOf } = require('./options.js')
 const { execute } = require('./request.js')
@@ -62,12 +63,16 @@ async function lead(manager, args) {
   }
   if (signal?.aborted || manager.isClosing) return undefined
   manager.assertOpen(name)
+  campaignStarted({ manager, name })
 
   const unsubscribe = signal && onAbort(signal, () => stop.abort(reasonOf(signal)))
   const onClose = () => stop.abort(closed(name, 'the manager'))
   manager.closeListeners.add(onClose)
   const stopSignal = () => {
-    if (manager.source.closed()) stop.abort(closed(name))
+    if (!stop.signal.aborted && manager.source.closed()) {
+      campaignEnded({ manager, name, signal })
+      stop.abort(closed(name))
+    }
     return stop.signal
   }
   // A leader may only be waiting for its signal, which does not keep the process alive.
@@ -134,7 +139,10 @@ async function serve(request, monitor, stopSignal, callback) {
     if (source.aborted) controller.abort(source.reason)
     return onAbort(source, () => controller.abort(source.reason))
   })
-  request.term.signal = controller.signal
+  request.term.signal = () => {
+    if (!controller.signal.aborted) stopSignal()
+    return controller.signal
+  }
   try {
     const value = await callback(argumentFor(request, [monitor], [request.term]))
     monitor.refresh()

@@ -60,7 +60,7 @@ class WebLock {
   get signal() {
     // Reading it checks for a loss, which also aborts the term.
     const { signal } = this.#monitor
-    return this.#term?.signal ?? signal
+    return this.#term?.signal?.() ?? signal
   }
 
   /** @param {number} milliseconds */

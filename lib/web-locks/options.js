@@ -31,7 +31,8 @@ const { encode } = require('./name.js')
 
 /**
  * @typedef {object} Term   one period of leadership
- * @property {AbortSignal} [signal]   set when the term begins, and aborted when it ends
+ * @property {() => AbortSignal} [signal]   set when the term begins. Checks for a closed client, and
+ *   returns the signal that aborts when the term ends
  */
 
 /** What values become that were most likely not meant as a name. */
