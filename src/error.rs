@@ -48,8 +48,8 @@ pub enum Error {
         message: String,
     },
 
-    /// Redis rejected credentials from a provider function, which may return new ones for the next
-    /// connection.
+    /// Redis rejected credentials, but a provider function or a client may have new ones for the
+    /// next connection.
     #[error("{code} {message}{}", remedy(code))]
     Credentials {
         /// The first word of the reply: `WRONGPASS`, or `ERR` before Redis 6.

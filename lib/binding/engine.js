@@ -11,7 +11,7 @@ const debugLog = require('../diagnostics/debug-log.js')
 const warnings = require('../diagnostics/warnings.js')
 const { SubmissionQueue } = require('./submission-queue.js')
 const { COMPLETION_FIELDS: FIELDS, ENDS, OUTCOMES, STATES } = require('./protocol.js')
-const { callProvider, providerId } = require('./providers.js')
+const { callProvider, passwordProviderId, providerId } = require('./providers.js')
 
 /** @typedef {import('../operations/calls.js').Call} Call */
 /** @typedef {import('../operations/calls.js').Acquire} Acquire */
@@ -307,14 +307,20 @@ function open(settings, options) {
  * @param {Record<string, number>} options
  * @returns {import('./native.js').ConnectionSettings}
  */
-function forNative({ nodes, credentials, tls, sentinels, ...plain }, options) {
+function forNative(settings, options) {
+  const { nodes, credentials, tls, sentinels, ...plain } = settings
   return {
     ...plain,
     ...options,
     nodes: nodes?.map((/** @type {any} */ node) => forNative(node, options)),
     provider: credentials && providerId(credentials),
+    passwordProvider: passwordProviderId(settings),
     tls: tlsForNative(tls),
-    sentinels: sentinels && { ...sentinels, tls: tlsForNative(sentinels.tls) },
+    sentinels: sentinels && {
+      ...sentinels,
+      passwordProvider: passwordProviderId(sentinels),
+      tls: tlsForNative(sentinels.tls),
+    },
   }
 }
 

@@ -42,6 +42,8 @@ export interface ConnectionSettings {
   username?: string
   /** The password. */
   password?: string
+  /** The number of a provider that is called for the client's password if `password` is refused. */
+  passwordProvider?: number
   /** The number of a provider that is called for credentials before each connection. */
   provider?: number
   /** The TLS options. */
@@ -189,6 +191,8 @@ export interface SentinelSettings {
   username?: string
   /** The password on the Sentinels. */
   password?: string
+  /** The number of a provider that is called for the client's password if `password` is refused. */
+  passwordProvider?: number
   /** The TLS options for the Sentinels. */
   tls?: TlsOptions
   /** Maps each announced `host:port` to a reachable address. */

@@ -24,6 +24,19 @@ function providerId(provider) {
   return number
 }
 
+const passwordProviders = new WeakMap()
+
+/** Sets the credentials provider that Rust calls if the password in `settings` is refused. */
+function setPasswordProvider(settings, provider) {
+  passwordProviders.set(settings, provider)
+}
+
+/** Undefined unless the password in `settings` was read from a client. */
+function passwordProviderId(settings) {
+  const provider = passwordProviders.get(settings)
+  return provider && providerId(provider)
+}
+
 /**
  * Handles a provider request from Rust: verifies `certificates` if given, and otherwise gets
  * credentials.
@@ -64,4 +77,4 @@ function verifyCertificates(native, request, number, host, certificates) {
   native.reply(request, undefined, undefined, rejection)
 }
 
-module.exports = { callProvider, providerId }
+module.exports = { callProvider, passwordProviderId, providerId, setPasswordProvider }

@@ -19,6 +19,7 @@ const { Backlog } = require('./clients/backlog.js')
 const { EXPECTED, recognise, underlying } = require('./source-kinds.js')
 const { quorumOf } = require('./quorum.js')
 const { shallowEqual } = require('./objects.js')
+const { followPasswords } = require('./refreshed-password.js')
 const { connectionSettings } = require('./settings.js')
 const { currentOptions } = require('./tls.js')
 
@@ -155,6 +156,7 @@ class ClientSource {
     if (!shallowEqual(this.#read, read)) {
       this.#settings = connectionSettings(read)
       this.#read = read
+      followPasswords(this.#settings, this)
     }
     return this.#settings
   }

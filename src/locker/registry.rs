@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use super::Locker;
+use crate::backend::redis::settings::Credentials;
 use crate::backend::{AnyBackend, Settings, SharedStr};
 use crate::diagnostics;
 use crate::error::Result;
@@ -31,10 +32,17 @@ static LOCKERS: LazyLock<Mutex<HashMap<Settings, Registration>>> = LazyLock::new
 /// invalid.
 pub fn locker(settings: Settings) -> Result<Arc<Locker<AnyBackend>>> {
     let mut lockers = lock(&LOCKERS);
-    let last = lockers.get(&settings);
-    if let Some(locker) = last.and_then(|last| last.locker.upgrade()) {
+    if let Some((shared, last)) = lockers.get_key_value(&settings)
+        && let Some(locker) = last.locker.upgrade()
+    {
+        for pair in credentials(shared).into_iter().zip(credentials(&settings)) {
+            if let (Credentials::Fixed(shared), Credentials::Fixed(added)) = pair {
+                shared.take_clients(added);
+            }
+        }
         return Ok(locker);
     }
+    let last = lockers.get(&settings);
     let process = last.map_or_else(id::process, |last| last.process.clone());
     let leases = last.and_then(|last| last.leases.upgrade()).unwrap_or_default();
     let callers = last.map(|last| last.callers.clone()).unwrap_or_default();
@@ -53,8 +61,20 @@ pub fn locker(settings: Settings) -> Result<Arc<Locker<AnyBackend>>> {
     let locker = Arc::new(locker);
     lockers.retain(|_, last| last.leases.strong_count() > 0);
     let (last, leases) = (Arc::downgrade(&locker), Arc::downgrade(&leases));
+    // `insert` would keep the old key, whose logins the new locker does not share.
+    lockers.remove(&settings);
     lockers.insert(settings, Registration { locker: last, leases, process, callers });
     Ok(locker)
+}
+
+/// All credentials in `settings`, in the same order for equal settings.
+fn credentials(settings: &Settings) -> Vec<&Credentials> {
+    match settings {
+        Settings::Memory(_) => Vec::new(),
+        Settings::Redis(server) => server.all_credentials(),
+        Settings::Cluster(cluster) => cluster.node.all_credentials(),
+        Settings::Quorum(quorum) => quorum.nodes.iter().flat_map(credentials).collect(),
+    }
 }
 
 /// All lockers of the process.

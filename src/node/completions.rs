@@ -220,6 +220,10 @@ impl CompletionQueue {
     ) -> oneshot::Receiver<Result<Option<Login>>> {
         let (sender, receiver) = oneshot::channel();
         let mut contents = lock(&self.contents);
+        if contents.closed {
+            // Dropping the sender fails the request, to which JavaScript would never reply.
+            return receiver;
+        }
         let request = contents.next_request;
         contents.next_request = request.wrapping_add(1);
         contents.provider_requests.insert(request, sender);

@@ -1,8 +1,6 @@
 //! Converts the connection settings from `lib/config/source.js` into those of the backends.
 
 use std::collections::{BTreeMap, HashMap};
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -13,13 +11,14 @@ use crate::backend::Settings;
 use crate::backend::quorum::Settings as Quorum;
 use crate::backend::redis::cluster::Settings as Cluster;
 use crate::backend::redis::handshake::credentials::{
-    Callback, Credentials, Login, PeerCertificate, Provider,
+    Callback, Credentials, Login, PeerCertificate, PendingLogin, Provider,
 };
+use crate::backend::redis::handshake::refresh::RefreshableLogin;
 use crate::backend::redis::settings::{
     Endpoint, Family, Replication, Sentinels, Settings as Redis, Target,
 };
 use crate::backend::redis::tls::{TlsSettings, Version};
-use crate::error::{Cause, Error, Result};
+use crate::error::{Cause, Error};
 
 /// How to connect; absent fields are not set.
 #[napi(object)]
@@ -46,6 +45,8 @@ pub struct ConnectionSettings {
     pub username: Option<String>,
     /// The password.
     pub password: Option<String>,
+    /// The number of a provider that is called for the client's password if `password` is refused.
+    pub password_provider: Option<u32>,
     /// The number of a provider that is called for credentials before each connection.
     pub provider: Option<u32>,
     /// The TLS options.
@@ -75,6 +76,8 @@ pub struct SentinelSettings {
     pub username: Option<String>,
     /// The password on the Sentinels.
     pub password: Option<String>,
+    /// The number of a provider that is called for the client's password if `password` is refused.
+    pub password_provider: Option<u32>,
     /// The TLS options for the Sentinels.
     pub tls: Option<TlsOptions>,
     /// Maps each announced `host:port` to a reachable address.
@@ -129,16 +132,15 @@ pub struct TlsOptions {
 }
 
 impl ConnectionSettings {
-    /// Converts these into the core's settings. Provider requests reach JavaScript through
-    /// `completions`.
-    pub fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<Settings> {
+    /// Converts these into the core's settings.
+    pub fn read(self, providers: &mut Providers) -> napi::Result<Settings> {
         if let Some(nodes) = self.nodes {
             let node_timeout = self.node_timeout.unwrap_or(0.0);
             let read = |member: ConnectionSettings| {
                 // `WAIT` must time out before the node does, or the node could not report its
                 // missing replicas.
                 let replica_timeout = member.replica_timeout.min(node_timeout / 2.0);
-                ConnectionSettings { replica_timeout, ..member }.read(completions)
+                ConnectionSettings { replica_timeout, ..member }.read(providers)
             };
             return Ok(Settings::Quorum(Quorum {
                 nodes: nodes.into_iter().map(read).collect::<napi::Result<_>>()?,
@@ -152,17 +154,14 @@ impl ConnectionSettings {
             }
             return Ok(Settings::Memory(name));
         }
-        let credentials = match (self.provider, self.password) {
-            (Some(provider), _) => Credentials::Dynamic(js_provider(completions, provider)),
-            (None, Some(password)) => {
-                Credentials::Fixed(Login { username: self.username, password })
-            }
-            (None, None) => Credentials::None,
+        let credentials = match self.provider {
+            Some(provider) => Credentials::Dynamic(providers.create(provider)),
+            None => providers.credentials(self.username, self.password, self.password_provider),
         };
         let (seeds, nat_map) = self.cluster.map(ClusterSettings::read).unwrap_or_default();
         let target = match (seeds.first(), self.sentinels, self.path, self.host, self.port) {
             (Some(seed), ..) => Target::Server(seed.clone()),
-            (_, Some(sentinels), ..) => Target::Primary(Box::new(sentinels.read(completions)?)),
+            (_, Some(sentinels), ..) => Target::Primary(Box::new(sentinels.read(providers)?)),
             (_, _, Some(path), ..) => Target::Server(Endpoint::Unix(path.into())),
             (_, _, None, Some(host), Some(port)) => {
                 Target::Server(Address { host, port, family: self.family }.read())
@@ -173,7 +172,7 @@ impl ConnectionSettings {
             target,
             database: self.db.unwrap_or(0),
             credentials,
-            tls: self.tls.map(|tls| tls.read(completions)).transpose()?,
+            tls: self.tls.map(|tls| tls.read(providers)).transpose()?,
             connect_timeout: milliseconds(self.connect_timeout),
             command_timeout: milliseconds(self.command_timeout),
             grace_period: milliseconds(self.failover_settle_time),
@@ -205,12 +204,16 @@ fn nat_map(map: Option<HashMap<String, Address>>) -> NatMap {
 }
 
 impl SentinelSettings {
-    fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<Sentinels> {
+    fn read(self, providers: &mut Providers) -> napi::Result<Sentinels> {
         Ok(Sentinels {
             endpoints: self.addresses.into_iter().map(Address::read).collect(),
             name: self.name,
-            login: self.password.map(|password| Login { username: self.username, password }),
-            tls: self.tls.map(|tls| tls.read(completions)).transpose()?,
+            credentials: providers.credentials(
+                self.username,
+                self.password,
+                self.password_provider,
+            ),
+            tls: self.tls.map(|tls| tls.read(providers)).transpose()?,
             nat_map: nat_map(self.nat_map),
         })
     }
@@ -227,7 +230,7 @@ fn milliseconds(number: f64) -> Duration {
 }
 
 impl TlsOptions {
-    fn read(self, completions: &Arc<CompletionQueue>) -> napi::Result<TlsSettings> {
+    fn read(self, providers: &Providers) -> napi::Result<TlsSettings> {
         Ok(TlsSettings {
             ca: self.ca.unwrap_or_default(),
             default_ca: self.default_ca.map(|number| number as usize),
@@ -238,7 +241,7 @@ impl TlsOptions {
             servername: self.servername,
             verify_identity: self
                 .verify_identity
-                .map(|verify_identity| js_provider(completions, verify_identity)),
+                .map(|verify_identity| providers.create(verify_identity)),
             accept_any: self.reject_unauthorized == Some(false),
             min_version: version(self.min_version)?,
             max_version: version(self.max_version)?,
@@ -269,15 +272,40 @@ struct JsProvider {
     provider: u32,
 }
 
-fn js_provider(completions: &Arc<CompletionQueue>, provider: u32) -> Provider {
-    Provider(Arc::new(JsProvider { completions: Arc::downgrade(completions), provider }))
+/// Creates the providers of one locker's settings.
+pub struct Providers {
+    completions: Weak<CompletionQueue>,
+    /// The providers of clients' passwords. Logins refer to them weakly, because a shared locker
+    /// can outlive any number of clients.
+    clients: Vec<Provider>,
+}
+
+impl Providers {
+    /// Provider requests reach JavaScript through `completions`.
+    pub fn new(completions: &Arc<CompletionQueue>) -> Self {
+        Providers { completions: Arc::downgrade(completions), clients: Vec::new() }
+    }
+
+    fn create(&self, provider: u32) -> Provider {
+        Provider(Arc::new(JsProvider { completions: self.completions.clone(), provider }))
+    }
+
+    fn credentials(
+        &mut self,
+        username: Option<String>,
+        password: Option<String>,
+        password_provider: Option<u32>,
+    ) -> Credentials {
+        let Some(password) = password else { return Credentials::None };
+        let client = password_provider.map(|provider| self.create(provider));
+        let login = RefreshableLogin::new(Login { username, password }, client.as_ref());
+        self.clients.extend(client);
+        Credentials::Fixed(login)
+    }
 }
 
 impl Callback for JsProvider {
-    fn call(
-        &self,
-        shown: Option<PeerCertificate>,
-    ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>> {
+    fn call(&self, shown: Option<PeerCertificate>) -> PendingLogin {
         let (completions, provider) = (self.completions.upgrade(), self.provider);
         Box::pin(async move {
             match completions {

@@ -210,7 +210,7 @@ async fn a_command_to_an_unresponsive_server_times_out() {
 fn user(server: &Server, rules: &[&str]) -> Redis {
     server.query::<()>(&[&["ACL", "SETUSER", "ada", "reset", "on", ">secret"], rules].concat());
     let login = Login { username: Some("ada".into()), password: "secret".into() };
-    let credentials = Credentials::Fixed(login);
+    let credentials = Credentials::Fixed(login.into());
     Redis::new(dist_lock::backend::redis::Settings { credentials, ..server.settings() }).unwrap()
 }
 

@@ -91,7 +91,7 @@ impl Server {
             "+@all",
         ]);
         let login = Login { username: Some("poller".into()), password: "pw".into() };
-        Settings { credentials: Credentials::Fixed(login), ..self.settings() }
+        Settings { credentials: Credentials::Fixed(login.into()), ..self.settings() }
     }
 
     /// Runs a command on a separate connection.

@@ -40,6 +40,14 @@ pub struct Replication {
 }
 
 impl Settings {
+    /// The credentials for the server, and for its sentinels if it has any.
+    pub fn all_credentials(&self) -> Vec<&Credentials> {
+        match &self.target {
+            Target::Server(_) => vec![&self.credentials],
+            Target::Primary(sentinels) => vec![&self.credentials, &sentinels.credentials],
+        }
+    }
+
     /// The timeout of one connection attempt. Several attempts fit into `connect_timeout`, because
     /// a different server may have to be found.
     pub(super) fn attempt_timeout(&self) -> Duration {
@@ -89,7 +97,7 @@ pub struct Sentinels {
     /// The primary's name in the Sentinel configuration.
     pub name: String,
     /// The credentials for the sentinels.
-    pub login: Option<Login>,
+    pub credentials: Credentials,
     /// The TLS settings for the sentinels, or `None` for plaintext.
     pub tls: Option<TlsSettings>,
     /// Maps a reported `host:port` to the address that is reachable from this process.

@@ -389,14 +389,14 @@ impl Connector {
     /// the total, because a credentials provider may never return.
     async fn attempt<T, F: Future<Output = Result<T>>>(
         &self,
-        open: impl FnOnce(Option<Login>) -> F,
+        open: impl Fn(Option<Login>) -> F,
     ) -> Result<T> {
         *lock(&self.progress) = Progress::Credentials;
-        let credentials = &self.settings.credentials;
-        let opened = timeout(self.settings.connect_timeout, async {
-            let login = credentials.login().await?;
+        let open = &open;
+        let opened = self.settings.credentials.connect(|login| async move {
             *lock(&self.progress) = Progress::Connection;
-            let mut opens = pin!(open(login));
+            // Boxed, because each enclosing future would otherwise copy it on the stack.
+            let mut opens = Box::pin(open(login));
             loop {
                 match timeout(self.settings.attempt_timeout(), &mut opens).await {
                     Ok(opened) => return opened,
@@ -405,8 +405,8 @@ impl Connector {
                 }
             }
         });
-        let opened = opened.await.unwrap_or_else(|_| Err(self.timeout_error()));
-        opened.map_err(|error| credentials.map_auth_error(error))
+        let opened = timeout(self.settings.connect_timeout, opened).await;
+        opened.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 }
 
@@ -414,7 +414,7 @@ impl Connector {
 impl Connector {
     /// Opens a connection and subscribes to the channel of this process.
     pub async fn open_subscriber(&self) -> Result<(Subscriber, FailoverSignal)> {
-        let subscribe = async |login| {
+        let subscribe = |login| async move {
             let (client, failover, _) = self.query_as(login, None).await?;
             let mut subscriber = Subscriber::new(client, self.settings.command_timeout).await?;
             let channel = script::channel(&self.process);
@@ -461,7 +461,9 @@ impl Connector {
     /// Sends `command` on a dedicated connection and returns the reply. The command connection may
     /// be stuck, or its handshake may be rejected.
     pub async fn query(&self, command: Cmd) -> Result<Value> {
-        self.attempt(|login| self.query_as(login, Some(command))).await.map(|(_, _, reply)| reply)
+        self.attempt(|login| self.query_as(login, Some(command.clone())))
+            .await
+            .map(|(_, _, reply)| reply)
     }
 
     /// Whether the server replies on a new connection. Probes run one at a time, so that they do

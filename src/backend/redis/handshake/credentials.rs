@@ -7,6 +7,7 @@ use std::hash::{Hash, Hasher};
 use std::pin::Pin;
 use std::sync::Arc;
 
+use super::refresh::RefreshableLogin;
 use crate::error::{Error, Result, is_wrong_password};
 
 /// How to authenticate to a server.
@@ -14,34 +15,41 @@ use crate::error::{Error, Result, is_wrong_password};
 pub enum Credentials {
     /// No authentication.
     None,
-    /// The same credentials for every connection.
-    Fixed(Login),
+    /// The same credentials for every connection, until they are refused and a client has new ones.
+    Fixed(RefreshableLogin),
     /// Credentials that a provider returns before each connection.
     Dynamic(Provider),
 }
 
 impl Credentials {
-    /// The credentials for the next connection.
-    pub async fn login(&self) -> Result<Option<Login>> {
+    /// Opens a connection by running `open` with the current login. It may run again with a
+    /// refreshed password.
+    pub async fn connect<T, F: Future<Output = Result<T>>>(
+        &self,
+        open: impl Fn(Option<Login>) -> F,
+    ) -> Result<T> {
         match self {
-            Credentials::None => Ok(None),
-            Credentials::Fixed(login) => Ok(Some(login.clone())),
-            Credentials::Dynamic(provider) => provider.0.call(None).await,
+            Credentials::None => open(None).await,
+            Credentials::Fixed(login) => login.connect(|login| open(Some(login))).await,
+            Credentials::Dynamic(provider) => {
+                let login = provider.0.call(None).await?;
+                open(login).await.map_err(into_transient)
+            }
         }
     }
+}
 
-    /// Maps an authentication failure with dynamic credentials to [`Error::Credentials`]. That
-    /// error is transient, so the provider is called again: the credentials may just have been
-    /// rotated.
-    pub fn map_auth_error(&self, error: Error) -> Error {
-        match (self, error) {
-            (Credentials::Dynamic(_), Error::Redis { code, message })
-                if code == "NOAUTH" || is_wrong_password(&code, &message) =>
-            {
-                Error::Credentials { code, message }
-            }
-            (_, error) => error,
-        }
+/// Whether the server refused a login, and might accept another password.
+pub(super) fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Redis { code, message } if code == "NOAUTH" || is_wrong_password(code, message))
+}
+
+/// Maps a refused login to [`Error::Credentials`]. That error is transient, so the provider is
+/// called again: the credentials may just have been rotated.
+pub(super) fn into_transient(error: Error) -> Error {
+    match (is_refusal(&error), error) {
+        (true, Error::Redis { code, message }) => Error::Credentials { code, message },
+        (_, error) => error,
     }
 }
 
@@ -70,8 +78,9 @@ impl fmt::Debug for Login {
     }
 }
 
-/// An application callback that runs for each new connection: a credentials provider or
-/// `checkServerIdentity`. Providers are compared by [identity](Callback::identity).
+/// An application callback that runs while connecting: a credentials provider, the reader of a
+/// client's password, or `checkServerIdentity`. Providers are compared by
+/// [identity](Callback::identity).
 #[derive(Clone)]
 pub struct Provider(pub Arc<dyn Callback>);
 
@@ -84,14 +93,14 @@ pub struct PeerCertificate {
     pub certificates: Vec<u8>,
 }
 
+/// The result of a [`Callback`].
+pub type PendingLogin = Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>>;
+
 /// The implementation of a [`Provider`].
 pub trait Callback: Send + Sync {
     /// Without an argument, returns the current credentials, or `None` for no authentication. With
     /// a certificate chain, verifies it and returns an error if it does not belong to the server.
-    fn call(
-        &self,
-        shown: Option<PeerCertificate>,
-    ) -> Pin<Box<dyn Future<Output = Result<Option<Login>>> + Send>>;
+    fn call(&self, shown: Option<PeerCertificate>) -> PendingLogin;
 
     /// Identifies the callback. Providers with the same identity are interchangeable.
     fn identity(&self) -> (usize, u32);
@@ -125,7 +134,7 @@ mod tests {
     fn a_password_is_never_printed() {
         let login = Login { username: Some("ann".into()), password: "s3cret".into() };
 
-        let printed = format!("{login:?} {:?}", Credentials::Fixed(login.clone()));
+        let printed = format!("{login:?} {:?}", Credentials::Fixed(login.clone().into()));
 
         assert!(!printed.contains("s3cret"), "{printed}");
     }

@@ -21,6 +21,7 @@ pub mod credentials;
 pub mod eviction;
 pub mod identity;
 pub mod name;
+pub mod refresh;
 pub mod server;
 
 /// The parameters of a handshake.

@@ -185,11 +185,15 @@ impl Sentinel {
         sentinel: &Endpoint,
         commands: Pipeline,
     ) -> Result<(Client, Vec<Value>)> {
-        let mut client = Client::new(self.transport.open(sentinel).await?).await?;
-        let handshake =
-            auth::authenticate(&mut client, self.settings.login.as_ref(), "dist-lock", commands);
-        let replies = self.transport.handshake(sentinel, handshake).await.map_err(from_sentinel)?;
-        Ok((client, replies))
+        let commands = &commands;
+        let opened = self.settings.credentials.connect(|login| async move {
+            let mut client = Client::new(self.transport.open(sentinel).await?).await?;
+            let handshake =
+                auth::authenticate(&mut client, login.as_ref(), "dist-lock", commands.clone());
+            let replies = self.transport.handshake(sentinel, handshake).await?;
+            Ok((client, replies))
+        });
+        opened.await.map_err(from_sentinel)
     }
 
     /// Subscribes to failover announcements. Returns `None` if the sentinel refuses.
@@ -287,13 +291,14 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::backend::redis::settings::Credentials;
 
     fn sentinel() -> Sentinel {
         let outside = ("example.org".to_owned(), 7000);
         let settings = Sentinels {
             endpoints: Vec::new(),
             name: "mine".into(),
-            login: None,
+            credentials: Credentials::None,
             tls: None,
             nat_map: BTreeMap::from([("10.0.0.2:6379".to_owned(), outside)]),
         };

@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::*;
-use crate::backend::redis::settings::Sentinels;
+use crate::backend::redis::settings::{Credentials, Sentinels};
 
 const LIMIT: Duration = Duration::from_secs(5);
 const OLD: u16 = 1000;
@@ -109,8 +109,8 @@ fn at(port: u16) -> Endpoint {
 }
 
 fn sentinels(endpoints: Vec<Endpoint>) -> Sentinels {
-    let (name, login, tls, nat_map) = ("mine".into(), None, None, Default::default());
-    Sentinels { endpoints, name, login, tls, nat_map }
+    let (name, tls, nat_map) = ("mine".into(), None, Default::default());
+    Sentinels { endpoints, name, credentials: Credentials::None, tls, nat_map }
 }
 
 fn primary(endpoints: Vec<Endpoint>) -> Primary {
