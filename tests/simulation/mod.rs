@@ -1,5 +1,24 @@
 //! Seeded random simulations of processes, networks and crashes.
 
+use std::ops::Range;
+
 mod contended;
+mod progress;
 mod quorum;
 mod uncontended;
+
+/// The seeds that the environment selects, or else the first `count`.
+fn seeds(count: u64) -> Range<u64> {
+    let of = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    match of("SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..of("SEEDS").unwrap_or(count),
+    }
+}
+
+/// Runs a simulation on its own paused clock.
+fn simulate<T>(simulation: impl Future<Output = T>) -> T {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(simulation)
+}

@@ -7,11 +7,11 @@
 //! `SEED=7 cargo test simulation::quorum -- --include-ignored` repeats one seed, and `SEEDS=1000`
 //! runs that many.
 
-use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::{seeds, simulate};
 use crate::support::network::{Conditions, Network, NoAudit, Process};
 use crate::support::rng::Rng;
 use dist_lock::backend::memory::Memory;
@@ -187,22 +187,6 @@ async fn run(seed: u64) -> (usize, usize) {
     }
     let of = |count: &AtomicUsize| count.load(Ordering::Relaxed);
     (of(&leases.grants), of(&leases.failures))
-}
-
-/// The seeds that the environment selects, or else the first `count`.
-fn seeds(count: u64) -> Range<u64> {
-    let of = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    match of("SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..of("SEEDS").unwrap_or(count),
-    }
-}
-
-/// Runs a simulation on its own paused clock.
-fn simulate<T>(simulation: impl Future<Output = T>) -> T {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    runtime.unwrap().block_on(simulation)
 }
 
 #[test]
