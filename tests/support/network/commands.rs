@@ -120,28 +120,19 @@ impl Batch<'_> {
             }
             let acquire_args = (name == "acquire").then(|| {
                 let (owner, (ttl, mode)) = (self.text(), self.terms());
-                let wait = match &*self.text() {
-                    "0" => Wait::No,
-                    "-1" => Wait::LeaveQueue,
-                    "1" => Wait::JoinQueue,
-                    delay => {
-                        let poll =
-                            if delay.starts_with('-') { Wait::PollInQueue } else { Wait::Poll };
-                        poll(Duration::from_millis(delay.trim_start_matches('-').parse().unwrap()))
-                    }
-                };
-                (Waiter { id: "".into(), owner, ttl, mode, mixed_permits }, wait)
+                (Waiter { id: "".into(), owner, ttl, mode, mixed_permits }, self.text())
             });
             results.extend((0..count).map(|_| self.reply(name, acquire_args.clone())));
         }
         results
     }
 
-    fn reply(&mut self, name: &str, acquire_args: Option<(Waiter, Wait)>) -> String {
+    fn reply(&mut self, name: &str, acquire_args: Option<(Waiter, SharedStr)>) -> String {
         let (process, key) = (self.process, self.keys.next().expect("a key for the operation"));
         let key = &SharedStr::from(key.as_str());
         if let Some((waiter, wait)) = acquire_args {
             let waiter = &Waiter { id: self.text(), ..waiter };
+            let wait = self.wait(&wait);
             let operation = Operation {
                 polls: wait.poll_delay().is_some(),
                 ..self.operation("acquire", key, &waiter.id, &waiter.owner)
@@ -248,6 +239,19 @@ impl Batch<'_> {
 
     fn number(&mut self) -> u64 {
         self.text().parse().expect("a number")
+    }
+
+    /// Parses the arguments of the wait with this name.
+    fn wait(&mut self, name: &str) -> Wait {
+        let mut duration = || Duration::from_millis(self.number());
+        match name {
+            "try" => Wait::No,
+            "join" => Wait::JoinQueue,
+            "leave" => Wait::LeaveQueue,
+            "poll" => Wait::Poll(duration()),
+            "poll-in-queue" => Wait::PollInQueue(duration()),
+            name => unreachable!("unknown wait {name}"),
+        }
     }
 
     /// Parses a TTL and a lock mode.

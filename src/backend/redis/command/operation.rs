@@ -196,8 +196,9 @@ impl Operation {
                 Action::Acquire { waiter, wait },
                 Action::Acquire { waiter: other_waiter, wait: other_wait },
             ) => {
-                (&waiter.owner, waiter.ttl, waiter.mode, wait)
-                    == (&other_waiter.owner, other_waiter.ttl, other_waiter.mode, other_wait)
+                (&waiter.owner, waiter.ttl, waiter.mode)
+                    == (&other_waiter.owner, other_waiter.ttl, other_waiter.mode)
+                    && wait_name(*wait) == wait_name(*other_wait)
                     && waiter.mixed_permits == other_waiter.mixed_permits
             }
             _ => self.name() == other.name(),
@@ -232,13 +233,7 @@ impl Operation {
         }
         command.arg(self.name());
         if let Action::Acquire { waiter, wait } = &self.action {
-            write_terms(command.arg(&*waiter.owner), waiter).arg(match wait {
-                Wait::No => 0,
-                Wait::LeaveQueue => -1,
-                Wait::JoinQueue => 1,
-                Wait::Poll(delay) => milliseconds(*delay).max(2) as i64,
-                Wait::PollInQueue(delay) => -(milliseconds(*delay).max(2) as i64),
-            });
+            write_terms(command.arg(&*waiter.owner), waiter).arg(wait_name(*wait));
         }
         if let Action::AcquireAll { wanted } = &self.action
             && let Some((_, waiter)) = wanted.first()
@@ -250,7 +245,10 @@ impl Operation {
     /// Appends the arguments that are not part of the run's header.
     pub fn write_to(&self, command: &mut Cmd) {
         match &self.action {
-            Action::Acquire { waiter: Waiter { id, .. }, .. } | Action::Release { id } => {
+            Action::Acquire { waiter, wait } => {
+                command.arg(&*waiter.id).arg(wait.poll_delay().map(milliseconds));
+            }
+            Action::Release { id } => {
                 command.arg(&**id);
             }
             Action::Extend { id, ttl } => {
@@ -325,6 +323,16 @@ impl Operation {
             Action::Heartbeat { .. } => "beat",
             Action::Read | Action::Command(_) => "read",
         }
+    }
+}
+
+fn wait_name(wait: Wait) -> &'static str {
+    match wait {
+        Wait::No => "try",
+        Wait::JoinQueue => "join",
+        Wait::LeaveQueue => "leave",
+        Wait::Poll(_) => "poll",
+        Wait::PollInQueue(_) => "poll-in-queue",
     }
 }
 

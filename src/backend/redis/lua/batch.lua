@@ -7,8 +7,8 @@
 --   operation name, the common arguments, and the arguments of each operation:
 --
 --   name            common arguments     arguments of each operation
---   acquire, share  owner, terms, wait   id
---   mix             owner, terms, wait   id
+--   acquire, share  owner, terms, wait   id; for a poll, also delay
+--   mix             owner, terms, wait   id; for a poll, also delay
 --   release                              id
 --   renew, extend                        id, ttl
 --   abandon                              id, owner, terms
@@ -41,21 +41,18 @@ local function run_remaining()
     local lock, queue, first = keys[key], keys[key + 1], cursor
     -- Advance before executing, so that the batch resumes at the next operation after an error.
     key, left_in_run, index = key + 2, left_in_run - 1, index + 1
-    if name == 'acquire' then
+    if name == 'acquire' or name == 'share' or name == 'mix' then
+      local delay
       cursor = first + 1
-      results[index] = acquire(lock, queue, args[first], owner, ttl, wait)
-    elseif name == 'share' then
-      cursor = first + 1
-      results[index] = queue_ops().acquire(lock, queue, args[first], owner, ttl, wait)
+      if wait == 'poll' or wait == 'poll-in-queue' then delay, cursor = args[cursor], cursor + 1 end
+      local run = name == 'acquire' and acquire or name == 'share' and queue_ops().acquire or queue_ops().acquire_mixed
+      results[index] = run(lock, queue, args[first], owner, ttl, wait, delay)
     elseif name == 'release' then
       cursor = first + 1
       results[index] = release(lock, queue, args[first])
     elseif name == 'renew' or name == 'extend' then
       cursor = first + 2
       results[index] = extend(lock, queue, args[first], args[first + 1], name == 'renew')
-    elseif name == 'mix' then
-      cursor = first + 1
-      results[index] = queue_ops().acquire_mixed(lock, queue, args[first], owner, ttl, wait)
     elseif name == 'abandon' then
       cursor = first + 3
       results[index] = queue_ops().cancel(lock, queue, unpack(args, first, cursor - 1))

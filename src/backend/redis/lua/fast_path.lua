@@ -147,7 +147,7 @@ do
       -- lock is busy, or joins the queue.
       local function fast_acquire(call, lock, queue, at, key_count)
         local ttl, wait = ARGV[at + 2], ARGV[at + 3]
-        if key_count == 0 or wait ~= '0' and wait ~= '1' then return end
+        if key_count == 0 or wait ~= 'try' and wait ~= 'join' then return end
         local fields = call('HMGET', lock, 'id', 'fence', 'queued')
         local holder, token, queued = fields[1], fields[2], fields[3]
         -- A shared lock has no id, and a version 2 lock has no token.
@@ -157,7 +157,7 @@ do
           call('PEXPIRE', lock, ttl)
           return token
         end
-        if wait == '0' then return 0 end
+        if wait == 'try' then return 0 end
         if queued == '0' then return end
         -- A hash without a TTL is application data.
         local ttl_left = call('PTTL', lock)
@@ -214,8 +214,8 @@ do
         if not acquire_at then return release_result end
         if id == ARGV[acquire_at + 4] then return end
         local wait = ARGV[acquire_at + 3]
-        if wait == '0' then return { release_result, 0 } end
-        if wait ~= '1' then return end
+        if wait == 'try' then return { release_result, 0 } end
+        if wait ~= 'join' then return end
         -- If a local waiter has just left the queue, its heartbeats have kept this process alive.
         local holder = ttl .. ' ' .. id .. ' ' .. token
         return { release_result, enqueue(call, queue, process, acquire_at, holder, time, token, is_remote and now) }

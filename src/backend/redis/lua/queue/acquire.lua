@@ -2,12 +2,13 @@
 -- (after a retry, a lost reply or a lost message), renews it.
 --
 -- Keys: lock, queue
--- Arguments: id, owner, terms (see queue.lua), and wait, which is one of:
---    0  try once
---    1  join the queue
---   -1  leave the queue, and try one last time
---   >1  the caller polls at this interval (ms), as version 2 does
---  <-1  the caller polls at the negated interval, and also joins the queue unless a subscribed waiter is in it
+-- Arguments: id, owner, terms (see queue.lua), wait, and for a poll, delay (ms until the next one).
+--   `wait` says what to do if the lock is busy, like `Wait` in src/backend/mod.rs:
+--   try            nothing
+--   join           join the queue
+--   leave          leave the queue, and try one last time
+--   poll           poll, as version 2 does
+--   poll-in-queue  poll, and also join the queue unless a subscribed waiter is in it
 -- Returns: the fencing token | 0 busy | the result of `view`, plus the ticket if the caller is queued |
 --   { position } of a queued poller
 
@@ -50,7 +51,7 @@ local function enqueue(queue, waiter)
   return ticket
 end
 
-function ops.acquire(lock, queue, id, owner, terms, wait, on_mismatch)
+function ops.acquire(lock, queue, id, owner, terms, wait, delay, on_mismatch)
   local ttl, requested = decode_terms(terms)
   local kind, holder, token, queued, capacity = read_state(lock)
   if holder == id then
@@ -61,11 +62,11 @@ function ops.acquire(lock, queue, id, owner, terms, wait, on_mismatch)
   if share then return grant_reply(lock, renew_share(lock, id, owner, ttl, share)) end
 
   local waiter = encode_waiter(id, owner, terms)
-  if wait == '-1' then
+  if wait == 'leave' then
     -- A lock that has become available goes to the waiters in order, and the caller is still one.
     pcall(grant_if_available, lock, queue, id, kind, queued, capacity)
     dequeue(lock, queue, waiter, select(5, read_state(lock)))
-    return ops.acquire(lock, queue, id, owner, terms, '0', on_mismatch)
+    return ops.acquire(lock, queue, id, owner, terms, 'try', nil, on_mismatch)
   end
 
   local matches = requested and check_capacity(requested, capacity or requested, on_mismatch)
@@ -75,13 +76,13 @@ function ops.acquire(lock, queue, id, owner, terms, wait, on_mismatch)
     return take_or_open_shares(lock, id, owner, ttl, requested)
   end
 
-  local polls = wait ~= '0' and wait ~= '1'
+  local polls = delay ~= nil
   local barges = polls and has_subscribed_waiter(queue)
-  local joins = wait == '1' or tonumber(wait) < 0 and not barges
+  local joins = wait == 'join' or wait == 'poll-in-queue' and not barges
   if barges then
-    record_poller(queue, math.abs(wait))
+    record_poller(queue, delay)
     -- At the front of the queue, a poller would keep `look` from reaching the subscribed waiters.
-    if tonumber(wait) < 0 then call('ZREM', queue, waiter) end
+    if wait == 'poll-in-queue' then call('ZREM', queue, waiter) end
   end
   -- Continue if the lock is free or has room, because the waiters ahead may be dead.
   if not joins and kind ~= FREE and not fits then return 0 end
@@ -119,8 +120,8 @@ end
 
 -- Like `ops.acquire`, but another capacity makes the lock busy instead of raising an error.
 -- Returns: a result of `ops.acquire` | { the other capacity, such a result } if that is not a grant
-function ops.acquire_mixed(lock, queue, id, owner, terms, wait)
+function ops.acquire_mixed(lock, queue, id, owner, terms, wait, delay)
   local other
-  local result = ops.acquire(lock, queue, id, owner, terms, wait, function(capacity) other = capacity end)
+  local result = ops.acquire(lock, queue, id, owner, terms, wait, delay, function(capacity) other = capacity end)
   return other and type(result) ~= 'string' and { other, result } or result
 end
