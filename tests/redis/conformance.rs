@@ -122,6 +122,11 @@ fn joins(id: usize) -> Operation {
     Operation::Acquire { process: id / IDS, key: 0, id, wait: Wait::JoinQueue }
 }
 
+fn polls(id: usize) -> Operation {
+    let wait = Wait::PollInQueue(Duration::from_millis(100));
+    Operation::Acquire { process: id / IDS, key: 0, id, wait }
+}
+
 fn releases(id: usize) -> Operation {
     Operation::Release { process: id / IDS, key: 0, id }
 }
@@ -249,8 +254,6 @@ fn no_barge_window_opens_until_the_queue_has_had_its_turn() {
 
 #[test]
 fn pollers_queue_only_among_themselves_and_leave_barge_windows_to_others() {
-    let wait = Wait::PollInQueue(Duration::from_millis(100));
-    let polls = |id| Operation::Acquire { process: id / IDS, key: 0, id, wait };
     let (first, second) = (IDS, 2 * IDS);
     let operations = [
         Operation::TakeAsVersion2 { key: 0, id: 0, first: false },
@@ -273,6 +276,15 @@ fn pollers_queue_only_among_themselves_and_leave_barge_windows_to_others() {
     let server = Server::start();
     let comparison = Comparison::with_mixed_permissions(&server);
     assert_eq!(compare(&comparison, &operations, FIXED_TRIES), Outcome::Same);
+}
+
+#[test]
+fn a_handoff_to_an_unsubscribed_poller_stands() {
+    for poller in [2 * IDS, 2 * IDS + 4] {
+        let operations = [joins(0), polls(poller), releases(0), joins(0), polls(poller)];
+
+        assert_eq!(compare_fixed(&operations), Outcome::Same);
+    }
 }
 
 /// The remaining TTL of a lock that is extended and then acquired again, for each kind of acquire.

@@ -40,7 +40,7 @@ struct World<'a, B, H> {
     tokens: Tokens,
     last: Option<Operation>,
     is_batched: bool,
-    /// Whether a process may not publish, so that no message shows its handoffs.
+    /// Whether a process polls or may not publish, so that no message shows some handoffs.
     has_unpublished_grants: bool,
 }
 
@@ -114,6 +114,8 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
             (operation, _) => operation.clone(),
         };
         self.last = Some(operation.clone());
+        self.has_unpublished_grants |=
+            matches!(operation, Operation::Acquire { wait, .. } if wait.poll_delay().is_some());
         self.tokens.before = self.tokens.largest;
         let mut reply = self.execute(operation).await;
         if self.has_unpublished_grants {

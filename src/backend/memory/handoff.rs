@@ -14,9 +14,10 @@
 //! Version 3 processes that poll get the same windows. Each attempt records them in the queue, with
 //! their `retryDelay`, or in the hash of the busy lock if they may not access the queue.
 //!
-//! **Pollers queue only while no subscribed waiter does.** A releaser that can publish would skip
-//! their entries, and a message for the first waiter would be lost. While pollers may queue, they
-//! leave the windows to processes that cannot: version 2, and pollers of earlier releases.
+//! **Pollers queue only while no subscribed waiter does.** A message for the first waiter would
+//! be lost. One ticket therefore separates the pollers from the subscribed waiters, and a grant to a
+//! poller stands although its message has no receiver. While pollers may queue, they leave the
+//! windows to processes that cannot: version 2, and pollers of earlier releases.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -38,8 +39,8 @@ const MAX_PROMOTIONS: usize = 64;
 impl Operation<'_> {
     /// Grants a released lock to the first waiters, or opens a barge window if one is due.
     pub fn hand_off(&mut self, key: &SharedStr, mut queued: u64) -> UpdateReply {
-        // Holders that cannot publish keep `queued` at 0, so time spaces their windows.
-        let is_among_pollers = !self.can_publish
+        // Handoffs between pollers keep `queued` at 0, so time spaces their windows.
+        let is_among_pollers = (!self.can_publish || queued == 0)
             && !self.locks.entry(key).queue.as_ref().is_some_and(Queue::has_subscribed_waiter);
         if queued >= HANDOFFS_PER_WINDOW || is_among_pollers {
             queued = 0;
@@ -152,7 +153,8 @@ impl Operation<'_> {
             let grant = Handoff { id: waiter.id.clone(), token };
             let message = || Message::Granted(key.clone(), grant.clone());
             // If this process may not publish, the grant stands until the waiter finds it.
-            if !in_reply && self.can_publish && !(self.publish)(&process, message()) {
+            let is_missed = !in_reply && self.can_publish && !(self.publish)(&process, message());
+            if is_missed && !queue.is_poller(&waiter) {
                 undelivered += 1;
                 // Another local waiter may still get its grant in the reply.
                 if process == *self.process {
@@ -172,6 +174,10 @@ impl Operation<'_> {
             match lock {
                 Some(lock) if capacity.is_some() => lock.write_share(&waiter, token, ttl),
                 _ => *lock = Some(Lock::held_by(&waiter, token, Some(queued), ttl)),
+            }
+            // A poller may be unable to publish, so those behind it must keep polling.
+            if is_missed && let Some(lock) = lock {
+                lock.queued = Some(0);
             }
             local_grants.extend(in_reply.then_some(grant));
             granted = true;

@@ -74,6 +74,11 @@ impl Queue {
         self.waiters.keys().next_back().copied() > self.last_poller
     }
 
+    /// Whether a queued waiter joined as a poller.
+    pub fn is_poller(&self, waiter: &Waiter) -> bool {
+        self.tickets.get(&waiter.id).is_some_and(|ticket| Some(*ticket) <= self.last_poller)
+    }
+
     /// The number of waiters ahead of `ticket`, up to [`MAX_POSITION`].
     pub fn position(&self, ticket: Ticket) -> u8 {
         self.waiters.range(..ticket).take(MAX_POSITION).count() as u8

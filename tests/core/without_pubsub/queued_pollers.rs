@@ -1,4 +1,4 @@
-//! Processes that may not publish, whose first poller joins the queue after a second.
+//! Processes that may not publish or subscribe, whose first poller joins the queue after a second.
 
 use std::sync::Arc;
 
@@ -180,4 +180,52 @@ async fn a_poller_stays_out_of_the_queue_while_a_subscribed_waiter_is_in_it() {
     waiting.abort();
     sleep(2 * DELAY).await;
     assert_eq!(subscribed.count_waiters().await, 1, "the poller is back");
+}
+
+fn unsubscribed<const COUNT: usize>() -> [Process; COUNT] {
+    let processes = processes();
+    for process in &processes {
+        process.backend.refuse_subscriptions(Error::Unsupported(Cause::new("no SUBSCRIBE")));
+    }
+    processes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handoff_to_a_poller_stands_although_its_message_has_no_receiver() {
+    for mode in [EXCLUSIVE, SHARED] {
+        let [holder, poller] = unsubscribed();
+        let id = holder.hold(TTL).await;
+        let waiting = poller.enqueue_as(mode).await;
+        sleep(2 * HEARTBEAT).await;
+
+        holder.release(&id).await;
+
+        assert!(!holder.try_acquire_as(EXCLUSIVE).await);
+        assert!(time_to_acquire(waiting).await <= DELAY);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn version_2_gets_a_turn_between_pollers_that_may_publish() {
+    let processes = unsubscribed::<3>();
+    let (memory, key, old) = (processes[0].backend.memory().clone(), KEY.into(), "old".into());
+    assert!(memory.acquire_as_version_2(&key, &old, 2 * HEARTBEAT));
+    for process in processes {
+        tokio::spawn(async move {
+            loop {
+                let id = process.hold(TTL).await;
+                sleep(2 * HEARTBEAT).await;
+                process.release(&id).await;
+            }
+        });
+    }
+    sleep(3 * HEARTBEAT).await;
+
+    let polls = async {
+        while !memory.acquire_as_version_2(&key, &old, TTL) {
+            sleep(DELAY).await;
+        }
+    };
+
+    timeout(TTL, polls).await.expect("a barge window opens");
 }

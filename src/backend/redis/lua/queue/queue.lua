@@ -131,6 +131,11 @@ local function has_subscribed_waiter(queue)
   return call('ZRANGEBYSCORE', queue, get_meta(queue, 'poller') + 1, '+inf', 'LIMIT', 0, 1)[1] ~= nil
 end
 
+-- Returns whether a queued waiter joined as a poller.
+local function is_poller(queue, waiter)
+  return tonumber(call('ZSCORE', queue, waiter)) <= get_meta(queue, 'poller')
+end
+
 -- Returns the first waiter from `position` on whose process is not in `unreachable`, and its position.
 -- Removes the waiters of DEAD processes on the way.
 local function first_reachable(queue, position, unreachable)
@@ -192,8 +197,8 @@ end
 
 -- Grants a waiter the lock, or another share if it `is_shared`. A grant that is `in_reply` reaches the
 -- waiter in this script's reply, so it has the full TTL and needs no message.
--- Returns false if the message had no receiver, and the grant was rolled back.
-local function grant(lock, queued, is_shared, waiter, token, in_reply)
+-- Returns false if a waiter that does not poll missed the message, and the grant was rolled back.
+local function grant(lock, queue, queued, is_shared, waiter, token, in_reply)
   local id, process, terms, owner = decode_waiter(waiter)
   local ttl, capacity = decode_terms(terms)
   if not in_reply then ttl = math.min(ttl, PROVISIONAL_TTL) end
@@ -212,6 +217,11 @@ local function grant(lock, queued, is_shared, waiter, token, in_reply)
   local message = string.format('granted %s %s %.0f ', id, token, now()) .. lock
   -- If this process may not publish, the grant stands: the waiter's next heartbeat or poll finds it.
   if publish_unreplicated(process, message) ~= 0 then return true end
+  -- A poller needs no message. It may be unable to publish, so those behind it must keep polling.
+  if is_poller(queue, waiter) and call('EXISTS', lock) == 1 then
+    call('HSET', lock, 'queued', 0)
+    return true
+  end
   if is_shared then call('HDEL', lock, '=' .. id) else call('DEL', lock) end
   return false
 end
@@ -244,7 +254,7 @@ local function promote(lock, queue, queued, capacity, gets_reply)
     else
       local token = next_number()
       local in_reply = is_local and gets_reply(id)
-      local ok, result = pcall(grant, lock, queued, capacity, waiter, token, in_reply)
+      local ok, result = pcall(grant, lock, queue, queued, capacity, waiter, token, in_reply)
       if not ok and not has_granted then error(result, 0) end
       if not ok then break end
       if result then
@@ -322,8 +332,8 @@ end
 -- Grants a released lock to the first waiters, or opens a barge window if one is due.
 -- Returns { id, token, ... } of the local grants, or false if it did neither.
 local function try_hand_off(lock, queue, queued)
-  -- Holders that cannot publish keep `queued` at 0, so time spaces their windows.
-  local is_among_pollers = cannot_publish and not has_subscribed_waiter(queue)
+  -- Handoffs between pollers keep `queued` at 0, so time spaces their windows.
+  local is_among_pollers = (cannot_publish or queued == 0) and not has_subscribed_waiter(queue)
   if queued >= HANDOFFS_PER_WINDOW or is_among_pollers then
     queued = 0
     local length = waiter_at(queue, 0) and barge_window(lock, queue)
