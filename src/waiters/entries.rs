@@ -1,7 +1,8 @@
 //! This process's entries in the Redis queue of one lock.
 //!
 //! Entries are ordered by ticket, as in Redis. Redis grants the lock to a process's first waiter,
-//! so the reply to a heartbeat for that waiter reveals every grant whose message was lost.
+//! so the reply to a heartbeat for that waiter reveals every grant whose message was lost. Shared
+//! waiters with different capacities can overtake each other, so each capacity gets a heartbeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +52,8 @@ pub struct Queue {
     terms: Option<Arc<Terms>>,
     /// The heartbeat schedule.
     pub heartbeats: Heartbeats,
+    /// The capacity that the next heartbeat checks, or the lowest one above it.
+    next_capacity: u32,
     woken: Vec<Sequence>,
 }
 
@@ -189,7 +192,10 @@ impl Queue {
     /// Records that Redis named this id as the holder. If that waiter is still queued, it must
     /// confirm.
     pub fn seen_as_holder(&mut self, id: &SharedStr) {
-        self.notify(id, |_| WaiterEvent::Provisional);
+        if self.notify(id, |_| WaiterEvent::Provisional) {
+            // Further waiters with its capacity may have been granted the lock too.
+            self.next_capacity = 0;
+        }
     }
 
     /// Sends the same event to every queued waiter, in queue order.
@@ -268,10 +274,10 @@ impl Queue {
         }
     }
 
-    /// Starts the heartbeat that is due. Returns the first waiter and the polling interval, or
+    /// Starts the heartbeat that is due. Returns the waiter to check and the polling interval, or
     /// `None` if no waiter is queued.
     pub fn start_heartbeat(&mut self, now: Instant) -> Option<(Waiter, Duration)> {
-        let (id, first) = self.positions().min_by_key(|(_, position)| position.rank())?;
+        let (id, first) = self.waiter_to_check()?;
         let Terms { owner, ttl, mode, .. } = &*first.terms;
         let first = Waiter {
             id: id.clone(),
@@ -281,7 +287,27 @@ impl Queue {
             mixed_permits: false,
         };
         self.heartbeats.begin(now);
+        let next = first.mode.capacity().and_then(|last| self.first_shared(last.checked_add(1)?));
+        self.next_capacity = next.and_then(|(_, next)| next.terms.mode.capacity()).unwrap_or(0);
+        if self.next_capacity > 0 {
+            self.heartbeats.due_now(now);
+        }
         Some((first, self.interval()?.delay))
+    }
+
+    fn waiter_to_check(&self) -> Option<(&SharedStr, &Position)> {
+        let (id, first) = self.positions().min_by_key(|(_, position)| position.rank())?;
+        match first.terms.mode {
+            LockMode::Exclusive => Some((id, first)),
+            _ => self.first_shared(self.next_capacity).or_else(|| self.first_shared(0)),
+        }
+    }
+
+    /// The first shared waiter with the lowest capacity that is at least `min`.
+    fn first_shared(&self, min: u32) -> Option<(&SharedStr, &Position)> {
+        self.positions()
+            .filter(|(_, position)| position.terms.mode.capacity() >= Some(min))
+            .min_by_key(|(_, position)| (position.terms.mode.capacity(), position.rank()))
     }
 
     /// Records a failed heartbeat, and fails the waiters for which failures have lasted

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::flaky::Fault;
 use crate::support::lock_modes::{EXCLUSIVE, SHARED, permits};
 use crate::support::process::{
-    DELAY, HEARTBEAT, KEY, Process, TTL, id_of, milliseconds, processes, time_to_acquire,
+    DELAY, HEARTBEAT, KEY, Process, TTL, id_of, milliseconds, processes, request, time_to_acquire,
     time_to_acquire_all,
 };
 use dist_lock::lease::table::{Renewal, State};
@@ -314,4 +314,26 @@ async fn reader_awaiting_its_enqueue_reply_is_granted_when_the_writer_ahead_leav
     writer.abort();
 
     assert!(time_to_acquire(reader).await < HEARTBEAT / 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_that_overtake_other_permits_of_their_process_find_lost_grants() {
+    for (skipped, granted) in [(4, 5), (5, 4)] {
+        let [holder, process] = processes();
+        let id = holder.hold(TTL).await;
+        process.backend.drop_messages(true);
+        let mut waiting = Vec::new();
+        for count in [granted, skipped, granted, granted] {
+            let request =
+                Acquire { mode: permits(count), mixed_permits: true, ..request(TTL, None) };
+            waiting.push(process.spawn_request(request));
+            sleep(milliseconds(1)).await;
+        }
+
+        holder.release(&id).await;
+        sleep(HEARTBEAT).await;
+
+        let finished: Vec<_> = waiting.iter().map(|call| call.is_finished()).collect();
+        assert_eq!(finished, [true, false, true, true]);
+    }
 }

@@ -106,3 +106,38 @@ async fn a_caller_with_other_permits_reads_only_the_front_of_the_queue() {
     permits_are_checked_at_the_front(Redis::new(server.settings()).unwrap()).await;
     permits_are_checked_at_the_front(Arc::<Memory>::default().client()).await;
 }
+
+/// Queues waiters with these modes behind a writer. Returns their positions, grouped by turn.
+async fn turns(backend: impl Backend, modes: &[LockMode]) -> Vec<Vec<usize>> {
+    let key = SharedStr::from(KEY);
+    backend.acquire(&key, &waiter("writer", TTL), Wait::No).await.unwrap();
+    for (position, &mode) in modes.iter().enumerate() {
+        let waiter = Waiter { mode, mixed_permits: true, ..waiter(&position.to_string(), TTL) };
+        backend.acquire(&key, &waiter, Wait::JoinQueue).await.unwrap();
+    }
+    backend.release(&key, &"writer".into()).await.unwrap();
+    let mut turns = Vec::new();
+    while backend.read(&key).await.unwrap().is_some() {
+        let holders = backend.list(&[KEY.into()]).await.unwrap().remove(0).holders;
+        turns.push(holders.iter().map(|holder| holder.id.parse().unwrap()).collect());
+        for holder in holders {
+            backend.release(&key, &holder.id.into()).await.unwrap();
+        }
+    }
+    turns
+}
+
+#[tokio::test]
+async fn a_new_turn_skips_a_limited_number_of_other_permits_and_no_writer() {
+    let server = Server::start();
+    let [few, many] = [2, 100].map(LockMode::from_capacity);
+    let alternating = vec![few, many, few, many, few, LockMode::Exclusive, many];
+    let far_apart = [vec![few], vec![many; 63], vec![few]].concat();
+    for (modes, expected) in [
+        (alternating, vec![vec![0, 2], vec![1, 3], vec![4], vec![5], vec![6]]),
+        (far_apart, vec![vec![0], (1..64).collect(), vec![64]]),
+    ] {
+        assert_eq!(turns(Redis::new(server.settings()).unwrap(), &modes).await, expected);
+        assert_eq!(turns(Arc::<Memory>::default().client(), &modes).await, expected);
+    }
+}

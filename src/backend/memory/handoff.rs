@@ -107,6 +107,9 @@ impl Operation<'_> {
     /// be free or, if `capacity` is given, shared. `gets_reply` selects the local waiters that need
     /// no message.
     ///
+    /// A turn that opens on a free lock skips shared waiters with another capacity, but no exclusive
+    /// waiter. The skipped waiters are then first, so they stop further grants and open the next turn.
+    ///
     /// If a process is unreachable, all of its waiters are skipped. Work beyond [`MAX_PROMOTIONS`]
     /// is left to the next heartbeat, which is requested at once if the next waiter is alive.
     ///
@@ -123,6 +126,7 @@ impl Operation<'_> {
         // The waiter may be unable to publish too, so those behind it must keep polling.
         let queued = if self.can_publish { queued } else { 0 };
         let mut dead = HashSet::new();
+        let opens_turn = capacity.is_none();
         for attempt in 0.. {
             // If no grant was delivered, another heartbeat would only repeat the same attempts.
             if attempt == MAX_PROMOTIONS && undelivered < MAX_PROMOTIONS {
@@ -146,8 +150,16 @@ impl Operation<'_> {
                 continue;
             }
             let has_room = lock.as_ref().is_some_and(Lock::has_room);
-            if capacity.is_some() && !(waiter.mode.capacity() == capacity && has_room) {
+            let requested = waiter.mode.capacity();
+            if capacity.is_some() && !(requested.is_some() && has_room) {
                 break;
+            }
+            if capacity.is_some() && requested != capacity {
+                if !opens_turn {
+                    break;
+                }
+                position += 1;
+                continue;
             }
             let in_reply = is_local && gets_reply(&waiter.id);
             let grant = Handoff { id: waiter.id.clone(), token };
@@ -181,7 +193,7 @@ impl Operation<'_> {
             }
             local_grants.extend(in_reply.then_some(grant));
             granted = true;
-            capacity = waiter.mode.capacity();
+            capacity = requested;
             if capacity.is_none() {
                 break;
             }

@@ -7,7 +7,7 @@
 //!
 //! **All modes use one queue, so a shared caller never overtakes an exclusive waiter.** A share is
 //! granted immediately only if the queue is empty. A release grants shares in order, and stops at
-//! the first waiter that does not fit. Otherwise a stream of readers would starve a writer.
+//! the first exclusive waiter. Otherwise a stream of readers would starve a writer.
 
 use std::collections::BTreeMap;
 

@@ -134,8 +134,14 @@ impl History {
             }
             key.queue.retain(|(waiting, ..)| waiting != id);
         }
+        let opens_turn = holders.iter().all(|(id, _)| !before.contains(id));
+        let capacity = holders.first().and_then(|(_, owner)| self.mode(owner).capacity());
         for (holder, (id, call, since)) in overtaken {
-            if self.is_undisturbed(self.calls[call].process, self.calls[call].began) {
+            let capacities = capacity.zip(self.calls[call].mode.capacity());
+            let may_be_skipped = opens_turn && capacities.is_some_and(|(held, own)| held != own);
+            if !may_be_skipped
+                && self.is_undisturbed(self.calls[call].process, self.calls[call].began)
+            {
                 let details = format!("{holder:?} came before {id}, waiting since {since:?}");
                 self.record_violation("11: FIFO order", details);
             }

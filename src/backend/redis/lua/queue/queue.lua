@@ -38,7 +38,7 @@ local DEFAULT_RETRY_DELAY = 50
 local MAX_RETRY_DELAY = 1000
 -- The length of a barge window, in retry delays. The excess allows for late timers.
 local WINDOW_FACTOR = 1.25
--- The maximum number of waiters that one operation grants a share to, or finds dead or unreachable.
+-- The maximum number of waiters that one operation grants a share to, skips, or finds dead or unreachable.
 -- Further waiters of a dead or unreachable process do not count.
 local MAX_PROMOTIONS = 64
 -- The number of waiters that a caller's capacity is compared with. A mismatch further back is safe:
@@ -229,12 +229,16 @@ end
 -- Grants the lock to the first waiters whose processes are alive and reachable. The lock must be free
 -- or, if `capacity` is given, shared. `gets_reply` selects the local waiters that need no message.
 --
+-- A turn that opens on a free lock skips shared waiters with another capacity, but no exclusive waiter.
+-- The skipped waiters are then first, so they stop further grants and open the next turn.
+--
 -- Dead waiters are removed. If a process is unreachable, all of its waiters are skipped. A grant is
 -- written before it is published, because the write may fail. Work beyond MAX_PROMOTIONS is left to
 -- the next heartbeat, which is requested at once if the next waiter is alive.
 -- Returns whether any waiter was granted the lock, and { id, token, ... } of the grants in the reply.
 local function promote(lock, queue, queued, capacity, gets_reply)
   local position, unreachable, undelivered, has_granted, local_grants = 0, {}, 0, false, {}
+  local opens_turn = not capacity
   for attempt = 1, MAX_PROMOTIONS do
     local waiter
     waiter, position = first_reachable(queue, position, unreachable)
@@ -249,8 +253,11 @@ local function promote(lock, queue, queued, capacity, gets_reply)
     elseif alive_for > 2 * LIVENESS_TTL then
       -- The clock went backwards. If the process is alive, it sends a heartbeat within a second.
       unreachable[process] = true
-    elseif capacity and not (requested == capacity and has_room(lock, true, capacity)) then
+    elseif capacity and not (requested and has_room(lock, true, capacity)) then
       break
+    elseif capacity and requested ~= capacity then
+      if not opens_turn then break end
+      position = position + 1
     else
       local token = next_number()
       local in_reply = is_local and gets_reply(id)
