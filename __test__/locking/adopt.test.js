@@ -141,7 +141,7 @@ for (const [backend, start] of Object.entries(BACKENDS)) {
   })
 }
 
-test('the key keeps the longer of the two TTLs', async (t) => {
+test('without renewal, the key keeps the longer of the two TTLs', async (t) => {
   const { locks, other, pttl } = twoManagers(t, redis)
   for (const [sentTtl, ttl] of [
     [LONG, 10_000],
@@ -152,6 +152,21 @@ test('the key keeps the longer of the two TTLs', async (t) => {
     const lock = await locks.acquire('a', { adopt: sent.id, ttl })
     await assertExpiry(pttl('a'), LONG, since)
     await lock.release()
+  }
+})
+
+test("with renewal, the key gets the adopter's TTL, within its maxHold and minHold", async (t) => {
+  const { locks, other, pttl } = twoManagers(t, redis)
+  for (const [name, options, expected] of [
+    ['ttl', {}, 10_000],
+    ['max', { maxHold: 5000 }, 5000],
+    ['min', { minHold: 20_000 }, 20_000],
+  ]) {
+    const sent = await other.acquire(name, { ttl: LONG })
+    const since = performance.now()
+    await locks.request(name, { adopt: sent.id, ttl: 10_000, ...options }, () =>
+      assertExpiry(pttl(name), expected, since),
+    )
   }
 })
 

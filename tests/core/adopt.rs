@@ -10,7 +10,7 @@ use dist_lock::{Acquire, Backend};
 use tokio::time::sleep;
 
 fn adopt(process: &Process, id: &SharedStr) -> PendingAcquire {
-    let steal = Some(StealFrom::Holder(id.clone()));
+    let steal = Some(StealFrom::Holder { id: id.clone(), is_renewed: false });
     process.spawn_request(Acquire { steal, ..request(TTL, None) })
 }
 

@@ -223,12 +223,13 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
                 let result = self.send(process, steal).await;
                 self.acquired(&requester, result)
             }
-            Operation::Adopt { process, key, id: number, from } => {
+            Operation::Adopt { process, key, id: number, from, is_renewed } => {
                 let (key, requester) = (name(key), caller(number));
-                let from = StealFrom::Holder(match from {
+                let id = match from {
                     Some(number) => id(number),
                     None => self.holder(process, &key).await,
-                });
+                };
+                let from = StealFrom::Holder { id, is_renewed };
                 let adopt = self.processes[process].steal(&key, &requester, &from);
                 let result = self.send(process, adopt).await;
                 self.acquired(&requester, result)

@@ -1,6 +1,6 @@
 //! Revocation: steal, adoption, forced release, and the notification of former holders.
 
-use super::expiry::after;
+use super::expiry::{after, is_earlier};
 use super::locks::Lock;
 use super::operation::Operation;
 use crate::backend::{AcquireReply, Handoff, Message, SharedStr, StealFrom, UpdateReply, Waiter};
@@ -9,8 +9,8 @@ use crate::id;
 impl Operation<'_> {
     /// Revokes the lock from its holders, and acquires it ahead of all waiters.
     pub fn steal(&mut self, key: &SharedStr, waiter: &Waiter, from: &StealFrom) -> AcquireReply {
-        if let StealFrom::Holder(id) = from {
-            return self.adopt(key, waiter, id);
+        if let StealFrom::Holder { id, is_renewed } = from {
+            return self.adopt(key, waiter, id, *is_renewed);
         }
         let revoked = self.revoke(key);
         let taken = self.take_ahead(key, waiter);
@@ -18,8 +18,14 @@ impl Operation<'_> {
         taken
     }
 
-    /// Replaces the exclusive holder `id` with the waiter. Never shortens the lock.
-    fn adopt(&mut self, key: &SharedStr, waiter: &Waiter, id: &SharedStr) -> AcquireReply {
+    /// Replaces the exclusive holder `id` with the waiter. Shortens the lock only if it `is_renewed`.
+    fn adopt(
+        &mut self,
+        key: &SharedStr,
+        waiter: &Waiter,
+        id: &SharedStr,
+        is_renewed: bool,
+    ) -> AcquireReply {
         let is_adoptable =
             |lock: &mut Lock| lock.id == *id && lock.shares.is_none() && lock.token.is_some();
         let Some(mut lock) = self.locks.entry(key).lock.take_if(is_adoptable) else {
@@ -29,9 +35,16 @@ impl Operation<'_> {
         let revoked = lock.token.map(|token| Handoff { id: id.clone(), token });
         let token = Some(self.locks.next_number());
         (lock.id, lock.owner, lock.token) = (waiter.id.clone(), waiter.owner.clone(), token);
-        lock.extend_to(after(waiter.ttl));
+        let expires = after(waiter.ttl);
+        let (is_shorter, has_waiters) = (is_earlier(expires, lock.expires), lock.queued.is_some());
+        if is_renewed || !is_shorter {
+            lock.expires = expires;
+        }
         self.locks.entry(key).lock = Some(lock);
         self.publish_lost(revoked);
+        if is_renewed && is_shorter && has_waiters {
+            self.notify_first(key, 0);
+        }
         AcquireReply::Held(token)
     }
 

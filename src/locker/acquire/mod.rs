@@ -95,7 +95,7 @@ impl Acquire {
 
     /// Whether this takes the lock from one named holder, which can succeed only once.
     pub fn is_adoption(&self) -> bool {
-        matches!(self.steal, Some(StealFrom::Holder(_)))
+        matches!(self.steal, Some(StealFrom::Holder { .. }))
     }
 
     /// The TTL to acquire the lock with.

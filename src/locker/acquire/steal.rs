@@ -41,7 +41,7 @@ impl<B: Backend> Locker<B> {
             // A holder in this process must not depend on the message, which may arrive later.
             match from {
                 StealFrom::Anyone => self.leases().revoke_key(attempt.key(), grant.token),
-                StealFrom::Holder(id) => self.leases().mark_revoked(id, None),
+                StealFrom::Holder { id, .. } => self.leases().mark_revoked(id, None),
             }
             Ok(Some(grant))
         };

@@ -60,7 +60,7 @@ impl Run {
         };
         let gives_up = rng.per_mille(150).then(|| rng.up_to(Duration::from_secs(3)));
 
-        let steal = self.choose_steal(&key, rng);
+        let steal = self.choose_steal(&key, renews, rng);
         let mode = if self.plan.shares && steal.is_none() && rng.per_mille(700) {
             match self.plan.mixed_permits {
                 true => LockMode::from_capacity(rng.below(4) as u32),
@@ -123,7 +123,7 @@ impl Run {
             );
         }
         let Ok(Some(locks)) = reply else { return self.checker.record_failure(call) };
-        if let Some(StealFrom::Holder(sender)) = &steal {
+        if let Some(StealFrom::Holder { id: sender, .. }) = &steal {
             self.checker.record_adoption(sender, &locks[0].id);
         }
         if locks.iter().any(|lock| locker.has_expired(lock, BootInstant::now())) {
@@ -157,10 +157,16 @@ impl Run {
         drop(holder);
     }
 
-    fn choose_steal(&self, key: &SharedStr, rng: &mut Rng) -> Option<StealFrom> {
+    fn choose_steal(&self, key: &SharedStr, is_renewed: bool, rng: &mut Rng) -> Option<StealFrom> {
         match self.plan.steals.then(|| rng.below(100))? {
             0 => Some(StealFrom::Anyone),
-            1..10 => self.sent_ids.lock().unwrap().get(key).cloned().map(StealFrom::Holder),
+            1..10 => self
+                .sent_ids
+                .lock()
+                .unwrap()
+                .get(key)
+                .cloned()
+                .map(|id| StealFrom::Holder { id, is_renewed }),
             _ => None,
         }
     }

@@ -191,15 +191,19 @@ impl Batch<'_> {
             }
             "steal" if id.is_empty() => {
                 let operation = operation("force");
-                self.text();
+                let (_from, _expiry) = (self.text(), self.text());
                 let reply =
                     process.execute(&operation, |backend, _| operations::force(backend, key));
                 replies::reply(reply, replies::released)
             }
             "steal" => {
                 let (operation, holder) = (operation("steal"), self.text());
-                let from =
-                    if holder.is_empty() { StealFrom::Anyone } else { StealFrom::Holder(holder) };
+                let is_renewed = &*self.text() == "exactly";
+                let from = if holder.is_empty() {
+                    StealFrom::Anyone
+                } else {
+                    StealFrom::Holder { id: holder, is_renewed }
+                };
                 let steal = |backend: &_, _: &_| operations::steal(backend, key, waiter, &from);
                 replies::reply(process.execute(&operation, steal), replies::acquired)
             }

@@ -75,6 +75,7 @@ pub enum Operation {
         key: usize,
         id: usize,
         from: Option<usize>,
+        is_renewed: bool,
     },
     Force {
         process: usize,
@@ -149,8 +150,8 @@ pub fn any_operation() -> impl Strategy<Value = Operation> {
         8 => own.clone().prop_filter_map("a steal is always exclusive", |(process, key, id)| {
             (id % IDS < 4).then_some(Operation::Steal { process, key, id })
         }),
-        20 => (process.clone(), key.clone(), 0..4usize, prop::option::weighted(0.3, 0..PROCESSES * IDS))
-            .prop_map(|(process, key, id, from)| Operation::Adopt { process, key, id: process * IDS + id, from }),
+        20 => (process.clone(), key.clone(), 0..4usize, prop::option::weighted(0.3, 0..PROCESSES * IDS), prop::bool::ANY)
+            .prop_map(|(process, key, id, from, is_renewed)| Operation::Adopt { process, key, id: process * IDS + id, from, is_renewed }),
         5 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::Force { process, key }),
         8 => (process.clone(), key.clone()).prop_map(|(process, key)| Operation::List { process, key }),
         10 => key.clone().prop_map(|key| Operation::Expire { key }),

@@ -149,7 +149,7 @@ impl Operation {
     pub fn size(&self) -> usize {
         self.key.len()
             + match &self.action {
-                Action::Steal { waiter, from: StealFrom::Holder(id) } => {
+                Action::Steal { waiter, from: StealFrom::Holder { id, .. } } => {
                     waiter.id.len() + waiter.owner.len() + id.len()
                 }
                 Action::Acquire { waiter, .. }
@@ -254,11 +254,12 @@ impl Operation {
             Action::Extend { id, ttl } => {
                 command.arg(&**id).arg(ttl.milliseconds().to_string());
             }
-            Action::Steal { waiter, from } => {
-                write_waiter(command, waiter).arg(match from {
-                    StealFrom::Anyone => "",
-                    StealFrom::Holder(id) => id,
-                });
+            Action::Steal { waiter, from: StealFrom::Holder { id, is_renewed } } => {
+                let expiry = if *is_renewed { "exactly" } else { "at-least" };
+                write_waiter(command, waiter).arg(&**id).arg(expiry);
+            }
+            Action::Steal { waiter, from: StealFrom::Anyone } => {
+                write_waiter(command, waiter).arg("").arg("");
             }
             Action::Cancel { waiter } => {
                 write_waiter(command, waiter);
@@ -267,7 +268,7 @@ impl Operation {
                 command.arg(&*waiter.id);
             }),
             Action::ForceRelease => {
-                command.arg("").arg("").arg(0).arg("");
+                command.arg("").arg("").arg(0).arg("").arg("");
             }
             Action::Heartbeat { first, delay } => {
                 write_waiter(command, first).arg(milliseconds(*delay).max(1));

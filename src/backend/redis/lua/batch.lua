@@ -13,7 +13,7 @@
 --   renew, extend                        id, ttl
 --   abandon                              id, owner, terms
 --   beat                                 id, owner, terms, delay
---   steal                                id, owner, ttl, from
+--   steal                                id, owner, ttl, from, expiry
 --   all             owner, ttl           one id per lock
 --   list                                 after
 --   read
@@ -60,7 +60,7 @@ local function run_remaining()
       cursor = first + 4
       results[index] = queue_ops().heartbeat(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'steal' then
-      cursor = first + 4
+      cursor = first + 5
       results[index] = queue_ops().steal(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'all' then
       key = key_count + 1

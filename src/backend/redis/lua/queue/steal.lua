@@ -1,13 +1,13 @@
 -- Revokes the lock from all holders, notifies them, and acquires it ahead of all waiters. With an
 -- empty id, this is a forced release: the lock goes to the first waiter. Unless `from` is empty, this
--- is an adoption: only the exclusive lock with that id is taken, and its TTL is never shortened.
+-- is an adoption: only the exclusive lock with that id is taken.
 --
 -- Keys: lock, queue
--- Arguments: id, owner, ttl (ms), from
+-- Arguments: id, owner, ttl (ms), from, expiry (whether an adoption sets `exactly` or `at-least` that TTL)
 -- Returns: the fencing token | 0 `from` is not the holder | an UNSUPPORTED error if this process
 --   cannot publish
 --   With an empty id: 0 the lock was free | as ../release.lua
-function ops.steal(lock, queue, id, owner, ttl, from)
+function ops.steal(lock, queue, id, owner, ttl, from, expiry)
   local kind, holder, token, queued, capacity = read_state(lock, from == '')
   if id ~= '' and holder == id then
     renew(lock, id, ttl)
@@ -21,7 +21,7 @@ function ops.steal(lock, queue, id, owner, ttl, from)
     local new_token = next_number()
     call('HSET', lock, 'id', id, 'owner', owner, 'fence', new_token)
     publish_lost(holder, token)
-    renew(lock, id, ttl)
+    if expiry == 'exactly' then extend(lock, queue, id, ttl) else renew(lock, id, ttl) end
     return new_token
   end
   -- Tokens by id. Version 2 holders are left out: they have no tokens, and receive no messages.
