@@ -20,6 +20,10 @@ use crate::rules::Rules;
 /// The sequence number of a call: its position among all calls of this process.
 pub type Sequence = u64;
 
+/// How long shared calls may follow a share that was granted to a poller. The limit keeps a process
+/// with a backlog from starving the others.
+const SHARED_TURN: Duration = Duration::from_secs(1);
+
 /// The ordering rules of the local queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rule {
@@ -47,6 +51,8 @@ pub enum RequestKind {
     TryOnce,
     /// Acquire the lock, or join its queue and keep polling.
     PollInQueue,
+    /// Poll ahead of the waiters that joined the queue after this call began.
+    PollAhead,
     /// Make a last attempt, and leave the queue.
     LeaveQueue,
 }
@@ -54,7 +60,7 @@ pub enum RequestKind {
 impl RequestKind {
     /// Whether a waiting call has to repeat this request until it gets the lock.
     pub fn is_poll(self) -> bool {
-        matches!(self, RequestKind::TryOnce | RequestKind::PollInQueue)
+        matches!(self, RequestKind::TryOnce | RequestKind::PollInQueue | RequestKind::PollAhead)
     }
 }
 
@@ -84,8 +90,8 @@ pub struct LocalQueue {
     /// Since when an attempt has had no reply, even if its sender has left.
     in_flight_since: Option<Instant>,
     last_reply: Option<Instant>,
-    /// Since when the calls have polled without a grant. It outlasts a head that gives up.
-    polling_since: Option<Instant>,
+    /// Boxed, because a process with Pub/Sub rarely polls.
+    polling: Option<Box<Polling>>,
     /// The recent maximum round-trip time.
     took: Duration,
     /// The retry delays of the queued calls, each with the number of calls that use it.
@@ -94,6 +100,15 @@ pub struct LocalQueue {
     failure: Option<Box<Failure>>,
     woken: Vec<Sequence>,
     rules: Rules<Rule>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+struct Polling {
+    /// Since when the calls have polled without a grant. It outlasts a head that gives up.
+    since: Option<Instant>,
+    /// The end of the shared turn. It stays set until a call polls without that privilege, so that
+    /// the last grant of one turn cannot start another.
+    turn_end: Option<Instant>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -158,7 +173,7 @@ impl LocalQueue {
         }
         if self.callers.is_empty() {
             // The failures of earlier calls must not count against later ones.
-            (self.in_flight_since, self.failure, self.polling_since) = (None, None, None);
+            (self.in_flight_since, self.failure, self.polling) = (None, None, None);
             // An emptied B-tree keeps its root node, which is as large as several waiters.
             self.delays = BTreeMap::new();
         }
@@ -272,18 +287,42 @@ impl LocalQueue {
 
     /// Records that a call found the lock busy, and will poll again.
     pub fn keeps_polling(&mut self, now: Instant) {
-        self.polling_since.get_or_insert(now);
+        self.polling.get_or_insert_default().since.get_or_insert(now);
     }
 
     /// Since when the calls have polled without a grant; `None` unless this call is the head.
     pub fn polling_since(&self, sequence: Sequence) -> Option<Instant> {
-        self.polling_since.filter(|_| self.callers.first_key() == Some(&sequence))
+        self.polling.as_ref()?.since.filter(|_| self.callers.first_key() == Some(&sequence))
     }
 
     /// Records a grant. It does not count as busy for the other calls, which may share the lock.
-    pub fn granted(&mut self, now: Instant) {
+    pub fn granted(&mut self, sequence: Sequence, now: Instant) {
         self.reply_received(now);
-        self.polling_since = None;
+        let shares = self.shares(sequence);
+        if let Some(polling) = &mut self.polling
+            && polling.since.take().is_some()
+            && shares
+        {
+            polling.turn_end.get_or_insert(now + SHARED_TURN);
+        }
+        // The next call takes over this request, and so tries while the share is still held.
+        if self.has_shared_turn(now)
+            && let Some(caller) = self.callers.get_mut(&sequence)
+        {
+            caller.is_requested |= shares;
+        }
+    }
+
+    /// Whether shared calls may [poll ahead](RequestKind::PollAhead).
+    pub fn has_shared_turn(&self, now: Instant) -> bool {
+        self.polling.as_ref().is_some_and(|polling| Some(now) < polling.turn_end)
+    }
+
+    /// Forgets a shared turn that has ended, so that the next share starts another.
+    pub fn forget_ended_turn(&mut self, now: Instant) {
+        if let Some(polling) = &mut self.polling {
+            polling.turn_end.take_if(|end| *end <= now);
+        }
     }
 
     fn reply_received(&mut self, now: Instant) {

@@ -68,8 +68,10 @@ fn compare_random(stage: &Comparison, cases: u32) {
 fn is_time_independent(operation: &Operation) -> bool {
     !matches!(
         operation,
-        Operation::Acquire { wait: Wait::Poll(_) | Wait::PollInQueue(_), .. }
-            | Operation::LoseSubscription { .. }
+        Operation::Acquire {
+            wait: Wait::Poll(_) | Wait::PollInQueue(_) | Wait::PollAhead { .. },
+            ..
+        } | Operation::LoseSubscription { .. }
             | Operation::TakeAsVersion2 { .. }
             | Operation::ReleaseAsVersion2 { .. }
             | Operation::Wait { .. }
@@ -282,6 +284,28 @@ fn pollers_queue_only_among_themselves_and_leave_barge_windows_to_others() {
 fn a_handoff_to_an_unsubscribed_poller_stands() {
     for poller in [2 * IDS, 2 * IDS + 4] {
         let operations = [joins(0), polls(poller), releases(0), joins(0), polls(poller)];
+
+        assert_eq!(compare_fixed(&operations), Outcome::Same);
+    }
+}
+
+#[test]
+fn a_poll_goes_ahead_only_of_a_waiter_that_joined_after_its_call_began() {
+    let ahead = |id, waited| {
+        let wait = Wait::PollAhead { delay: Duration::from_millis(100), waited };
+        Operation::Acquire { process: id / IDS, key: 0, id, wait }
+    };
+    // The holder is a writer or a reader.
+    for holder in [0, 4] {
+        let operations = [
+            joins(holder),
+            polls(IDS),
+            ahead(IDS + 4, TTL),
+            ahead(2 * IDS + 4, Duration::ZERO),
+            ahead(2 * IDS + 4, TTL),
+            releases(holder),
+            polls(IDS),
+        ];
 
         assert_eq!(compare_fixed(&operations), Outcome::Same);
     }

@@ -13,7 +13,7 @@ use super::queue::{
 use super::shares::check_capacity;
 use crate::backend::{
     AcquireAllReply, AcquireReply, Handoff, Heartbeat, Held, Listing, LockMode, Message, Queued,
-    SharedStr, Token, Ttl, UpdateReply, View, Wait, Waiter, is_valid_ttl,
+    SharedStr, Ticket, Token, Ttl, UpdateReply, View, Wait, Waiter, is_valid_ttl,
 };
 use crate::error::{Error, Result};
 
@@ -85,15 +85,16 @@ impl Operation<'_> {
             *mismatch = check_capacity(waiter, shares.capacity)?;
         }
         let matches = requested.is_some() && mismatch.is_none();
-        if matches && self.may_share(key, waiter) {
+        let fits = matches && self.locks.entry(key).lock.as_ref().is_some_and(Lock::has_room);
+        let ahead = self.ticket_ahead(key, waiter, wait);
+        if fits && (ahead.is_some() || self.may_share(key, waiter)) {
             return Ok(self.take_share(key, waiter));
         }
         let Entry { lock, queue } = self.locks.entry(key);
-        // Continue if the lock is free or has room, because the waiters ahead may be dead.
-        let fits = matches && lock.as_ref().is_some_and(Lock::has_room);
         let polls = wait.poll_delay().is_some();
         let barges = polls && queue.as_ref().is_some_and(Queue::has_subscribed_waiter);
-        let joins = wait.joins_queue() && !barges;
+        let joins =
+            (matches!(wait, Wait::JoinQueue | Wait::PollInQueue(_)) || ahead.is_some()) && !barges;
         if let Some(delay) = wait.poll_delay()
             && let Some(queue) = queue
             && barges
@@ -106,6 +107,7 @@ impl Operation<'_> {
                 queue.remove(waiter);
             }
         }
+        // Continue if the lock is free or has room, because the waiters ahead may be dead.
         if !joins && lock.is_some() && !fits {
             return Ok(AcquireReply::Busy);
         }
@@ -117,7 +119,7 @@ impl Operation<'_> {
             {
                 *mismatch = check_capacity(waiter, capacity)?;
             }
-            self.enqueue(key, waiter, polls);
+            self.enqueue(key, waiter, polls, ahead);
             if let (Some(queue), None) = (&mut self.locks.entry(key).queue, mismatch) {
                 queue.capacity = requested.or(queue.capacity);
             }
@@ -148,6 +150,16 @@ impl Operation<'_> {
                 }
             }
         })
+    }
+
+    /// The ticket for the time at which a call began, if [`Wait::PollAhead`] puts it in front.
+    fn ticket_ahead(&mut self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Option<Ticket> {
+        let Wait::PollAhead { waited, .. } = wait else { return None };
+        let ticket = 1000 * (self.locks.time().saturating_sub(waited).as_millis() as Ticket + 1);
+        let queue = self.locks.entry(key).queue.as_ref()?;
+        let (first, process) = queue.waiter_at(0)?;
+        let may_overtake = process != *self.process && !queue.has(waiter, self.process);
+        (may_overtake && ticket < queue.ticket_of(&first, &process)?).then_some(ticket)
     }
 
     /// Whether the lock has room for a share, and no waiter is ahead.
@@ -395,21 +407,21 @@ impl Operation<'_> {
         AcquireReply::Held(Some(token))
     }
 
-    fn enqueue(&mut self, key: &SharedStr, waiter: &Waiter, polls: bool) {
+    fn enqueue(&mut self, key: &SharedStr, waiter: &Waiter, polls: bool, ticket: Option<Ticket>) {
         let alive_until =
             self.locks.entry(key).queue.as_ref().and_then(|queue| queue.alive.get(self.process));
         if alive_until.is_none_or(|until| *until <= Instant::now() + LIVENESS_TTL - LIVENESS_SLACK)
         {
             self.mark_alive(key);
         }
-        let number = self.locks.next_number();
+        let number = ticket.unwrap_or_else(|| self.locks.next_number());
         let entry = self.locks.entry(key);
         if let Some(queue) = &mut entry.queue
             && !queue.has(waiter, self.process)
         {
             queue.add(number, waiter.clone(), self.process.clone());
             if polls {
-                queue.last_poller = Some(number);
+                queue.last_poller = queue.last_poller.max(Some(number));
             }
         }
         match (&mut entry.lock, &mut entry.queue) {

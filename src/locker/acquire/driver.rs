@@ -300,7 +300,11 @@ impl<'a, B: Backend> Driver<'a, B> {
             RequestKind::TryOnce if waiters.subscription_error().is_some() => {
                 Wait::Poll(self.state.schedule().retry_delay())
             }
-            RequestKind::TryOnce => Wait::No,
+            RequestKind::PollAhead if waiters.subscription_error().is_some() => {
+                let schedule = self.state.schedule();
+                Wait::PollAhead { delay: schedule.retry_delay(), waited: schedule.elapsed() }
+            }
+            RequestKind::TryOnce | RequestKind::PollAhead => Wait::No,
         };
         let (key, state) = (self.attempt.key().clone(), &mut *self.state);
         if wait == Wait::LeaveQueue {
@@ -335,7 +339,7 @@ impl<'a, B: Backend> Driver<'a, B> {
         match outcome {
             Outcome::Granted(grant) => {
                 let counts = waiters.callers.with_existing(self.attempt.key(), |queues| {
-                    queues.local.granted(now);
+                    queues.local.granted(sequence, now);
                     (queues.local.attempts(sequence), queues.local.busy_replies(sequence))
                 });
                 let (requests, busy_replies) = counts.unwrap_or_default();

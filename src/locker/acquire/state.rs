@@ -30,6 +30,10 @@
 //! lock is idle from a handoff until that poll, so a call polls faster near the front of a queue that
 //! is moving.
 //!
+//! **Shared calls that poll together are served together.** Only the head has an entry, so its share
+//! starts a turn of one second for the calls behind it. They go ahead of the waiters that joined
+//! after they began, as if they had queued themselves.
+//!
 //! **A waiter withdraws about one round trip before its deadline.** The operation that removes its
 //! entry also takes the lock if that was just handed off to it. Otherwise, under overload, the head
 //! of the queue would always be about to give up, and the lock would pass from one departed waiter
@@ -356,7 +360,8 @@ impl AcquireState {
             return self.wait_for_turn(local, status, now);
         }
         // A call with an entry keeps polling. It keeps the entry, so others would overtake it.
-        let may_stop = kind == RequestKind::TryOnce && !self.has_entry();
+        let may_stop =
+            matches!(kind, RequestKind::TryOnce | RequestKind::PollAhead) && !self.has_entry();
         let stop_at = self.withdrawal_time(self.schedule.deadline(), local);
         if may_stop && stop_at.is_some_and(|at| at <= now) {
             return self.stop_polling(local, status, now);
@@ -450,6 +455,9 @@ impl AcquireState {
                 return Action::GiveUp(GiveUpReason::Failed(error));
             }
         }
+        if self.entry == QueueEntry::None {
+            local.forget_ended_turn(now);
+        }
         if kind == RequestKind::PollInQueue {
             self.entry = QueueEntry::Polled(now);
         }
@@ -527,10 +535,12 @@ impl AcquireState {
     ) -> RequestKind {
         let polls_in_queue = matches!(self.entry, QueueEntry::Polled(_))
             || self.next_poll_in_queue(local, status).is_some_and(|at| at <= now);
+        let may_follow = self.is_shared && self.schedule.waits() && !self.has_entry();
         match self.schedule.waits() && status.can_queue() {
             true if self.withdrawal == Withdrawal::NotStarted => RequestKind::JoinQueue,
             true => RequestKind::LeaveQueue,
             false if polls_in_queue => RequestKind::PollInQueue,
+            false if may_follow && local.has_shared_turn(now) => RequestKind::PollAhead,
             false => RequestKind::TryOnce,
         }
     }
@@ -572,6 +582,7 @@ impl AcquireState {
 
     /// A poll found the call's entry at this position in the backend's queue.
     pub fn on_position(&mut self, position: u8, now: Instant) {
+        self.entry = QueueEntry::Polled(self.sent_at().unwrap_or(now));
         if self.position.is_none_or(|(previous, _)| previous != position) {
             self.position = Some((position, now));
         }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::support::flaky::Flaky;
+use crate::support::lock_modes::permits;
 use crate::support::process::KEY;
 
 fn pollers<const COUNT: usize>() -> [Process; COUNT] {
@@ -228,4 +229,42 @@ async fn version_2_gets_a_turn_between_pollers_that_may_publish() {
     };
 
     timeout(TTL, polls).await.expect("a barge window opens");
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_follow_their_head_unless_they_began_after_a_writer_joined() {
+    let [writer, reader] = pollers();
+    let id = writer.hold(TTL).await;
+    let early = join_all((0..10).map(|_| reader.enqueue_as(SHARED))).await;
+    let _writing = writer.enqueue().await;
+    sleep(2 * HEARTBEAT).await;
+    let late = reader.enqueue_as(SHARED).await;
+
+    writer.release(&id).await;
+    sleep(2 * DELAY).await;
+
+    assert!(early.iter().all(|call| call.is_finished()));
+    assert!(!late.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_of_permits_delays_a_writer_by_one_turn() {
+    let [writer, worker] = pollers();
+    let id = writer.hold(TTL).await;
+    for _ in 0..1000 {
+        let worker = worker.clone();
+        tokio::spawn(async move {
+            let id = worker.hold_as(permits(2)).await;
+            sleep(DELAY).await;
+            worker.release(&id).await;
+        });
+    }
+    sleep(DELAY).await;
+    let writing = writer.enqueue().await;
+    sleep(2 * HEARTBEAT).await;
+
+    writer.release(&id).await;
+
+    assert!(time_to_acquire(writing).await < 2 * HEARTBEAT);
+    assert!(worker.backend.count("release") > 20);
 }

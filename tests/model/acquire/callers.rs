@@ -198,7 +198,7 @@ impl World {
         (*is_busy, *has_failed) = (reply != Reply::Granted, false);
         match reply {
             Reply::Granted => {
-                local.granted(now());
+                local.granted(call.sequence(), now());
                 self.acquired(p, c)?;
             }
             Reply::Queued => {

@@ -279,7 +279,7 @@ impl World {
                 (attempt.is_in_flight, attempt.is_busy) = (false, reply != Reply::Granted);
                 match reply {
                     Reply::Granted => {
-                        local.granted(now());
+                        local.granted(sequence_of(c), now());
                         return self.on_lock_granted(p, c, key);
                     }
                     Reply::Queued(ticket) => {

@@ -60,7 +60,13 @@ impl History {
                     && key.queue.iter().all(|(id, ..)| *id != operation.id)
                     && !has_it(&operation.id)
                 {
-                    key.queue.push((operation.id.clone(), *call, Instant::now()));
+                    let began = self.calls[*call].began;
+                    let last_ahead = key
+                        .queue
+                        .iter()
+                        .rposition(|(.., since)| !effects.polls_ahead || *since < began);
+                    let position = last_ahead.map_or(0, |last| last + 1);
+                    key.queue.insert(position, (operation.id.clone(), *call, Instant::now()));
                 }
             }
             "abandon" => key.queue.retain(|(id, ..)| *id != operation.id),

@@ -23,6 +23,8 @@ pub struct Effects {
     pub tokens: Vec<(SharedStr, Token)>,
     /// The caller is in the queue now.
     pub queued: bool,
+    /// Whether the caller may queue ahead of the waiters that joined after its call began.
+    pub polls_ahead: bool,
     /// The operation succeeded: the backend released the lock, extended it, or found the waiter.
     pub done: bool,
 }

@@ -254,6 +254,7 @@ impl Batch<'_> {
             "leave" => Wait::LeaveQueue,
             "poll" => Wait::Poll(duration()),
             "poll-in-queue" => Wait::PollInQueue(duration()),
+            "poll-ahead" => Wait::PollAhead { delay: duration(), waited: duration() },
             name => unreachable!("unknown wait {name}"),
         }
     }

@@ -32,7 +32,7 @@ fn of_released(released: Result<UpdateReply>) -> (Result<UpdateReply>, Effects) 
         _ => Vec::new(),
     };
     let done = matches!(released, Ok(UpdateReply::Applied | UpdateReply::HandedOff(_)));
-    (released, Effects { tokens, done, queued: false })
+    (released, Effects { tokens, done, ..Effects::default() })
 }
 
 pub fn acquire(
@@ -48,7 +48,8 @@ pub fn acquire(
 
 /// Derives the effects from the reply to an acquire.
 pub fn of_acquired(reply: &Result<AcquireReply>, id: &SharedStr, wait: Wait) -> Effects {
-    let mut effects = Effects::default();
+    let polls_ahead = matches!(wait, Wait::PollAhead { .. });
+    let mut effects = Effects { polls_ahead, ..Effects::default() };
     match reply {
         Ok(AcquireReply::Held(Some(token))) => effects.tokens.push((id.clone(), *token)),
         Ok(AcquireReply::Waiting(view, ticket)) => {

@@ -131,6 +131,10 @@ pub fn any_operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         160 => (own.clone(), prop_oneof![18 => Just(Wait::JoinQueue), 2 => Just(Wait::LeaveQueue), 1 => Just(Wait::Poll(Duration::from_millis(100))), 4 => Just(Wait::PollInQueue(Duration::from_millis(100))), 1 => Just(Wait::No)])
             .prop_map(|((process, key, id), wait)| Operation::Acquire { process, key, id, wait }),
+        20 => (own.clone(), select(vec![0, 3600])).prop_map(|((process, key, id), seconds)| {
+            let wait = Wait::PollAhead { delay: Duration::from_millis(100), waited: Duration::from_secs(seconds) };
+            Operation::Acquire { process, key, id, wait }
+        }),
         5 => any.clone().prop_map(|(process, key, id)| Operation::Release { process, key, id }),
         100 => (process.clone(), key.clone())
             .prop_map(|(process, key)| Operation::HolderReleases { process, key }),

@@ -247,6 +247,9 @@ impl Operation {
         match &self.action {
             Action::Acquire { waiter, wait } => {
                 command.arg(&*waiter.id).arg(wait.poll_delay().map(milliseconds));
+                if let Wait::PollAhead { waited, .. } = wait {
+                    command.arg(milliseconds(*waited));
+                }
             }
             Action::Release { id } => {
                 command.arg(&**id);
@@ -334,6 +337,7 @@ fn wait_name(wait: Wait) -> &'static str {
         Wait::LeaveQueue => "leave",
         Wait::Poll(_) => "poll",
         Wait::PollInQueue(_) => "poll-in-queue",
+        Wait::PollAhead { .. } => "poll-ahead",
     }
 }
 

@@ -116,8 +116,8 @@ pub struct ScriptOptions<'p> {
 }
 
 /// The maximum number of arguments per operation: two keys, the length and name of its run, and up
-/// to five values.
-const MAX_ARGUMENTS: usize = 9;
+/// to six values.
+const MAX_ARGUMENTS: usize = 10;
 
 /// The expected size of one operation's arguments in bytes. Long names exceed it.
 const EXPECTED_BYTES: usize = 192;

@@ -7,8 +7,8 @@
 --   operation name, the common arguments, and the arguments of each operation:
 --
 --   name            common arguments     arguments of each operation
---   acquire, share  owner, terms, wait   id; for a poll, also delay
---   mix             owner, terms, wait   id; for a poll, also delay
+--   acquire, share  owner, terms, wait   id; for a poll, also delay; for poll-ahead, also waited
+--   mix             owner, terms, wait   id; for a poll, also delay; for poll-ahead, also waited
 --   release                              id
 --   renew, extend                        id, ttl
 --   abandon                              id, owner, terms
@@ -42,11 +42,12 @@ local function run_remaining()
     -- Advance before executing, so that the batch resumes at the next operation after an error.
     key, left_in_run, index = key + 2, left_in_run - 1, index + 1
     if name == 'acquire' or name == 'share' or name == 'mix' then
-      local delay
+      local delay, waited
       cursor = first + 1
       if wait == 'poll' or wait == 'poll-in-queue' then delay, cursor = args[cursor], cursor + 1 end
+      if wait == 'poll-ahead' then delay, waited, cursor = args[cursor], args[cursor + 1], cursor + 2 end
       local run = name == 'acquire' and acquire or name == 'share' and queue_ops().acquire or queue_ops().acquire_mixed
-      results[index] = run(lock, queue, args[first], owner, ttl, wait, delay)
+      results[index] = run(lock, queue, args[first], owner, ttl, wait, delay, waited)
     elseif name == 'release' then
       cursor = first + 1
       results[index] = release(lock, queue, args[first])

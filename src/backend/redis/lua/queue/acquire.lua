@@ -9,6 +9,8 @@
 --   leave          leave the queue, and try one last time
 --   poll           poll, as version 2 does
 --   poll-in-queue  poll, and also join the queue unless a subscribed waiter is in it
+--   poll-ahead     poll, and go ahead of the first waiter if the call began before that one joined.
+--                  A further argument, waited, is the time since the call began (ms).
 -- Returns: the fencing token | 0 busy | the result of `view`, plus the ticket if the caller is queued |
 --   { position } of a queued poller
 
@@ -42,16 +44,25 @@ local function record_capacity(queue, requested, on_mismatch)
   if check_capacity(requested, existing, on_mismatch) then call('ZADD', queue, -(requested + 1), 'capacity') end
 end
 
--- Adds a waiter to the queue, and returns its ticket.
-local function enqueue(queue, waiter)
-  local ticket = next_number()
+-- Returns the ticket for the time at which a call began, if that puts it in front of the first waiter,
+-- and that waiter belongs to another process.
+local function ticket_ahead(queue, waited)
+  local first = waiter_at(queue, 0)
+  if not first or select(2, decode_waiter(first)) == PROCESS then return end
+  local ticket = 1000 * math.max(now() + 1 - waited, 1)
+  if ticket < tonumber(call('ZSCORE', queue, first)) then return ticket end
+end
+
+-- Adds a waiter to the queue, at the end unless `ticket` is given. Returns its ticket.
+local function enqueue(queue, waiter, ticket)
+  ticket = ticket or next_number()
   -- A repeated acquire keeps its position.
   if queue_call('ZADD', queue, 'NX', ticket, waiter) == 0 then ticket = call('ZSCORE', queue, waiter) end
   mark_alive_if_stale(queue)
   return ticket
 end
 
-function ops.acquire(lock, queue, id, owner, terms, wait, delay, on_mismatch)
+function ops.acquire(lock, queue, id, owner, terms, wait, delay, waited, on_mismatch)
   local ttl, requested = decode_terms(terms)
   local kind, holder, token, queued, capacity = read_state(lock)
   if holder == id then
@@ -66,28 +77,29 @@ function ops.acquire(lock, queue, id, owner, terms, wait, delay, on_mismatch)
     -- A lock that has become available goes to the waiters in order, and the caller is still one.
     pcall(grant_if_available, lock, queue, id, kind, queued, capacity)
     dequeue(lock, queue, waiter, select(5, read_state(lock)))
-    return ops.acquire(lock, queue, id, owner, terms, 'try', nil, on_mismatch)
+    return ops.acquire(lock, queue, id, owner, terms, 'try', nil, nil, on_mismatch)
   end
 
   local matches = requested and check_capacity(requested, capacity or requested, on_mismatch)
   local fits = capacity and matches and has_room(lock, queued, capacity)
-  if fits and not waiter_at(queue, 0) then return take_share(lock, id, owner, ttl) end
+  local ahead = wait == 'poll-ahead' and not queue_call('ZSCORE', queue, waiter) and ticket_ahead(queue, waited)
+  if fits and (ahead or not waiter_at(queue, 0)) then return take_share(lock, id, owner, ttl) end
   if kind == FREE and requested and call('EXISTS', queue) == 0 then
     return take_or_open_shares(lock, id, owner, ttl, requested)
   end
 
   local polls = delay ~= nil
   local barges = polls and has_subscribed_waiter(queue)
-  local joins = wait == 'join' or wait == 'poll-in-queue' and not barges
+  local joins = wait == 'join' or (wait == 'poll-in-queue' or ahead) and not barges
   if barges then
     record_poller(queue, delay)
     -- At the front of the queue, a poller would keep `look` from reaching the subscribed waiters.
-    if wait == 'poll-in-queue' then call('ZREM', queue, waiter) end
+    if wait ~= 'poll' then call('ZREM', queue, waiter) end
   end
   -- Continue if the lock is free or has room, because the waiters ahead may be dead.
   if not joins and kind ~= FREE and not fits then return 0 end
   if joins and matches then record_capacity(queue, requested, on_mismatch) end
-  local ticket = joins and enqueue(queue, waiter)
+  local ticket = joins and enqueue(queue, waiter, ahead)
   if joins and polls and tonumber(ticket) > get_meta(queue, 'poller') then call('ZADD', queue, -ticket, 'poller') end
   if joins and kind == OURS and not queued then
     queued = 1
@@ -120,8 +132,8 @@ end
 
 -- Like `ops.acquire`, but another capacity makes the lock busy instead of raising an error.
 -- Returns: a result of `ops.acquire` | { the other capacity, such a result } if that is not a grant
-function ops.acquire_mixed(lock, queue, id, owner, terms, wait, delay)
+function ops.acquire_mixed(lock, queue, id, owner, terms, wait, delay, waited)
   local other
-  local result = ops.acquire(lock, queue, id, owner, terms, wait, delay, function(capacity) other = capacity end)
+  local result = ops.acquire(lock, queue, id, owner, terms, wait, delay, waited, function(capacity) other = capacity end)
   return other and type(result) ~= 'string' and { other, result } or result
 end
