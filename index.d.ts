@@ -206,7 +206,7 @@ declare namespace distLock {
      *
      * @example
      * ```js
-     * await locks.close({ drain: 10000, release: true }).catch(console.error)
+     * await locks.close({ drain: 8000, release: true }).catch(console.error)
      * ```
      */
     close(callback: ErrorCallback): void

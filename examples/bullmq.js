@@ -32,8 +32,18 @@ function oneAtATime(locks, work) {
 
 /** Adds a job that inherits its customer's lock. Returns `false` if the customer is busy. */
 async function addWithLock(locks, queue, customer) {
-  const lock = await locks.acquire(`customer:${customer}`, { ttl: 60_000, timeout: 0 })
-  return lock && queue.add('export', { customer, lockId: lock.id }, { attempts: 2 })
+  const name = `customer:${customer}`
+  const lock = await locks.acquire(name, { minHold: 60_000, timeout: 0 })
+  if (!lock) return false
+  // `minHold` keeps the lock busy for the worker, even if this process shuts down.
+  await lock.release()
+  try {
+    return await queue.add('export', { customer, lockId: lock.id }, { attempts: 2 })
+  } catch (error) {
+    // Frees the lock, unless a worker received the job after all and has adopted it.
+    await locks.request(name, { adopt: lock.id, ifAvailable: true }, () => {})
+    throw error
+  }
 }
 
 function allCompleted(workers, count) {

@@ -9,8 +9,9 @@ const distLock = require('../index.js') // in your project: require('dist-lock')
 
 /** Schedules a job that runs on one host per occurrence and never overlaps its previous run. */
 function schedule(locks, expression, name, job) {
-  // `minHold` must exceed the difference between the hosts' start times, and end before the next run.
-  const options = { ifAvailable: true, minHold: 1500 }
+  // `minHold` must exceed `timeout` plus the difference between the hosts' start times, with a margin,
+  // and end before the next run. A host that cannot reach Redis rejects, which node-cron logs.
+  const options = { ifAvailable: true, timeout: 1000, minHold: 2500 }
   const run = ({ date }) => locks.request(name, options, (lock) => lock && job(date, lock.signal))
   // The random delay spreads the runs over the hosts.
   return cron.schedule(expression, run, { maxRandomDelay: 300 })
@@ -22,7 +23,7 @@ async function main() {
     const locks = distLock(process.env.REDIS_URL || 'redis://localhost:6379', {
       keyPrefix: `cron-${process.pid}:`,
     })
-    const task = schedule(locks, '*/2 * * * * *', 'backup', async (date) => {
+    const task = schedule(locks, '*/3 * * * * *', 'backup', async (date) => {
       runs.push(date.toISOString())
       console.log(`${date.toISOString()} runs on ${host}`)
     })

@@ -50,7 +50,7 @@ async function act(title, { store, members, seconds, signal }) {
 
 /** Ctrl-C cleans up: no process, server or key is left behind. */
 const interrupt = new AbortController()
-for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => interrupt.abort())
+for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => interrupt.abort())
 
 main(interrupt.signal).catch((error) => {
   say(interrupt.signal.aborted ? '\nInterrupted.' : `\nThe demo failed: ${error.message}`)

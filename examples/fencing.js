@@ -52,8 +52,10 @@ async function main() {
 
   const unguarded = (key, _lock, value) =>
     value === undefined ? redis.hGet(key, 'value') : redis.hSet(key, 'value', value)
-  const guarded = (key, { fencingToken }, ...value) =>
-    redis.eval(GUARDED, { keys: [key], arguments: [String(fencingToken), ...value] })
+  const guarded = (key, { fencingToken }, ...value) => {
+    if (!fencingToken) throw new Error('this Redis deployment has no fencing tokens')
+    return redis.eval(GUARDED, { keys: [key], arguments: [String(fencingToken), ...value] })
+  }
   const without = await addTwice(redis, locks, 'counter:unguarded', unguarded)
   console.log(`without the token: 1 + 1 = ${without}, an update was lost`)
   const withToken = await addTwice(redis, locks, 'counter:guarded', guarded)

@@ -11,7 +11,7 @@ async function main() {
   const self = process.argv[2] ?? `process ${process.pid}`
   const locks = distLock(process.env.REDIS_URL || 'redis://localhost:6379')
   const ended = new AbortController()
-  for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => ended.abort())
+  for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => ended.abort())
 
   console.log(`${self} is a candidate`)
   // A crashed leader is replaced after the TTL. One that cannot reach Redis stops before then.

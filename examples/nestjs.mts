@@ -19,7 +19,7 @@ class LocksModule implements OnApplicationShutdown {
   constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
 
   onApplicationShutdown() {
-    return this.locks.close({ drain: 10000 })
+    return this.locks.close({ drain: 8000 })
   }
 }
 

@@ -21,15 +21,20 @@ async function work() {
   }
 }
 
+let isStopping = false
+
 async function shutDown() {
+  if (isStopping) return
+  isStopping = true
   console.log('shutting down')
-  // Kubernetes sends SIGKILL after 30 seconds, and the releases need some of that time.
-  await locks.close({ drain: 15000, release: true }).catch(console.error)
+  // Docker sends SIGKILL after 10 seconds, and the releases need some of that time.
+  await locks.close({ drain: 8000, release: true }).catch(console.error)
   console.log('stopped')
   process.exit()
 }
 
-for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, shutDown)
+// The listeners must stay, or a repeated signal would kill the process during the drain.
+for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, shutDown)
 
 work().catch((error) => {
   if (error.code !== 'ERR_LOCK_CLOSED') throw error

@@ -4,7 +4,9 @@
 // Runs examples from the manual in the situations that they are meant to be safe in.
 
 const assert = require('node:assert/strict')
+const path = require('node:path')
 const { test } = require('node:test')
+const ts = require('typescript')
 const { managerFor } = require('../support/manager.js')
 const { read, runnable } = require('../support/pages.js')
 const { freePort } = require('../support/redis.js')
@@ -46,6 +48,47 @@ test('the HTTP recipe returns 409 for a busy lock, and 503 for a loss or an outa
   const busy = await run(example, { ...variables, locks })
 
   assert.deepEqual({ lost, outage, busy }, { lost: 503, outage: 503, busy: 409 })
+})
+
+test('the HTTP recipe compiles in strict TypeScript', () => {
+  const file = path.join(__dirname, 'http-recipe.mts')
+  const source = `
+    import distLock from '../../index.js'
+    const locks = distLock('memory:')
+    declare function isSent(id: number): Promise<boolean>
+    declare function sendInvoice(id: number, options: { signal: AbortSignal }): Promise<void>
+    ${exampleWith('docs/recipes.md', 'handleSend')}`
+    .replace("require('dist-lock')", 'distLock')
+    .replace('handleSend(id)', 'handleSend(id: number)')
+  const options = {
+    strict: true,
+    skipLibCheck: true,
+    module: ts.ModuleKind.NodeNext,
+    types: ['node'],
+  }
+  const host = ts.createCompilerHost(options)
+  host.readFile = (name) => (path.resolve(name) === file ? source : ts.sys.readFile(name))
+
+  const errors = ts.getPreEmitDiagnostics(ts.createProgram([file], options, host))
+
+  assert.equal(ts.formatDiagnostics(errors, host), '')
+})
+
+test('a failed enqueue frees the passed lock, unless a worker has adopted it', async (t) => {
+  const [sender] = exampleWith('docs/recipes.md', 'In the worker').split('// In the worker')
+  const example = sender + exampleWith('docs/recipes.md', "queue.add('report'")
+  const locks = managerFor(t, 'memory:failed-enqueue')
+
+  for (const isDelivered of [false, true]) {
+    /** @type {(name: string, job: { lockId: string }) => Promise<never>} */
+    const add = async (name, job) => {
+      if (isDelivered) await locks.acquire(name, { adopt: job.lockId })
+      throw new Error('no reply')
+    }
+    await assert.rejects(run(example, { locks, queue: { add } }), /no reply/)
+
+    assert.equal(Boolean(await locks.getAcquiredLock('report')), isDelivered)
+  }
 })
 
 test('a graceful shutdown does not reset the rate limit', async (t) => {

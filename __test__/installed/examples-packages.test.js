@@ -54,11 +54,13 @@ describe('each example runs', { concurrency: 2 }, () => {
     assert.equal(code, 0)
   })
 
-  test('shutdown.js finishes its job on SIGTERM or SIGINT, and releases its lock', async (t) => {
+  test('shutdown.js finishes its job on a repeated SIGTERM or SIGINT, and releases its lock', async (t) => {
     for (const signal of ['SIGTERM', 'SIGINT']) {
       const worker = start(t, 'shutdown.js')
       await worker.says(/report 1 started/)
 
+      worker.kill(signal)
+      await worker.says(/shutting down/)
       worker.kill(signal)
 
       const { code, output } = await worker.ended
