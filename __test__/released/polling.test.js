@@ -46,8 +46,10 @@ for (const release of RELEASES) {
     // Each release finds the other process in the queue.
     for (let round = 0; round < 10; round++) {
       const taken = next.take(name, 'current', { retryDelay: 50 })
-      await queued(redis, 1, name)
-      await eventually(() => wasPolled(name), 'a poll arrives')
+      await eventually(() => holder.run(isQueued, 'current'), 'the other process is queued')
+      // Newer releases join the queue themselves.
+      const isWaiting = async () => (await wasPolled(name)) ?? holder.run(isQueued, 'old')
+      await eventually(isWaiting, 'a poll arrives')
       await holder.release('current')
       await taken
       if (hadTurn) return turn
