@@ -13,6 +13,8 @@ const assert = require('node:assert/strict')
 const { spawn } = require('node:child_process')
 const { once } = require('node:events')
 const fs = require('node:fs')
+const os = require('node:os')
+const path = require('node:path')
 const { test } = require('node:test')
 const { setImmediate: turn } = require('node:timers/promises')
 const { Child } = require('../../lib/cli/child.js')
@@ -145,4 +147,36 @@ test('without a terminal, an orphan that left the process group is still tracked
   assert.ok(tree.hasSurvivors())
   tree.signal('SIGKILL')
   await eventually(() => !tree.hasSurvivors(), 'all of it ends')
+})
+
+test('a restored tree does not signal a process group that has reused its id', (t) => {
+  const child = spawn('sleep', ['30'], { detached: true })
+  t.after(() => child.kill('SIGKILL'))
+  const tree = new ProcessTree(child.pid, true)
+  tree.identify()
+  const earlier = JSON.stringify(tree, (key, value) => (key === 'started' ? 'earlier' : value))
+  const kill = t.mock.method(process, 'kill', () => true)
+
+  ProcessTree.fromJSON(JSON.parse(earlier)).signal('SIGTERM')
+
+  assert.equal(kill.mock.callCount(), 0)
+})
+
+test('on Windows, taskkill gets the tree while its root is still alive', async (t) => {
+  const root = (process.env.SystemRoot = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-')))
+  const { platform } = process
+  t.after(() => {
+    Object.defineProperty(process, 'platform', { value: platform })
+    fs.rmSync(root, { recursive: true })
+  })
+  const program = path.join(root, 'System32', 'taskkill.exe')
+  fs.mkdirSync(path.dirname(program))
+  fs.writeFileSync(program, '#!/bin/sh\necho "$@" > "$0.log"; kill -9 "$2"', { mode: 0o755 })
+  const child = spawn('sleep', ['30'])
+  Object.defineProperty(process, 'platform', { value: 'win32' })
+
+  new ProcessTree(child.pid, false).signal('SIGTERM')
+
+  assert.deepEqual(await once(child, 'exit'), [null, 'SIGKILL'])
+  assert.equal(fs.readFileSync(`${program}.log`, 'utf8'), `/pid ${child.pid} /t /f\n`)
 })

@@ -8,6 +8,7 @@ const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promi
 const tty = require('node:tty')
 const { ProcessTree } = require('./process-tree.js')
 const { onPause } = require('./signals.js')
+const { Watchdog } = require('./watchdog.js')
 
 /**
  * On a terminal, the command stays in our process group: only the foreground group may read input.
@@ -62,8 +63,9 @@ class Child {
   /**
    * @param {string[]} command
    * @param {Record<string, string | undefined>} env
+   * @param {number} [orphanKillAfter]   milliseconds between SIGTERM and SIGKILL if this process dies
    */
-  constructor([file, ...args], env) {
+  constructor([file, ...args], env, orphanKillAfter = 0) {
     // The lock is not renewed while we are suspended, so suspend every descendant, including those
     // that ignored Ctrl-Z or never received it.
     onPause(
@@ -76,6 +78,7 @@ class Child {
     process.removeAllListeners('SIGWINCH')
     const mark = hasTerminal ? randomUUID() : undefined
     if (mark) env = { ...env, DIST_LOCK_RUN: mark }
+    const watchdog = new Watchdog(orphanKillAfter)
     this.ended = new Promise((resolve, reject) => {
       // If `spawn` throws (for example E2BIG), `ended` rejects too.
       const child = spawn(file, args, { env, stdio: 'inherit', detached: hasGroup })
@@ -84,6 +87,10 @@ class Child {
 
       this.pid = child.pid
       this.#tree = new ProcessTree(this.pid, hasGroup, mark)
+      // Before the first scan, which can be slow.
+      watchdog.update(this.#tree)
+      this.#tree.onChange = () => watchdog.update(this.#tree)
+      this.#tree.identify()
       const scanTimer =
         hasTerminal && setInterval(() => this.#tree.signal(0), SCAN_INTERVAL).unref()
       child.once('close', async (code, signal) => {
@@ -95,7 +102,7 @@ class Child {
         this.#tree = undefined
         resolve(signal ?? code)
       })
-    })
+    }).finally(() => watchdog.dismiss())
   }
 
   /** Forwards a signal to the command and its descendants. */

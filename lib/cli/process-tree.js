@@ -4,6 +4,7 @@
 
 const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
+const path = require('node:path')
 
 /**
  * A command and its known descendants. A process group is not enough, because timeout(1), setsid(1)
@@ -11,7 +12,11 @@ const fs = require('node:fs')
  * refreshed before each signal.
  */
 class ProcessTree {
+  /** Called when `toJSON` may have changed. */
+  onChange = () => {}
   #command
+  /** When the command started, which distinguishes it from a process that reuses its id. */
+  #started
   /** The command's process group. Cleared once it is empty, because the id may then be reused. */
   #group
   /**
@@ -19,7 +24,7 @@ class ProcessTree {
    * Linux reports session membership.
    */
   #session
-  /** Our own process group, which receives the terminal's keyboard signals. */
+  /** The process group of `run`, which receives the terminal's keyboard signals. */
   #ownGroup
   /** The last known state of each process, by pid. */
   #known
@@ -36,6 +41,41 @@ class ProcessTree {
     this.#group = leadsGroup ? command : undefined
     this.#session = this.#group
     this.#known = new Map([[command, { group: this.#group, session: this.#session }]])
+  }
+
+  /**
+   * Records what another process needs to recognise the tree. A refresh would not do: it can miss
+   * the child of a command that forks and exits at once, and then take the group for empty.
+   */
+  identify() {
+    const all = processes()
+    this.#ownGroup = all?.get(process.pid).group
+    this.#started = all?.get(this.#command)?.started
+    this.#known.get(this.#command).started = this.#started
+    this.onChange()
+  }
+
+  /** Restores a tree from `toJSON`, in another process. */
+  static fromJSON({ command, started, group, session, ownGroup, mark, known }) {
+    const tree = new ProcessTree(command, false, mark)
+    tree.#started = started
+    tree.#group = group
+    tree.#session = session
+    tree.#ownGroup = ownGroup
+    tree.#known = new Map(known)
+    return tree
+  }
+
+  toJSON() {
+    return {
+      command: this.#command,
+      started: this.#started,
+      group: this.#group,
+      session: this.#session,
+      ownGroup: this.#ownGroup,
+      mark: this.#mark,
+      known: [...this.#known].map(([pid, { group, started }]) => [pid, { group, started }]),
+    }
   }
 
   /**
@@ -76,13 +116,21 @@ class ProcessTree {
     // The command's pid may have been reused.
     this.#known.delete(this.#command)
     this.#refresh()
-    return this.#group !== undefined || this.#known.size > 0
+    return !this.isEmpty()
+  }
+
+  /** Returns whether the last refresh found no process, not even an unlisted one in the group. */
+  isEmpty() {
+    return this.#group === undefined && this.#known.size === 0
   }
 
   #refresh() {
     // If processes cannot be listed, the known ones can still be probed.
     const all = processes() ?? new Map([...this.#known].filter(([pid]) => exists(pid)))
-    this.#ownGroup = all.get(process.pid)?.group ?? this.#ownGroup
+    this.#ownGroup ??= all.get(process.pid)?.group
+    const leaderStarted = all.get(this.#command)?.started
+    this.#started ??= leaderStarted
+    if (leaderStarted && leaderStarted !== this.#started) this.#group = this.#session = undefined
     if (this.#group && !isAlive(this.#group, all)) this.#group = undefined
 
     const living = [...all].filter(([, { hasEnded }]) => !hasEnded)
@@ -100,6 +148,7 @@ class ProcessTree {
     for (const ancestor of this.#known.keys()) {
       for (const [pid, info] of living) if (info.parent === ancestor) this.#known.set(pid, info)
     }
+    this.onChange()
   }
 }
 
@@ -122,11 +171,20 @@ function isMarked(pid, mark) {
 
 /** Sends a signal. Returns the error code on failure: EPERM for another user's process. */
 function send(pid, name) {
+  const endsTree = process.platform === 'win32' && ['SIGTERM', 'SIGKILL'].includes(name)
+  if (endsTree) taskkill(pid)
   try {
     process.kill(pid, name)
   } catch (error) {
     return error.code
   }
+}
+
+/** Ends a process and its descendants on Windows, where they cannot be listed or signalled. */
+function taskkill(pid) {
+  // By its full path, because Windows would search the working directory first.
+  const program = path.join(process.env.SystemRoot ?? 'C:\\Windows', 'System32', 'taskkill.exe')
+  spawnSync(program, ['/pid', String(pid), '/t', '/f'], { stdio: 'ignore', windowsHide: true })
 }
 
 function exists(pid) {

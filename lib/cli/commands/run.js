@@ -68,7 +68,7 @@ descendants, and the lock is held until they have exited.
 
 After --max-hold, or when the lock is lost, COMMAND receives SIGTERM, and SIGKILL after --kill-after.
 The lock is lost if it is revoked, or if Redis is unavailable for about two thirds of --ttl. If
-dist-lock itself crashes or receives SIGKILL, COMMAND continues without the lock.
+dist-lock itself dies, a watchdog stops COMMAND likewise, within a third of --ttl. It needs /bin/sh.
 
 Exit codes: that of COMMAND, 128 + n if signal n ended it, or
   ${exitCodes.TAKEN}   the lock was busy, so COMMAND did not run; silent with --wait 0
@@ -150,7 +150,9 @@ async function execute({ values, positionals, command }) {
       grantDetails(lock),
       `acquired after ${formatDuration(lock.acquireDelay)}; ${next}`,
     )
-    child = new Child(command, { ...process.env, ...environment(lock) })
+    // Renewal leaves about two thirds of the TTL when this process dies.
+    const orphanKillAfter = Math.min(request.killAfter, request.ttl / 3)
+    child = new Child(command, { ...process.env, ...environment(lock) }, orphanKillAfter)
     return await hold(lock, child, command, request, report, interrupt.signal)
   } finally {
     restore()
