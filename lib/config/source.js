@@ -2,7 +2,7 @@
 
 // Sources: where a manager gets its connection settings, from a client, a URL or an object.
 //
-// - No command is sent through the application's client. It only gets listeners, and some methods
+// - No lock command is sent through the application's client. It gets listeners, and some methods
 //   are wrapped to observe their calls (`clients/intercept.js`).
 // - A client's settings are read on every call, because version 2 followed `select()` and `auth()`.
 //   That takes under a microsecond, and the settings object keeps its identity until a value

@@ -3,6 +3,7 @@
 const { channel, tracingChannel } = require('node:diagnostics_channel')
 const { errorMonitor } = require('node:events')
 const { observeMethod, wrapMethod } = require('./intercept.js')
+const { checkForMissedSelect } = require('./missed-select.js')
 const { credentialsOf } = require('./redis-auth.js')
 const { Session } = require('./session.js')
 
@@ -138,6 +139,7 @@ function watch(client) {
   detectGivingUp(client, state)
   if (isV4(client)) observeV4(client, state)
   else observeV5(client, state)
+  checkForMissedSelect(client, () => session.database.value)
   return state
 }
 
