@@ -6,7 +6,7 @@
 // - A process escapes `run` if it has left the command's process group and lost its parent. On Linux without
 //   a terminal, it must also have left the session.
 // - On a terminal, a process whose parent exits within two seconds of starting it escapes too. On Linux it is
-//   still found if it keeps its process group and the DIST_LOCK_RUN variable.
+//   still found if it keeps its session and the DIST_LOCK_RUN variable.
 // - Background processes are waited for only if a signal ended the command or `run` sent it one.
 
 const assert = require('node:assert/strict')

@@ -55,6 +55,17 @@ test('on a terminal, only the command is stopped', { skip: !hasTerminals }, asyn
   assert.doesNotMatch(stdout, /survived/)
 })
 
+test('on a terminal, an orphan in its own group is stopped', { skip: !hasTerminals }, async (t) => {
+  const WORK = 'read go; (timeout 30 sh -c "kill -9 $PPID; $LOOP" &); exec sleep 30'
+  const script = 'run --json a -- sh -c "$WORK" | cat'
+  const running = shellOnTerminal(t, script, { ...ENV, WORK, LOOP })
+  await running.waitForOutput('"started"')
+
+  running.child.stdin.write('\n')
+
+  assert.doesNotMatch((await running).stdout, /survived/)
+})
+
 test('a service that the command leaves behind survives a normal end', async (t) => {
   const { running } = await start(t, ['--kill-after', '0'], '(sleep 2; echo survived) & echo runs')
 
@@ -70,5 +81,7 @@ test('the command runs on a system without sh', async (t) => {
   const { Child } = require('../../lib/cli/child.js')
 
   assert.equal(await new Child(['false'], process.env).ended, 1)
-  assert.equal(mock.mock.calls[0].result.pid, undefined)
+  const { pid, spawnargs } = mock.mock.calls[0].result
+  assert.equal(pid, undefined)
+  assert.doesNotMatch(spawnargs.join(' '), /node|dist-lock/, '`pkill -f` would match the watchdog')
 })

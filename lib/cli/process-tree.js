@@ -26,6 +26,8 @@ class ProcessTree {
   #session
   /** The process group of `run`, which receives the terminal's keyboard signals. */
   #ownGroup
+  /** The session of `run`, in which orphans are recognised by the mark. */
+  #ownSession
   /** The last known state of each process, by pid. */
   #known
   #mark
@@ -33,7 +35,7 @@ class ProcessTree {
   /**
    * @param {number} command   its process id
    * @param {boolean} leadsGroup   whether it has a process group and a session of its own
-   * @param {string} [mark]   a unique string in its environment, which identifies its orphans in our process group
+   * @param {string} [mark]   a unique string in its environment, which identifies its orphans in our session
    */
   constructor(command, leadsGroup, mark) {
     this.#mark = mark
@@ -50,18 +52,20 @@ class ProcessTree {
   identify() {
     const all = processes()
     this.#ownGroup = all?.get(process.pid).group
+    this.#ownSession = all?.get(process.pid).session
     this.#started = all?.get(this.#command)?.started
     this.#known.get(this.#command).started = this.#started
     this.onChange()
   }
 
   /** Restores a tree from `toJSON`, in another process. */
-  static fromJSON({ command, started, group, session, ownGroup, mark, known }) {
+  static fromJSON({ command, started, group, session, ownGroup, ownSession, mark, known }) {
     const tree = new ProcessTree(command, false, mark)
     tree.#started = started
     tree.#group = group
     tree.#session = session
     tree.#ownGroup = ownGroup
+    tree.#ownSession = ownSession
     tree.#known = new Map(known)
     return tree
   }
@@ -73,6 +77,7 @@ class ProcessTree {
       group: this.#group,
       session: this.#session,
       ownGroup: this.#ownGroup,
+      ownSession: this.#ownSession,
       mark: this.#mark,
       known: [...this.#known].map(([pid, { group, started }]) => [pid, { group, started }]),
     }
@@ -128,6 +133,7 @@ class ProcessTree {
     // If processes cannot be listed, the known ones can still be probed.
     const all = processes() ?? new Map([...this.#known].filter(([pid]) => exists(pid)))
     this.#ownGroup ??= all.get(process.pid)?.group
+    this.#ownSession ??= all.get(process.pid)?.session
     const leaderStarted = all.get(this.#command)?.started
     this.#started ??= leaderStarted
     if (leaderStarted && leaderStarted !== this.#started) this.#group = this.#session = undefined
@@ -141,7 +147,9 @@ class ProcessTree {
       // Compare start times, because pids are reused.
       const isSame = before && (before.started ?? started) === started
       return (
-        isSame || group === this.#group || (group === this.#ownGroup && isMarked(pid, this.#mark))
+        isSame ||
+        group === this.#group ||
+        (session === this.#ownSession && isMarked(pid, this.#mark))
       )
     }
     this.#known = new Map(living.filter(isKnown))

@@ -14,7 +14,7 @@ const { SIGNALS } = require('./signals.js')
 /** It ignores the signals that a supervisor may send to all processes before it kills `run`. */
 const SCRIPT = `trap '' ${SIGNALS.map((name) => name.replace('SIG', '')).join(' ')}
 tree=; while read -r line; do tree=$line; done
-[ -z "$tree" ] || printf %s "$tree" | "$@"`
+[ -z "$tree" ] || printf %s "$tree" | "$RUNTIME" "$PROGRAM" "$1"`
 
 /** Does nothing on a system without `/bin/sh`. */
 class Watchdog {
@@ -27,13 +27,19 @@ class Watchdog {
   /** @param {number} killAfter   milliseconds between SIGTERM and SIGKILL */
   constructor(killAfter) {
     if (process.platform === 'win32') return
-    const program = [process.execPath, path.join(__dirname, 'stop-orphans.js'), String(killAfter)]
+    const env = {
+      ...process.env,
+      // Preloaded modules are meant for the command.
+      NODE_OPTIONS: undefined,
+      // As arguments, these paths would make `pkill -f dist-lock` kill the watchdog too.
+      RUNTIME: process.execPath,
+      PROGRAM: path.join(__dirname, 'stop-orphans.js'),
+    }
     try {
-      const shell = spawn('/bin/sh', ['-c', SCRIPT, 'watchdog', ...program], {
+      const shell = spawn('/bin/sh', ['-c', SCRIPT, 'watchdog', String(killAfter)], {
         cwd: '/',
         detached: true,
-        // Preloaded modules are meant for the command.
-        env: { ...process.env, NODE_OPTIONS: undefined },
+        env,
         stdio: ['pipe', 'ignore', 'ignore'],
       })
       this.#ended = new Promise((resolve) => shell.on('exit', resolve).on('error', resolve))
