@@ -53,7 +53,7 @@ const CONTENDERS = {
       const locks = require(checkout)(url)
       return {
         using: (name, work) =>
-          locks.request(name, (lock) => {
+          locks.request(name, { timeout: 2000 }, (lock) => {
             lock.signal.throwIfAborted()
             return work(lock)
           }),

@@ -1,7 +1,7 @@
 // @ts-check
 'use strict'
 
-// Publishes the middle one of three saved runs: node bench/publish.js FILE FILE FILE
+// Publishes a saved run, or the middle one of three, and says which: node bench/publish.js FILE…
 
 const fs = require('node:fs')
 const { fail, log } = require('../scripts/progress.js')
@@ -23,8 +23,10 @@ function readRun(file) {
 }
 
 const files = process.argv.slice(2)
-if (files.length !== 3) fail(`expected the files of three runs; got ${files.length}`)
+if (![1, 3].includes(files.length)) fail(`expected one or three files; got ${files.length}`)
 
 const runs = files.map(readRun).sort((one, other) => one.score - other.score)
-log(`scores: ${runs.map((run) => run.score.toFixed(2)).join(', ')}; publishing ${runs[1].file}`)
-publish(runs[1].results, runs[1].setup)
+const { file, results, setup } = runs[(runs.length - 1) / 2]
+const selection = runs.length === 1 ? 'a single run' : 'the middle one of three runs'
+log(`scores: ${runs.map((run) => run.score.toFixed(2)).join(', ')}; publishing ${file}`)
+publish(results, `${setup}\nThis is ${selection}.`)

@@ -81,19 +81,23 @@ async function publish(results, setup) {
   const rows = toRows(results)
   const ratios = rows.filter(({ figure }) => figure.isRelative)
   const absolute = rows.filter(({ figure }) => !figure.isRelative)
-  const headline = rows.filter(({ figure }) => figure.isHeadline)
+  const headline = rows
+    .filter(({ figure }) => figure.isHeadline)
+    .map(({ workload, figure, values }) =>
+      toRow(workload, { ...figure, isRelative: false }, values),
+    )
   const except = (...names) => COLUMNS.filter((column) => !names.includes(column))
+  const summary = markdownTable(headline, except(...MINOR))
 
   const panels = rows.filter(({ figure }) => figure.isCharted).map(toPanel)
   fs.writeFileSync(path.join(__dirname, '../docs/images/benchmark.svg'), drawChart(panels))
   await replaceGenerated('docs/benchmarks.md', [
     setup,
+    summary,
     markdownTable(ratios, COLUMNS),
     markdownTable(absolute, except('Bare client')),
   ])
-  await replaceGenerated('README.md', [
-    markdownTable(headline, except(...MINOR)).replaceAll(/ \([\d.]+–[\d.]+\)/g, ''),
-  ])
+  await replaceGenerated('README.md', [summary])
 }
 
 function toRows(results) {
@@ -105,7 +109,8 @@ function toRows(results) {
 function toPanel({ workload, figure, values }) {
   const bars = [...values].map(([id, own]) => {
     const isOurs = OURS.includes(id)
-    return { label: isOurs ? 'dist-lock 3' : CONTENDERS[id].column, value: median(own), isOurs }
+    const column = CONTENDERS[id].column.replaceAll('`', '')
+    return { label: isOurs ? `dist-lock ${column}` : column, value: median(own), isOurs }
   })
   const unit = `${figure.unit}; ${figure.better} is better`
   return { title: workload.title, unit, bars: bars.filter(({ label }) => !MINOR.includes(label)) }

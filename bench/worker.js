@@ -3,8 +3,10 @@
 // A child process that uses one contender. `session.js` starts it and calls the functions in TASKS.
 // All durations are in milliseconds.
 
+const { once } = require('node:events')
+const http = require('node:http')
 const { setTimeout: sleep } = require('node:timers/promises')
-const { now, spin } = require('./clock.js')
+const { now, spin, threadCpuTime } = require('./clock.js')
 const { CONTENDERS } = require('./contenders.js')
 const { jainIndex, median, sum } = require('./statistics.js')
 
@@ -17,9 +19,28 @@ const held = []
 /** Keeps unfinished calls from being garbage collected. */
 const pending = []
 
+let requests = 0
+
+/** Each request holds a lock on a new name across a timer. */
+const server = http.createServer(async (request, response) => {
+  await withLockAsync(`bench:${requests++}`, () => sleep(1))
+  response.end('done')
+})
+
 const TASKS = {
   async connect({ name, url, checkout }) {
     client = await CONTENDERS[name].connect(url, checkout)
+  },
+
+  /** Returns the URL of the HTTP server. */
+  async listen() {
+    if (!server.listening) await once(server.listen(0, '127.0.0.1'), 'listening')
+    return `http://127.0.0.1:${server.address().port}/`
+  },
+
+  serverCounters() {
+    const { user, system } = process.cpuUsage()
+    return { requests, cpu: user + system, loopCpu: threadCpuTime() }
   },
 
   /** Each of `inFlight` callers acquires and releases its own lock in a loop. */
@@ -50,10 +71,7 @@ const TASKS = {
         latencies.push(performance.now() - start)
         return sleep(holdFor)
       }
-      if (client.using) return await client.using(name, work)
-      const lock = await client.acquire(name)
-      await work()
-      await client.release(lock)
+      await withLockAsync(name, work)
     }
     const before = process.cpuUsage()
     await new Promise((resolve) => {
@@ -145,6 +163,14 @@ function concurrently(count, run) {
 /** Calls the synchronous function `work` while holding the lock. */
 function withLock(name, work) {
   return client.using ? client.using(name, work) : acquireAndRelease(name, work)
+}
+
+/** Awaits `work` while holding the lock. */
+async function withLockAsync(name, work) {
+  if (client.using) return await client.using(name, work)
+  const lock = await client.acquire(name)
+  await work()
+  await client.release(lock)
 }
 
 async function acquireAndRelease(name, work) {

@@ -5,6 +5,7 @@
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { now } = require('./clock.js')
+const { measureHttp } = require('./http.js')
 const { jainIndex } = require('./statistics.js')
 
 /**
@@ -40,22 +41,31 @@ const RENEWING = ['redlock-using', 'redis-semaphore-refresh']
 const THROUGHPUT = { key: 'rate', unit: 'locks/s', better: 'more', isRelative: true }
 const LATENCY = { key: 'latency', unit: 'median latency in ms', better: 'less', isRelative: true }
 const GRANTS = { key: 'rate', unit: 'grants/s', better: 'more', isRelative: true }
+const COST = { better: 'less', isRelative: true }
 const FAIRNESS = { key: 'jain', unit: 'Jain index', better: 'more' }
 
 /** @type {Record<string, Workload>} */
 const WORKLOADS = {
+  http: {
+    title: 'HTTP server',
+    contenders: ['acquire', 'request-signal', 'version-2', ...RENEWING],
+    figures: [
+      { ...THROUGHPUT, unit: 'requests/s', isHeadline: true, isCharted: true },
+      { ...COST, key: 'loopCpu', unit: 'µs of event loop CPU per request', isHeadline: true },
+      { ...COST, key: 'cpu', unit: 'µs of process CPU per request' },
+      { ...COST, key: 'redisCpu', unit: 'µs of Redis CPU per request', isHeadline: true },
+      { key: 'scripts', unit: 'scripts per lock', better: 'less' },
+    ],
+    rounds: 7,
+    warmUp: (session) => measureHttp(session, 2),
+    measure: measureHttp,
+  },
   service: {
-    title: 'Service',
+    title: 'Light load',
     contenders: ['acquire', 'request-signal', 'version-2', ...RENEWING],
     figures: [
       { ...LATENCY, unit: 'ms until the work starts', isHeadline: true },
-      {
-        key: 'cpu',
-        unit: 'µs of CPU per lock',
-        better: 'less',
-        isRelative: true,
-        isHeadline: true,
-      },
+      { ...COST, key: 'cpu', unit: 'µs of CPU per lock' },
     ],
     rounds: 7,
     async warmUp({ workers: [worker] }) {
@@ -68,7 +78,7 @@ const WORKLOADS = {
   'request-1000': {
     title: '1,000 in flight, with renewal',
     contenders: ['request-signal', 'version-2', ...RENEWING, 'bare'],
-    figures: [{ ...THROUGHPUT, isHeadline: true, isCharted: true }],
+    figures: [THROUGHPUT],
     ...uncontended(1000),
   },
   'no-signal-1000': {
@@ -80,7 +90,7 @@ const WORKLOADS = {
   'acquire-1000': {
     title: '1,000 in flight',
     contenders: ['acquire', ...OTHERS, 'ioredis-lock', 'bare'],
-    figures: [{ ...THROUGHPUT, isHeadline: true }],
+    figures: [THROUGHPUT],
     ...uncontended(1000),
   },
   'acquire-100': {

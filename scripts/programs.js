@@ -15,6 +15,12 @@ function installPrograms() {
   }
 }
 
+/** Installs a program from the Debian package of its name if it is missing, or ends the script. */
+function installProgram(name) {
+  if (isOnPath(name) || aptInstall([name])) return
+  fail(`${name} was not found: run "sudo apt-get install ${name}" or "brew install ${name}"`)
+}
+
 /** Installs a Redis server if none is found and apt-get can be used; otherwise does nothing. */
 function tryInstallRedis() {
   if (!redisServer()) aptInstall(['redis-server'])
@@ -70,4 +76,4 @@ function isExecutable(file) {
   }
 }
 
-module.exports = { installPrograms, isOnPath, redisServer, tryInstallRedis }
+module.exports = { installProgram, installPrograms, isOnPath, redisServer, tryInstallRedis }
