@@ -63,3 +63,22 @@ test('large names are spread over several scripts, but a multi-lock is never spl
   assert.ok(await locks.acquire([0, 1, 2].map(nameOf)))
   assert.ok(keyCounts.includes(7), String(keyCounts))
 })
+
+test('a backlog of calls from separate ticks shares scripts, and keeps its order', async (t) => {
+  const redis = await startRedis(t)
+  const locks = distLock(redis.url)
+  await locks.info()
+  const calls = []
+
+  const { scripts } = await countCalls(redis, async () => {
+    while (calls.length < 2000) {
+      calls.push(locks.acquire(`name ${calls.length}`))
+      await new Promise(process.nextTick)
+    }
+    await Promise.all(calls)
+  })
+
+  assert.ok(scripts < 0.9 * calls.length, `${scripts} scripts`)
+  const tokens = (await Promise.all(calls)).map((lock) => lock.fencingToken)
+  assert.ok(tokens.every((token, at) => at === 0 || token > tokens[at - 1]))
+})

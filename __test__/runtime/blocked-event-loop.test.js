@@ -3,7 +3,7 @@
 // Order, timeouts and errors while the event loop is blocked. Redis I/O continues on the tokio thread.
 
 const assert = require('node:assert/strict')
-const { spawn } = require('node:child_process')
+const { execFileSync, spawn } = require('node:child_process')
 const { test } = require('node:test')
 const { setTimeout: sleep, setImmediate: turn } = require('node:timers/promises')
 const distLock = require('../../index.js')
@@ -34,6 +34,23 @@ test('a non-waiting acquire runs after an earlier release if the event loop bloc
 
   assert.ok(await acquired, 'the acquire overtook the release')
   assert.equal(await released, true)
+})
+
+test('the releases of finished ticks reach Redis while the event loop is blocked', async () => {
+  const locks = distLock(redis.url, { ttl: 600_000 })
+  const names = Array.from({ length: 37 }, (_, index) => `tick ${index}`)
+  const releases = []
+  for (const lock of await Promise.all(names.map((name) => locks.acquire(name)))) {
+    releases.push(lock.release())
+    await new Promise(process.nextTick)
+  }
+
+  const code = `const [root, url, ...names] = process.argv.slice(1)
+    require(root)(url).request(names, { timeout: 20000 }, () => console.log('free'))`
+  const args = ['-e', code, require.resolve('../..'), `unix://${redis.path}`, ...names]
+
+  assert.equal(execFileSync(process.execPath, args, { encoding: 'utf8' }), 'free\n')
+  assert.ok((await Promise.all(releases)).every(Boolean))
 })
 
 test('forceRelease does not overtake an earlier acquire if the event loop blocks while connecting', async () => {
