@@ -1,7 +1,7 @@
 'use strict'
 
 // The libraries under test, with their settings. Each uses its default retry delay, but never stops
-// retrying. To add one, list it in package.json, here and in the workloads that it takes part in.
+// retrying under contention. To add one, list it in package.json, here and in its workloads.
 
 const path = require('node:path')
 

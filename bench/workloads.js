@@ -26,7 +26,7 @@ const { jainIndex } = require('./statistics.js')
  * @property {string} key in the result of `measure`
  * @property {string} unit
  * @property {'more' | 'less' | 'yes'} better
- * @property {boolean} [isRelative] reports it as a multiple of version 2's
+ * @property {boolean} [isRelative] the full results show it as a multiple of version 2's
  * @property {boolean} [isHeadline] the README repeats it
  * @property {boolean} [isCharted] the README's chart shows it
  */
@@ -82,7 +82,7 @@ const WORKLOADS = {
     ...uncontended(1000),
   },
   'no-signal-1000': {
-    title: '1,000 in flight, with renewal, `signal` unread',
+    title: '1,000 in flight, with renewal, no `signal` or `timeout`',
     contenders: ['request', 'version-2'],
     figures: [THROUGHPUT],
     ...uncontended(1000),
