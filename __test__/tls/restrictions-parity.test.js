@@ -183,6 +183,10 @@ for (const [what, { chain, host, refusal }] of Object.entries({
     chain: [CONSTRAINED, { subject: `/CN=${HOST}/CN=outside.test` }],
     refusal: /name constraints/,
   },
+  'a forbidden URI': {
+    chain: [{ ...ROOT, nameConstraints: 'permitted;URI:outside.test' }, SERVER],
+    refusal: /outside the name constraints/,
+  },
   'a common name that ends in two dots': {
     chain: [CONSTRAINED, { subject: '/CN=outside.test..' }],
     host: 'outside.test',
@@ -210,5 +214,25 @@ for (const [what, { chain, host, refusal }] of Object.entries({
 
     assert.deepEqual({ node, ours }, { node: !refusal, ours: !refusal })
     if (refusal) assert.match(message, refusal)
+  })
+}
+
+for (const [what, [chain, reason]] of Object.entries({
+  'a version 1 certificate below an intermediate': [[ROOT, INTERMEDIATE, V1], /version 1/],
+  'a CA-flagged certificate below an intermediate': [[ROOT, INTERMEDIATE, CA_FLAGGED], /CA:FALSE/],
+  'a URI constraint': [
+    [{ ...ROOT, nameConstraints: 'permitted;URI:inside.test' }, SERVER],
+    /constraint that is not supported/,
+  ],
+  'a directory name constraint': [
+    [ROOT, { ...INTERMEDIATE, nameConstraints: 'permitted;dirName:inside' }, SERVER],
+    /constraint that is not supported/,
+  ],
+})) {
+  test(`unlike in Node, ${what} is refused, and the error says so`, async (t) => {
+    const { node, ours, message } = await verdictsOn(t, chain)
+
+    assert.deepEqual({ node, ours }, { node: true, ours: false })
+    assert.match(message, reason)
   })
 }

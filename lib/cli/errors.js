@@ -18,12 +18,16 @@ function explain(error) {
   return { code: exitCodes.BUG, text: error?.stack ?? String(error) }
 }
 
-/** Replaces the API's TLS option names with the CLI flags. There is no flag for a passphrase. */
+/**
+ * Replaces the API's TLS option names with the CLI flags. These take file names, and there is none
+ * for a passphrase.
+ */
 function withCliOptionNames(message) {
   if (!message.includes('TLS option')) return message
   return message
     .replace(/(?:the TLS options? )?`(cert|key)`/gi, '--$1')
     .replace(/the TLS option `ca`|`ca`, one of the TLS options/gi, '--cacert')
+    .replace('; file names are not accepted', '')
     .replace('pass its passphrase as `passphrase`', 'pass one without a passphrase')
 }
 

@@ -88,10 +88,15 @@ function isTrustedForServerAuth(block, { raw }) {
   return !coversServers(rejected) && (!trusted || coversServers(trusted))
 }
 
+/** The start of DER that was decoded as UTF-8: the tag of a sequence, and soon a binary byte. */
+const DER = /^0.?[\p{Cc}\uFFFD]/su
+
 /** Explains why a string is not valid PEM, without quoting it, because it may be a private key. */
 function pemErrorReason(text) {
-  if (!text.includes('-----BEGIN'))
-    return 'it has no -----BEGIN line; file names and DER are not accepted'
+  if (text.trim() === '') return 'it is empty'
+  if (DER.test(text))
+    return 'it is DER; convert it with "openssl x509" or "openssl pkey" and "-inform der"'
+  if (!text.includes('-----BEGIN')) return 'it has no -----BEGIN line; file names are not accepted'
   if (text.includes('\\n'))
     return 'its line breaks are the literal characters \\n: pass value.replaceAll("\\\\n", "\\n")'
   if (!text.trim().includes('\n')) return 'its line breaks are missing'

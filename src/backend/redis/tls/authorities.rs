@@ -137,11 +137,23 @@ impl Authorities {
             );
             path.map(drop)
         });
+        let issuers = || {
+            let known = certificates.iter().chain(intermediates);
+            chain::issuers_by_name(end_entity, known.map(AsRef::as_ref))
+        };
         match result {
             // webpki rejects X.509 v1 certificates, which `openssl x509 -req` creates, and CA
             // certificates used by a server, which `openssl req -x509` creates.
-            Err(Error::CaUsedAsEndEntity | Error::UnsupportedCertVersion) => {
-                self.verify_directly(end_entity, now, algorithms)
+            Err(unsupported @ (Error::CaUsedAsEndEntity | Error::UnsupportedCertVersion)) => {
+                match self.verify_directly(end_entity, now, algorithms) {
+                    // No further CA would help if an intermediate is in between.
+                    Err(Error::UnknownIssuer) if issuers().len() > 1 => Err(unsupported),
+                    result => result,
+                }
+            }
+            // webpki also reports a violation for the kinds of name that it cannot compare.
+            Err(Error::NameConstraintViolation) => {
+                chain::check(end_entity, issuers(), now).and(Err(Error::UnsupportedNameType))
             }
             result => result,
         }

@@ -40,6 +40,26 @@ pub fn check<'c>(
     Ok(())
 }
 
+/// The issuers of `server` among `candidates`, from the nearest on. Only their names are compared,
+/// so the result may explain a refusal, but must not decide trust.
+pub fn issuers_by_name<'c>(
+    server: &'c [u8],
+    candidates: impl IntoIterator<Item = &'c [u8]>,
+) -> Vec<&'c [u8]> {
+    let read = |der| Some((der, Certificate::read(der)?));
+    let mut candidates: Vec<_> = candidates.into_iter().filter_map(read).collect();
+    let mut issuers = Vec::new();
+    let mut last = Certificate::read(server);
+    while let Some(subject) = last.filter(|last| !last.is_self_issued())
+        && let Some(at) = candidates.iter().position(|(_, other)| subject.has_issuer(other))
+    {
+        let (der, issuer) = candidates.remove(at);
+        issuers.push(der);
+        last = Some(issuer);
+    }
+    issuers
+}
+
 fn read_valid(der: &[u8], now: UnixTime) -> Result<Certificate<'_>, Error> {
     let certificate = Certificate::read(der).ok_or(Error::BadDer)?;
     if !(certificate.not_before()..=certificate.not_after()).contains(&now.into()) {

@@ -7,6 +7,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, OtherError};
 
 use super::certificate::{Certificate, Date};
+use super::chain;
 
 /// The maximum number of certificate names in a message. More would bury the rest of it.
 const MAX_NAMES_IN_ERROR: usize = 5;
@@ -103,10 +104,10 @@ pub fn untrusted_chain(
     now: UnixTime,
 ) -> rustls::Error {
     use webpki::Error::{
-        CertExpired, CertNotValidYet, EndEntityUsedAsCa, InvalidCertValidity,
+        CaUsedAsEndEntity, CertExpired, CertNotValidYet, EndEntityUsedAsCa, InvalidCertValidity,
         InvalidSignatureForPublicKey, NameConstraintViolation, PathLenConstraintViolated,
-        RequiredEkuNotFoundContext, UnknownIssuer, UnsupportedSignatureAlgorithmContext,
-        UnsupportedSignatureAlgorithmForPublicKeyContext,
+        RequiredEkuNotFoundContext, UnknownIssuer, UnsupportedCertVersion, UnsupportedNameType,
+        UnsupportedSignatureAlgorithmContext, UnsupportedSignatureAlgorithmForPublicKeyContext,
     };
     let Some(server) = Certificate::read(end_entity) else { return unreadable() };
     let now = Date::from(now);
@@ -129,7 +130,7 @@ pub fn untrusted_chain(
         UnknownIssuer => format!(
             "its certificate is signed by {}, which is not trusted: pass the certificate of that \
              CA {HOW_TO_TRUST}",
-            missing_issuer(server, intermediates)
+            highest_issuer(end_entity, intermediates).unwrap_or(server).issuer_label()
         ),
         InvalidSignatureForPublicKey => {
             "its certificate, or a CA certificate in its chain, is not signed by the CA that is \
@@ -147,6 +148,21 @@ pub fn untrusted_chain(
              permitted names only"
                 .into()
         }
+        UnsupportedNameType => {
+            "a CA in its chain has a name constraint that is not supported, such as one for URIs, \
+             directory names or email addresses: constrain only DNS names and IP addresses"
+                .into()
+        }
+        CaUsedAsEndEntity => {
+            "its certificate is marked as a CA, which is not supported below an intermediate: \
+             reissue it with basicConstraints=CA:FALSE"
+                .into()
+        }
+        UnsupportedCertVersion => {
+            "its certificate, or an intermediate, is X.509 version 1, which is not supported in a \
+             chain with intermediates: reissue it as version 3, with extensions such as basicConstraints"
+                .into()
+        }
         PathLenConstraintViolated => {
             "its certificate chain has more intermediates than the pathlen of a CA allows".into()
         }
@@ -159,18 +175,14 @@ pub fn untrusted_chain(
     })
 }
 
-/// The name of the first issuer that is missing from the server's chain.
-fn missing_issuer(server: Certificate<'_>, intermediates: &[CertificateDer<'_>]) -> String {
-    let intermediates: Vec<_> =
-        intermediates.iter().filter_map(|other| Certificate::read(other)).collect();
-    let mut last = &server;
-    for _ in &intermediates {
-        match intermediates.iter().find(|other| last.has_issuer(other)) {
-            Some(next) => last = next,
-            None => break,
-        }
-    }
-    last.issuer_label()
+/// The highest of the `intermediates` that are in the server's chain.
+fn highest_issuer<'c>(
+    server: &'c [u8],
+    intermediates: &'c [CertificateDer<'_>],
+) -> Option<Certificate<'c>> {
+    Certificate::read(
+        chain::issuers_by_name(server, intermediates.iter().map(AsRef::as_ref)).pop()?,
+    )
 }
 
 /// Turns an error name such as `UnsupportedCriticalExtension` into "unsupported critical
