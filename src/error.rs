@@ -15,11 +15,11 @@ pub type Result<T> = std::result::Result<T, Error>;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Error {
     /// Nothing was sent, because there is no connection. Retrying is safe.
-    #[error("cannot reach Redis: {0}")]
+    #[error("{}", .0.describe("cannot reach Redis"))]
     Unreachable(Cause),
 
     /// A request was sent and no reply arrived. It may or may not have executed.
-    #[error("no reply from Redis, so the outcome is unknown: {0}")]
+    #[error("{}", .0.describe("no reply from Redis, so the outcome is unknown"))]
     Unknown(Cause),
 
     /// The server's TLS certificate could not be verified. Not retried.
@@ -106,9 +106,7 @@ pub enum Error {
 impl Error {
     /// The error during the failover grace period, of which `left` remains.
     pub fn grace_period(left: Duration) -> Self {
-        let left = left.as_millis();
-        let message = format!("failover grace period: no lock is granted for another {left} ms");
-        Error::Unreachable(Cause::new(message))
+        Error::Unreachable(Cause::grace_period(left))
     }
 
     /// This error as it applies to another operation that was not sent because of it, and whose
@@ -264,23 +262,41 @@ pub struct Cause {
     pub code: Option<&'static str>,
     /// A description for people.
     pub message: String,
+    /// Whether the cause is the failover grace period. Its errors have the codes of an outage,
+    /// although Redis may be healthy.
+    pub is_grace_period: bool,
 }
 
 impl Cause {
     /// A cause without a code.
     pub fn new(message: impl Into<String>) -> Self {
-        Cause { code: None, message: message.into() }
+        Cause { code: None, message: message.into(), is_grace_period: false }
     }
 
     /// The other side closed the connection.
     pub fn closed_by_server() -> Self {
-        Cause { code: Some("ECONNRESET"), message: "the server closed the connection".into() }
+        Cause { code: Some("ECONNRESET"), ..Cause::new("the server closed the connection") }
     }
 
     /// A timeout. The message is "`what` within `waited` ms".
     pub fn timeout(what: &str, waited: Duration) -> Self {
         let message = format!("{what} within {} ms", waited.as_millis());
-        Cause { code: Some("ETIMEDOUT"), message }
+        Cause { code: Some("ETIMEDOUT"), ..Cause::new(message) }
+    }
+
+    /// The failover grace period, of which `left` remains.
+    pub fn grace_period(left: Duration) -> Self {
+        let message = format!(
+            "no lock is granted for another {} ms: Redis failed over or restarted, and the grace \
+             period of failoverSettleTime has not ended",
+            left.as_millis()
+        );
+        Cause { is_grace_period: true, ..Cause::new(message) }
+    }
+
+    /// The message of an error with this cause. It starts with `outage`, unless there is none.
+    fn describe(&self, outage: &str) -> String {
+        if self.is_grace_period { self.to_string() } else { format!("{outage}: {self}") }
     }
 }
 
@@ -297,7 +313,7 @@ impl From<&io::Error> for Cause {
             return Cause::closed_by_server();
         }
         let code = node_code(error.kind()).or_else(|| exhaustion_code(error.raw_os_error()?));
-        Cause { code, message: error.to_string() }
+        Cause { code, ..Cause::new(error.to_string()) }
     }
 }
 

@@ -4,7 +4,7 @@
 //
 // Known limits that do not affect safety:
 // - The grace period starts when the process notices the change, which may be at its next call. Calls that
-//   time out during it fail as in an outage, and the first waiter may lose its position.
+//   time out during it have the codes of an outage, and the first waiter may lose its position.
 // - Managers with the same value share what was seen at an address.
 // - In a Cluster, a node that gains its first slot or loses its last also starts the grace period, and the
 //   first call for a moved slot can take 300 ms longer.
@@ -13,6 +13,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../../index.js')
 const { startCluster } = require('../support/cluster.js')
+const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -28,6 +29,33 @@ test('a restart without data starts the grace period', async (t) => {
   assert.ok(performance.now() - started > 1400)
   assert.equal(lock.state, 'held')
 })
+
+for (const count of [1, 3]) {
+  test(`errors name failoverSettleTime instead of an outage, on ${count} of ${count} servers`, async (t) => {
+    const servers = await Promise.all(Array.from({ length: count }, () => startRedis(t)))
+    const urls = servers.map(({ url }) => url)
+    const locks = managerFor(t, urls, { failoverSettleTime: 600_000, connectTimeout: 3000 })
+    await locks.request('a', () => {})
+    await Promise.all(servers.map((server) => server.restart()))
+    const request = (name, options) => locks.request(name, options, () => {})
+    const calls = [
+      request('a', { timeout: 2000 }),
+      request('a', { timeout: 2500 }),
+      request('b', { ifAvailable: true }),
+      request(['c', 'd'], { timeout: 2000, inTurn: true }),
+      ...(count > 1
+        ? []
+        : [request(['e', 'f'], { timeout: 2000 }), request('g', { steal: true, timeout: 2000 })]),
+    ]
+
+    for (const { code, message } of await Promise.all(calls.map((call) => call.catch(Object)))) {
+      assert.match(code, /^ERR_LOCK_(UNREACHABLE|UNKNOWN)$/)
+      assert.match(message, /failoverSettleTime/)
+      assert.doesNotMatch(message, /cannot reach|no reply/)
+    }
+    assert.ok((await locks.info()).mode)
+  })
+}
 
 for (const [where, start] of Object.entries({
   'a server': async (t) => {

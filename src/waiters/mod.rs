@@ -213,6 +213,18 @@ impl<B: Backend> Waiters<B> {
         self.backend.grace_period_end().map(|until| Error::grace_period(until.remaining()))
     }
 
+    /// Replaces the cause of a connection error with the failover grace period, if Redis is back and
+    /// only that period has kept the call from its lock. The error keeps its code.
+    pub fn blame_grace_period(&self, mut error: Error) -> Error {
+        if let Error::Unreachable(cause) | Error::Unknown(cause) = &mut error
+            && let Some(until) = self.backend.grace_period_end()
+            && self.backend.is_connected()
+        {
+            *cause = Cause::grace_period(until.remaining());
+        }
+        error
+    }
+
     /// Why the subscription failed, if it did.
     pub fn subscription_error(&self) -> Option<Error> {
         self.subscription.error()

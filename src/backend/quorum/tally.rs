@@ -92,7 +92,10 @@ impl Tally {
             return self.explained(error);
         }
         let code = errors().cloned().find_map(|mut error| cause(&mut error)?.code);
-        let cause = Cause { code, message: self.listed() };
+        let is_grace_period = errors()
+            .cloned()
+            .all(|mut error| cause(&mut error).is_some_and(|cause| cause.is_grace_period));
+        let cause = Cause { code, message: self.listed(), is_grace_period };
         let maybe_executed = self.yes + errors().filter(may_have_executed).count();
         match errors().find(is_transient_reply) {
             _ if maybe_executed >= enough => Error::Unknown(cause),

@@ -459,18 +459,19 @@ impl<B: Backend> Locker<B> {
 
     /// Converts `reason` into the caller's result. `Ok` means that the lock is busy.
     pub(super) fn busy_or_error(&self, attempt: &Attempt<B>, reason: GiveUpReason) -> Result<()> {
-        match reason {
-            GiveUpReason::Busy => Ok(()),
+        let error = match reason {
+            GiveUpReason::Busy => return Ok(()),
             // The last request may still be in flight, which makes the outcome unknown.
             GiveUpReason::Failed(Error::Unreachable(cause)) => {
-                Err(self.waiters.failure(attempt.needs_rollback(), cause))
+                self.waiters.failure(attempt.needs_rollback(), cause)
             }
-            GiveUpReason::Failed(error) => Err(error),
-            GiveUpReason::TimedOut(_) if self.is_held_in_memory(attempt) => Ok(()),
+            GiveUpReason::Failed(error) => error,
+            GiveUpReason::TimedOut(_) if self.is_held_in_memory(attempt) => return Ok(()),
             GiveUpReason::TimedOut(waited) => {
-                Err(self.waiters.timeout_error(attempt.needs_rollback(), waited))
+                self.waiters.timeout_error(attempt.needs_rollback(), waited)
             }
-        }
+        };
+        Err(self.waiters.blame_grace_period(error))
     }
 
     /// Whether the lock is known to be held, for a call that had no time to send a request. Only

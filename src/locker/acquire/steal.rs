@@ -46,7 +46,7 @@ impl<B: Backend> Locker<B> {
             Ok(Some(grant))
         };
         match within(schedule.deadline(), stolen).await {
-            Some(stolen) => stolen,
+            Some(stolen) => stolen.map_err(|error| self.waiters.blame_grace_period(error)),
             None => {
                 let error = budget.error().or_else(|| self.waiters.grace_period_error());
                 let waited = schedule.elapsed();

@@ -332,7 +332,10 @@ impl Connector {
 
     /// The error for an attempt that timed out.
     fn timeout_error(&self) -> Error {
-        Error::Unreachable(Cause { code: Some("ETIMEDOUT"), message: self.describe_progress() })
+        Error::Unreachable(Cause {
+            code: Some("ETIMEDOUT"),
+            ..Cause::new(self.describe_progress())
+        })
     }
 
     /// Describes what the latest attempt is waiting for, for an error message.

@@ -9,6 +9,8 @@ use redis::Value;
 
 use crate::backend::redis::settings::{Endpoint, Target};
 use crate::clock::BootInstant;
+use crate::diagnostics;
+use crate::error::Cause;
 use crate::task::lock;
 
 /// The grace periods by target and duration. They outlive all connections, because an application
@@ -89,6 +91,7 @@ impl LastServer {
 impl GracePeriod {
     fn begin(&mut self) {
         self.until = Some(BootInstant::now() + self.duration);
+        diagnostics::debug(|| Cause::grace_period(self.duration).message);
     }
 }
 
