@@ -229,6 +229,9 @@ export interface LockInfo {
 
   /** The capacity of a semaphore. */
   permits?: number
+
+  /** Milliseconds spent holding or waiting. A holder's age is derived from its token. */
+  age?: number
 }
 
 /** An entry of `held`. */

@@ -8,12 +8,15 @@
 // - Quotes and whitespace around values are stripped, except in passwords.
 
 const assert = require('node:assert/strict')
+const { X509Certificate } = require('node:crypto')
 const { execFile } = require('node:child_process')
+const fs = require('node:fs')
 const { once } = require('node:events')
 const { test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { hintFor } = require('../../lib/cli/hints.js')
-const { address, connect } = require('../../lib/cli/connection.js')
+const { connect } = require('../../lib/cli/connection.js')
+const { address } = require('../../lib/config/address.js')
 const { certificates } = require('../support/certificates.js')
 const { cli, cliInProcess } = require('../support/cli.js')
 const { startProxy } = require('../support/proxy.js')
@@ -193,6 +196,30 @@ test('--cacert replaces the trusted CAs', async (t) => {
   assert.deepEqual([right.code, other.code, empty.code], [0, 69, 64])
   assert.match(other.stderr, /not trusted.* as --cacert, or/)
   assert.match(empty.stderr, /^dist-lock: Expected --cacert to be PEM/)
+})
+
+test('--cacert, --cert and --key say what is wrong with a file that is not PEM', async (t) => {
+  const { client } = certificates()
+  const contents = {
+    'it is empty': '',
+    'it is DER': new X509Certificate(client.cert).raw,
+    'it has no -----BEGIN line': 'Not Found',
+  }
+  const file = `${client.certFile}.wrong`
+  const flags = [
+    ['--cacert', file],
+    ['--cert', file, '--key', client.keyFile],
+    ['--cert', client.certFile, '--key', file],
+  ]
+
+  for (const [reason, content] of Object.entries(contents)) {
+    fs.writeFileSync(file, content)
+    const ls = (args) => cli(t, ['ls', '--url', 'rediss://127.0.0.1:1', ...args])
+    for (const { code, stderr } of await Promise.all(flags.map(ls))) {
+      assert.ok(code === 64 && stderr.includes(reason), stderr)
+      assert.doesNotMatch(stderr, /file names/)
+    }
+  }
 })
 
 test('--cacert needs a TLS URL and a readable file', () => {

@@ -1,6 +1,6 @@
 'use strict'
 
-// `ls`, `show` and `watch` name the host and pid of holders and waiters that have no owner.
+// `ls`, `show` and `watch` name the host and pid of holders and waiters.
 
 const assert = require('node:assert/strict')
 const os = require('node:os')
@@ -55,7 +55,7 @@ test('ls shows host:pid for holders without an owner, with one lookup for all', 
   assert.deepEqual([gateway.lookups, lock.owner], [1, ''])
 })
 
-test('there is no lookup if every holder has an owner', async (t) => {
+test('the table of ls needs no lookup if every holder has an owner', async (t) => {
   const server = await startRedis(t)
   const gateway = await countingGateway(t, server)
   await managerFor(t, server.url).acquire('a', { ...TTL, owner: 'ada' })
@@ -69,12 +69,32 @@ test('show names holders and waiters, and --json keeps the empty owner', async (
   const waiting = separateManager(server).acquire('a')
   await queued(server, 1)
 
-  const [, , holder, , waiter] = rowsOf(await output(t, server.url, 'show', 'a'))
+  const [, head, holder, , waiter] = rowsOf(await output(t, server.url, 'show', 'a'))
   const { held, pending } = JSON.parse(await output(t, server.url, 'show', '--json', 'a'))
 
   assert.deepEqual([holder[0], waiter[1]], [HERE, HERE])
+  assert.ok(!head.includes('PROCESS'))
   for (const { owner, host, pid } of [held[0], pending[0]])
     assert.deepEqual([owner, host, pid], ['', os.hostname(), process.pid])
+  await lock.release()
+  await (await waiting).release()
+})
+
+test('show and --json name the process beside an owner', async (t) => {
+  const server = await startRedis(t)
+  const lock = await managerFor(t, server.url).acquire('a', { ...TTL, owner: 'ada' })
+  const waiting = separateManager(server).acquire('a', 'bob')
+  await queued(server, 1)
+  const json = async (...args) => JSON.parse(await output(t, server.url, ...args, '--json'))
+
+  const [, head, holder, , waiter] = rowsOf(await output(t, server.url, 'show', 'a'))
+  const [shown, listed] = [await json('show', 'a'), await json('ls')]
+  const [event] = (await output(t, server.url, 'watch', '--count', '1', '--json')).split('\n')
+
+  assert.deepEqual(head, ['HELD BY', 'MODE', 'TOKEN', 'ENDS IN', 'PROCESS', 'AGE'])
+  assert.deepEqual([holder[0], holder[4], waiter[1], waiter[4]], ['ada', HERE, 'bob', HERE])
+  for (const { host, pid } of [shown.held[0], shown.pending[0], listed.held[0], JSON.parse(event)])
+    assert.equal(`${host}:${pid}`, HERE)
   await lock.release()
   await (await waiting).release()
 })

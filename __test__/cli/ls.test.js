@@ -38,7 +38,7 @@ test('ls lists locks by name, with their holder and number of waiters', async (t
   const { code, stdout } = await runCli(t, 'ls')
 
   const [head, ant, zoo] = stdout.split('\n').map((line) => line.split(/ {2,}/))
-  assert.deepEqual(head, ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING'])
+  assert.deepEqual(head, ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING', 'AGE'])
   assert.deepEqual(ant.slice(0, 4), ['ant', 'exclusive', 'bob', String(lock.fencingToken)])
   assert.match(ant[4], /^(5\d(\.\d)? s|1 m)$/)
   assert.equal(ant[5], '2')
@@ -153,18 +153,31 @@ test('release --token revokes only that holder, and reports the result', async (
   assert.deepEqual([nobody.code, nobody.stdout], [1, 'found no holder of a\n'])
 })
 
-test('release revokes all holders of a shared lock, and refuses to revoke only one', async (t) => {
-  await locks.acquire('a', { owner: 'ada', mode: 'shared' })
-  const lock = await locks.acquire('a', { owner: 'bob', mode: 'shared' })
+test('release revokes all holders of a shared lock', async (t) => {
+  for (const owner of ['ada', 'bob']) await locks.acquire('a', { owner, mode: 'shared' })
 
-  const one = await runCli(t, 'release', '--token', String(lock.fencingToken), 'a')
-  assert.deepEqual([one.code, (await locks.query()).held.length], [1, 2])
-  const all = await runCli(t, 'release', 'a')
+  const { code, stdout } = await runCli(t, 'release', 'a')
 
-  assert.match(one.stdout, /^not released: .* 2 holders.* --token/)
-  assert.deepEqual([all.code, all.stdout], [0, 'released a, held by ada, bob\n'])
+  assert.deepEqual([code, stdout], [0, 'released a, held by ada, bob\n'])
   assert.deepEqual((await locks.query()).held, [])
 })
+
+for (const command of [['ls'], ['show', 'a']]) {
+  const name = `an empty ${command[0]} says where it searched, but only on a terminal`
+  test(name, { skip: !hasTerminals }, async (t) => {
+    const server = await startRedis(t, { password: 'swordfish' })
+    const address = `127.0.0.1:${server.port}`
+    const env = { DIST_LOCK_URL: `redis://:swordfish@${address}/3`, DIST_LOCK_PREFIX: 'shop:' }
+
+    const [empty, piped] = await Promise.all([cliOnTerminal(t, command, env), cli(t, command, env)])
+    await distLock(env.DIST_LOCK_URL, { keyPrefix: 'shop:' }).acquire('a')
+    const found = await cliOnTerminal(t, command, env)
+
+    assert.match(empty.stdout, new RegExp(`database 3 of redis://${address}, prefix 'shop:'`))
+    assert.doesNotMatch(empty.stdout, /swordfish/)
+    assert.doesNotMatch(piped.stdout + piped.stderr + found.stdout, /database/)
+  })
+}
 
 test('show and release do not scan the database', async (t) => {
   await locks.acquire('a', 'ada')
@@ -199,7 +212,7 @@ test('in polling mode, show reports the waiters and the expiry as unknown', asyn
     const runShow = (...args) => cli(t, ['show', '--url', server.url, ...args, name], env)
     const [, , , holder, , waiters] = (await runShow()).stdout.split('\n')
     const { held, mode } = JSON.parse((await runShow('--json')).stdout)
-    return [holder.split(/ {2,}/).at(-1), waiters, held[0].remaining, mode]
+    return [holder.split(/ {2,}/)[3], waiters, held[0].remaining, mode]
   }
 
   const known = await show('endless')
@@ -280,7 +293,7 @@ test('watch exits after --count polls, and prints plain text without a terminal'
   const { code, stdout } = await runCli(t, 'watch', '--count', '2', '--interval', '10ms')
 
   assert.equal(code, 0)
-  assert.match(stdout, /^\d{4}-.+Z {2}held +a +by ada, token \d+\n$/)
+  assert.match(stdout, /^\d{4}-.+Z {2}held +a +by ada, token \d+, for [\d.]+ m?s\n$/)
 })
 
 test('watch does not retain old snapshots', async (t) => {

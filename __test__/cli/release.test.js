@@ -7,11 +7,14 @@
 //   keeps the key until it expires, and this is not reported.
 
 const assert = require('node:assert/strict')
+const { once } = require('node:events')
 const { test } = require('node:test')
 const distLock = require('../..')
 const { cli, cliInProcess } = require('../support/cli.js')
+const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
+const { queued } = require('../support/queue.js')
 const { startRedis } = require('../support/redis.js')
 
 test('the text output lists the first five holders, and --json lists all', async () => {
@@ -29,6 +32,46 @@ test('the text output lists the first five holders, and --json lists all', async
     owners,
   )
   assert.equal(released.stdout, 'released shop, held by a, b, c, d, e and 2 more\n')
+})
+
+test('--token revokes one permit, notifies its holder and admits the next waiter', async (t) => {
+  const redis = await startRedis(t)
+  const locks = managerFor(t, redis.url, { ttl: 600_000 })
+  const take = (owner) => locks.acquire('a', { owner, permits: 3 })
+  const [ada, bob, cy] = [await take('ada'), await take('bob'), await take('cy')]
+  const isRevoked = once(bob.signal, 'abort')
+  const waiting = take('di')
+  await queued(redis, 1)
+  const release = () => cli(t, ['release', '--url', redis.url, `--token=${bob.fencingToken}`, 'a'])
+
+  const { code, stdout } = await release()
+
+  assert.deepEqual([code, stdout], [0, 'released 1 of 3 shares of a, held by bob\n'])
+  await isRevoked
+  const di = await waiting
+  assert.equal((await release()).code, 1)
+  for (const lock of [ada, cy, di]) assert.equal(await lock.release(), true)
+})
+
+test('--token spares a holder that acquires the lock while the command runs', async (t) => {
+  const redis = await startRedis(t)
+  const locks = managerFor(t, redis.url)
+  const first = await locks.acquire('a', { mode: 'shared' })
+  const proxy = await startProxy(t, redis)
+  let [listings, next] = [0, undefined]
+  proxy.on('request', (bytes) => {
+    // The second listing finds the id to release.
+    if (!bytes.includes('\r\nlist\r\n') || ++listings !== 2) return
+    next = proxy.delay.reply = once(proxy, 'reply')
+      .then(() => first.release())
+      .then(() => locks.acquire('a', { mode: 'shared' }))
+  })
+
+  const args = ['release', '--url', proxy.url, `--token=${first.fencingToken}`, 'a']
+  const { code } = await cli(t, args)
+
+  assert.equal(code, 1)
+  assert.equal(await (await next).release(), true)
 })
 
 test('a user without SUBSCRIBE permission can revoke all holders', async (t) => {

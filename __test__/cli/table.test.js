@@ -60,6 +60,16 @@ test('a name of a million characters is shortened, and does not widen other rows
   assert.match(lines[3], /^z +exclusive +ada/)
 })
 
+test('in 80 columns, the live table keeps the age and hides the token', () => {
+  const held = [{ ...lock('invoice-export:17'), owner: 'web-5d8c7b9f6-x2x7q:1', age: 90_000 }]
+  held[0].fencingToken = 1795460606291591
+
+  const [head, row] = lockTable({ held, pending: [] }, { rows: 20, columns: 80 }).lines
+
+  assert.deepEqual(head.split(/ {2,}/), ['RESOURCE', 'MODE', 'OWNER', 'ENDS IN', 'WAITING', 'AGE'])
+  assert.ok(row.length <= 80 && row.endsWith('1 m 30 s'), row)
+})
+
 test('the table handles more locks than the argument limit of a function', () => {
   const names = Array.from({ length: 150_000 }, (_, number) => `job:${number}`)
 

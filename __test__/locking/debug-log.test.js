@@ -3,9 +3,7 @@
 
 // The log that `NODE_DEBUG=dist-lock` enables. Every program here must exit by itself.
 //
-// Known limits:
-// - Lines are printed by the event loop, so `process.exit()` drops the latest ones.
-// - Grants and releases show the key without the client's own prefix.
+// Known limit: lines are printed by the event loop, so `process.exit()` drops the latest ones.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -77,6 +75,56 @@ test('logs the connection, mode, grant and release, without the password or lock
   assert.match(log, /owner 'ada', ttl 60000 ms, fencing token \d+/)
   assert.doesNotMatch(log, /swordfish|lost/)
   assert.ok(!log.includes(id))
+})
+
+test('logs the database, and keys with their full prefix', async (t) => {
+  const { port } = await startRedis(t)
+  const source = { host: '127.0.0.1', port, db: 13, keyPrefix: 'shop:' }
+
+  const log = await logOf(t, source, holdAndRelease, () => {})
+
+  assertOnce(log, `locks are in database 13 of redis://127.0.0.1:${port}, prefix 'shop:lock:'`)
+  assertOnce(log, "acquired 'shop:lock:report'", "released 'shop:lock:report'")
+})
+
+test('logs calls that time out or are aborted', async (t) => {
+  const log = await logOf(t, 'memory:', async ({ distLock, source }) => {
+    const locks = distLock(source, { reentrant: true })
+    const request = (name, options) => locks.request(name, options, () => {}).catch(() => {})
+    await Promise.all(['a', 'b', 'c'].map((name) => locks.acquire(name)))
+    await request('a', { timeout: 20 })
+    await request('b', { signal: AbortSignal.timeout(20) })
+    await locks.acquire(['c', 'd'], { timeout: 0 })
+    await locks.request('e', async () => {
+      const running = locks.request('e', () => waiting)
+      const waiting = request('e', { timeout: 20 })
+      await running
+    })
+  })
+
+  assertOnce(
+    log,
+    "did not acquire 'lock:a': it was still busy after the timeout of 20 ms",
+    "did not acquire 'lock:b': its signal aborted",
+    "did not acquire 'lock:c', 'lock:d': it was busy",
+    "nested request: lock 'e' was still busy",
+  )
+})
+
+test('logs a failed acquire with its code, and without the text of the reply', async (t) => {
+  const redis = await startRedis(t)
+  const acquire = ({ distLock, source }) =>
+    distLock(source, { connectTimeout: 1000 })
+      .acquire('report')
+      .catch(() => {})
+
+  await redis.command('CONFIG', 'SET', 'maxmemory', '1')
+  assertOnce(await logOf(t, redis.url, acquire), "failed to acquire 'lock:report': OOM\n")
+  await redis.stop()
+  assertOnce(
+    await logOf(t, redis.url, acquire),
+    "failed to acquire 'lock:report': ERR_LOCK_UNREACHABLE, ECONNREFUSED\n",
+  )
 })
 
 for (const command of ['publish', 'subscribe']) {
@@ -220,13 +268,12 @@ test('a held lock is not watched, and does not keep the process alive', async (t
   assertOnce(log, 'acquired')
 })
 
-test('prints nothing and subscribes to nothing by default', async (t) => {
-  const { errors, messages } = await runChild(t, {}, async ({ distLock, send }) => {
-    await distLock('memory:').request('report', () => {})
-    send(require('node:diagnostics_channel').hasSubscribers('dist-lock:grant'))
-  })
+test('prints nothing by default', async (t) => {
+  const { errors } = await runChild(t, {}, ({ distLock }) =>
+    distLock('memory:').request('report', () => {}),
+  )
 
-  assert.deepEqual({ errors, messages }, { errors: '', messages: [[false]] })
+  assert.equal(errors, '')
 })
 
 test('logs a refused login, and not as a choice of mode', async (t) => {

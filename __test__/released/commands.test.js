@@ -115,6 +115,27 @@ for (const [version, other] of PAIRS) {
   })
 }
 
+for (const release of RELEASES) {
+  test(`release --token revokes one permit of ${release.name}, and admits its waiter`, async (t) => {
+    const redis = await startRedis(t)
+    const old = startProcess(t, release, redis.url)
+    const options = { permits: 2, ttl: 600000 }
+    const token = await old.take('a', 'stuck', options)
+    await old.take('a', 'healthy', options)
+    const revoked = old.run(({ kept, require }) =>
+      require('node:events').once(kept.stuck.signal, 'abort').then(Boolean),
+    )
+    const waiting = old.take('a', 'next', options)
+    await old.sees('a', 'next')
+
+    const { code } = await runCli(t, TODAY, redis, ['release', `--token=${token}`, 'a'])
+
+    assert.deepEqual([code, await revoked], [0, true])
+    assert.ok((await waiting) > token)
+    assert.equal(await old.release('healthy'), true)
+  })
+}
+
 function runCli(t, version, redis, args) {
   const program = path.join(version.folder, 'bin/dist-lock.js')
   return cli(t, args, { DIST_LOCK_URL: redis.url }, program)

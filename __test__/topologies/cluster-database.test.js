@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { promisify } = require('node:util')
-const { address } = require('../../lib/cli/connection.js')
+const { address } = require('../../lib/config/address.js')
 const { toSource } = require('../../lib/config/source.js')
 const { startCluster } = require('../support/cluster.js')
 const { managerFor } = require('../support/manager.js')

@@ -1,6 +1,8 @@
 'use strict'
 
 const engine = require('../binding/engine.js')
+const { describeDatabase } = require('../config/address.js')
+const debugLog = require('../diagnostics/debug-log.js')
 const { Stats } = require('../diagnostics/stats.js')
 const { closed } = require('../errors.js')
 const { lockerFor } = require('../binding/lockers.js')
@@ -72,6 +74,12 @@ class Manager {
     return this.#keyPrefix + resource
   }
 
+  /** The server, database and full key prefix of new locks, for people. Contains no credentials. */
+  get location() {
+    const { source } = this
+    return `${describeDatabase(source.settings())}, prefix '${source.prefix()}${this.#keyPrefix}'`
+  }
+
   resourceOf(key) {
     const prefix = String(this.#keyPrefix)
     return key.startsWith(prefix) ? key.slice(prefix.length) : key
@@ -135,6 +143,7 @@ class Manager {
       this.#locker = this.#use(lockerFor(this.source, settings, options))
       this.#detachIdleLockers()
       this.clientId = engine.native.client(this.#locker.number, this.number)
+      if (debugLog.isEnabled) debugLog.print(`locks are in ${this.location}`)
     }
     return this.#locker
   }

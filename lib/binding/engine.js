@@ -40,10 +40,7 @@ submissions.submit = native.submitter()
 submissions.end = end
 onExit(weakly(end))
 
-if (debugLog.isEnabled) {
-  debugLog.subscribe()
-  native.enableDebug()
-}
+if (debugLog.isEnabled) native.enableDebug()
 
 /**
  * The pending calls, by number.

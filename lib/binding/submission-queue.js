@@ -106,7 +106,7 @@ class SubmissionQueue {
    * @param {number} operation
    * @param {number} locker
    * @param {string} key
-   * @param {string} [id]   for a release or an extension
+   * @param {string} [id]   for a release or an extension; for a revocation, the fencing token
    * @param {number} [milliseconds]   for an extension
    */
   add(call, operation, locker, key, id = '', milliseconds = 0) {

@@ -140,24 +140,6 @@ function withUsageErrors(name = 'the default URL', read) {
   }
 }
 
-/** The server address without credentials, safe to print. */
-function address(settings) {
-  const { memory, nodes, sentinels, cluster, path, host, port, db, tls } = settings
-  if (nodes !== undefined) return nodes.map(address).join(' ')
-  if (memory !== undefined) return `memory:${memory}`
-  if (path !== undefined) return `unix://${path}${db ? `?db=${db}` : ''}`
-  const scheme = tls ? 'rediss' : 'redis'
-  const database = db ? `/${db}` : ''
-  const all = (settings) => settings.addresses.map(hostPort).join(',')
-  if (cluster) return `${scheme}+cluster://${all(cluster)}${database}`
-  if (sentinels) return `${scheme}+sentinel://${all(sentinels)}${database}?name=${sentinels.name}`
-  return `${scheme}://${hostPort({ host, port })}${database}`
-}
-
-function hostPort({ host, port }) {
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`
-}
-
 /**
  * With Redlock, gives the slower nodes a second to roll back or release after the quorum has
  * replied. Exiting would cancel those requests.
@@ -168,7 +150,6 @@ async function waitForRemainingNodes(source) {
 
 module.exports = {
   CONNECTION_OPTIONS,
-  address,
   connect,
   isDifferentUser,
   serversOf,

@@ -24,9 +24,9 @@ function diffSnapshots(before, after) {
       fencingToken,
       ...(host && { host, pid }),
     })),
-    ...held.map(({ name, owner, mode, fencingToken, remaining, host, pid }) => ({
+    ...held.map(({ name, owner, mode, fencingToken, remaining, age, host, pid }) => ({
       ...{ event: 'held', name, owner, mode },
-      ...{ fencingToken, remaining },
+      ...{ fencingToken, remaining, age },
       ...(host && { host, pid }),
     })),
     ...queueChanges(waitersOf(before.pending), waitersOf(after.pending)),

@@ -1,12 +1,14 @@
 'use strict'
 
-// Hints that the CLI prints after a connection, authentication or ACL error.
+// Hints that the CLI prints after a connection, authentication or ACL error, or an empty result.
 
+const { address } = require('../config/address.js')
 const { read: readUrl } = require('../config/clients/url.js')
 const { sanitize } = require('../format/sanitize.js')
-const { address, connect, isDifferentUser, urlsOf } = require('./connection.js')
+const { connect, isDifferentUser, urlsOf } = require('./connection.js')
 const { secretVariable, variable } = require('./environment.js')
 const { aclHint } = require('./acl.js')
+const { stderr } = require('./output.js')
 
 /**
  * Returns a suggested fix for a Redis error, if one is known.
@@ -43,4 +45,16 @@ function passwordHint(values) {
     : from
 }
 
-module.exports = { hintFor }
+/**
+ * On a terminal, says where an empty snapshot was taken: a wrong database or prefix looks the same
+ * as a free lock.
+ *
+ * @param {import('../api/manager.js').Manager} manager
+ * @param {import('./snapshot.js').Snapshot} snapshot
+ */
+function hintIfEmpty(manager, { held, pending }) {
+  if (!stderr.isTTY || held.length + pending.length > 0) return
+  stderr.write(`dist-lock: found nothing in ${sanitize(manager.location)}\n`)
+}
+
+module.exports = { hintFor, hintIfEmpty }

@@ -1,8 +1,8 @@
 // @ts-check
 'use strict'
 
-// Finds the host and pid of holders and waiters that have no owner. Each process puts them into the
-// name of its connections; see `src/backend/redis/handshake/name.rs`.
+// Finds the host and pid of holders and waiters. Each process puts them into the name of its
+// connections; see `src/backend/redis/handshake/name.rs`.
 
 const { dispatch } = require('../operations/dispatch.js')
 const { ClientList } = require('../operations/inspections.js')
@@ -27,23 +27,29 @@ const RETRY_DELAY = 60_000
 /** Looks up processes, and remembers those of the last snapshot. */
 class Hosts {
   #manager
+  #includesOwned
   /** @type {Map<string, Origin | undefined>} by process id; `undefined` if it was not found */
   #origins = new Map()
   #retryAt = 0
   #hasFailed = false
 
-  /** @param {import('../api/manager.js').Manager} manager */
-  constructor(manager) {
+  /**
+   * @param {import('../api/manager.js').Manager} manager
+   * @param {{ includesOwned?: boolean }} options   whether to look up entries that have an owner too.
+   *   `CLIENT LIST` is slow on a server with many clients.
+   */
+  constructor(manager, { includesOwned }) {
     this.#manager = manager
+    this.#includesOwned = includesOwned
   }
 
   /**
-   * Adds `host` and `pid` to the entries without an owner, if their process can be found.
+   * Adds `host` and `pid` to the entries whose process can be found.
    *
    * @param {{ held: Entry[], pending: Entry[] }} snapshot
    */
   async addTo({ held, pending }) {
-    const entries = [...held, ...pending].filter(({ owner }) => !owner)
+    const entries = [...held, ...pending].filter(({ owner }) => this.#includesOwned || !owner)
     const processes = [...new Set(entries.map(processOf))]
     const found = processes.some((id) => this.#isDue(id)) ? await this.#lookUp() : undefined
     this.#origins = new Map(processes.map((id) => [id, found?.get(id) ?? this.#origins.get(id)]))

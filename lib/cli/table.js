@@ -6,8 +6,8 @@ const { sanitize } = require('../format/sanitize.js')
 const { formatDuration } = require('./duration.js')
 const { GAP, layOut } = require('./layout.js')
 
-const HEADER = ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING']
-const [RESOURCE, MODE, OWNER, TOKEN, ENDS_IN, WAITING] = HEADER.keys()
+const HEADER = ['RESOURCE', 'MODE', 'OWNER', 'TOKEN', 'ENDS IN', 'WAITING', 'AGE']
+const [RESOURCE, MODE, OWNER, TOKEN, ENDS_IN, WAITING, AGE] = HEADER.keys()
 
 /**
  * Builds the table: one row per holder, and one per queue whose lock currently has no holder.
@@ -26,7 +26,7 @@ function lockTable({ held, pending, mode }, room) {
   const noWaiters = mode === 'classic' ? '–' : 0
   const cellsOf = (lock) => {
     const count = String(waiting.get(lock.name) ?? noWaiters)
-    if (lock.mode === undefined) return [formatName(lock.name), '–', '–', '–', '–', count]
+    if (lock.mode === undefined) return [formatName(lock.name), '–', '–', '–', '–', count, '–']
     const token = String(lock.fencingToken ?? '–')
     return [
       formatName(lock.name),
@@ -35,6 +35,7 @@ function lockTable({ held, pending, mode }, room) {
       token,
       formatRemaining(lock),
       count,
+      formatAge(lock),
     ]
   }
   if (!room) return { lines: layOut(HEADER, all, cellsOf), more: 0 }
@@ -63,7 +64,7 @@ function narrow(natural, columns) {
     const visible = widths.filter((width) => width > 0)
     return visible.reduce((sum, width) => sum + width + GAP.length, -GAP.length) - columns
   }
-  for (const at of [TOKEN, MODE, ENDS_IN, WAITING, OWNER]) {
+  for (const at of [TOKEN, MODE, ENDS_IN, AGE, WAITING, OWNER]) {
     if (excess(minWidths) > 0) widths[at] = minWidths[at] = 0
   }
   for (const at of [OWNER, RESOURCE]) {
@@ -84,6 +85,11 @@ function formatRemaining({ remaining }) {
   return remaining === undefined ? 'never' : formatDuration(remaining)
 }
 
+/** How long a holder has held its lock, or a waiter has waited. */
+function formatAge({ age }) {
+  return age === undefined ? '–' : formatDuration(age)
+}
+
 /** The maximum number of characters of a name in a table. */
 const MAX_NAME_LENGTH = 200
 
@@ -95,8 +101,22 @@ function formatName(text) {
 }
 
 /** The owner of a holder or waiter, or else its `host:pid` if that is known. */
-function formatOwner({ owner, host, pid }) {
-  return formatName(owner || (host && `${host}:${pid}`))
+function formatOwner(entry) {
+  return entry.owner ? formatName(entry.owner) : formatProcess(entry)
 }
 
-module.exports = { formatOwner, formatRemaining, lockTable, modeOf, formatName, waitersOf }
+/** The `host:pid` of a holder or waiter. */
+function formatProcess({ host, pid }) {
+  return formatName(host && `${host}:${pid}`)
+}
+
+module.exports = {
+  formatAge,
+  formatName,
+  formatOwner,
+  formatProcess,
+  formatRemaining,
+  lockTable,
+  modeOf,
+  waitersOf,
+}

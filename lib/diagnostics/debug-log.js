@@ -1,51 +1,69 @@
 // @ts-check
 'use strict'
 
-// The log that `NODE_DEBUG=dist-lock` enables. Grants and releases come from the diagnostics channels.
-// The other lines come from `src/diagnostics.rs`, because a subscriber of `dist-lock:lost` opens a
-// Pub/Sub connection, and `dist-lock:connection` repeats each event in every thread.
+// The log that `NODE_DEBUG=dist-lock` enables. Calls report their outcomes here, with the full key in
+// Redis. The lines about connections, renewals and losses come from `src/diagnostics.rs`.
 
 const { debuglog } = require('node:util')
-const channels = require('./channels.js')
+const { LockError } = require('../errors.js')
 const { sanitize } = require('../format/sanitize.js')
 
 /** @typedef {import('../../types/diagnostics.js').GrantMessage} GrantMessage */
-/** @typedef {import('../../types/diagnostics.js').ReleaseMessage} ReleaseMessage */
 
 const log = debuglog('dist-lock')
-
-/** Marks the channels as logged. They are shared by all copies of the package that a test runner loads. */
-const LOGGED = Symbol.for('dist-lock debug log')
 
 /** @param {string} line */
 function print(line) {
   log('%s', sanitize(line))
 }
 
-/** Logs this thread's grants and releases from now on. */
-function subscribe() {
-  if (LOGGED in channels.grant) return
-  Object.defineProperty(channels.grant, LOGGED, { value: true })
-  channels.grant.subscribe((message) => printGrant(/** @type {GrantMessage} */ (message)))
-  channels.release.subscribe((message) => printRelease(/** @type {ReleaseMessage} */ (message)))
-  channels.extend.subscribe((/** @type {any} */ message) => {
-    if (message.outcome === 'released') printRelease(message)
-  })
-}
-
-/** @param {GrantMessage} message */
-function printGrant({ key, owner, waited, ttl, fencingToken }) {
+/**
+ * @param {string} key
+ * @param {GrantMessage} grant
+ */
+function granted(key, { owner, waited, ttl, fencingToken }) {
   const terms = `owner '${owner}', ttl ${ttl} ms, fencing token ${fencingToken ?? 'none'}`
   print(`acquired '${key}' after ${waited} ms: ${terms}`)
 }
 
-/** @param {ReleaseMessage} message */
-function printRelease({ key, outcome, error }) {
-  if (outcome === 'released') return print(`released '${key}'`)
-  if (outcome === 'over') return print(`did not release '${key}': it was not held`)
-  // The text of an error reply may quote the command, with its lock ids.
-  const { redisCode, code } = Object(error)
-  print(`failed to release '${key}': ${redisCode ?? code}`)
+/**
+ * @param {string[]} keys
+ * @param {string} reason
+ */
+function notAcquired(keys, reason) {
+  print(`did not acquire ${quote(keys)}: ${reason}`)
 }
 
-module.exports = { isEnabled: log.enabled, print, subscribe }
+/**
+ * @param {string} key
+ * @param {boolean} wasHeld
+ */
+function released(key, wasHeld) {
+  print(wasHeld ? `released '${key}'` : `did not release '${key}': it was not held`)
+}
+
+/**
+ * Logs only the error's codes: the text of an error reply may quote the command, with its lock ids.
+ *
+ * @param {'acquire' | 'release'} action
+ * @param {string[]} keys
+ * @param {unknown} error
+ */
+function failed(action, keys, error) {
+  const { name, code, redisCode, cause } = Object(error)
+  const codes = error instanceof LockError ? [redisCode ?? code, !redisCode && cause?.code] : [name]
+  print(`failed to ${action} ${quote(keys)}: ${codes.filter(Boolean).join(', ')}`)
+}
+
+/** The most keys that a line lists. */
+const MAX_LISTED = 5
+
+/** @param {string[]} keys */
+function quote(keys) {
+  const listed = keys.slice(0, MAX_LISTED).map((key) => `'${key}'`)
+  return (
+    listed.join(', ') + (keys.length > MAX_LISTED ? ` and ${keys.length - MAX_LISTED} more` : '')
+  )
+}
+
+module.exports = { isEnabled: log.enabled, failed, granted, notAcquired, print, released }

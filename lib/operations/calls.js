@@ -3,6 +3,7 @@
 const { toError } = require('./abort.js')
 const { clearTimeout, performance, setTimeout } = require('../runtime/clock.js')
 const channels = require('../diagnostics/channels.js')
+const debugLog = require('../diagnostics/debug-log.js')
 const { execute } = require('./dispatch.js')
 const engine = require('../binding/engine.js')
 const { LockError, LockLostError } = require('../errors.js')
@@ -106,9 +107,12 @@ class Call {
 
   /** @returns {string[]} the keys in Redis whose delayed releases the call must not overtake */
   get orderedKeys() {
-    if (!Array.isArray(this.key)) return [this.name]
-    const prefix = this.manager.source.prefix()
-    return this.key.map((key) => prefix + key)
+    return this.redisKeys
+  }
+
+  /** @returns {string[]} the call's keys; with the client's own prefix once a locker is selected */
+  get redisKeys() {
+    return [this.name ?? this.key]
   }
 
   /** The longest that the call may be delayed, in milliseconds. */
@@ -236,8 +240,10 @@ class Acquire extends Call {
 
   succeed(lock) {
     const { stats } = this.manager
-    if (lock === false) stats.taken += 1
-    else {
+    if (lock === false) {
+      stats.taken += 1
+      if (debugLog.isEnabled) debugLog.notAcquired(this.redisKeys, this.#busyReason)
+    } else {
       stats.acquire(lock.acquireDelay)
       // Resolve first, so that a request receives its lock even if a subscriber aborts it.
       if (this.isRequest) this.resolve(lock)
@@ -246,15 +252,28 @@ class Acquire extends Call {
     if (!lock || !this.isRequest) super.succeed(lock)
   }
 
+  get #busyReason() {
+    const { adopt, timeout, maxRetries } = this.request
+    if (adopt !== undefined) return 'the id in `adopt` does not hold it'
+    if (timeout === 0 || maxRetries === 0) return 'it was busy'
+    return `it was still busy after ${maxRetries === Infinity ? `the timeout of ${timeout} ms` : 'the last retry'}`
+  }
+
   publish(lock) {
+    if (debugLog.isEnabled) debugLog.granted(this.name, this.grantMessage(lock))
     if (channels.grant.hasSubscribers) channels.grant.publish(this.grantMessage(lock))
     if (channels.lost.hasSubscribers) this.watchLoss(lock)
   }
 
   fail(error) {
     const { stats } = this.manager
-    if (this.signal?.aborted) stats.aborted += 1
-    else stats.failed += 1
+    if (this.signal?.aborted) {
+      stats.aborted += 1
+      if (debugLog.isEnabled) debugLog.notAcquired(this.redisKeys, 'its signal aborted')
+    } else {
+      stats.failed += 1
+      if (debugLog.isEnabled) debugLog.failed('acquire', this.redisKeys, error)
+    }
     super.fail(error)
   }
 
@@ -340,12 +359,18 @@ class Change extends Call {
     }
     if (this.channel.hasSubscribers)
       this.channel.publish(this.message(done ? this.outcome : 'over'))
+    if (this.#isLogged) debugLog.released(this.redisKeys[0], done)
     super.succeed(done)
   }
 
   fail(error) {
     if (this.channel.hasSubscribers) this.channel.publish({ ...this.message('failed'), error })
+    if (this.#isLogged) debugLog.failed('release', this.redisKeys, error)
     super.fail(error)
+  }
+
+  get #isLogged() {
+    return debugLog.isEnabled && this.outcome === 'released'
   }
 
   message(outcome) {
@@ -530,6 +555,21 @@ class ForceRelease extends Call {
   }
 }
 
+/** Releases only the holder that has a fencing token. */
+class RevokeHolder extends ForceRelease {
+  operation = OPERATIONS.REVOKE_HOLDER
+
+  constructor(manager, resource, token) {
+    super(manager, resource)
+    this.token = token
+  }
+
+  submit(number) {
+    const { operation, locker, name, token } = this
+    engine.submissions.add(number, operation, locker.number, name, String(token))
+  }
+}
+
 /** Waits until the rollbacks of cancelled calls have been sent to Redis. */
 class AwaitRollbacks extends Call {
   operation = OPERATIONS.AWAIT_ROLLBACKS
@@ -547,5 +587,6 @@ module.exports = {
   Extend,
   ForceRelease,
   Release,
+  RevokeHolder,
   AwaitRollbacks,
 }

@@ -36,6 +36,10 @@ class MultiAcquire extends Acquire {
     this.name = this.#names.length === 1 ? this.#names[0] : this.#names.map(framed).join('')
   }
 
+  get redisKeys() {
+    return this.#names ?? this.key
+  }
+
   /** @param {string} text   `id:attempts:token` for each lock; for a plain acquire, the id alone */
   granted(text, attempts, waited, token, watcher) {
     const grants =

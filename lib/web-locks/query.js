@@ -97,7 +97,7 @@ async function snapshotOf(manager, Listing, prefix, isListed, toName) {
 }
 
 /**
- * Builds a snapshot from the parts of a listing. `add` decodes one part, which has seven fields per
+ * Builds a snapshot from the parts of a listing. `add` decodes one part, which has eight fields per
  * holder or waiter; see `src/node/listing.rs`. A field is a length, a colon and the content.
  *
  * @param {(key: string) => string} nameOf
@@ -121,17 +121,19 @@ function collect(nameOf) {
       const [kind, key] = [field(), field()]
       if (key !== '' || name === undefined)
         [isAuxiliary, name] = [AUXILIARY_KEY.test(key), nameOf(key)]
-      const [clientId, owner, capacity, token, time] = [field(), field(), field(), field(), field()]
+      const [clientId, owner, capacity] = [field(), field(), field()]
+      const [token, remaining, age] = [field(), field(), field()]
       if (isAuxiliary) continue
       const info = { name, mode: capacity === '' ? 'exclusive' : 'shared', clientId, owner }
       if (capacity > 0) info.permits = Number(capacity)
       if (kind === 'held') {
         info.fencingToken = number(token)
-        info.remaining = number(time)
+        info.remaining = number(remaining)
+        info.age = number(age)
         snapshot.held.push(info)
       } else {
         info.position = increment(positions, name)
-        info.age = Number(time)
+        info.age = Number(age)
         snapshot.pending.push(info)
       }
     }

@@ -11,6 +11,7 @@
 const { MAX_TIMER_DELAY } = require('../config/options.js')
 const { LockError, describeLock } = require('../errors.js')
 const { onAbort, reasonOf } = require('../operations/abort.js')
+const debugLog = require('../diagnostics/debug-log.js')
 const { clearTimeout, setTimeout } = require('../runtime/clock.js')
 const { lost, timedOut } = require('./errors.js')
 const { InnerLock, InnerRequest } = require('./inner-lock.js')
@@ -167,7 +168,11 @@ function takeTurn(manager, request, outer, run) {
       return resolve(undefined)
     }
     if (isBusy && timeout <= MAX_TIMER_DELAY) {
-      const timer = setTimeout(() => giveUp(timedOut(name, timeout)), timeout)
+      const timer = setTimeout(() => {
+        const error = timedOut(name, timeout)
+        if (isWaiting && debugLog.isEnabled) debugLog.print(`nested request: ${error.message}`)
+        giveUp(error)
+      }, timeout)
       unsubscribes.push(() => clearTimeout(timer))
     }
     for (const [at, { scope, monitor }] of outer.entries()) {

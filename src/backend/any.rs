@@ -192,6 +192,10 @@ impl Backend for AnyBackend {
         forward!(self.mode(key))
     }
 
+    async fn check_primary(&self, prefix: &str) -> Result<()> {
+        forward!(self.check_primary(prefix))
+    }
+
     async fn describe(&self) -> Result<Option<String>> {
         forward!(self.describe())
     }

@@ -1,4 +1,4 @@
-//! Operator commands: inspecting locks and the backend, and force-releasing a lock.
+//! Operator commands: inspecting locks and the backend, and revoking a lock.
 
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::Locker;
 use super::chunks::chunks;
-use crate::backend::{Backend, Holder, Listing, Mode, SharedStr};
+use crate::backend::{Backend, Holder, Listing, Mode, SharedStr, Token};
 use crate::diagnostics;
 use crate::error::{Error, Result};
 use crate::retry::MIN_REPLY_TIMEOUT;
@@ -95,10 +95,26 @@ impl<B: Backend> Locker<B> {
         released
     }
 
+    /// Releases only the holder of `key` that has this fencing token, and notifies it. Returns
+    /// `false` if there is none. The release names the holder's id, so it cannot affect a later holder.
+    pub async fn revoke_holder(&self, key: &SharedStr, token: Token) -> Result<bool> {
+        let listings = self.list(std::slice::from_ref(key)).await?;
+        let mut holders = listings.iter().flat_map(|listing| &listing.holders);
+        match holders.find(|holder| holder.token == Some(token)) {
+            Some(holder) => self.release(key, &holder.id.as_str().into()).await,
+            None => Ok(false),
+        }
+    }
+
     /// Connects and returns the waiting mode: queue or polling. Fails on a replica, which grants no
-    /// locks.
-    pub async fn mode(&self) -> Result<Mode> {
-        let mode = self.retry_budget().retry(|| self.backend().mode(None)).await?;
+    /// locks. `prefix` is that of the caller's keys.
+    pub async fn info(&self, prefix: &str) -> Result<Mode> {
+        // One after the other: of two rejected writes in flight, only the first counts as final.
+        let check = || async {
+            self.backend().check_primary(prefix).await?;
+            self.backend().mode(None).await
+        };
+        let mode = self.retry_budget().retry(check).await?;
         if mode == Mode::Queue && !self.subscribed().await {
             match self.waiters.subscription_error() {
                 // For example, the server has reached its client limit.

@@ -31,10 +31,9 @@ pub fn execute(
         NativeOperation::Release { key, id } => complete(async move {
             Ok(locker.release_with_summary(&key, &id).await?.map_or(Outcome::No, Outcome::Yes))
         }),
-        NativeOperation::ReleaseUnused { key, id } => complete(async move {
-            let is_released = locker.release_unused(&key, &id).await?;
-            Ok(if is_released { Outcome::Yes(LeaseSummary::default()) } else { Outcome::No })
-        }),
+        NativeOperation::ReleaseUnused { key, id } => {
+            complete(async move { locker.release_unused(&key, &id).await.map(yes_or_no) })
+        }
         NativeOperation::Extend { key, id, milliseconds } => complete(async move {
             let token = locker.leases().token(&id);
             Ok(if locker.extend(&key, &id, milliseconds).await? {
@@ -48,13 +47,12 @@ pub fn execute(
                 async move { Ok(locker.read(&key).await?.map_or(Outcome::Free, Outcome::Held)) },
             )
         }
-        NativeOperation::ForceRelease { key } => complete(async move {
-            Ok(if locker.force_release(&key).await? {
-                Outcome::Yes(LeaseSummary { token: None, held: None })
-            } else {
-                Outcome::No
-            })
-        }),
+        NativeOperation::ForceRelease { key } => {
+            complete(async move { locker.force_release(&key).await.map(yes_or_no) })
+        }
+        NativeOperation::RevokeHolder { key, token } => {
+            complete(async move { locker.revoke_holder(&key, token).await.map(yes_or_no) })
+        }
         NativeOperation::List { key } => {
             let completions = completions.clone();
             complete(async move {
@@ -73,7 +71,9 @@ pub fn execute(
                 Ok(Outcome::Text(None))
             })
         }
-        NativeOperation::Mode => complete(async move { Ok(Outcome::Mode(locker.mode().await?)) }),
+        NativeOperation::Mode { prefix } => {
+            complete(async move { locker.info(&prefix).await.map(Outcome::Mode) })
+        }
         NativeOperation::Describe => {
             complete(async move { Ok(Outcome::Text(locker.describe().await?)) })
         }
@@ -91,6 +91,10 @@ pub fn execute(
 /// needs.
 fn complete(work: impl Future<Output = Result<Outcome>> + Send + 'static) -> Task {
     Box::pin(work.map(|outcome| outcome.unwrap_or_else(Outcome::Failed)))
+}
+
+fn yes_or_no(is_released: bool) -> Outcome {
+    if is_released { Outcome::Yes(LeaseSummary::default()) } else { Outcome::No }
 }
 
 fn acquire(AcquireCall { locker, wanted: Wanted { request, multi } }: AcquireCall) -> Task {

@@ -12,7 +12,7 @@ use crate::id;
 /// number of locks is unlimited.
 const PART_SIZE: usize = 1 << 20;
 
-/// Writes one row per holder and waiter, which `lib/web-locks/query.js` reads. A row has seven
+/// Writes one row per holder and waiter, which `lib/web-locks/query.js` reads. A row has eight
 /// fields:
 ///
 /// 1. `held` or `waits`
@@ -21,30 +21,32 @@ const PART_SIZE: usize = 1 << 20;
 /// 4. the owner
 /// 5. the number of permits; 0 for a shared lock, empty for an exclusive lock
 /// 6. the fencing token
-/// 7. the remaining TTL of a holder, or the waiting time of a waiter, in milliseconds
+/// 7. the remaining TTL of a holder, in milliseconds
+/// 8. how long it has held the lock or waited, in milliseconds
 pub fn write(listings: &[Listing], mut emit: impl FnMut(String)) {
     let mut text = String::new();
-    for Listing { key, holders, waiters } in listings {
-        let mut key = &**key;
-        let mut row = |words: [&str; 3], mode, token, time| {
+    for listing in listings {
+        let mut key = &*listing.key;
+        let mut row = |words: [&str; 3], mode, token, times| {
             let [kind, client, owner] = words;
             write_row(
                 &mut text,
                 [kind, std::mem::take(&mut key), client, owner],
                 mode,
                 token,
-                time,
+                times,
             );
             if text.len() >= PART_SIZE {
                 emit(std::mem::take(&mut text));
             }
         };
-        for Holder { id, owner, token, ttl_left: left, mode } in holders {
+        for holder @ Holder { id, owner, token, ttl_left, mode } in &listing.holders {
             let owner = owner.as_deref().unwrap_or_default();
-            row(["held", id::client_of(id), owner], *mode, *token, *left);
+            let times = [*ttl_left, listing.age_of(holder)];
+            row(["held", id::client_of(id), owner], *mode, *token, times);
         }
-        for Queued { id, owner, mode, waited } in waiters {
-            row(["waits", id::client_of(id), owner], *mode, None, Some(*waited));
+        for Queued { id, owner, mode, waited } in &listing.waiters {
+            row(["waits", id::client_of(id), owner], *mode, None, [None, Some(*waited)]);
         }
     }
     if !text.is_empty() {
@@ -57,12 +59,12 @@ fn write_row(
     words: [&str; 4],
     mode: LockMode,
     token: Option<u64>,
-    time: Option<Duration>,
+    times: [Option<Duration>; 2],
 ) {
     words.iter().for_each(|word| field(text, word));
     number(text, mode.capacity());
     number(text, token);
-    number(text, time.map(|time| time.as_millis()));
+    times.iter().for_each(|time| number(text, time.map(|time| time.as_millis())));
 }
 
 fn number(text: &mut String, number: Option<impl Display>) {
@@ -97,16 +99,17 @@ mod tests {
             mode: LockMode::Shared,
             waited: Duration::from_millis(2),
         };
+        let time = Some(Duration::from_millis(30));
         let listings = [
-            Listing { key: "a:1".into(), holders: vec![holder], waiters: vec![waiter()] },
-            Listing { key: "b".into(), holders: vec![], waiters: vec![waiter()] },
+            Listing { key: "a:1".into(), holders: vec![holder], waiters: vec![waiter()], time },
+            Listing { key: "b".into(), holders: vec![], waiters: vec![waiter()], time },
         ];
         let mut texts = Vec::new();
 
         write(&listings, |text| texts.push(text));
 
-        let held = "4:held3:a:115:cprocess00000xy4:3:🔒0:1:74:1500";
-        let waits = ["5:waits0:1:c0:1:00:1:2", "5:waits1:b1:c0:1:00:1:2"];
+        let held = "4:held3:a:115:cprocess00000xy4:3:🔒0:1:74:15002:30";
+        let waits = ["5:waits0:1:c0:1:00:0:1:2", "5:waits1:b1:c0:1:00:0:1:2"];
         assert_eq!(texts, [format!("{held}{}{}", waits[0], waits[1])]);
     }
 }

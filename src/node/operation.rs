@@ -1,7 +1,7 @@
 //! The operations that JavaScript can submit, as plain data.
 
 use super::grant::Wanted;
-use crate::backend::SharedStr;
+use crate::backend::{SharedStr, Token};
 
 /// A decoded call. Each variant names the method of `Locker` that executes it.
 pub enum NativeOperation {
@@ -40,6 +40,13 @@ pub enum NativeOperation {
         /// The lock's key.
         key: SharedStr,
     },
+    /// `Locker::revoke_holder`.
+    RevokeHolder {
+        /// The lock's key.
+        key: SharedStr,
+        /// The holder's fencing token.
+        token: Token,
+    },
     /// `Locker::list`, for one key.
     List {
         /// The lock's key.
@@ -50,8 +57,11 @@ pub enum NativeOperation {
         /// The prefix of the keys to list.
         prefix: SharedStr,
     },
-    /// `Locker::mode`.
-    Mode,
+    /// `Locker::info`.
+    Mode {
+        /// The prefix of the manager's keys.
+        prefix: SharedStr,
+    },
     /// `Locker::describe`.
     Describe,
     /// `Locker::client_list`.

@@ -106,6 +106,7 @@ codes! {
         ACQUIRE_SEQUENTIALLY = 12,
         AWAIT_ROLLBACKS = 13,
         CLIENT_LIST = 20,
+        REVOKE_HOLDER = 21,
     }
 }
 

@@ -204,7 +204,7 @@ async fn server_without_a_queue_is_polled() {
 async fn backend_with_a_queue_reports_queue_mode() {
     let [process] = processes();
 
-    assert_eq!(process.locker.mode().await, Ok(Mode::Queue));
+    assert_eq!(process.locker.info("").await, Ok(Mode::Queue));
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,7 +219,7 @@ async fn refused_pubsub_falls_back_to_polling_and_mode_gives_the_reason() {
 
     assert!(time_to_acquire(waiter).await <= DELAY);
     assert_eq!(second.backend.count("heartbeat"), 0);
-    let Ok(Mode::Classic(reason)) = second.locker.mode().await else {
+    let Ok(Mode::Classic(reason)) = second.locker.info("").await else {
         panic!("expected polling mode")
     };
     assert!(reason.contains("NOPERM no channels"), "{reason}");
@@ -232,7 +232,7 @@ async fn server_that_refuses_pubsub_with_oom_still_reports_queue_mode() {
         .backend
         .refuse_subscriptions(Error::Redis { code: "OOM".into(), message: "full".into() });
 
-    assert_eq!(process.locker.mode().await, Ok(Mode::Queue));
+    assert_eq!(process.locker.info("").await, Ok(Mode::Queue));
 }
 
 #[tokio::test(start_paused = true)]

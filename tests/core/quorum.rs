@@ -34,7 +34,7 @@ async fn quorum_lock_is_exclusive_and_has_no_token() {
     assert_eq!(one.release(&key(), &lock.id).await, Ok(false));
     assert_eq!(one.read(&key()).await, Ok(None));
     assert!(other.acquire(once()).await.unwrap().is_some());
-    assert!(matches!(one.mode().await, Ok(Mode::Classic(_))));
+    assert!(matches!(one.info("").await, Ok(Mode::Classic(_))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,7 +121,7 @@ async fn missing_quorum_is_an_error_rather_than_busy() {
             process.release(&key(), &id).await.unwrap_err(),
             process.extend(&key(), &"c1".into(), 60_000.0).await.unwrap_err(),
             process.read(&key()).await.unwrap_err(),
-            process.mode().await.map(|_| ()).err().unwrap_or(Error::Closed),
+            process.info("").await.map(|_| ()).err().unwrap_or(Error::Closed),
         ] {
             assert!(error.is_transient() || error == Error::Closed, "{fault:?}: {error}");
         }

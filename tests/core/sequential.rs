@@ -46,7 +46,7 @@ async fn brief_lack_of_a_reply_reports_busy_only_if_a_lock_was_contended() {
         let (backend, locker) = process_on(&memory);
         let others = memory.clone().client();
         assert!(is_free || acquires(&others, "a", "x", TTL).await);
-        locker.mode().await.unwrap();
+        locker.info("").await.unwrap();
         backend.inject_for("acquire", [Fault::None, Fault::ReplyDelayed(SHORT_DELAY)]);
         let multi_lock = locker.clone();
         let limit = Some(SHORT_DELAY / 2);
@@ -95,7 +95,7 @@ async fn long_lack_of_a_reply_is_an_error_even_if_a_lock_was_contended() {
     let (backend, locker) = process_on(&memory);
     let others = memory.clone().client();
     assert!(acquires(&others, "a", "x", TTL).await);
-    locker.mode().await.unwrap();
+    locker.info("").await.unwrap();
     backend.inject_for("acquire", [Fault::None, Fault::NoReply]);
     let started = Instant::now();
     let multi_lock = locker.clone();

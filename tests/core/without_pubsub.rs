@@ -392,7 +392,7 @@ async fn aborted_waiter_blocks_nobody_after_pubsub_fails() {
 async fn refused_subscription_is_not_retried_while_nobody_needs_it() {
     let [process] = processes();
     process.backend.refuse_subscriptions(Error::Unsupported(Cause::new("no messages")));
-    assert!(matches!(process.locker.mode().await, Ok(Mode::Classic(_))));
+    assert!(matches!(process.locker.info("").await, Ok(Mode::Classic(_))));
 
     process.backend.allow_subscriptions();
     sleep(10 * HEARTBEAT).await;

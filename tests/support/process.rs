@@ -94,7 +94,7 @@ impl Process {
 
     /// Waits until the process is subscribed.
     pub async fn subscribe(&self) {
-        assert!(matches!(self.locker.mode().await, Ok(Mode::Queue)));
+        assert!(matches!(self.locker.info("").await, Ok(Mode::Queue)));
     }
 
     pub fn state(&self, id: &SharedStr) -> State {

@@ -365,7 +365,7 @@ impl<'a, B: Backend, H: Control> World<'a, B, H> {
 
     fn listed(&mut self, listings: Vec<Listing>) -> Reply {
         let mut text = String::new();
-        for Listing { key, holders, waiters } in listings {
+        for Listing { key, holders, waiters, .. } in listings {
             text += &key;
             for holder in holders {
                 text = format!("{text} {}", self.format_holder(holder));

@@ -2,10 +2,11 @@
 
 // `dist-lock doctor`: checks each server and prints the findings.
 
+const { address } = require('../../config/address.js')
 const { LockError } = require('../../errors.js')
 const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { number } = require('../arguments.js')
-const { CONNECTION_OPTIONS, address, connect, serversOf } = require('../connection.js')
+const { CONNECTION_OPTIONS, connect, serversOf } = require('../connection.js')
 const { check } = require('../doctor/checks.js')
 const { gather } = require('../doctor/facts.js')
 const { UsageError, explain } = require('../errors.js')

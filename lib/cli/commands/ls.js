@@ -5,6 +5,7 @@
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { hintIfEmpty } = require('../hints.js')
 const { Hosts } = require('../hosts.js')
 const { jsonLines } = require('../json.js')
 const { snapshot: takeSnapshot } = require('../snapshot.js')
@@ -16,10 +17,10 @@ const summary = 'list the locks that have holders or waiters'
 
 const help = `Usage: dist-lock ls [options] [PATTERN]
 
-Lists each lock with its holders, remaining time and number of waiters. In PATTERN, * matches any
-characters and ? matches one; quote it so that the shell does not expand it. Scans the whole
-database incrementally. A holder without an owner is shown as HOST:PID, if CLIENT LIST names its
-connection. In the table, – marks a value that is absent or unknown.
+Lists each lock with its holders, remaining time, number of waiters and age: how long it has been
+held. In PATTERN, * matches any characters and ? matches one; quote it so that the shell does not
+expand it. Scans the whole database incrementally. A holder without an owner is shown as HOST:PID,
+if CLIENT LIST names its connection. In the table, – marks a value that is absent or unknown.
 
 Examples:
   dist-lock ls
@@ -28,11 +29,11 @@ Examples:
   dist-lock ls --json | jq -r '.held[] | select(has("remaining") | not) | .name'
 
 Options:
-  --json                 print { held: [{ name, mode, owner, fencingToken, remaining, … }],
+  --json                 print { held: [{ name, mode, owner, fencingToken, remaining, age, … }],
                          pending: [{ name, mode, owner, position, age, … }], mode }
                          Times are in milliseconds. remaining is absent if the lock has no expiry,
                          and null if unknown. mode is classic in polling mode, where waiters are unknown.
-                         An entry without an owner has host and pid, if they are known.
+                         A holder's age, and an entry's host and pid, are absent if unknown.
 
 Exit codes:
   0    success, even if there are no locks
@@ -45,8 +46,9 @@ async function execute({ values, positionals }) {
     throw new UsageError('Expected one pattern; quote it: dist-lock ls "a*"')
   const manager = connect(values)
   const snapshot = await takeSnapshot(manager, positionals[0])
-  await new Hosts(manager).addTo(snapshot)
+  await new Hosts(manager, { includesOwned: values.json }).addTo(snapshot)
   await stdout.writeLines(values.json ? jsonLines(snapshot) : draw(snapshot))
+  hintIfEmpty(manager, snapshot)
   return exitCodes.OK
 }
 

@@ -3,6 +3,8 @@
 // `dist-lock release`: revokes a lock.
 
 const { sanitizedJson } = require('../../format/sanitize.js')
+const { RevokeHolder } = require('../../operations/calls.js')
+const { dispatch } = require('../../operations/dispatch.js')
 const { queryOne } = require('../../web-locks/query.js')
 const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, connect, waitForRemainingNodes } = require('../connection.js')
@@ -21,11 +23,11 @@ counts as a lock: with --prefix '', this can delete your data.
 
 Examples:
   dist-lock show deploy:shop && dist-lock release deploy:shop
-  # Only if the holder has not changed
+  # Only this holder, reader or permit
   dist-lock release --token 1795458676905064 deploy:shop
 
 Options:
-  --token N              release only if the lock has a single holder with this fencing token
+  --token N              revoke only the holder with this fencing token, and no other
   --json                 print { name, released, held: […] }, where held lists the former holders
 
 Exit codes:
@@ -42,19 +44,19 @@ async function execute({ values, positionals }) {
   if (!name || others.length > 0) throw new UsageError('Expected the name of one resource')
   const token = values.token === undefined ? undefined : number('token', values.token, 0)
   const manager = connect(values)
-  const { locks } = manager
 
   // `info()` opens another connection, so call it before reading the holder. Otherwise the next
   // waiter could acquire the lock in between, and be revoked by mistake.
-  await locks.info()
+  await manager.locks.info()
   const { held } = await queryOne(manager, name)
   const refusal = refusalReason(name, held, token)
-  const released = refusal === undefined && (await revoke(locks, name, token))
-  const heldBy = held.some(({ owner }) => owner) ? `, held by ${listHolders(held, 'owner')}` : ''
+  const released = refusal === undefined && (await revoke(manager, name, token))
+  const isRevoked = ({ fencingToken }) => token === undefined || fencingToken === token
+  const holders = released ? held.filter(isRevoked) : held
   const message = released
-    ? `released ${formatName(name)}${heldBy}`
+    ? describeRelease(name, holders, held.length)
     : (refusal ?? `${formatName(name)} was already released`)
-  stdout.writeLines([values.json ? sanitizedJson({ name, released, held }, 2) : message])
+  stdout.writeLines([values.json ? sanitizedJson({ name, released, held: holders }, 2) : message])
   if (released) await waitForRemainingNodes(manager.source)
   return released ? exitCodes.OK : exitCodes.NO
 }
@@ -68,8 +70,13 @@ function refusalReason(name, held, token) {
     return 'not released: the holder has no readable fencing token'
   if (!tokens.includes(token))
     return `not released: held with a different token: ${listHolders(held, 'fencingToken')}`
-  if (held.length > 1)
-    return `not released: the lock has ${held.length} holders; omit --token to revoke all of them`
+}
+
+/** Names the `revoked` holders of a lock that had `count` holders. */
+function describeRelease(name, revoked, count) {
+  const share = revoked.length < count ? `${revoked.length} of ${count} shares of ` : ''
+  const hasOwner = revoked.some(({ owner }) => owner)
+  return `released ${share}${formatName(name)}${hasOwner ? `, held by ${listHolders(revoked, 'owner')}` : ''}`
 }
 
 /** The maximum number of holders to list in a message. */
@@ -82,18 +89,18 @@ function listHolders(held, property) {
 }
 
 /**
- * Revokes all holders with `forceRelease`. With a token, or where `forceRelease` is unsupported,
- * releases by the holder's id instead, so that a later holder keeps its lock.
+ * Revokes the holder with `token`, or else all holders. Where `forceRelease` is unsupported, a lock
+ * has only one holder, which is released by its id.
  */
-async function revoke(locks, name, token) {
+async function revoke(manager, name, token) {
+  if (token !== undefined) return dispatch(new RevokeHolder(manager, name, token))
   try {
-    if (token === undefined) return await locks.forceRelease(name)
+    return await manager.locks.forceRelease(name)
   } catch (error) {
     if (error.code !== 'ERR_LOCK_UNSUPPORTED') throw error
   }
-  const lock = await locks.getAcquiredLock(name)
-  const isMatch = token === undefined || lock?.fencingToken === token
-  return lock !== null && isMatch && lock.release()
+  const lock = await manager.locks.getAcquiredLock(name)
+  return lock !== null && lock.release()
 }
 
 module.exports = { summary, help, options, execute }

@@ -3,22 +3,30 @@
 // `dist-lock show`: prints the holders and waiters of one lock.
 
 const { CONNECTION_OPTIONS, connect } = require('../connection.js')
-const { formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { hintIfEmpty } = require('../hints.js')
 const { Hosts } = require('../hosts.js')
 const { jsonLines } = require('../json.js')
 const { layOut } = require('../layout.js')
 const { snapshotOne } = require('../snapshot.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
-const { formatOwner, formatRemaining, modeOf, formatName } = require('../table.js')
+const {
+  formatAge,
+  formatName,
+  formatOwner,
+  formatProcess,
+  formatRemaining,
+  modeOf,
+} = require('../table.js')
 
 const summary = 'show the holders and waiters of one lock'
 
 const help = `Usage: dist-lock show [options] RESOURCE
 
-Shows the holders of the lock RESOURCE, and its waiters in queue order.
+Shows the holders of the lock RESOURCE, and its waiters in queue order. PROCESS is the HOST:PID of
+those that have an owner, if CLIENT LIST names their connections.
 
 Examples:
   dist-lock show deploy:shop
@@ -40,9 +48,10 @@ async function execute({ values, positionals }) {
 
   const manager = connect(values)
   const document = { name, ...(await snapshotOne(manager, name)) }
-  await new Hosts(manager).addTo(document)
+  await new Hosts(manager, { includesOwned: true }).addTo(document)
   const { held, pending } = document
   await stdout.writeLines(values.json ? jsonLines(document) : draw(document))
+  hintIfEmpty(manager, document)
   return held.length + pending.length > 0 ? exitCodes.OK : exitCodes.NO
 }
 
@@ -50,19 +59,45 @@ function* draw({ name, held, pending, mode }) {
   yield style(stdout).bold(formatName(name))
   yield ''
   if (held.length === 0) yield 'No holder was found.'
-  else yield* layOut(['HELD BY', 'MODE', 'TOKEN', 'ENDS IN'], held, cellsOfHolder)
+  else yield* holderTable(held)
   yield ''
-  if (pending.length > 0) yield* layOut(['', 'WAITING', 'MODE', 'FOR'], pending, cellsOfWaiter)
+  if (pending.length > 0) yield* waiterTable(pending)
   else if (mode === 'classic') yield 'Waiters are unknown in polling mode.'
   else yield 'No waiters.'
 }
 
-function cellsOfHolder(lock) {
-  return [formatOwner(lock), modeOf(lock), String(lock.fencingToken ?? '–'), formatRemaining(lock)]
+function holderTable(held) {
+  const column = processColumn(held)
+  const header = ['HELD BY', 'MODE', 'TOKEN', 'ENDS IN', ...column.header, 'AGE']
+  return layOut(header, held, (lock) => [
+    formatOwner(lock),
+    modeOf(lock),
+    String(lock.fencingToken ?? '–'),
+    formatRemaining(lock),
+    ...column.cellsOf(lock),
+    formatAge(lock),
+  ])
 }
 
-function cellsOfWaiter(waiter) {
-  return [String(waiter.position), formatOwner(waiter), modeOf(waiter), formatDuration(waiter.age)]
+function waiterTable(pending) {
+  const column = processColumn(pending)
+  return layOut(['', 'WAITING', 'MODE', 'FOR', ...column.header], pending, (waiter) => [
+    String(waiter.position),
+    formatOwner(waiter),
+    modeOf(waiter),
+    formatAge(waiter),
+    ...column.cellsOf(waiter),
+  ])
+}
+
+/** The column of `host:pid`. It has no cells if it would only repeat the owners. */
+function processColumn(entries) {
+  const isNeeded = entries.some(
+    (entry) => entry.host && formatProcess(entry) !== formatOwner(entry),
+  )
+  return isNeeded
+    ? { header: ['PROCESS'], cellsOf: (entry) => [formatProcess(entry)] }
+    : { header: [], cellsOf: () => [] }
 }
 
 module.exports = { summary, help, options: CONNECTION_OPTIONS, execute }

@@ -4,10 +4,11 @@
 
 const { setTimeout: sleep } = require('node:timers/promises')
 const { describeValue } = require('../../format/redact.js')
+const { address } = require('../../config/address.js')
 const { MAX_TIMER_DELAY } = require('../../config/options.js')
 const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { diffSnapshots } = require('../diff.js')
-const { CONNECTION_OPTIONS, address, connect } = require('../connection.js')
+const { CONNECTION_OPTIONS, connect } = require('../connection.js')
 const { duration, formatDuration } = require('../duration.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
@@ -35,10 +36,10 @@ Options:
   --interval DURATION    time between scans (default 1s); longer if scans are slow
   --count N              number of scans (default: until interrupted)
   --json                 print one { at, event, name, … } per line, where event is
-                         held     a new holder: owner, mode, fencingToken, remaining
+                         held     a new holder: owner, mode, fencingToken, remaining, age
                          freed    a holder is gone: owner, fencingToken
                          waiting  the number of waiters changed: waiting
-                         A holder without an owner has host and pid, if they are known.
+                         A holder also has host and pid, if they are known.
 
 Exit codes:
   0    ended by Ctrl-C or --count
@@ -64,7 +65,7 @@ async function execute({ values, positionals }) {
     )
   }
   const manager = connect(values)
-  const hosts = new Hosts(manager)
+  const hosts = new Hosts(manager, { includesOwned: values.json })
   const where = sanitize(address(manager.source.settings()))
   const title = `${where}, every ${formatDuration(interval)}`
   const isScreen = stdout.isTTY && !values.json && process.env.TERM !== 'dumb'
@@ -144,11 +145,12 @@ class Log {
   }
 }
 
-function formatChange({ event, name, fencingToken, waiting, ...holder }) {
+function formatChange({ event, name, fencingToken, waiting, age, ...holder }) {
+  const heldFor = age === undefined ? '' : `, for ${formatDuration(age)}`
   const what =
     event === 'waiting'
       ? `${waiting} waiting`
-      : `by ${formatOwner(holder)}, token ${fencingToken ?? '–'}`
+      : `by ${formatOwner(holder)}, token ${fencingToken ?? '–'}${heldFor}`
   return `${event.padEnd(7)}  ${formatName(name)}  ${what}`
 }
 

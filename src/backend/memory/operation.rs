@@ -342,7 +342,7 @@ impl Operation<'_> {
                 waited: time.saturating_sub(Duration::from_micros(ticket)),
             })
             .collect();
-        let listing = Listing { key: key.clone(), holders, waiters };
+        let listing = Listing { key: key.clone(), holders, waiters, time: Some(time) };
         self.locks.delete_if_empty(key);
         listing
     }

@@ -397,6 +397,18 @@ impl<B: Backend> Backend for Quorum<B> {
             .map(|_| Mode::Classic(NO_QUEUE.into()))
     }
 
+    async fn check_primary(&self, prefix: &str) -> Result<()> {
+        let prefix = SharedStr::from(prefix);
+        let operation = |node: Arc<QuorumNode<B>>| {
+            let prefix = prefix.clone();
+            async move {
+                let check = node.backend().check_primary(&prefix);
+                node.send(check).await.map(|()| UpdateReply::Applied)
+            }
+        };
+        self.run_on_majority(usize::MAX, operation, |_| {}, |_| {}).await.map(drop)
+    }
+
     async fn client_list(&self) -> String {
         // Not a `Round`, because a failure of this optional command says nothing about a node's health.
         // The futures are boxed, because the type of a node's future includes this one.

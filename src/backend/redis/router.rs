@@ -50,6 +50,12 @@ pub trait Router: Send + Sync + 'static {
     /// See [`crate::Backend::mode`].
     fn mode(&self, key: Option<&SharedStr>) -> impl Future<Output = Result<Mode>> + Send;
 
+    /// See [`crate::Backend::check_primary`]. A demoted Cluster node needs no check: it redirects to
+    /// its successor.
+    fn check_primary(&self, _prefix: &str) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// The server's `INFO` output, for diagnostics.
     fn describe(&self) -> impl Future<Output = Result<String>> + Send;
 
@@ -132,11 +138,19 @@ impl Router for Connection {
     }
 
     async fn mode(&self, _key: Option<&SharedStr>) -> Result<Mode> {
-        // Any operation opens the connection. Releasing an unused key also detects a replica, which
-        // rejects it.
+        // Any operation opens the connection. A release also fails if the handshake finds a replica.
         let unused = &self.connector().process;
         let operation = Operation::new(unused.clone(), Action::Release { id: unused.clone() });
         mode_after(self.connector(), self.send(operation).await.map(drop))
+    }
+
+    async fn check_primary(&self, prefix: &str) -> Result<()> {
+        // Deleting a missing key changes nothing, and a server at `maxmemory` accepts it.
+        let unused = format!("{prefix}{}", key::probe_key(None, &self.connector().process));
+        let mut delete = redis::cmd("DEL");
+        delete.arg(&unused);
+        let operation = Operation::new(unused.into(), Action::Command(delete));
+        mode_after(self.connector(), self.send(operation).await.map(drop)).map(drop)
     }
 
     async fn describe(&self) -> Result<String> {

@@ -308,7 +308,8 @@ fn mode(capacity: Option<Value>) -> LockMode {
 /// nothing.
 pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)> {
     let Value::Array(parts) = value else { return Err(unexpected(&value)) };
-    let Ok([Value::Array(holders), Value::Array(waiters), last]) = <[Value; 3]>::try_from(parts)
+    let Ok([Value::Array(holders), Value::Array(waiters), last, Value::Int(time)]) =
+        <[Value; 4]>::try_from(parts)
     else {
         return Err(unexpected(&Value::Nil));
     };
@@ -323,7 +324,8 @@ pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)
     let mut holders: Vec<_> = holders.into_iter().map(fields_of).filter_map(holder_of).collect();
     holders.sort_by_key(|holder| holder.token);
     let waiters = waiters.into_iter().map(fields_of).filter_map(queued).collect();
-    Ok((Listing { key, holders, waiters }, last))
+    let time = u64::try_from(time).ok().map(Duration::from_millis);
+    Ok((Listing { key, holders, waiters, time }, last))
 }
 
 /// Parses a waiter: its id, its owner, its capacity and the time it has waited.

@@ -2,10 +2,11 @@
 --
 -- Keys: lock, queue
 -- Arguments: after (only waiters with a larger ticket are listed)
--- Returns: { holders, waiters, next }
+-- Returns: { holders, waiters, next, time }
 --   holders  each as in ../read.lua
 --   waiters  the live waiters in order, each as { id, owner, capacity or nil, time waited (ms) }
 --   next     the `after` for the next page, or nil
+--   time     the server's time (ms)
 --   If earlier operations have used up the batch's budget, nothing is read and `next` is `after`.
 
 -- Returns a share in the format of ../read.lua.
@@ -84,12 +85,12 @@ function ops.list(lock, queue, after)
   local has_more = not is_damaged and #members / 2 > list_budget
   if has_more and list_budget < MAX_LISTED or scanned > MAX_SCANNED then
     list_budget = 0
-    return { {}, {}, after }
+    return { {}, {}, after, now() }
   end
   local holders = list_holders(lock)
-  if is_damaged then return { holders, { { '', DAMAGED, false, 0 } }, false } end
+  if is_damaged then return { holders, { { '', DAMAGED, false, 0 } }, false, now() } end
   local count = math.min(#members / 2, list_budget)
   local waiters = list_waiters(queue, members, count)
   list_budget = list_budget - count
-  return { holders, waiters, has_more and members[2 * count] }
+  return { holders, waiters, has_more and members[2 * count], now() }
 end
