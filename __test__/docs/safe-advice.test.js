@@ -8,8 +8,9 @@ const path = require('node:path')
 const { test } = require('node:test')
 const ts = require('typescript')
 const { managerFor } = require('../support/manager.js')
+const { eventually } = require('../support/outcome.js')
 const { read, runnable } = require('../support/pages.js')
-const { freePort } = require('../support/redis.js')
+const { freePort, startRedis } = require('../support/redis.js')
 
 /**
  * The first example on a page that contains `text`.
@@ -216,3 +217,21 @@ test('the Jest factory moves all managers to one memory backend, and keeps the e
   }
   assert.equal(mock.LockError, actual.LockError)
 })
+
+for (const [state, fault] of Object.entries({
+  full: (redis) => redis.command('CONFIG', 'SET', 'maxmemory', '1'),
+  demoted: async (redis) => redis.command('REPLICAOF', '127.0.0.1', await freePort()),
+  frozen: (redis) => redis.pause(),
+  dead: (redis) => redis.stop(),
+})) {
+  test(`the health check detects a ${state} server`, async (t) => {
+    const redis = await startRedis(t)
+    const example = exampleWith('docs/operations.md', 'isHealthy').replace('console.log', 'return ')
+    const locks = managerFor(t, redis.url)
+    await eventually(() => run(example, { locks }), 'the server is healthy')
+
+    await fault(redis)
+
+    assert.equal(await run(example, { locks }), false)
+  })
+}
