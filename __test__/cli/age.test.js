@@ -2,7 +2,9 @@
 
 // How long a lock has been held, in `ls`, `show`, `watch` and `query()`.
 //
-// Known limit: after the server's clock has gone back, tokens are ahead of it, so ages are missing or too low.
+// Known limits:
+// - After the server's clock has gone back, tokens are ahead of it, so ages are missing or too low.
+// - A lock has no age while its Cluster slot is migrating.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')

@@ -48,7 +48,7 @@ test('a corrupt shared holder lasts until its key expires or is force-released',
   const runCli = (...args) => cli(t, args, { DIST_LOCK_URL: redis.url })
 
   assert.equal(await locks.acquire('bad', { timeout: 0 }), false)
-  assert.match((await runCli('ls')).stdout, /^bad +shared +\(damaged\) +– +\d+(\.\d)? s +0$/m)
+  assert.match((await runCli('ls')).stdout, /^bad +shared +\(damaged\) +– +\d+(\.\d)? s +0 +–$/m)
   assert.match((await runCli('release', 'bad')).stdout, /^released bad\b.*\(damaged\).*\n$/)
   assert.ok(await locks.acquire('bad', { timeout: 0 }))
 })

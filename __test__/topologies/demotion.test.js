@@ -1,6 +1,10 @@
 'use strict'
 
 // `info()` on a primary that becomes a replica while the process is connected.
+//
+// Known limits:
+// - It is not noticed if the ACL allows only some of the keys under the manager's prefix.
+// - While Sentinel still names the demoted server, the error is ERR_LOCK_UNREACHABLE, as for any call.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')

@@ -364,7 +364,7 @@ test('no lock is granted for `failoverSettleTime` after a failover, and held loc
   const withoutTimeout = locks.acquire('free')
   await assert.rejects(locks.acquire('free', { timeout: 0 }), {
     code: 'ERR_LOCK_UNREACHABLE',
-    message: /grace period.*\d+ ms/,
+    message: /\d+ ms.*failoverSettleTime/,
   })
   await assert.rejects(locks.acquire('free', { timeout: 100 }), { code: 'ERR_LOCK_UNREACHABLE' })
   assert.equal(held.state, 'held')

@@ -69,7 +69,7 @@ pub fn reply_for(operation: &Operation, mut reply: Value) -> Result<Value> {
     }
 }
 
-/// A list reply with these holders and no waiters.
+/// A list reply with these holders, and without waiters or the server's time.
 fn listing(holders: Vec<Value>) -> Value {
-    Value::Array(vec![Value::Array(holders), Value::Array(Vec::new()), Value::Nil])
+    Value::Array(vec![Value::Array(holders), Value::Array(Vec::new()), Value::Nil, Value::Nil])
 }

@@ -308,7 +308,7 @@ fn mode(capacity: Option<Value>) -> LockMode {
 /// nothing.
 pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)> {
     let Value::Array(parts) = value else { return Err(unexpected(&value)) };
-    let Ok([Value::Array(holders), Value::Array(waiters), last, Value::Int(time)]) =
+    let Ok([Value::Array(holders), Value::Array(waiters), last, time]) =
         <[Value; 4]>::try_from(parts)
     else {
         return Err(unexpected(&Value::Nil));
@@ -324,7 +324,10 @@ pub fn listing(key: SharedStr, value: Value) -> Result<(Listing, Option<Ticket>)
     let mut holders: Vec<_> = holders.into_iter().map(fields_of).filter_map(holder_of).collect();
     holders.sort_by_key(|holder| holder.token);
     let waiters = waiters.into_iter().map(fields_of).filter_map(queued).collect();
-    let time = u64::try_from(time).ok().map(Duration::from_millis);
+    let time = match time {
+        Value::Int(time) => u64::try_from(time).ok().map(Duration::from_millis),
+        _ => None,
+    };
     Ok((Listing { key, holders, waiters, time }, last))
 }
 
