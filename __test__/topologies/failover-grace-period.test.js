@@ -5,6 +5,7 @@
 // Known limits that do not affect safety:
 // - The grace period starts when the process notices the change, which may be at its next call. Calls that
 //   time out during it have the codes of an outage, and the first waiter may lose its position.
+// - No acquire is sent during it, so its errors do not reveal a further outage.
 // - Managers with the same value share what was seen at an address.
 // - In a Cluster, a node that gains its first slot or loses its last also starts the grace period, and the
 //   first call for a moved slot can take 300 ms longer.
