@@ -30,7 +30,8 @@ function platformName() {
 /** Checks which libc this process has loaded, regardless of what else is installed. */
 function hasGlibc() {
   try {
-    return /\/libc(\.so\.6|-2\.\d+\.so)$/m.test(readFileSync('/proc/self/maps', 'latin1'))
+    // After a system update, the name has a suffix such as ` (deleted)`.
+    return /\/libc(\.so\.6|-2\.\d+\.so)/.test(readFileSync('/proc/self/maps', 'latin1'))
   } catch {
     // Node's or Deno's permissions may forbid reading that file. A report is only the fallback,
     // because it takes 20 ms, and longer if it resolves the peers of sockets.
