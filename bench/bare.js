@@ -8,11 +8,13 @@ const { execFileSync } = require('node:child_process')
 const path = require('node:path')
 const { parse } = require('../__test__/support/connection.js')
 const { fail, runQuietly } = require('../scripts/progress.js')
+const { findRust } = require('../scripts/rust.js')
 const { startProxy } = require('./proxy.js')
 
 const TARGET = path.join(__dirname, '..', 'target', 'bare')
 
 function build() {
+  findRust()
   const manifest = path.join(__dirname, 'bare', 'Cargo.toml')
   const args = ['--release', '--locked', '--manifest-path', manifest, '--target-dir', TARGET]
   if (!runQuietly('cargo', ['build', ...args])) fail('cargo build failed, see above')

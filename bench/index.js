@@ -7,7 +7,8 @@ const path = require('node:path')
 const { parseArgs } = require('node:util')
 const { startRedis } = require('../__test__/support/redis.js')
 const { installPackages } = require('../scripts/packages.js')
-const { installProgram } = require('../scripts/programs.js')
+const { installProgram } = require('../scripts/install.js')
+const { WRK } = require('../scripts/programs.js')
 const { fail } = require('../scripts/progress.js')
 const bare = require('./bare.js')
 const { CONTENDERS, OURS } = require('./contenders.js')
@@ -42,7 +43,7 @@ async function main() {
   checkAddon(path.join(__dirname, '..'))
   if (options.checkout) checkAddon(options.checkout)
   installPackages(__dirname)
-  if (plans.some(({ name }) => name === 'http')) installProgram('wrk')
+  if (plans.some(({ name }) => name === 'http')) installProgram(WRK)
   if (plans.some(({ contenders }) => contenders.some(({ id }) => id === 'bare'))) bare.build()
 
   const samples = {}

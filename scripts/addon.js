@@ -38,7 +38,9 @@ async function buildAddon(way, { platform = platformName(), reuseAny = false } =
   const started = Date.now()
   // Cargo goes by the times.
   fs.utimesSync(path.join(ROOT, 'src/lib.rs'), new Date(), new Date())
-  const library = await buildLibrary(command)
+  // Cargo.toml explains why nothing is stripped for macOS.
+  const isStripped = way !== 'debug' && !platform.startsWith('darwin')
+  const library = await buildLibrary(command, isStripped ? ['-C', 'strip=symbols'] : [])
 
   // A rename, so that nobody loads half of it, and a process that has loaded the old one keeps that.
   fs.copyFileSync(library, `${addon}.new`)

@@ -1,72 +1,141 @@
+// @ts-check
 'use strict'
+
+// Finds the programs that the demo, the tests and the benchmark run. `install.js` installs missing ones.
 
 const { spawnSync } = require('node:child_process')
 const { accessSync, constants } = require('node:fs')
 const path = require('node:path')
-const { log, fail, runQuietly } = require('./progress.js')
 
-/** Installs the programs that the tests need if they are missing, or ends the script. */
-function installPrograms() {
-  const missing = []
-  if (!redisServer()) missing.push('redis-server')
-  if (!isOnPath('openssl')) missing.push('openssl')
-  if (missing.length > 0 && !aptInstall(missing)) {
-    fail(`${missing.join(' and ')} must be installed and on the PATH to run the tests`)
-  }
+/**
+ * @typedef {object} Program
+ * @property {string} title   what is needed, for messages
+ * @property {string[]} names   of its executables, in order of preference
+ * @property {string} [variable]   the environment variable that names an executable instead
+ * @property {number} minVersion   the oldest suitable major version
+ * @property {(file: string) => boolean} isSuitable
+ * @property {{ apt: string, brew: string, conda?: string }} packages
+ */
+
+/** @type {Program} The tests use its Cluster options and channel permissions. */
+const REDIS = {
+  title: 'Redis 7 or newer (or Valkey) with TLS',
+  names: ['redis-server', 'valkey-server'],
+  variable: 'REDIS_SERVER',
+  minVersion: 7,
+  isSuitable: (file) => Number.parseInt(redisVersion(file)) >= REDIS.minVersion && hasTls(file),
+  packages: { apt: 'redis-server', brew: 'redis', conda: 'redis-server' },
 }
 
-/** Installs a program from the Debian package of its name if it is missing, or ends the script. */
-function installProgram(name) {
-  if (isOnPath(name) || aptInstall([name])) return
-  fail(`${name} was not found: run "sudo apt-get install ${name}" or "brew install ${name}"`)
+/** @type {Program} Enough for the demo. */
+const ANY_REDIS = { ...REDIS, title: 'Redis', minVersion: 0, isSuitable: () => true }
+
+/** @type {Program} The `openssl` of macOS is LibreSSL, which cannot create the tests' certificates. */
+const OPENSSL = {
+  title: 'OpenSSL 3 or newer',
+  names: ['openssl'],
+  minVersion: 3,
+  isSuitable: (file) =>
+    Number(/^OpenSSL (\d+)/m.exec(outputOf(file, ['version']))?.[1]) >= OPENSSL.minVersion,
+  packages: { apt: 'openssl', brew: 'openssl@3', conda: 'openssl' },
 }
 
-/** Installs a Redis server if none is found and apt-get can be used; otherwise does nothing. */
-function tryInstallRedis() {
-  if (!redisServer()) aptInstall(['redis-server'])
+/** @type {Program} */
+const WRK = {
+  title: 'wrk',
+  names: ['wrk'],
+  minVersion: 0,
+  isSuitable: () => true,
+  packages: { apt: 'wrk', brew: 'wrk' },
 }
 
 /**
- * @param {string[]} packages   Debian's names
- * @returns {boolean} `false` without apt-get or root, or if the installation fails
+ * Returns the first suitable executable on the PATH or in the program's conda prefix. One that its
+ * variable names is returned even if it is not suitable, so that any version can be tried.
+ *
+ * @param {Program} program
+ * @returns {string | undefined}
  */
-function aptInstall(packages) {
-  const admin = isOnPath('apt-get') && administrator()
-  if (!admin) return false
-
-  log(`installing ${packages.join(' and ')} with apt-get…`)
-  const aptGet = (...args) => run([...admin, 'env', ...QUIET, 'apt-get', ...args])
-  // If the update fails, the old package lists may still be good enough.
-  aptGet('update')
-  return aptGet('install', '-y', '--no-install-recommends', ...packages)
+function findProgram(program) {
+  const named = process.env[program.variable ?? '']
+  if (named) return executables(named)[0]
+  const prefix = path.join(condaPrefix(program), 'bin')
+  return program.names.flatMap((name) => executables(name, [prefix])).find(program.isSuitable)
 }
 
-/** RUNLEVEL=1 keeps the package from starting a server on port 6379. */
-const QUIET = ['DEBIAN_FRONTEND=noninteractive', 'RUNLEVEL=1']
+/** @type {Map<Program, string>} */
+const found = new Map()
 
-/** The program to start as a server: the one that REDIS_SERVER names, or one that is there. */
-function redisServer() {
-  const { REDIS_SERVER: named } = process.env
-  return (named ? [named] : ['redis-server', 'valkey-server']).find(isOnPath)
+/**
+ * Like `findProgram`, but remembers the result, and throws if there is none.
+ *
+ * @param {Program} program
+ */
+function requireProgram(program) {
+  const file = found.get(program) ?? findProgram(program)
+  if (!file) throw new Error(`${program.title} was not found: "npm test" installs it`)
+  found.set(program, file)
+  return file
 }
 
-/** The prefix of a command that needs root; undefined if we cannot become root without a password. */
-function administrator() {
-  if (process.getuid?.() === 0) return []
-  if (isOnPath('sudo') && spawnSync('sudo', ['-n', 'true']).status === 0) return ['sudo', '-n']
+/**
+ * Where micromamba installs a program.
+ *
+ * @param {Program} program
+ */
+function condaPrefix({ names }) {
+  return path.join(__dirname, '../target/programs', names[0])
 }
 
-function run([command, ...args]) {
-  return runQuietly(command, args)
+/**
+ * @param {string} file   a Redis or Valkey server
+ * @returns {string} such as 7.0.15; empty if it does not run
+ */
+function redisVersion(file) {
+  return /v=(\S+)/.exec(outputOf(file, ['--version']))?.[1] ?? ''
 }
 
-function isOnPath(program) {
-  const suffixes = process.platform === 'win32' ? ['.exe', '.cmd'] : ['']
-  return process.env.PATH.split(path.delimiter).some((dir) =>
-    suffixes.some((suffix) => isExecutable(path.resolve(dir, program + suffix))),
-  )
+/**
+ * Redis is built without TLS by default. With no certificate, either build exits before it listens.
+ *
+ * @param {string} file
+ */
+function hasTls(file) {
+  const log = outputOf(file, ['--port', '0', '--bind', '127.0.0.1', '--tls-port', '1'])
+  return !/Bad directive|Failed finding TLS/.test(log)
 }
 
+/**
+ * What a program prints on both streams; empty if it cannot be started.
+ *
+ * @param {string} file
+ * @param {string[]} args
+ */
+function outputOf(file, args) {
+  const { output } = spawnSync(file, args, { encoding: 'utf8', timeout: 30_000 })
+  return output?.join('') ?? ''
+}
+
+/** @param {string} name */
+function isOnPath(name) {
+  return executables(name).length > 0
+}
+
+/**
+ * The executables of this name on the PATH, and then in `folders`.
+ *
+ * @param {string} name   or a path
+ * @param {string[]} [folders]
+ */
+function executables(name, folders = []) {
+  const suffixes = process.platform === 'win32' ? ['.exe', '.cmd', ''] : ['']
+  const isPath = path.basename(name) !== name
+  return (isPath ? ['.'] : [...(process.env.PATH ?? '').split(path.delimiter), ...folders])
+    .flatMap((folder) => suffixes.map((suffix) => path.resolve(folder, name + suffix)))
+    .filter(isExecutable)
+}
+
+/** @param {string} file */
 function isExecutable(file) {
   try {
     accessSync(file, constants.X_OK)
@@ -76,4 +145,7 @@ function isExecutable(file) {
   }
 }
 
-module.exports = { installProgram, installPrograms, isOnPath, redisServer, tryInstallRedis }
+module.exports = {
+  ...{ ANY_REDIS, OPENSSL, REDIS, WRK },
+  ...{ condaPrefix, executables, findProgram, isOnPath, outputOf, redisVersion, requireProgram },
+}

@@ -1,7 +1,7 @@
 'use strict'
 
 const { spawnSync } = require('node:child_process')
-const { writeFileSync } = require('node:fs')
+const { constants, writeFileSync } = require('node:fs')
 
 /** npm shows nothing of what it runs for a dependency, but leaves it the terminal. */
 const isHidden = process.env.npm_lifecycle_event === 'prepare' && !process.stdout.isTTY
@@ -13,15 +13,19 @@ function log(line) {
 /** @returns {boolean} whether there is one */
 function toTerminal(line) {
   try {
-    // Over the line on which npm draws its spinner.
-    writeFileSync('/dev/tty', `\r\u001B[Kdist-lock: ${line}\n`)
+    // Over the line on which npm draws its spinner. The default flag would create a file on Windows.
+    writeFileSync('/dev/tty', `\r\u001B[Kdist-lock: ${line}\n`, { flag: constants.O_WRONLY })
     return true
   } catch {
     return false
   }
 }
 
-/** Ends the script, because no later step could work. */
+/**
+ * Ends the script, because no later step could work.
+ *
+ * @returns {never}
+ */
 function fail(line) {
   console.error(`dist-lock: ${line}`)
   process.exit(1)

@@ -35,10 +35,11 @@ function findRust() {
  * Builds the library that Node loads, or ends the script.
  *
  * @param {string[]} command   such as `cargo rustc --release`
+ * @param {string[]} [rustcArgs]   for the library itself, not for its dependencies
  * @returns {Promise<string>} its path
  */
-async function buildLibrary([program, ...args]) {
-  const cargo = spawn(program, [...args, ...LIBRARY], {
+async function buildLibrary([program, ...args], rustcArgs = []) {
+  const cargo = spawn(program, [...args, ...LIBRARY, '--', ...rustcArgs], {
     cwd: ROOT,
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...process.env, CARGO_TERM_PROGRESS_WHEN: 'always', CARGO_TERM_PROGRESS_WIDTH: '80' },
@@ -52,20 +53,29 @@ async function buildLibrary([program, ...args]) {
       artifact = message
     }
   })
-  createInterface(cargo.stderr).on('line', reporter())
+  let lacksCompiler = false
+  createInterface(cargo.stderr)
+    .on('line', reporter())
+    .on('line', (line) => (lacksCompiler ||= NO_COMPILER.test(line)))
   const status = await new Promise((resolve, reject) => {
     cargo.on('error', reject).on('close', resolve)
   })
 
   if (status === 0) return pathOfLibrary(artifact)
-  const advice = isOnPath(process.env.CC ?? 'cc')
-    ? ''
-    : `. A C compiler is required, but was not found. Install one with ${COMPILERS}`
+  const advice = lacksCompiler
+    ? `. A C compiler is required, but was not found. Install one with ${COMPILERS[process.platform] ?? COMPILERS.linux}`
+    : ''
   return fail(`could not compile the native addon; see the errors above${advice}`)
 }
 
-const COMPILERS =
-  'apt-get install gcc libc6-dev, apk add gcc musl-dev, dnf install gcc, or xcode-select --install'
+/** What rustc, the `cc` crate and the stubs of macOS print if there is no C compiler. */
+const NO_COMPILER = /linker .+ not found|failed to find tool|xcode-select: |xcrun: error/i
+
+const COMPILERS = {
+  linux: 'apt-get install gcc libc6-dev, apk add gcc musl-dev, or dnf install gcc',
+  darwin: 'xcode-select --install',
+  win32: 'the "Desktop development with C++" workload of the Visual Studio Build Tools',
+}
 
 /** Without `--crate-type`, it would also be built as a library for Rust. */
 const LIBRARY = [

@@ -10,10 +10,10 @@
 // They are installed in SERVERS_DIR, by default target/servers.
 
 const { spawnSync } = require('node:child_process')
-const { existsSync } = require('node:fs')
 const path = require('node:path')
-const { isOnPath } = require('./programs.js')
-const { fail, runQuietly, log } = require('./progress.js')
+const { createCondaPrefix } = require('./install.js')
+const { redisVersion } = require('./programs.js')
+const { fail, log } = require('./progress.js')
 
 const ROOT = path.join(__dirname, '..')
 
@@ -31,20 +31,9 @@ function install(name) {
   const { program, major } = SERVERS[name]
   const prefix = path.resolve(ROOT, process.env.SERVERS_DIR ?? 'target/servers', name)
   const file = path.join(prefix, 'bin', program)
-  if (existsSync(file) && versionOf(file).startsWith(`${major}.`)) return file
-
-  if (!isOnPath('micromamba')) fail(`micromamba not found: it is needed to install ${program}`)
-  log(`installing ${program} ${major} with micromamba…`)
-  const channel = ['--override-channels', '--channel', 'conda-forge']
-  const args = ['create', '--yes', '--prefix', prefix, ...channel, `${program}=${major}`]
-  if (!runQuietly('micromamba', args)) fail(`could not install ${program} ${major}`)
-  return file
-}
-
-/** @param {string} file */
-function versionOf(file) {
-  const { stdout } = spawnSync(file, ['--version'], { encoding: 'utf8' })
-  return /v=(\S+)/.exec(stdout)?.[1] ?? ''
+  const isInstalled =
+    redisVersion(file).startsWith(`${major}.`) || createCondaPrefix(prefix, [`${program}=${major}`])
+  return isInstalled ? file : fail(`could not install ${program} ${major}`)
 }
 
 /**
@@ -53,7 +42,7 @@ function versionOf(file) {
  */
 function passesOn(name) {
   const file = install(name)
-  log(`testing with ${name} ${versionOf(file)}`)
+  log(`testing with ${name} ${redisVersion(file)}`)
   const { status } = spawnSync(
     process.execPath,
     ['scripts/test-node.js', '--concurrency=4', 'servers'],

@@ -1,13 +1,20 @@
 'use strict'
 
-// `npm version` runs this once it has changed package.json: the addon gets its version from Cargo.toml.
+// `npm version` runs this once it has changed package.json: the addon gets its version from Cargo.toml, and
+// the manual names the tarballs.
 
 const fs = require('node:fs')
 const path = require('node:path')
 const { version } = require('../package.json')
 
-for (const name of ['Cargo.toml', 'Cargo.lock']) {
+const CRATE = /(?<=name = "dist-lock"\nversion = ").+(?=")/
+const PLACES = {
+  'Cargo.toml': CRATE,
+  'Cargo.lock': CRATE,
+  'docs/installation.md': /(?<=-)\d+\.\d+\.\S+(?=\.tgz)/g,
+}
+
+for (const [name, pattern] of Object.entries(PLACES)) {
   const file = path.join(__dirname, '..', name)
-  const text = fs.readFileSync(file, 'utf8')
-  fs.writeFileSync(file, text.replace(/(name = "dist-lock"\nversion = ").+(?=")/, `$1${version}`))
+  fs.writeFileSync(file, fs.readFileSync(file, 'utf8').replace(pattern, version))
 }

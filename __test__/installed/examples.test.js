@@ -138,14 +138,37 @@ test('the demo runs without a server and reports that', async () => {
 })
 
 test('the demo runs in memory where there is no redis-server', async (t) => {
-  const empty = temporaryDirectory(t)
+  const missing = path.join(temporaryDirectory(t), 'redis-server')
 
-  const running = start(['demo.js', '--short'], { PATH: empty, REDIS_SERVER: '' })
+  const running = start(['demo.js', '--short'], { REDIS_SERVER: missing })
   await until(() => running.output().includes('redis-server is not installed'))
   running.child.kill()
 
   assert.match((await running.ended()).output, /Six threads/)
 })
+
+test("the demo finishes if a worker's exit overtakes its last message, as on Windows", async (t) => {
+  const preload = path.join(temporaryDirectory(t), 'preload.js')
+  fs.writeFileSync(preload, `(${holdBackDone})()`)
+
+  const { code, output } = await run(['demo.js', '--short'], {
+    NODE_OPTIONS: `--require=${preload}`,
+  })
+
+  assert.equal(code, 0, output)
+})
+
+/** Delivers each child's message `done` only after its `exit` event. */
+function holdBackDone() {
+  const { prototype } = require('node:child_process').ChildProcess
+  const { emit } = prototype
+  prototype.emit = function (name, ...values) {
+    if (name !== 'message' || values[0] !== 'done' || this.exitCode !== null) {
+      return emit.call(this, name, ...values)
+    }
+    this.once('exit', () => emit.call(this, name, ...values))
+  }
+}
 
 test('the demo fails when an update is lost', async (t) => {
   const broken = path.join(temporaryDirectory(t), 'broken.js')

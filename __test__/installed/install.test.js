@@ -150,10 +150,55 @@ test('with an old Rust, the installation fails and names the required version', 
 })
 
 test('without a C compiler, the installation fails and says how to get one', () => {
-  stubProgram('cargo', 'echo "error: no linker" >&2; exit 101')
+  stubProgram('cargo', "echo 'error: linker `cc` not found' >&2; exit 101")
   const { status, stderr } = prepare()
   assert.equal(status, 1)
-  assert.match(stderr, /^error: no linker\ndist-lock: .+ C compiler.*apt-get install gcc libc6-dev/)
+  assert.match(
+    stderr,
+    /^error: linker .+\ndist-lock: .+ C compiler.*(apt-get install gcc|xcode-select)/,
+  )
+})
+
+test('another failure is not blamed on the C compiler, although there is no `cc`, as on Windows', () => {
+  stubProgram('cargo', 'echo "error: failed to download" >&2; exit 101')
+  const { status, stderr } = prepare()
+  assert.equal(status, 1)
+  assert.doesNotMatch(stderr, /C compiler/)
+})
+
+test('only an optimised addon is stripped, and not on macOS', () => {
+  const isStripped = (platform, ...args) => {
+    fs.writeFileSync(log, '')
+    fs.rmSync(path.join(clone, `${ADDON}.built`), { force: true })
+    const preload = path.join(directory, 'platform.js')
+    fs.writeFileSync(
+      preload,
+      `Object.defineProperty(process, 'platform', { value: '${platform}' })`,
+    )
+    const options = { cwd: clone, env: { PATH: programs, CARGO_HOME: directory } }
+    execFileSync(process.execPath, ['--require', preload, 'scripts/build.js', ...args], options)
+    return fs.readFileSync(log, 'utf8').includes('strip=symbols')
+  }
+  const profiles = fs.readFileSync(path.join(ROOT, 'Cargo.toml'), 'utf8').split(/^\[profile\./m)
+
+  assert.deepEqual(
+    [isStripped('darwin'), isStripped('linux', '--debug'), isStripped('linux')],
+    [false, false, true],
+  )
+  for (const profile of profiles.slice(1)) assert.match(profile, /^strip = "none"$/m)
+})
+
+test('progress does not create /dev/tty where it is missing, as on Windows', () => {
+  const terminal = path.join(directory, 'tty')
+  const program = `
+    const { writeFileSync } = fs
+    fs.writeFileSync = (_, ...rest) => writeFileSync(${JSON.stringify(terminal)}, ...rest)
+    require('./scripts/progress.js').log('compiling')`
+  const options = { cwd: clone, env: { npm_lifecycle_event: 'prepare' }, encoding: 'utf8' }
+
+  const output = execFileSync(process.execPath, ['--eval', program], options)
+
+  assert.deepEqual([output, fs.existsSync(terminal)], ['dist-lock: compiling\n', false])
 })
 
 test('tarballs are built for the named platforms against the oldest supported glibc', () => {
@@ -213,7 +258,7 @@ for (const [situation, aptGet] of [
     fs.symlinkSync('/usr/bin/env', path.join(programs, 'env'))
     if (aptGet) stubProgram('apt-get', aptGet)
 
-    const env = { PATH: programs, CARGO_HOME: directory }
+    const env = { PATH: programs, CARGO_HOME: directory, HOME: directory }
     const output = execFileSync('/bin/sh', ['-c', manifest.scripts.demo], { cwd: clone, env })
 
     assert.match(String(output), /demo started\n$/)

@@ -1,7 +1,7 @@
 // @ts-check
 'use strict'
 
-// The only test that connects to Redis on Windows. `startRedis` does not work there, so TEST_REDIS_PORT can name the port of
+// Also runs on Windows. `startRedis` does not work there, so TEST_REDIS_PORT can name the port of
 // a running server on 127.0.0.1.
 
 const assert = require('node:assert/strict')

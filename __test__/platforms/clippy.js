@@ -7,8 +7,8 @@ const { execFileSync, spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
-const { isOnPath } = require('../../scripts/programs.js')
-const { fail, log, runQuietly } = require('../../scripts/progress.js')
+const { createCondaPrefix } = require('../../scripts/install.js')
+const { fail, log } = require('../../scripts/progress.js')
 
 const ROOT = path.join(__dirname, '../..')
 
@@ -42,15 +42,9 @@ function passesClippy(target) {
 }
 
 function installToolchain() {
-  if (!isOnPath('micromamba')) {
-    fail('micromamba not found: it is needed to install Rust for the macOS and Windows targets')
-  }
-  log(`installing Rust ${RUST_VERSION} with micromamba…`)
   const names = ['rust', ...CLIPPY_TARGETS.map((target) => `rust-std-${target}`)]
   const packages = names.map((name) => `${name}=${RUST_VERSION}`)
-  const channel = ['--override-channels', '--channel', 'conda-forge']
-  const args = ['create', '--yes', '--prefix', TOOLCHAIN, ...channel, ...packages]
-  if (!runQuietly('micromamba', args)) fail(`could not install ${packages.join(', ')}`)
+  if (!createCondaPrefix(TOOLCHAIN, packages)) fail(`could not install ${packages.join(', ')}`)
 }
 
 /**

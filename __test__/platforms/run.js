@@ -9,8 +9,9 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { platformOfTarget } = require('../../lib/binding/platform.js')
 const { buildAddon } = require('../../scripts/addon.js')
+const { installProgram } = require('../../scripts/install.js')
 const { installPackages } = require('../../scripts/packages.js')
-const { installPrograms } = require('../../scripts/programs.js')
+const { OPENSSL, REDIS } = require('../../scripts/programs.js')
 const { fail, log } = require('../../scripts/progress.js')
 const { VERSIONS, nodeBinary, programFromNpm } = require('../support/node-binaries.js')
 const { testFiles } = require('../support/suites.js')
@@ -122,7 +123,7 @@ function lint({ target }) {
 
 async function buildAndTest(run) {
   installPackages()
-  installPrograms()
+  for (const program of [REDIS, OPENSSL]) installProgram(program)
   const addon = await buildAddon('portable', { platform: run.platform })
   const size = `${(fs.statSync(addon).size / 1e6).toFixed(1)} MB`
   return { size, library: libraryOf(addon), ...test(run) }

@@ -12,6 +12,8 @@ const { RELEASES, ROOT } = require('./versions.js')
 
 // A release is built only once, and must not replace the current version's incremental cache.
 process.env.CARGO_INCREMENTAL = '0'
+// As in today's Cargo.toml, so that the compiled crates are shared, and load on macOS.
+process.env.CARGO_PROFILE_DEV_STRIP = 'none'
 
 async function buildReleases() {
   for (const release of RELEASES) {

@@ -1,9 +1,10 @@
 'use strict'
 
-const { execFileSync, spawnSync } = require('node:child_process')
+const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
+const { OPENSSL, outputOf, requireProgram } = require('../../scripts/programs.js')
 
 /**
  * A certificate with its key, as PEM text and as files.
@@ -108,14 +109,14 @@ function issue(dir, name, options = {}) {
       ? ['-cert', by.certFile, '-keyfile', by.keyFile]
       : ['-selfsign', '-keyfile', file('key')]
     fs.writeFileSync(file('index'), '')
-    openssl([...request, '-out', file('csr')])
-    openssl([
+    openssl(...request, '-out', file('csr'))
+    openssl(
       ...['ca', '-batch', '-notext', '-preserveDN', ...config, '-in', file('csr'), '-outdir', dir],
       ...['-startdate', validity[0], '-enddate', validity[1], ...signer, ...output],
-    ])
+    )
   } else {
     const signer = by ? ['-CA', by.certFile, '-CAkey', by.keyFile] : []
-    openssl([...request, '-x509', '-days', '30', ...signer, ...output])
+    openssl(...request, '-x509', '-days', '30', ...signer, ...output)
   }
   return read(file('crt'), file('key'))
 }
@@ -140,7 +141,7 @@ let requestHelp
 
 /** Since version 3.2, OpenSSL creates X.509 v1 only on request. */
 function v1Flags() {
-  requestHelp ??= spawnSync('openssl', ['req', '-help']).output.join('')
+  requestHelp ??= outputOf(requireProgram(OPENSSL), ['req', '-help'])
   return requestHelp.includes('-x509v1') ? ['-x509v1'] : []
 }
 
@@ -153,8 +154,9 @@ function read(certFile, keyFile) {
   }
 }
 
-function openssl(args) {
-  execFileSync('openssl', args, { stdio: ['ignore', 'ignore', 'pipe'] })
+/** Runs OpenSSL, and returns its stdout. */
+function openssl(...args) {
+  return execFileSync(requireProgram(OPENSSL), args, { stdio: ['ignore', 'pipe', 'pipe'] })
 }
 
-module.exports = { EXPIRED, certificates, issue, signed }
+module.exports = { EXPIRED, certificates, issue, openssl, signed }

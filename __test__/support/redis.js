@@ -8,7 +8,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, before } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
-const { redisServer } = require('../../scripts/programs.js')
+const { REDIS, requireProgram } = require('../../scripts/programs.js')
 const { certificates } = require('./certificates.js')
 const { openConnection } = require('./connection.js')
 const { isEncrypted } = require('./encryption.js')
@@ -146,7 +146,7 @@ class RedisServer {
 
   /** Starts an empty server on its ports, and resolves once it replies to PING. */
   async start() {
-    const child = spawn(redisServer(), this.#args(), {
+    const child = spawn(requireProgram(REDIS), this.#args(), {
       stdio: ['ignore', 'pipe', 'pipe'],
     })
     this.#process = child

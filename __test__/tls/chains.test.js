@@ -3,22 +3,19 @@
 // As in Node, missing parts of a client's certificate chain and key are filled in.
 
 const assert = require('node:assert/strict')
-const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { after, test } = require('node:test')
 
 const distLock = require('../..')
-const { EXPIRED, certificates, issue } = require('../support/certificates.js')
+const { EXPIRED, certificates, issue, openssl } = require('../support/certificates.js')
 const { runChild } = require('../support/child.js')
 const { sharedRedis } = require('../support/redis.js')
 const { nodeCanConnect } = require('../support/tls.js')
 
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-tls-'))
 after(() => fs.rmSync(dir, { recursive: true, force: true }))
-
-const openssl = (...args) => execFileSync('openssl', args, { stdio: 'pipe' })
 
 const { ca, otherCa, server } = certificates()
 const redis = sharedRedis({ tls: { certificate: server, authClients: 'yes' } })

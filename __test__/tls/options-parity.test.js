@@ -19,14 +19,13 @@
 //   second. A silent handshake is retried after 3.5 seconds.
 
 const assert = require('node:assert/strict')
-const { execFileSync } = require('node:child_process')
 const { constants, createPrivateKey, X509Certificate } = require('node:crypto')
 const { after, before, test } = require('node:test')
 const tls = require('node:tls')
 
 const distLock = require('../..')
 const { toSource } = require('../../lib/config/source.js')
-const { certificates } = require('../support/certificates.js')
+const { certificates, openssl } = require('../support/certificates.js')
 const { startRedis } = require('../support/redis.js')
 const { nodeCanConnect, supportsPartialChains, supportsIpServername } = require('../support/tls.js')
 
@@ -39,7 +38,6 @@ const starting = ['no', 'yes'].map((authClients) =>
 )
 before(async () => ([redis, strict] = await Promise.all(starting)))
 
-const openssl = (...args) => execFileSync('openssl', args, { stdio: ['ignore', 'pipe', 'ignore'] })
 const trusted = (...uses) => openssl('x509', '-in', ca.certFile, '-trustout', ...uses).toString()
 
 const body = ca.cert.split('\n').slice(1, -2)

@@ -3,14 +3,13 @@
 // For any kind of certificate, a server is trusted exactly when Node trusts it.
 
 const assert = require('node:assert/strict')
-const { execFileSync } = require('node:child_process')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { after, test } = require('node:test')
 
 const distLock = require('../..')
-const { EXPIRED, issue } = require('../support/certificates.js')
+const { EXPIRED, issue, openssl } = require('../support/certificates.js')
 const { sharedRedis } = require('../support/redis.js')
 const { nodeCanConnect, supportsPartialChains, startTlsProxy } = require('../support/tls.js')
 
@@ -170,7 +169,7 @@ test('CAs bundled in a PKCS #12 file are trusted as in Node', async (t) => {
     '-certfile',
     intermediate.certFile,
   ]
-  execFileSync('openssl', ['pkcs12', '-export', ...inputs, '-passout', 'pass:', '-out', file])
+  openssl('pkcs12', '-export', ...inputs, '-passout', 'pass:', '-out', file)
   const address = await startTlsProxy(t, redis, { cert: server.cert, key: server.key })
   const tls = { pfx: fs.readFileSync(file) }
   assert.equal(await nodeCanConnect({ ...address, ...tls }), false)

@@ -6,8 +6,7 @@ const fs = require('node:fs')
 const net = require('node:net')
 const os = require('node:os')
 const path = require('node:path')
-
-const PROGRAMS = ['redis-server', 'valkey-server']
+const { ANY_REDIS, findProgram } = require('../../scripts/programs.js')
 
 /**
  * Starts a private server without persistence.
@@ -16,13 +15,9 @@ const PROGRAMS = ['redis-server', 'valkey-server']
  *   undefined if no such program is installed
  */
 async function startServer() {
-  for (const program of process.env.REDIS_SERVER ? [process.env.REDIS_SERVER] : PROGRAMS) {
-    const server = await start(program)
-    if (server) return server
-  }
-}
+  const program = findProgram(ANY_REDIS)
+  if (!program) return undefined
 
-async function start(program) {
   const port = await freePort()
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-demo-'))
   const settings = { '--port': port, '--bind': '127.0.0.1', '--save': '', '--dir': directory }
@@ -30,6 +25,7 @@ async function start(program) {
     stdio: ['ignore', 'pipe', 'inherit'],
     // Ctrl-C must not reach the server, which has to outlive its clients.
     detached: true,
+    windowsHide: true,
   })
 
   const remove = () => {
@@ -38,10 +34,7 @@ async function start(program) {
   }
   process.once('exit', remove)
 
-  if (!(await isReady(server))) {
-    remove()
-    return undefined
-  }
+  await ready(server)
   return {
     program: path.basename(program),
     url: `redis://127.0.0.1:${port}`,
@@ -53,15 +46,14 @@ async function start(program) {
   }
 }
 
-/** Resolves with `false` if the program is not installed. */
-function isReady(server) {
+function ready(server) {
   return new Promise((resolve, reject) => {
     let log = ''
     server.stdout.on('data', (chunk) => {
       log += chunk
-      if (/ready to accept connections/i.test(log)) resolve(true)
+      if (/ready to accept connections/i.test(log)) resolve()
     })
-    server.once('error', (error) => (error.code === 'ENOENT' ? resolve(false) : reject(error)))
+    server.once('error', reject)
     server.once('exit', () => reject(new Error(`the server did not start:\n${log}`)))
   })
 }

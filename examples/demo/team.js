@@ -56,23 +56,30 @@ function startWorker(where, member) {
   if (where.memory) {
     const thread = new Worker(WORKER, { workerData: { where, member } })
     const send = (word) => thread.postMessage(word)
-    return { name, events: thread, ended: exit(thread), send, end: () => thread.terminate() }
+    return {
+      name,
+      events: thread,
+      ended: next(thread, 'exit'),
+      send,
+      end: () => thread.terminate(),
+    }
   }
   const child = fork(WORKER, [JSON.stringify({ where, member })])
   const send = (word) => child.send(word)
-  return { name, events: child, ended: exit(child), send, end: () => child.kill() }
+  // On Windows, `exit` can come before the last messages.
+  return { name, events: child, ended: next(child, 'close'), send, end: () => child.kill() }
 }
 
-function exit(events) {
-  return new Promise((resolve) => events.once('exit', resolve))
+function next(events, name) {
+  return new Promise((resolve) => events.once(name, resolve))
 }
 
 /** Resolves when a member sends `word`, and rejects if it exits first. */
-function received({ name, events }, word) {
+function received({ name, events, ended }, word) {
   return new Promise((resolve, reject) => {
     events.on('message', (message) => message === word && resolve())
     events.once('error', reject)
-    events.once('exit', () => reject(new Error(`${name} ended before its work was done`)))
+    ended.then(() => reject(new Error(`${name} ended before its work was done`)))
   })
 }
 

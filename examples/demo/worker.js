@@ -36,8 +36,7 @@ async function main() {
     await pause(Math.random() * MAX_PAUSE)
   }
 
-  send('done')
-  leave()
+  leave('done')
 }
 
 /** Loses updates if it runs concurrently. */
@@ -60,9 +59,11 @@ function received(word) {
   })
 }
 
-function leave() {
-  if (parentPort) parentPort.close()
-  else process.disconnect()
+/** Sends a last message. A process must not exit before it has been written. */
+function leave(message) {
+  if (!parentPort) return process.send(message, () => process.disconnect())
+  parentPort.postMessage(message)
+  parentPort.close()
 }
 
 // Ends the worker if the demo process exits.

@@ -1,5 +1,6 @@
 //! A private Redis server on a free port, which is stopped when the test ends.
 
+use std::ffi::OsString;
 use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -9,6 +10,14 @@ use dist_lock::backend::redis::settings::{Credentials, Endpoint, Login, Target};
 use redis::FromRedisValue;
 
 const START_LIMIT: Duration = Duration::from_secs(60);
+
+/// The servers to try: the one that `REDIS_SERVER` names, or else those on the `PATH`.
+fn programs() -> Vec<OsString> {
+    match std::env::var_os("REDIS_SERVER").filter(|named| !named.is_empty()) {
+        Some(named) => vec![named],
+        None => vec!["redis-server".into(), "valkey-server".into()],
+    }
+}
 
 /// A running server.
 pub struct Server {
@@ -22,16 +31,18 @@ impl Server {
     pub fn start() -> Self {
         // Another process may take the free port before the server binds it, so retry with a new
         // one.
-        (0..5).find_map(|_| Self::try_start()).expect("no redis-server or valkey-server started")
+        (0..5)
+            .find_map(|_| Self::try_start())
+            .unwrap_or_else(|| panic!("none of {:?} started", programs()))
     }
 
     fn try_start() -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
         let directory = tempfile::tempdir().ok()?;
-        let process = ["redis-server", "valkey-server"].into_iter().find_map(|program| {
+        let process = programs().into_iter().find_map(|program| {
             Command::new(program)
                 .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
-                .args(["--save", "", "--appendonly", "no", "--enable-debug-command", "local"])
+                .args(["--save", "", "--appendonly", "no"])
                 .current_dir(&directory)
                 .stdout(Stdio::null())
                 .spawn()

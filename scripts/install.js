@@ -1,0 +1,128 @@
+// @ts-check
+'use strict'
+
+// Installs the programs in `programs.js` with apt, Homebrew or micromamba, in that order of preference.
+
+const { spawnSync } = require('node:child_process')
+const os = require('node:os')
+const path = require('node:path')
+const { condaPrefix, executables, findProgram, isOnPath, outputOf } = require('./programs.js')
+const { log, fail, runQuietly } = require('./progress.js')
+
+/** @typedef {import('./programs.js').Program} Program */
+
+/**
+ * Takes a suitable program that is present, or else installs one. Ends the script with the command for
+ * this system if that fails, unless the program `isOptional`.
+ *
+ * @param {Program} program
+ * @param {{ isOptional?: boolean }} [options]
+ */
+function installProgram(program, { isOptional = false } = {}) {
+  const { title, variable = '' } = program
+  const file = findProgram(program)
+  const named = process.env[variable]
+  if (named && !(file && program.isSuitable(file))) {
+    fail(`expected ${variable} to name ${title}; got '${named}'`)
+  }
+  if (file) return
+
+  const installers = process.platform === 'win32' ? [] : [withApt, withBrew, withMicromamba]
+  const isInstalled = installers.some((install) => install(program) && findProgram(program))
+  if (!isInstalled && !isOptional)
+    fail(`${title} is required, but was not found: ${advice(program)}`)
+}
+
+/** RUNLEVEL=1 keeps the package from starting a server on port 6379. */
+const APT_SETTINGS = ['DEBIAN_FRONTEND=noninteractive', 'RUNLEVEL=1']
+
+/** @param {Program} program */
+function withApt(program) {
+  const admin = isOnPath('apt-get') && administrator()
+  if (!admin) return false
+
+  const [command, ...prefix] = [...admin, 'env', ...APT_SETTINGS, 'apt-get']
+  // If the update fails, the old package lists may still be good enough.
+  runQuietly(command, [...prefix, 'update'])
+  if (isTooOldInApt(program)) return false
+  const { apt } = program.packages
+  log(`installing ${apt} with apt-get…`)
+  return runQuietly(command, [...prefix, 'install', '-y', '--no-install-recommends', apt])
+}
+
+/** The prefix of a command that needs root; undefined if we cannot become root without a password. */
+function administrator() {
+  if (process.getuid?.() === 0) return []
+  if (isOnPath('sudo') && spawnSync('sudo', ['-n', 'true']).status === 0) return ['sudo', '-n']
+}
+
+/** @param {Program} program */
+function isTooOldInApt({ packages, minVersion }) {
+  const about = outputOf('apt-cache', ['show', '--no-all-versions', packages.apt])
+  // A version may start with an epoch, as in 5:6.0.16.
+  return Number(/^Version: (?:\d+:)?(\d+)/m.exec(about)?.[1]) < minVersion
+}
+
+/** @param {Program} program */
+function withBrew({ packages: { brew } }) {
+  if (!isOnPath('brew')) return false
+  log(`installing ${brew} with Homebrew…`)
+  return runQuietly('brew', ['install', brew])
+}
+
+/** @param {Program} program */
+function withMicromamba(program) {
+  const { conda } = program.packages
+  if (!conda || !findMicromamba()) return false
+  return createCondaPrefix(condaPrefix(program), [`${conda}>=${program.minVersion}`])
+}
+
+/** Its installer puts it into ~/.local/bin, and defines a shell function instead of changing the PATH. */
+function findMicromamba() {
+  return executables(process.env.MAMBA_EXE || 'micromamba', [
+    path.join(os.homedir(), '.local/bin'),
+  ])[0]
+}
+
+const GET_MICROMAMBA = 'install micromamba with: "${SHELL}" <(curl -L micro.mamba.pm/install.sh)'
+
+/**
+ * Installs conda-forge packages into a folder. Ends the script if micromamba is missing.
+ *
+ * @param {string} prefix
+ * @param {string[]} packages   with their versions, such as `redis-server=8`
+ * @returns {boolean} whether it succeeded
+ */
+function createCondaPrefix(prefix, packages) {
+  const list = packages.join(', ')
+  const micromamba = findMicromamba() ?? fail(`cannot install ${list}; ${GET_MICROMAMBA}`)
+  log(`installing ${list} with micromamba…`)
+  const channel = ['--override-channels', '--channel', 'conda-forge']
+  return runQuietly(micromamba, ['create', '--yes', '--prefix', prefix, ...channel, ...packages])
+}
+
+/**
+ * How to install a program on this system.
+ *
+ * @param {Program} program
+ */
+function advice(program) {
+  const { apt, brew, conda } = program.packages
+  const commands = {
+    'apt-get': !isTooOldInApt(program) && `sudo apt-get install ${apt}`,
+    dnf: `sudo dnf install ${apt.replace('-server', '')}`,
+    apk: `sudo apk add ${apt.replace('-server', '')}`,
+  }
+  const [, command] =
+    process.platform === 'darwin'
+      ? ['', `brew install ${brew}`]
+      : (Object.entries(commands).find(([manager]) => isOnPath(manager)) ?? [])
+  const ways = [
+    command && `run "${command}"`,
+    program.variable && `set ${program.variable} to its path`,
+    conda && `${GET_MICROMAMBA}, and try again`,
+  ]
+  return ways.filter(Boolean).join(', or ') || 'put it on the PATH'
+}
+
+module.exports = { createCondaPrefix, installProgram }
