@@ -31,8 +31,9 @@ jobs:
         with: { fetch-depth: 0 }
       - uses: actions/setup-node@v7
         with: { node-version: 24 }
-      - uses: dtolnay/rust-toolchain@stable
-        with: { components: 'clippy, rustfmt' }
+      # Pinned, because Clippy's warnings are errors, and a new lint must not block a release.
+      - uses: dtolnay/rust-toolchain@master
+        with: { toolchain: 1.95.0, components: 'clippy, rustfmt' }
       - run: .ci/run
 
   servers:
@@ -175,10 +176,30 @@ jobs:
           sh -c 'apk add git openssl procps redis util-linux && npm ci --ignore-scripts
           && npm run test:node -- main installed'
 
+  test-runtimes:
+    name: Test linux-x64-gnu on Bun and Deno
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with: { node-version: 24 }
+      - uses: oven-sh/setup-bun@v2
+        with: { bun-version: 1.5.0 }
+      - uses: denoland/setup-deno@v2
+        with: { deno-version: 2.9.6 }
+      - uses: actions/download-artifact@v8
+        with: { name: linux-x64-gnu }
+      - run: npm ci --ignore-scripts
+      - run: sudo apt-get update && sudo apt-get install -y redis-server
+      # The tests skip a runtime that is not on the PATH.
+      - run: bun --version && deno --version && npm run test:node -- runtime/bun-and-deno
+
   publish:
     name: Publish
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [check, servers, msrv, audit, test, test-musl]
+    needs: [check, servers, msrv, audit, test, test-musl, test-runtimes]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:

@@ -3,6 +3,7 @@
 // How `dist-lock run` explains a command that cannot be started.
 
 const assert = require('node:assert/strict')
+const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
@@ -84,8 +85,14 @@ for (const [what, command, code, expected] of [
   })
 }
 
-test('a script without a shebang runs, as in a shell', async () => {
-  assert.deepEqual(await run(script('exit 3\n')), { code: 3, stdout: '', stderr: '' })
+test('a script without a shebang runs where Node can start it, as with glibc', async () => {
+  const file = script('exit 3\n')
+  const isRefused = spawnSync(file).error?.code === 'ENOEXEC'
+
+  const { code, stderr } = await run(file)
+
+  assert.equal(code, isRefused ? 126 : 3)
+  assert.match(stderr, isRefused ? /must name its interpreter/ : /^$/)
 })
 
 test('a missing shebang is reported where the system rejects it, as on Alpine', () => {

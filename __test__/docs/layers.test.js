@@ -6,6 +6,7 @@ const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const path = require('node:path')
 const { test } = require('node:test')
+const { filesUnder } = require('../support/sources.js')
 
 const LIB = path.join(__dirname, '../../lib')
 
@@ -25,19 +26,12 @@ const LAYERS = [
 
 const layerOf = (file) => path.relative(LIB, file).split(path.sep)[0]
 
-function filesIn(folder) {
-  return fs.readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
-    const file = path.join(folder, entry.name)
-    return entry.isDirectory() ? filesIn(file) : [file]
-  })
-}
-
 test('every entry of lib/ is a layer', () => {
   assert.deepEqual(fs.readdirSync(LIB).sort(), [...LAYERS].sort())
 })
 
 test('no file in lib/ requires one from a higher layer', () => {
-  const upward = filesIn(LIB).flatMap((file) =>
+  const upward = filesUnder(LIB).flatMap((file) =>
     [...fs.readFileSync(file, 'utf8').matchAll(/require\('(\.[^']*\.js)'\)/g)]
       .map(([, target]) => path.resolve(path.dirname(file), target))
       .filter((target) => LAYERS.indexOf(layerOf(target)) < LAYERS.indexOf(layerOf(file)))

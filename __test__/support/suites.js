@@ -18,6 +18,7 @@ const QUICK = [
   'cli/release',
   'clients/common-sources',
   'clients/options-objects',
+  'clients/release-order',
   'compat/clients',
   'compat/original-suite',
   'compat/validation',
@@ -27,15 +28,24 @@ const QUICK = [
   'errors/options',
   'errors/outcomes',
   'errors/redact',
+  'locking/adopt',
   'locking/await-using',
   'locking/defaults',
+  'locking/drain',
   'locking/expiry',
   'locking/fencing',
+  'locking/leases',
+  'locking/multi-lock-sequential',
   'locking/semaphore',
+  'locking/signals',
   'locking/waiting',
+  'runtime/native-methods',
   'runtime/option-encoding',
+  'topologies/mixed-permits',
   'web-locks/abort-and-close',
   'web-locks/inspect',
+  'web-locks/lead',
+  'web-locks/lost-grant',
   'web-locks/reentrant',
   'web-locks/request',
   'web-locks/semaphore',
@@ -66,7 +76,7 @@ const SERVERS = [
 ]
 
 /** The other tests need Unix sockets, signals or a POSIX shell. */
-const WINDOWS = ['installed/package', 'installed/redis', 'installed/types']
+const WINDOWS = ['installed/package', 'installed/redis', 'installed/types', 'platforms/portable']
 
 const FILES = fs
   .readdirSync(TESTS, { withFileTypes: true })
