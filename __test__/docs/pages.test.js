@@ -5,9 +5,11 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { describe, test } = require('node:test')
 const distLock = require('../..')
+const { version } = require('../../package.json')
 const { anchors } = require('../../scripts/anchor.js')
 const { apiPage } = require('../../scripts/api.js')
 const { ROOT, read, testExamples } = require('../support/pages.js')
+const { filesUnder } = require('../support/sources.js')
 
 const PAGES = [
   ...fs.readdirSync(ROOT),
@@ -38,6 +40,20 @@ describe('every link points to an existing file and heading', () => {
   }
 })
 
+test('installation commands mean the same in bash, zsh and PowerShell', () => {
+  const blocks = ['README.md', 'docs/installation.md'].flatMap((page) =>
+    read(page).match(/(?<=```sh\n).*?(?=\n```)/gs),
+  )
+
+  for (const block of blocks) assert.match(block, /^[\w .:/+@\n-]+$/)
+})
+
+test('the tarballs in the manual have the current version', () => {
+  for (const name of read('docs/installation.md').match(/\S+\.tgz/g)) {
+    assert.ok(name.endsWith(`-${version}.tgz`), name)
+  }
+})
+
 test('docs/api.md has a section for every member of a manager', () => {
   const page = read('docs/api.md')
 
@@ -49,7 +65,8 @@ test('docs/api.md has a section for every member of a manager', () => {
 test('docs/errors.md lists every error code and every warning code', () => {
   const errors = read('types/errors.d.ts').match(/ERR_LOCK_[A-Z_]+/g)
   const warnings = ['lib', 'src']
-    .flatMap((folder) => sourcesIn(folder))
+    .flatMap((folder) => filesUnder(path.join(ROOT, folder)))
+    .map((file) => path.relative(ROOT, file))
     .filter((file) => !file.startsWith(path.join('lib', 'cli')))
     .flatMap((file) => read(file).match(/(?<=['"])DIST_LOCK_[A-Z_]+(?=['"])/g) ?? [])
     // An environment variable.
@@ -92,13 +109,6 @@ function generatedFigures(page) {
     return rows.flatMap((row) =>
       row.map((cell, index) => `${row[0]}, ${columns[index]}: ${cell.replace(/ \(.*\)$/, '')}`),
     )
-  })
-}
-
-function sourcesIn(folder) {
-  return fs.readdirSync(path.join(ROOT, folder), { withFileTypes: true }).flatMap((entry) => {
-    const file = path.join(folder, entry.name)
-    return entry.isDirectory() ? sourcesIn(file) : [file]
   })
 }
 
