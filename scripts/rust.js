@@ -39,7 +39,8 @@ function findRust() {
  * @returns {Promise<string>} its path
  */
 async function buildLibrary([program, ...args], rustcArgs = []) {
-  const cargo = spawn(program, [...args, ...LIBRARY, '--', ...rustcArgs], {
+  const rest = rustcArgs.length > 0 ? ['--', ...rustcArgs] : []
+  const cargo = spawn(program, [...args, ...LIBRARY, ...rest], {
     cwd: ROOT,
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...process.env, CARGO_TERM_PROGRESS_WHEN: 'always', CARGO_TERM_PROGRESS_WIDTH: '80' },
