@@ -1,6 +1,10 @@
 'use strict'
 
 // A release waits for the commands that were issued on the manager's client before it.
+//
+// Known limits that do not affect safety:
+// - A call behind a delayed release waits regardless of `maxRetries`, and up to 250 ms beyond its `timeout`.
+//   A call through another client does not wait behind it, and finds the lock busy.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')

@@ -14,9 +14,15 @@ const root = path.join(__dirname, '../..')
 const read = (file) => fs.readFileSync(path.join(root, file), 'utf8')
 
 /** The rules of each documented ACL line, in page order. */
-const [QUEUE_RULES, POLLING_RULES, SELECTOR_RULES] = [
+const [QUEUE_RULES, POLLING_RULES] = [
   ...read('docs/connections.md').matchAll(/```acl\nACL SETUSER locks (.*)\n```/g),
 ].map(([, rules]) => rules.split(' '))
+
+/** The queue-mode rules, with all permissions in one selector. */
+const SELECTOR_RULES = [
+  ...QUEUE_RULES.filter((rule) => !/^[~&+]/.test(rule)),
+  `(${QUEUE_RULES.filter((rule) => /^[~&+]/.test(rule)).join(' ')})`,
+]
 
 const commandsOf = (rules) =>
   rules.filter((rule) => rule.startsWith('+')).map((rule) => rule.slice(1))
@@ -99,8 +105,8 @@ function assertRefused([method, error]) {
   assert.match(error.message, /permission|can't run this command/)
 }
 
-test('the page contains all three ACL lines', () => {
-  assert.ok(QUEUE_RULES.length > 20 && POLLING_RULES.length > 10 && SELECTOR_RULES.length > 20)
+test('the page contains both ACL lines', () => {
+  assert.ok(QUEUE_RULES.length > 20 && POLLING_RULES.length > 10)
 })
 
 test('the queue-mode rules allow every feature', async () => {

@@ -1,6 +1,10 @@
 'use strict'
 
 // The sources for a Cluster manager: settings, URLs and Cluster clients.
+//
+// Known limits that do not affect safety:
+// - A `natMap` or `nodeAddressMap` function is rejected, unless it only substitutes the TLS host name, as for
+//   Azure Managed Redis.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
