@@ -4,9 +4,17 @@
 // Installs the programs in `programs.js` with apt, Homebrew or micromamba, in that order of preference.
 
 const { spawnSync } = require('node:child_process')
+const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
-const { condaPrefix, executables, findProgram, isOnPath, outputOf } = require('./programs.js')
+const {
+  candidates,
+  condaPrefix,
+  executables,
+  findProgram,
+  isOnPath,
+  outputOf,
+} = require('./programs.js')
 const { log, fail, runQuietly } = require('./progress.js')
 
 /** @typedef {import('./programs.js').Program} Program */
@@ -29,8 +37,10 @@ function installProgram(program, { isOptional = false } = {}) {
 
   const installers = process.platform === 'win32' ? [] : [withApt, withBrew, withMicromamba]
   const isInstalled = installers.some((install) => install(program) && findProgram(program))
-  if (!isInstalled && !isOptional)
-    fail(`${title} is required, but was not found: ${advice(program)}`)
+  if (isInstalled || isOptional) return
+  const [unsuitable] = candidates(program)
+  const problem = unsuitable ? `${unsuitable} does not qualify` : 'none was found'
+  fail(`${title} is required, but ${problem}: ${advice(program)}`)
 }
 
 /** RUNLEVEL=1 keeps the package from starting a server on port 6379. */
@@ -74,7 +84,10 @@ function withBrew({ packages: { brew } }) {
 function withMicromamba(program) {
   const { conda } = program.packages
   if (!conda || !findMicromamba()) return false
-  return createCondaPrefix(condaPrefix(program), [`${conda}>=${program.minVersion}`])
+  const prefix = condaPrefix(program)
+  // micromamba refuses the remains of an interrupted installation.
+  fs.rmSync(prefix, { recursive: true, force: true })
+  return createCondaPrefix(prefix, [`${conda}>=${program.minVersion}`])
 }
 
 /** Its installer puts it into ~/.local/bin, and defines a shell function instead of changing the PATH. */
@@ -108,10 +121,15 @@ function createCondaPrefix(prefix, packages) {
  */
 function advice(program) {
   const { apt, brew, conda } = program.packages
+  const sudo = process.getuid?.() === 0 ? '' : 'sudo '
+  const name = apt.replace('-server', '')
   const commands = {
-    'apt-get': !isTooOldInApt(program) && `sudo apt-get install ${apt}`,
-    dnf: `sudo dnf install ${apt.replace('-server', '')}`,
-    apk: `sudo apk add ${apt.replace('-server', '')}`,
+    'apt-get': !isTooOldInApt(program) && `${sudo}apt-get install ${apt}`,
+    // The unsuitable program is probably their package.
+    ...(candidates(program).length === 0 && {
+      dnf: `${sudo}dnf install ${name}`,
+      apk: `${sudo}apk add ${name}`,
+    }),
   }
   const [, command] =
     process.platform === 'darwin'

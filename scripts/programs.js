@@ -28,7 +28,12 @@ const REDIS = {
 }
 
 /** @type {Program} Enough for the demo. */
-const ANY_REDIS = { ...REDIS, title: 'Redis', minVersion: 0, isSuitable: () => true }
+const ANY_REDIS = {
+  ...REDIS,
+  title: 'Redis',
+  minVersion: 0,
+  isSuitable: (file) => redisVersion(file) !== '',
+}
 
 /** @type {Program} The `openssl` of macOS is LibreSSL, which cannot create the tests' certificates. */
 const OPENSSL = {
@@ -59,8 +64,17 @@ const WRK = {
 function findProgram(program) {
   const named = process.env[program.variable ?? '']
   if (named) return executables(named)[0]
+  return candidates(program).find(program.isSuitable)
+}
+
+/**
+ * All executables of a program, suitable or not.
+ *
+ * @param {Program} program
+ */
+function candidates(program) {
   const prefix = path.join(condaPrefix(program), 'bin')
-  return program.names.flatMap((name) => executables(name, [prefix])).find(program.isSuitable)
+  return program.names.flatMap((name) => executables(name, [prefix]))
 }
 
 /** @type {Map<Program, string>} */
@@ -147,5 +161,14 @@ function isExecutable(file) {
 
 module.exports = {
   ...{ ANY_REDIS, OPENSSL, REDIS, WRK },
-  ...{ condaPrefix, executables, findProgram, isOnPath, outputOf, redisVersion, requireProgram },
+  ...{
+    candidates,
+    condaPrefix,
+    executables,
+    findProgram,
+    isOnPath,
+    outputOf,
+    redisVersion,
+    requireProgram,
+  },
 }

@@ -45,7 +45,7 @@ test('installation commands mean the same in bash, zsh and PowerShell', () => {
     read(page).match(/(?<=```sh\n).*?(?=\n```)/gs),
   )
 
-  for (const block of blocks) assert.match(block, /^[\w .:/+@\n-]+$/)
+  for (const block of blocks) assert.match(block, /^[\w ".:/+@\n-]+$/)
 })
 
 test('the tarballs in the manual have the current version', () => {

@@ -78,6 +78,12 @@ for (const [manager, programs, preload] of [
   })
 }
 
+test('the demo does not take a server that cannot run', (t) => {
+  const run = machine(t, { 'redis-server': 'exit 127', micromamba: MICROMAMBA })
+
+  assert.match(run(scripts.demo.split(' && ')[0]).output, /installing redis/)
+})
+
 const UBUNTU_22 = { 'apt-get': installs('6.0.16'), 'apt-cache': 'echo Version: 5:6.0.16-1ubuntu1' }
 
 test('the Redis 6 of apt is enough for the demo, but is not installed or advised for the tests', (t) => {
@@ -96,13 +102,14 @@ const ON_MACOS = ON_LINUX.replace('linux', 'darwin')
 
 for (const [situation, programs, options, advice] of [
   ['without root', { 'apt-get': '' }, {}, /sudo apt-get install redis-server/],
+  ['as root on Alpine', { apk: '' }, { preload: ROOT_USER }, /"apk add redis"/],
   ['on a Mac', {}, { preload: ON_MACOS }, /brew install redis/],
   ['on Windows', {}, { preload: ON_LINUX.replace('linux', 'win32') }, /WSL/],
   [
     'with a Redis without TLS',
     { 'redis-server': `${redis('7.4.0')}; echo Failed finding TLS support.`, dnf: '' },
     {},
-    /TLS.*sudo dnf install redis/,
+    /TLS.*bin\/redis-server does not qualify: set REDIS_SERVER/,
   ],
   [
     'with LibreSSL',

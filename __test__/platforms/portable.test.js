@@ -148,8 +148,11 @@ for (const [ending, work, expected] of [
   ['an uncaught exception', 'new Promise(() => setTimeout(() => crash))', 1],
 ]) {
   test(`a process exits and releases its lock after ${ending}`, async () => {
-    const { code } = await program(`locks.request('exit${expected}', () => ${work})`)
+    const held = `() => (fs.writeSync(1, 'held;'), ${work})`
 
+    const { code, output } = await program(`locks.request('exit${expected}', ${held})`)
+
+    assert.match(output, /^held;/)
     assert.deepEqual([code, await redis.command('EXISTS', `lock:exit${expected}`)], [expected, 0])
   })
 }

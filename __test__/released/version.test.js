@@ -15,6 +15,7 @@ const git = (...args) => execFileSync('git', args, { cwd: ROOT, encoding: 'utf8'
 const CODE = [
   ...files.filter((name) => name !== 'CHANGELOG.md'),
   ...['.cargo', 'Cargo.lock', 'Cargo.toml', 'build.rs', 'src'],
+  ...['npm', 'package.json', 'scripts'],
 ]
 
 const tags = git('tag', '--list', 'v*').split('\n').filter(Boolean)
