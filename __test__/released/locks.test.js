@@ -4,7 +4,7 @@ const assert = require('node:assert/strict')
 const { beforeEach, describe, test } = require('node:test')
 const { sharedRedis } = require('../support/redis.js')
 const { startProcess } = require('./process.js')
-const { PAIRS } = require('./versions.js')
+const { PAIRS, TODAY } = require('./versions.js')
 
 const redis = sharedRedis()
 
@@ -121,12 +121,13 @@ for (const [version, otherVersion] of PAIRS) {
         return { held, pending, lock: { key, owner, fencingToken } }
       })
       const clientId = await one.run(({ locks }) => locks.clientId)
-      const [{ remaining, ...held }] = seen.held
+      const [{ remaining, age: heldFor, ...held }] = seen.held
       const [{ age, ...pending }] = seen.pending
       const common = { name: 'a', mode: 'exclusive', clientId }
       assert.deepEqual(held, { ...common, owner: 'holder', fencingToken: token })
       assert.deepEqual(pending, { ...common, owner: 'next', position: 1 })
       assert.ok(remaining > 0 && age >= 0)
+      if (otherVersion === TODAY) assert.ok(heldFor >= 0, 'the holder has an age')
       assert.deepEqual(seen.lock, { key: 'lock:a', owner: 'holder', fencingToken: token })
       await one.release('holder')
       await waiting
