@@ -33,6 +33,7 @@ const SWEEP_INTERVAL = 100
  * @property {(client: any, backlog: ConnectionBacklog) => void} [observeClient]   reports all replies
  * @property {(command: any, backlog: ConnectionBacklog) => void} [observeCommand]   reports one reply
  * @property {(client: any, key: string) => string | undefined} [addressOf]   the node that owns a key
+ * @property {(client: any) => { length: number }} [offlineQueue]   of a Cluster client as a whole
  * @property {(client: any) => boolean} [hasUnrouted]   whether commands have yet to be given a node
  */
 
@@ -88,13 +89,30 @@ class Backlog {
   #waitForConnections(startedAt, limit, key) {
     const owner = this.#queues.addressOf?.(this.#client, key)
     const waits = []
-    for (const connection of this.#queues.connections(this.#client, this.#state)) {
+    const connections = this.#queues.connections(this.#client, this.#state)
+    for (const connection of this.#withOfflineQueue(connections, owner)) {
       const ownLimit = connection.address === owner ? limit : Math.min(limit, SHORT_WAIT)
       const wait = this.#backlogOf(connection.address).wait(connection, startedAt, ownLimit)
       if (wait !== undefined) waits.push(wait)
     }
     if (waits.length > 0) this.#startSweeping()
     return waits.length > 1 ? Promise.all(waits) : waits[0]
+  }
+
+  /**
+   * Appends the offline queue of a Cluster client to the queues of the node at `address`, because any
+   * of its commands may be for that node.
+   *
+   * @param {Connection[]} connections
+   * @param {Connection['address']} address
+   * @returns {Connection[]}
+   */
+  #withOfflineQueue(connections, address) {
+    const offline = this.#queues.offlineQueue?.(this.#client)
+    if (!offline?.length) return connections
+    const node = connections.find((one) => one.address === address)
+    const others = connections.filter((one) => one !== node)
+    return [...others, { address, queues: [...(node?.queues ?? []), offline] }]
   }
 
   /** @param {Connection['address']} address */
@@ -133,7 +151,8 @@ class Backlog {
     let hasWaits = this.#unrouted.hasWaits
     for (const [address, backlog] of this.#byAddress) {
       if (!backlog.hasWaits) continue
-      const connection = connections.find((one) => one.address === address) ?? { queues: [] }
+      const all = this.#withOfflineQueue(connections, address)
+      const connection = all.find((one) => one.address === address) ?? { queues: [] }
       backlog.sweep(connection, performance.now(), mayGetReply)
       hasWaits ||= backlog.hasWaits
     }

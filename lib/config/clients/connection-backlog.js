@@ -7,6 +7,8 @@
 //   therefore examined once, however many locks are released.
 // - Once releases have waited for a time without any reply, those with that limit skip the connection
 //   until it replies again. A short wait that has run out does not cancel a full one.
+// - A full wait skips only a connection that is ready, whose server is therefore hung. A client that is
+//   reconnecting will still send its queue, and Redis may be granting locks again before it does.
 
 const { performance } = require('../../runtime/clock.js')
 const { isBlocking, isHousekeeping } = require('./command-kinds.js')
@@ -107,7 +109,16 @@ class ConnectionBacklog {
   isSilent(connection, limit) {
     if (this.#silentFor === 0) return false
     this.#checkForReply(connection)
-    return this.#silentFor >= Math.min(limit, this.#maxWait(connection))
+    return this.#skips(connection, Math.min(limit, this.#maxWait(connection)))
+  }
+
+  /**
+   * @param {Connection} connection
+   * @param {number} limit
+   */
+  #skips({ socket }, limit) {
+    // Without a ready check, a new socket is ready before its first reply has ended the silence.
+    return this.#silentFor >= limit && (limit <= SHORT_WAIT || Boolean(socket?.bytesRead))
   }
 
   /**
@@ -164,10 +175,12 @@ class ConnectionBacklog {
       this.#commands.delete(command)
       this.#retried.set(command, { wait, deadline: now + SHORT_WAIT })
     }
-    for (const [command, { deadline }] of this.#retried) {
-      if (now >= deadline || !mayGetReply(command)) this.settle(command)
+    for (const [command, retry] of this.#retried) {
+      // A retry that waits for the client to reconnect has not begun yet.
+      if (!connection.socket && queued.has(command)) retry.deadline = now + SHORT_WAIT
+      else if (now >= retry.deadline || !mayGetReply(command)) this.settle(command)
     }
-    this.#expireWaits(now, this.#maxWait(connection))
+    this.#expireWaits(connection, now)
   }
 
   /** @param {Connection} connection */
@@ -212,12 +225,15 @@ class ConnectionBacklog {
   /**
    * Resolves the waits that have run out. Their commands still delay the later and the longer waits.
    *
+   * @param {Connection} connection
    * @param {number} now
-   * @param {number} maxWait
    */
-  #expireWaits(now, maxWait) {
-    const isExpired = (/** @type {Wait} */ { startedAt, limit }) =>
-      Math.max(now - startedAt, this.#silentFor) >= Math.min(limit, maxWait)
+  #expireWaits(connection, now) {
+    const maxWait = this.#maxWait(connection)
+    const isExpired = (/** @type {Wait} */ wait) => {
+      const limit = Math.min(wait.limit, maxWait)
+      return now - wait.startedAt >= limit || this.#skips(connection, limit)
+    }
     const waits = this.#waits.slice(this.#head)
     for (const wait of waits.filter(isExpired)) wait.resolve()
     if (waits.every(isExpired)) return this.#reset()

@@ -57,6 +57,8 @@ const clusterQueues = {
 
   addressOf: (cluster, key) => cluster.slots[keySlot(key)]?.[0],
 
+  offlineQueue: (cluster) => (willNotSend(cluster) ? [] : cluster.offlineQueue),
+
   hasUnrouted: (cluster) =>
     !willNotSend(cluster) &&
     (cluster.offlineQueue.length > 0 ||
