@@ -120,14 +120,14 @@ test('during a slot migration, a lock is renewed and its holder detects a releas
   await cluster.move(key, cluster.primaries[1])
 })
 
-test('during a slot migration, calls on a shared lock fail with TRYAGAIN instead of returning false', async () => {
+test('during a slot migration, a share is extended, but its release waits', async () => {
   const [locks] = cluster.twoManagers({ connectTimeout: 1500 })
   const [name] = await cluster.namesOn([cluster.primaries[1]])
   const shared = await locks.acquire(name, { mode: 'shared' })
   const move = await cluster.beginMove(`lock:${name}`, cluster.spares[0])
   await move.moveKeys([`lock:${name}`])
 
-  await assert.rejects(shared.extend(30000), { redisCode: 'TRYAGAIN' })
+  assert.equal(await shared.extend(30000), true)
   await assert.rejects(shared.release(), { redisCode: 'TRYAGAIN' })
   await move.moveKeys()
   await move.end()
@@ -135,6 +135,34 @@ test('during a slot migration, calls on a shared lock fail with TRYAGAIN instead
   // The release is retried in the background.
   await eventually(async () => (await locks.getAcquiredLock(name)) === null, 'released')
   await cluster.move(`lock:${name}`, cluster.primaries[1])
+})
+
+test('during a slot migration, each share keeps its own expiry, and the key the longest', async () => {
+  const [one, other] = cluster.twoManagers()
+  const node = cluster.primaries[1]
+  const [name] = await cluster.namesOn([node])
+  const permit = (options) => one.acquire(name, { permits: 3, ...options })
+  const [long, renewed] = [
+    await permit({ ttl: 600_000 }),
+    await permit({ ttl: 2000, autoExtend: true }),
+  ]
+  const field = async (name) => parseInt(await node.command('HGET', long.key, name))
+  const firstExpiry = await field(`=${renewed.id}`)
+  const short = await permit({ ttl: 600_000 })
+  const move = await cluster.beginMove(long.key, cluster.spares[0])
+
+  assert.equal(await other.extendLock(name, short.id, 3), true)
+  assert.equal(await field('ends'), await field(`=${short.id}`))
+  await eventually(async () => (await field(`=${renewed.id}`)) > firstExpiry + 2000, 'renewals')
+
+  assert.equal(renewed.state, 'held')
+  assert.equal(await other.extendLock(name, short.id, 60_000), false)
+  assert.ok((await node.command('PTTL', long.key)) > 500_000)
+  await move.moveKeys()
+  await move.end()
+  const next = await other.acquire(name, { permits: 3, timeout: 0 })
+  for (const lock of [long, renewed, next]) assert.equal(await lock.release(), true)
+  await cluster.move(long.key, node)
 })
 
 test("during a slot migration, no operation fails halfway while the lock's keys are still on the source", async () => {

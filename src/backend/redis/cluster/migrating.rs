@@ -8,7 +8,8 @@
 //! - A single-key read serves a query, and an acquire that polls or does not wait.
 //! - An acquire that waits is reported as queued. Its first heartbeat after the migration finds no
 //!   queue entry, and it joins as it would after any other loss of the queue.
-//! - Releasing or extending a shared lock needs more keys, and waits for the end of the migration.
+//! - Releasing a share may hand the lock off, which needs more keys, so it waits for the end of the
+//!   migration.
 
 use std::time::Duration;
 

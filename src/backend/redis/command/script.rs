@@ -62,7 +62,7 @@ static FULL: LazyLock<Script> = LazyLock::new(|| {
         include_str!("../lua/extend.lua"),
         include_str!("../lua/read.lua"),
         "create_queue_ops = function()\nlocal ops = {}\n",
-        include_str!("../lua/queue/shares.lua"),
+        include_str!("../lua/shares.lua"),
         include_str!("../lua/queue/queue.lua"),
         include_str!("../lua/queue/acquire.lua"),
         include_str!("../lua/queue/release.lua"),
@@ -91,8 +91,13 @@ static CLASSIC: LazyLock<Script> = LazyLock::new(|| {
 
 /// The script for a slot that is being migrated, which uses only the lock keys. It is rarely
 /// needed, so it is not preloaded.
-static MIGRATING: LazyLock<Script> =
-    LazyLock::new(|| Script::new(include_str!("../lua/migrating.lua")));
+static MIGRATING: LazyLock<Script> = LazyLock::new(|| {
+    Script::new(concat!(
+        include_str!("../lua/common.lua"),
+        include_str!("../lua/shares.lua"),
+        include_str!("../lua/migrating.lua"),
+    ))
+});
 
 /// Checks whether the server allows every command of the full script.
 const PROBE: &str = include_str!("../lua/probe.lua");

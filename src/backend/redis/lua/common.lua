@@ -1,7 +1,7 @@
 -- Helpers for all operations of a batch: one reading of the clock, and the counter that provides
 -- fencing tokens and tickets. A command that fails aborts only its own operation.
 --
--- An exclusive lock is a hash with these fields. For shared locks, see queue/shares.lua.
+-- An exclusive lock is a hash with these fields. For shared locks, see shares.lua.
 --   id, owner  the holder, as in version 2
 --   fence      its fencing token
 --   queued     set once a waiter has queued: the number of handoffs since the last barge window.

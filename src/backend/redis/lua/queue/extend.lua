@@ -17,18 +17,8 @@ end
 -- Sets the TTL of one share.
 function ops.extend_share(lock, queue, id, ttl, is_renewal)
   local _, _, _, queued, capacity = read_state(lock, true)
-  local share = capacity and share_of(lock, id)
-  if not share then return 0 end
-  local duration = tonumber(ttl)
-  local ttl_left = call('PTTL', lock)
-  -- The key must outlive its longest share. Redis would format a large number with an exponent.
-  local key_ttl = string.match(ttl, '^%d+$') and ttl_left > duration and string.format('%.0f', ttl_left) or ttl
-  -- PEXPIRE rejects an invalid TTL. After this first write, a server at maxmemory allows the others.
-  call('PEXPIRE', lock, key_ttl)
-  local expires, token, owner = decode_share(share)
-  local is_shorter = now() + duration < tonumber(expires)
-  if is_renewal and is_shorter then return 1 end
-  write_share(lock, id, owner, duration, token)
+  if not capacity then return 0 end
+  local result, is_shorter = extend_share(lock, id, ttl, is_renewal)
   if queued and is_shorter then pcall(notify_first, lock, queue, 0) end
-  return 1
+  return result
 end

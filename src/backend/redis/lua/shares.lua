@@ -5,7 +5,7 @@
 --   capacity  the maximum number of holders, or 0 for unlimited
 --   ends      the time (ms) before which nobody checks for expired shares
 --   fence     the latest token
---   queued    optional; see ../common.lua
+--   queued    optional; see common.lua
 
 -- The number of mandatory fields that are not shares.
 local FIXED_FIELDS = 3
@@ -112,6 +112,24 @@ end
 local function share_of(lock, id)
   local share = call('HGET', lock, '=' .. id)
   return share and expiry_of(share) > now() and share
+end
+
+-- Sets the TTL of the share of `id`. A renewal never shortens it.
+-- Returns 1 extended | 0 not a holder, and whether the share now expires sooner
+local function extend_share(lock, id, ttl, is_renewal)
+  local share = share_of(lock, id)
+  if not share then return 0 end
+  local duration = tonumber(ttl)
+  local ttl_left = call('PTTL', lock)
+  -- The key must outlive its longest share. Redis would format a large number with an exponent.
+  local key_ttl = string.match(ttl, '^%d+$') and ttl_left > duration and string.format('%.0f', ttl_left) or ttl
+  -- PEXPIRE rejects an invalid TTL. After this first write, a server at maxmemory allows the others.
+  call('PEXPIRE', lock, key_ttl)
+  local expires, token, owner = decode_share(share)
+  local is_shorter = now() + duration < tonumber(expires)
+  if is_renewal and is_shorter then return 1 end
+  write_share(lock, id, owner, duration, token)
+  return 1, is_shorter
 end
 
 -- Returns whether the capacities are equal. If not, passes the existing one to `on_mismatch`, or raises a
