@@ -48,11 +48,11 @@ pub enum Error {
         message: String,
     },
 
-    /// Redis rejected credentials, but a provider function or a client may have new ones for the
-    /// next connection.
+    /// Redis rejected credentials, but the next connection may succeed: a provider function or a
+    /// client may have new ones, or the server may only have failed to check them.
     #[error("{code} {message}{}", remedy(code))]
     Credentials {
-        /// The first word of the reply: `WRONGPASS`, or `ERR` before Redis 6.
+        /// The first word of the reply: `WRONGPASS` or `ERR`.
         code: String,
         /// The rest of the reply.
         message: String,
@@ -104,11 +104,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// The error during the failover grace period, of which `left` remains.
-    pub fn grace_period(left: Duration) -> Self {
-        Error::Unreachable(Cause::grace_period(left))
-    }
-
     /// This error as it applies to another operation that was not sent because of it, and whose
     /// outcome is therefore known.
     pub fn for_unsent(self) -> Self {
@@ -157,10 +152,10 @@ impl Error {
     /// Whether the server rejected the client's credentials or address.
     pub fn is_auth_failure(&self) -> bool {
         match self {
-            Error::Redis { code, message } | Error::Credentials { code, message } => {
+            Error::Redis { code, message } => {
                 matches!(&**code, "NOAUTH" | "DENIED") || is_wrong_password(code, message)
             }
-            Error::Sentinel { .. } => true,
+            Error::Credentials { .. } | Error::Sentinel { .. } => true,
             _ => false,
         }
     }
@@ -234,7 +229,7 @@ impl Error {
 /// Whether this error reply means a wrong user name or password.
 pub fn is_wrong_password(code: &str, message: &str) -> bool {
     // Redis before 6 has no code for it.
-    code == "WRONGPASS" || code == "ERR" && message == "invalid password"
+    code == "WRONGPASS" || code == "ERR" && message.eq_ignore_ascii_case("invalid password")
 }
 
 /// The remedy to append to an error reply that does not include one.
@@ -291,6 +286,13 @@ impl Cause {
              period of failoverSettleTime has not ended",
             left.as_millis()
         );
+        Cause { is_grace_period: true, ..Cause::new(message) }
+    }
+
+    /// The grace period in which Sentinel promotes a replica.
+    pub fn promotion() -> Self {
+        let message =
+            "no lock is granted while Sentinel promotes a replica, for two seconds at most";
         Cause { is_grace_period: true, ..Cause::new(message) }
     }
 

@@ -73,6 +73,7 @@ const SERVERS = [
   'topologies/modes',
   'topologies/replicas',
   'topologies/sentinel',
+  'topologies/sentinel-failover',
 ]
 
 /** The other tests need Unix sockets, signals or a POSIX shell. */

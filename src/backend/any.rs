@@ -4,11 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{
-    AcquireAllReply, AcquireReply, Backend, Heartbeat, Holder, Listing, Memory, Messages, Mode,
-    Quorum, Redis, RepairTerms, SharedStr, StealFrom, Ttl, UpdateReply, Wait, Waiter, memory,
-    quorum, redis,
+    AcquireAllReply, AcquireReply, Backend, GracePeriod, Heartbeat, Holder, Listing, Memory,
+    Messages, Mode, Quorum, Redis, RepairTerms, SharedStr, StealFrom, Ttl, UpdateReply, Wait,
+    Waiter, memory, quorum, redis,
 };
-use crate::clock::BootInstant;
 use crate::error::Result;
 
 /// Where locks are stored. Equal settings share one backend and its connections.
@@ -226,12 +225,12 @@ impl Backend for AnyBackend {
         }
     }
 
-    fn grace_period_end(&self) -> Option<BootInstant> {
+    fn grace_period(&self) -> Option<GracePeriod> {
         match self {
-            AnyBackend::Memory(backend) => backend.grace_period_end(),
-            AnyBackend::Redis(backend) => backend.grace_period_end(),
-            AnyBackend::Cluster(backend) => backend.grace_period_end(),
-            AnyBackend::Quorum(backend) => backend.grace_period_end(),
+            AnyBackend::Memory(backend) => backend.grace_period(),
+            AnyBackend::Redis(backend) => backend.grace_period(),
+            AnyBackend::Cluster(backend) => backend.grace_period(),
+            AnyBackend::Quorum(backend) => backend.grace_period(),
         }
     }
 

@@ -207,20 +207,20 @@ impl<B: Backend> Waiters<B> {
         }
     }
 
-    /// The error to report during the [failover grace period](Backend::grace_period_end), if there
+    /// The error to report during the [failover grace period](Backend::grace_period), if there
     /// is one.
     pub fn grace_period_error(&self) -> Option<Error> {
-        self.backend.grace_period_end().map(|until| Error::grace_period(until.remaining()))
+        self.backend.grace_period().map(|period| Error::Unreachable(period.cause()))
     }
 
     /// Replaces the cause of a connection error with the failover grace period, if Redis is back and
     /// only that period has kept the call from its lock. The error keeps its code.
     pub fn blame_grace_period(&self, mut error: Error) -> Error {
         if let Error::Unreachable(cause) | Error::Unknown(cause) = &mut error
-            && let Some(until) = self.backend.grace_period_end()
+            && let Some(period) = self.backend.grace_period()
             && self.backend.is_connected()
         {
-            *cause = Cause::grace_period(until.remaining());
+            *cause = period.cause();
         }
         error
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
 use dist_lock::backend::{
-    AcquireAllReply, AcquireReply, Heartbeat, Listing, Messages, Mode, SharedStr, StealFrom, Ttl,
-    UpdateReply, Wait, Waiter,
+    AcquireAllReply, AcquireReply, GracePeriod, Heartbeat, Listing, Messages, Mode, SharedStr,
+    StealFrom, Ttl, UpdateReply, Wait, Waiter,
 };
 use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Holder, Result};
@@ -380,8 +380,9 @@ impl Backend for Flaky {
         self.failover.notified().await;
     }
 
-    fn grace_period_end(&self) -> Option<BootInstant> {
-        self.grace_period_end.lock().unwrap().filter(|until| !until.has_passed())
+    fn grace_period(&self) -> Option<GracePeriod> {
+        let end = self.grace_period_end.lock().unwrap().filter(|until| !until.has_passed());
+        end.map(GracePeriod::Settling)
     }
 
     fn is_connected(&self) -> bool {

@@ -23,11 +23,10 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
 use super::{
-    AcquireAllReply, AcquireReply, AnyBackend, Backend, Heartbeat, Holder, Listing, LockMode,
-    Messages, Mode, RepairTerms, Settings as NodeSettings, SharedStr, StealFrom, Ttl, UpdateReply,
-    Wait, Waiter, read_each,
+    AcquireAllReply, AcquireReply, AnyBackend, Backend, GracePeriod, Heartbeat, Holder, Listing,
+    LockMode, Messages, Mode, RepairTerms, Settings as NodeSettings, SharedStr, StealFrom, Ttl,
+    UpdateReply, Wait, Waiter, read_each,
 };
-use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::id;
 use crate::retry::MAX_ROLLBACK_TIME;
@@ -431,12 +430,12 @@ impl<B: Backend> Backend for Quorum<B> {
         connected.count() >= tally::majority(self.nodes.len())
     }
 
-    /// The time when a majority of nodes has left its grace period. The other votes do not count.
-    fn grace_period_end(&self) -> Option<BootInstant> {
-        let grace_end = |node: &Arc<QuorumNode<B>>| node.backend().grace_period_end();
-        let mut ends: Vec<_> = self.nodes.iter().map(grace_end).collect();
-        ends.sort();
-        ends.into_iter().nth(tally::majority(self.nodes.len()) - 1)?
+    /// Lasts until a majority of nodes has left its grace period. The other votes do not count.
+    fn grace_period(&self) -> Option<GracePeriod> {
+        let mut periods: Vec<_> =
+            self.nodes.iter().map(|node| node.backend().grace_period()).collect();
+        periods.sort_by_key(|period| period.map(GracePeriod::end));
+        periods.into_iter().nth(tally::majority(self.nodes.len()) - 1)?
     }
 
     fn is_quorum(&self) -> bool {

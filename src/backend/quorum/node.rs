@@ -107,8 +107,8 @@ impl<B: Backend> QuorumNode<B> {
 
     /// Fails during the failover grace period, when the node may have lost locks and must not vote.
     pub fn check_grace_period(&self) -> Result<()> {
-        match self.backend.grace_period_end() {
-            Some(until) => Err(Error::grace_period(until.remaining())),
+        match self.backend.grace_period() {
+            Some(period) => Err(Error::Unreachable(period.cause())),
             None => Ok(()),
         }
     }

@@ -65,7 +65,7 @@ pub trait Router: Send + Sync + 'static {
     /// See [`crate::Backend::is_connected`].
     fn is_connected(&self) -> bool;
 
-    /// See [`crate::Backend::grace_period_end`].
+    /// The end of `failoverSettleTime`, while it is running.
     fn grace_period_end(&self) -> Option<BootInstant>;
 }
 

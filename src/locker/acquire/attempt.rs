@@ -19,11 +19,13 @@
 
 use std::mem::{replace, take};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::sleep;
 
 use crate::backend::{
-    AcquireAllReply, AcquireReply, Backend, SharedStr, StealFrom, Ticket, View, Wait, Waiter,
+    AcquireAllReply, AcquireReply, Backend, GracePeriod, SharedStr, StealFrom, Ticket, View, Wait,
+    Waiter,
 };
 use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
 use crate::diagnostics::{self, Warning};
@@ -34,6 +36,9 @@ use crate::retry::{MIN_REPLY_TIMEOUT, Rollback, SplitVoteBackoff};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 use crate::waiters::{RollbackDone, Waiters};
+
+/// How often a waiting attempt checks whether [`GracePeriod::Promotion`] has ended early.
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An attempt to acquire one key under one id. If a request executed but its reply was lost, the
 /// next request finds that the lock is ours. A quorum backend rolls requests back itself, so there
@@ -56,7 +61,7 @@ pub struct Attempt<B: Backend> {
     awaiting_reply_since: Option<BootInstant>,
 }
 
-/// What an attempt does during the [failover grace period](Backend::grace_period_end).
+/// What an attempt does during [`GracePeriod::Settling`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GracePeriodPolicy {
     Wait,
@@ -356,13 +361,15 @@ impl<B: Backend> Attempt<B> {
     }
 
     async fn wait_out_grace_period(&self) -> Result<()> {
-        while let Some(until) = self.waiters.backend().grace_period_end() {
-            match self.waiters.grace_period_error() {
-                Some(error) if self.in_grace_period == GracePeriodPolicy::Fail => {
-                    return Err(error);
+        while let Some(period) = self.waiters.backend().grace_period() {
+            let interval = match (period, self.in_grace_period) {
+                (GracePeriod::Promotion(_), _) => PROMOTION_POLL_INTERVAL,
+                (GracePeriod::Settling(_), GracePeriodPolicy::Wait) => CLOCK_CHECK_INTERVAL,
+                (GracePeriod::Settling(_), GracePeriodPolicy::Fail) => {
+                    return Err(Error::Unreachable(period.cause()));
                 }
-                _ => sleep(until.remaining().min(CLOCK_CHECK_INTERVAL)).await,
-            }
+            };
+            sleep(period.end().remaining().min(interval)).await;
         }
         Ok(())
     }

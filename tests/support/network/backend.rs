@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dist_lock::backend::{
-    AcquireAllReply, AcquireReply, Heartbeat, Listing, LockMode, Messages, Mode, SharedStr,
-    StealFrom, Ttl, UpdateReply, Wait, Waiter,
+    AcquireAllReply, AcquireReply, GracePeriod, Heartbeat, Listing, LockMode, Messages, Mode,
+    SharedStr, StealFrom, Ttl, UpdateReply, Wait, Waiter,
 };
 use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Holder, Result};
@@ -200,8 +200,8 @@ impl Backend for Process {
         }
     }
 
-    fn grace_period_end(&self) -> Option<BootInstant> {
-        Process::grace_period_deadline(self)
+    fn grace_period(&self) -> Option<GracePeriod> {
+        Process::grace_period_deadline(self).map(GracePeriod::Settling)
     }
 
     fn is_connected(&self) -> bool {

@@ -6,7 +6,7 @@ use redis::Pipeline;
 use crate::backend::redis::client::Client;
 use crate::backend::redis::command::reply;
 use crate::backend::redis::settings::{Endpoint, Login};
-use crate::error::{Cause, Error, Result};
+use crate::error::{Cause, Error, Result, is_wrong_password};
 
 /// The `AUTH` errors of a server that has no password: Redis 6 and later, then older versions. They
 /// are ignored, as in the Node clients.
@@ -98,25 +98,33 @@ fn check_access(reply: &redis::Value) -> Result<()> {
     }
 }
 
-/// Checks the reply to `AUTH`.
+/// Checks the reply to `AUTH`. An unrecognised `ERR` is transient: managed services report an outage
+/// of their identity provider that way, each in its own words.
 fn check_auth_reply(login: &Login, reply: Result<redis::Value>) -> Result<()> {
-    match reply {
-        Err(Error::Redis { message, .. })
-            if login.username.is_none()
-                && NO_PASSWORD_SET.iter().any(|known| message.contains(known)) =>
-        {
-            Ok(())
-        }
-        // A server that does not know `AUTH` echoes all or part of the arguments, which contain the
-        // password.
-        Err(Error::Redis { code, message })
-            if reply::is_unknown_command(&message)
-                || !login.password.is_empty() && message.contains(&login.password) =>
-        {
-            Err(Error::Redis { code, message: "AUTH was refused".into() })
-        }
-        other => other.map(drop),
+    let Err(Error::Redis { mut code, mut message }) = reply else { return reply.map(drop) };
+    let has_no_password = NO_PASSWORD_SET.iter().any(|known| message.contains(known));
+    if has_no_password && login.username.is_none() {
+        return Ok(());
     }
+    // Some proxies put `ERR` before the error that they forward.
+    if let Some(rest) = message.strip_prefix("WRONGPASS") {
+        (code, message) = ("WRONGPASS".into(), rest.trim_start().into());
+    }
+    let is_unknown_command = reply::is_unknown_command(&message);
+    let is_permanent = code != "ERR"
+        || has_no_password
+        || is_unknown_command
+        || is_wrong_password(&code, &message)
+        || message.contains("wrong number of arguments");
+    // A server that does not know `AUTH` echoes all or part of the arguments.
+    if is_unknown_command || !login.password.is_empty() && message.contains(&login.password) {
+        message = "AUTH was refused".into();
+    }
+    Err(if is_permanent {
+        Error::Redis { code, message }
+    } else {
+        Error::Credentials { code, message }
+    })
 }
 
 /// Fails if the `ROLE` reply shows that `endpoint` is not a primary. A server that does not report

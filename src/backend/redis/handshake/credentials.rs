@@ -41,7 +41,10 @@ impl Credentials {
 
 /// Whether the server refused a login, and might accept another password.
 pub(super) fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::Redis { code, message } if code == "NOAUTH" || is_wrong_password(code, message))
+    match error {
+        Error::Redis { code, message } => code == "NOAUTH" || is_wrong_password(code, message),
+        error => matches!(error, Error::Credentials { .. }),
+    }
 }
 
 /// Maps a refused login to [`Error::Credentials`]. That error is transient, so the provider is

@@ -5,8 +5,8 @@
 //!
 //! - Clients are queried only after a refusal, so a valid password needs no event loop.
 //! - Only the password changes, and only once a server has accepted it.
-//! - A refusal is permanent only if every client has replied. A thread that is blocked may have
-//!   the new password.
+//! - A refusal is permanent only if every client has replied, and every password was refused for
+//!   good. A thread that is blocked may have the new password.
 //! - Equality depends on the initial login alone, so equal settings share a locker.
 
 use std::hash::{Hash, Hasher};
@@ -62,7 +62,7 @@ impl RefreshableLogin {
     ) -> Result<T> {
         let mut password = lock(&self.shared).password.clone();
         let mut refused = Vec::new();
-        let mut replies = None;
+        let (mut replies, mut transient) = (None, None);
         loop {
             let username = self.initial.username.clone();
             let refusal = match open(Login { username, password: password.clone() }).await {
@@ -74,12 +74,15 @@ impl RefreshableLogin {
                 outcome => return outcome,
             };
             refused.push(password);
+            if refusal.is_transient() {
+                transient = Some(refusal.clone());
+            }
             let replies = replies.get_or_insert_with(|| self.query_clients());
             password = match timeout(CLIENT_TIMEOUT, next_password(replies, &refused)).await {
                 Ok(Some(password)) => password,
                 // A manager without a client may share this login, and a rotation can be reverted.
                 _ if !refused.contains(&self.initial.password) => self.initial.password.clone(),
-                Ok(None) => return Err(refusal),
+                Ok(None) => return Err(transient.unwrap_or(refusal)),
                 Err(_) => return Err(into_transient(refusal)),
             };
         }

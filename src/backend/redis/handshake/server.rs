@@ -47,6 +47,8 @@ pub struct Server {
     /// Whether it is a Cluster behind one address. A script may then use keys of one slot only, and
     /// the node that executes it is unknown.
     pub is_sharded: bool,
+    /// When a `CROSSSLOT` error last caused a reconnect.
+    pub cross_slot_at: Option<BootInstant>,
     /// Whether some of its Pub/Sub messages are known not to reach this process.
     pub loses_messages: bool,
     /// Whether scripts are always sent with `EVAL`, because the server's refusal of `EVALSHA` cannot be parsed.

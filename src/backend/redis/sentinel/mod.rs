@@ -38,6 +38,11 @@ const STALE_REPORT_WINDOW: Duration = Duration::from_secs(30);
 const SWITCH_CHANNEL: &str = "+switch-master";
 const PROMOTION_CHANNEL: &str = "+promoted-slave";
 
+/// The channel on which a sentinel announces that it leads a failover, before it detaches a replica.
+/// `+selected-slave` also names that replica, but must not be followed: if the leader dies, the other
+/// sentinels keep the old primary, and the replica loses its locks.
+const ELECTION_CHANNEL: &str = "+elected-leader";
+
 /// The sentinels of one primary.
 #[derive(Debug)]
 pub struct Sentinel {
@@ -161,6 +166,16 @@ impl Sentinel {
         }
     }
 
+    /// Parses the announcement of a failover's leader, and returns the primary that it is about to
+    /// replace if that has our name.
+    pub fn failing_over(&self, payload: &[u8]) -> Option<Endpoint> {
+        let text = String::from_utf8_lossy(payload);
+        match *text.split(' ').collect::<Vec<_>>() {
+            ["master", name, host, port] if name == self.settings.name => self.endpoint(host, port),
+            _ => None,
+        }
+    }
+
     /// Whether `endpoint` was recently announced as the old primary of a failover.
     fn is_replaced(&self, endpoint: &Endpoint) -> bool {
         let replaced = lock(&self.replaced);
@@ -203,8 +218,10 @@ impl Sentinel {
         if subscriber.subscribe(SWITCH_CHANNEL).await.is_err() {
             return Ok(None);
         }
-        // Without permission for this channel, a failover is only noticed later.
-        let _ = subscriber.subscribe(PROMOTION_CHANNEL).await;
+        // Without permission for these channels, a failover is only noticed later.
+        for channel in [ELECTION_CHANNEL, PROMOTION_CHANNEL] {
+            let _ = subscriber.subscribe(channel).await;
+        }
         Ok(Some(subscriber))
     }
 

@@ -9,10 +9,14 @@
 //! (`handshake/identity.rs`). Held locks are then checked, because a holder that learns of a loss
 //! immediately does less harm than one that learns of it at its next renewal. A failover needs no
 //! other special handling: operations fail and are retried, and waiters send their requests again.
+//!
+//! A replica detaches up to a second before it is announced. So from the election of a failover's
+//! leader until that announcement, grants are held back. The connections stay open meanwhile, because
+//! the failover may abort.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use redis::Value;
@@ -24,10 +28,11 @@ use crate::backend::redis::command::reply;
 use crate::backend::redis::handshake::auth;
 use crate::backend::redis::settings::{Endpoint, Target};
 use crate::backend::redis::subscriber::Subscriber;
+use crate::clock::BootInstant;
 use crate::diagnostics;
 use crate::error::{Cause, Error, Result};
 use crate::retry::Backoff;
-use crate::task::Task;
+use crate::task::{Task, lock};
 
 /// The backoff before resubscribing to a sentinel, which may be down permanently.
 ///
@@ -39,6 +44,13 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// If no sentinel replies within this time, or within half the attempt timeout, the last known
 /// primary is tried.
 const FALLBACK_DELAY: Duration = Duration::from_millis(1500);
+
+/// The longest that grants are held back for a promotion.
+const MAX_PROMOTION_TIME: Duration = Duration::from_secs(2);
+
+/// How long they still are after the announcement: a handoff from the old primary may have been
+/// received but not yet processed.
+const PROMOTION_TAIL: Duration = Duration::from_millis(50);
 
 /// How the primary is located.
 #[derive(Debug)]
@@ -63,6 +75,8 @@ pub struct MonitoredPrimary {
     failed_over: Arc<Notify>,
     /// Whether the subscriptions to the sentinels have been started.
     is_subscribed: AtomicBool,
+    /// Until when grants are held back for the latest promotion.
+    promotion_end: Mutex<Option<BootInstant>>,
 }
 
 /// A server that is expected to be the primary.
@@ -128,6 +142,7 @@ impl Primary {
                     has_fallback_failed: AtomicBool::new(false),
                     failed_over,
                     is_subscribed: AtomicBool::new(false),
+                    promotion_end: Mutex::default(),
                 };
                 Primary::Sentinel(Arc::new(monitored), OnceLock::new())
             }
@@ -163,6 +178,12 @@ impl Primary {
     /// Whether the primary is located through Sentinel.
     pub fn uses_sentinel(&self) -> bool {
         matches!(self, Primary::Sentinel(..))
+    }
+
+    /// Until when grants are held back, while Sentinel is promoting a replica.
+    pub fn promotion_end(&self) -> Option<BootInstant> {
+        let Primary::Sentinel(monitored, _) = self else { return None };
+        lock(&monitored.promotion_end).filter(|end| !end.has_passed())
     }
 
     /// Returns the server that is currently expected to be the primary.
@@ -268,6 +289,20 @@ impl MonitoredPrimary {
         is_primary
     }
 
+    /// Processes a message from `sentinel`.
+    fn on_announcement(&self, sentinel: &Endpoint, payload: &[u8]) {
+        if let Some(endpoint) = self.sentinel.announced(sentinel, payload) {
+            self.set_address(&endpoint, |_| true);
+        } else if let Some(old) = self.sentinel.failing_over(payload)
+            && self.address.borrow().as_ref() == Some(&old)
+        {
+            diagnostics::debug(|| format!("failover: Sentinel is replacing {old}"));
+            let mut end = lock(&self.promotion_end);
+            let running = end.filter(|end| !end.has_passed());
+            *end = running.or(Some(BootInstant::now() + MAX_PROMOTION_TIME));
+        }
+    }
+
     /// Records the primary's address if `condition` accepts the previous one. A change closes the
     /// connections to other servers.
     fn set_address(&self, endpoint: &Endpoint, condition: impl FnOnce(&Option<Endpoint>) -> bool) {
@@ -283,6 +318,9 @@ impl MonitoredPrimary {
         if has_moved {
             diagnostics::debug(|| format!("failover: the primary is now {endpoint}"));
             self.failed_over.notify_one();
+            if let Some(end) = &mut *lock(&self.promotion_end) {
+                *end = (BootInstant::now() + PROMOTION_TAIL).min(*end);
+            }
         }
     }
 }
@@ -355,9 +393,7 @@ async fn listen(monitored: Arc<MonitoredPrimary>, sentinel: Endpoint, query_role
         if let Some(mut announcements) = monitored.subscribe(&sentinel, &query_role).await {
             delay = BACKOFF.initial;
             while let Some(payload) = announcements.next().await {
-                if let Some(endpoint) = monitored.sentinel.announced(&sentinel, &payload) {
-                    monitored.set_address(&endpoint, |_| true);
-                }
+                monitored.on_announcement(&sentinel, &payload);
             }
         }
         sleep(delay).await;

@@ -73,6 +73,8 @@ impl FakeSentinel {
             } else if request.contains("+switch-master") {
                 replies += "*3\r\n$9\r\nsubscribe\r\n$14\r\n+switch-master\r\n:1\r\n";
                 replies += if self.announces_on_subscribe { &announcement } else { "" };
+            } else if request.contains("+elected-leader") {
+                replies += "-NOPERM this user may not listen to +elected-leader\r\n";
             } else if subscribes {
                 replies += "-NOPERM this user may not listen to +promoted-slave\r\n";
                 self.new_subscriptions.fetch_add(1, Ordering::SeqCst);
@@ -351,4 +353,36 @@ async fn a_recovered_sentinel_is_queried_before_the_old_primary_is_demoted() {
     let listener = tokio::net::UnixListener::bind(path).unwrap();
 
     assert!(timeout(Duration::from_secs(5), listener.accept()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn grants_are_held_back_from_the_election_until_the_announcement_or_the_limit() {
+    let settings = Sentinels {
+        endpoints: Vec::new(),
+        name: "mine".into(),
+        credentials: Credentials::None,
+        tls: None,
+        nat_map: Default::default(),
+    };
+    let primary =
+        Primary::new(&Target::Primary(settings.into()), LIMIT, LIMIT, Arc::default()).unwrap();
+    let Primary::Sentinel(monitored, _) = &primary else { unreachable!() };
+    monitored.set_address(&at(OLD), |_| true);
+    let remaining_after = |message: String| {
+        monitored.on_announcement(&at(1), message.as_bytes());
+        primary.promotion_end().map(|end| end.remaining())
+    };
+    let elected = |name, port| remaining_after(format!("master {name} 127.0.0.1 {port}"));
+
+    assert_eq!(elected("another", OLD), None);
+    assert_eq!(elected("mine", NEW), None);
+    assert_eq!(elected("mine", OLD), Some(MAX_PROMOTION_TIME));
+    sleep(MAX_PROMOTION_TIME / 2).await;
+    assert_eq!(elected("mine", OLD), Some(MAX_PROMOTION_TIME / 2));
+    sleep(MAX_PROMOTION_TIME / 2).await;
+    assert_eq!(primary.promotion_end(), None);
+
+    assert_eq!(elected("mine", OLD), Some(MAX_PROMOTION_TIME));
+    let switched = format!("mine 127.0.0.1 {OLD} 127.0.0.1 {NEW}");
+    assert_eq!(remaining_after(switched), Some(PROMOTION_TAIL));
 }
