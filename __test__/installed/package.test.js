@@ -46,6 +46,13 @@ test('the package contains only the library, its types and its documentation', (
   ])
 })
 
+test("Yarn is told to unzip the package, because the watchdog cannot read Yarn's archives", () => {
+  assert.equal(
+    require(path.join(project, 'node_modules/dist-lock/package.json')).preferUnplugged,
+    true,
+  )
+})
+
 test('the package can be run as a program', () => {
   const program = path.join(project, 'node_modules/.bin/dist-lock')
   // On Windows it is a batch file, which only a shell can run.

@@ -50,12 +50,16 @@ class ProcessTree {
    * the child of a command that forks and exits at once, and then take the group for empty.
    */
   identify() {
-    const all = processes()
-    this.#ownGroup = all?.get(process.pid).group
-    this.#ownSession = all?.get(process.pid).session
-    this.#started = all?.get(this.#command)?.started
+    this.#recordIdentity(processes([process.pid, this.#command]) ?? new Map())
     this.#known.get(this.#command).started = this.#started
     this.onChange()
+  }
+
+  /** @param {Map<number, ProcessInfo>} all */
+  #recordIdentity(all) {
+    this.#ownGroup ??= all.get(process.pid)?.group
+    this.#ownSession ??= all.get(process.pid)?.session
+    this.#started ??= all.get(this.#command)?.started
   }
 
   /** Restores a tree from `toJSON`, in another process. */
@@ -132,10 +136,8 @@ class ProcessTree {
   #refresh() {
     // If processes cannot be listed, the known ones can still be probed.
     const all = processes() ?? new Map([...this.#known].filter(([pid]) => exists(pid)))
-    this.#ownGroup ??= all.get(process.pid)?.group
-    this.#ownSession ??= all.get(process.pid)?.session
+    this.#recordIdentity(all)
     const leaderStarted = all.get(this.#command)?.started
-    this.#started ??= leaderStarted
     if (leaderStarted && leaderStarted !== this.#started) this.#group = this.#session = undefined
     if (this.#group && !isAlive(this.#group, all)) this.#group = undefined
 
@@ -202,12 +204,11 @@ function exists(pid) {
 /**
  * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number,
  *   started: string }} ProcessInfo
+ * @param {number[]} [pids]   the only ones that are needed, including our own
  * @returns {Map<number, ProcessInfo> | undefined} all processes by pid, if they can be listed (not on Windows)
  */
-function processes() {
-  if (process.platform === 'win32') return
-  const rows = fs.existsSync('/proc/self/stat') ? fromProc() : fromPs()
-  const all = rows.map(([pid, state, parent, group, session, ...started]) => {
+function processes(pids) {
+  const all = readRows(pids).map(([pid, state, parent, group, session, ...started]) => {
     const hasEnded = /^[ZX]/.test(state)
     const isStopped = /^[Tt]/.test(state)
     const ids = { parent: +parent, group: +group, session: +session }
@@ -217,14 +218,14 @@ function processes() {
   return list.has(process.pid) ? list : undefined
 }
 
-function fromProc() {
+/** Never throws, because the command is running by now and must keep its lock. */
+function readRows(pids) {
+  if (process.platform === 'win32') return []
   try {
-    return fs
-      .readdirSync('/proc')
-      .filter((name) => /^\d+$/.test(name))
-      .flatMap(readStat)
+    if (!fs.existsSync('/proc/self/stat')) return fromPs()
+    return (pids ?? fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name))).flatMap(readStat)
   } catch {
-    // Too many open files.
+    // Too many open files, or Node's permission model.
     return []
   }
 }

@@ -31,8 +31,17 @@ function explainSpawnError(file, { code, errno, message }) {
       ? [exitCodes.NOT_FOUND, 'command not found']
       : [exitCodes.CANNOT_RUN, description]
   const isWindows = process.platform === 'win32'
-  const cause = isWindows ? 'run batch files, such as npm, with cmd /c' : CAUSES[code]?.(file)
+  const cause = isWindows ? 'run batch files, such as npm, with cmd /c' : causeOf(code, file)
   return { exitCode, why: cause ? `${what}: ${cause}` : what }
+}
+
+function causeOf(code, file) {
+  try {
+    return CAUSES[code]?.(file)
+  } catch {
+    // Node's permission model may forbid inspecting the file.
+    return undefined
+  }
 }
 
 function missing(file) {

@@ -5,7 +5,7 @@
 //
 // The watchdog is a shell in its own session, which costs far less than a second Node process. It
 // reads snapshots of the process tree from a pipe. When the pipe closes, it passes the last one to
-// `stop-orphans.js`.
+// `stop-orphans.js`. That file has to be on the disk, so package.json sets `preferUnplugged` for Yarn.
 
 const { spawn } = require('node:child_process')
 const path = require('node:path')
@@ -15,6 +15,12 @@ const { SIGNALS } = require('./signals.js')
 const SCRIPT = `trap '' ${SIGNALS.map((name) => name.replace('SIG', '')).join(' ')}
 tree=; while read -r line; do tree=$line; done
 [ -z "$tree" ] || printf %s "$tree" | "$RUNTIME" "$PROGRAM" "$1"`
+
+/**
+ * Variables that are meant for the command alone. With TMOUT, `read` in bash times out as if `run` had
+ * died. Others are kept, because Node may need them to start.
+ */
+const FOR_COMMAND = /^(NODE_OPTIONS|TMOUT|SHELLOPTS|BASH_FUNC_.*)$/
 
 /** Does nothing on a system without `/bin/sh`. */
 class Watchdog {
@@ -28,9 +34,9 @@ class Watchdog {
   constructor(killAfter) {
     if (process.platform === 'win32') return
     const env = {
-      ...process.env,
-      // Preloaded modules are meant for the command.
-      NODE_OPTIONS: undefined,
+      ...Object.fromEntries(
+        Object.entries(process.env).filter(([name]) => !FOR_COMMAND.test(name)),
+      ),
       // As arguments, these paths would make `pkill -f dist-lock` kill the watchdog too.
       RUNTIME: process.execPath,
       PROGRAM: path.join(__dirname, 'stop-orphans.js'),
