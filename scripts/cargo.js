@@ -9,6 +9,7 @@ const { REDIS, findProgram } = require('./programs.js')
 const { findRust } = require('./rust.js')
 
 findRust()
-const env = { ...process.env, REDIS_SERVER: findProgram(REDIS) }
-const { status } = spawnSync('cargo', process.argv.slice(2), { env, stdio: 'inherit' })
+const args = process.argv.slice(2)
+const env = args[0] === 'test' ? { ...process.env, REDIS_SERVER: findProgram(REDIS) } : process.env
+const { status } = spawnSync('cargo', args, { env, stdio: 'inherit' })
 process.exitCode = status ?? 1

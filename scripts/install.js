@@ -9,10 +9,10 @@ const os = require('node:os')
 const path = require('node:path')
 const {
   candidates,
-  condaPrefix,
   executables,
   findProgram,
   isOnPath,
+  localPrefix,
   outputOf,
 } = require('./programs.js')
 const { log, fail, runQuietly } = require('./progress.js')
@@ -35,7 +35,8 @@ function installProgram(program, { isOptional = false } = {}) {
   }
   if (file) return
 
-  const installers = process.platform === 'win32' ? [] : [withApt, withBrew, withMicromamba]
+  const installers =
+    process.platform === 'win32' ? [] : [withLink, withApt, withBrew, withMicromamba]
   const isInstalled = installers.some((install) => install(program) && findProgram(program))
   if (isInstalled || isOptional) return
   const [unsuitable] = candidates(program)
@@ -43,8 +44,24 @@ function installProgram(program, { isOptional = false } = {}) {
   fail(`${title} is required, but ${problem}: ${advice(program)}`)
 }
 
-/** RUNLEVEL=1 keeps the package from starting a server on port 6379. */
-const APT_SETTINGS = ['DEBIAN_FRONTEND=noninteractive', 'RUNLEVEL=1']
+/**
+ * Links the program's alias into its local prefix, under the program's own name.
+ *
+ * @param {Program} program
+ */
+function withLink(program) {
+  const [executable] = program.alias ? executables(program.alias) : []
+  if (!executable) return false
+  const link = path.join(localPrefix(program), 'bin', program.names[0])
+  fs.mkdirSync(path.dirname(link), { recursive: true })
+  fs.rmSync(link, { force: true })
+  fs.symlinkSync(executable, link)
+  return true
+}
+
+/** An upgrade, or Ubuntu's needrestart, would restart the user's services. */
+const APT_SETTINGS = ['DEBIAN_FRONTEND=noninteractive', 'NEEDRESTART_SUSPEND=1']
+const APT_INSTALL = ['install', '-y', '--no-install-recommends', '--no-upgrade']
 
 /** @param {Program} program */
 function withApt(program) {
@@ -57,7 +74,9 @@ function withApt(program) {
   if (isTooOldInApt(program)) return false
   const { apt } = program.packages
   log(`installing ${apt} with apt-get…`)
-  return runQuietly(command, [...prefix, 'install', '-y', '--no-install-recommends', apt])
+  return (
+    runQuietly(command, [...prefix, ...APT_INSTALL, apt]) && (!program.alias || withLink(program))
+  )
 }
 
 /** The prefix of a command that needs root; undefined if we cannot become root without a password. */
@@ -84,7 +103,7 @@ function withBrew({ packages: { brew } }) {
 function withMicromamba(program) {
   const { conda } = program.packages
   if (!conda || !findMicromamba()) return false
-  const prefix = condaPrefix(program)
+  const prefix = localPrefix(program)
   // micromamba refuses the remains of an interrupted installation.
   fs.rmSync(prefix, { recursive: true, force: true })
   return createCondaPrefix(prefix, [`${conda}>=${program.minVersion}`])
@@ -120,27 +139,32 @@ function createCondaPrefix(prefix, packages) {
  * @param {Program} program
  */
 function advice(program) {
-  const { apt, brew, conda } = program.packages
-  const sudo = process.getuid?.() === 0 ? '' : 'sudo '
-  const name = apt.replace('-server', '')
-  const commands = {
-    'apt-get': !isTooOldInApt(program) && `${sudo}apt-get install ${apt}`,
-    // The unsuitable program is probably their package.
-    ...(candidates(program).length === 0 && {
-      dnf: `${sudo}dnf install ${name}`,
-      apk: `${sudo}apk add ${name}`,
-    }),
-  }
-  const [, command] =
-    process.platform === 'darwin'
-      ? ['', `brew install ${brew}`]
-      : (Object.entries(commands).find(([manager]) => isOnPath(manager)) ?? [])
+  const command = installCommand(program)
   const ways = [
     command && `run "${command}"`,
     program.variable && `set ${program.variable} to its path`,
-    conda && `${GET_MICROMAMBA}, and try again`,
+    program.packages.conda && `${GET_MICROMAMBA}, and try again`,
   ]
   return ways.filter(Boolean).join(', or ') || 'put it on the PATH'
+}
+
+/**
+ * The command of this system's package manager, unless its package is unsuitable.
+ *
+ * @param {Program} program
+ */
+function installCommand(program) {
+  const { apt, brew } = program.packages
+  if (process.platform === 'darwin') return `brew install ${brew}`
+  const sudo = process.getuid?.() === 0 ? '' : 'sudo '
+  if (isOnPath('apt-get'))
+    return isTooOldInApt(program) ? undefined : `${sudo}apt-get install ${apt}`
+  // An unsuitable program is probably the system's package.
+  if (candidates(program).length > 0) return undefined
+  const name = program.names[0].replace('-server', '')
+  if (isOnPath('dnf')) return `${sudo}dnf install ${name}`
+  if (isOnPath('apk')) return `${sudo}apk add ${name}`
+  return undefined
 }
 
 module.exports = { createCondaPrefix, installProgram }

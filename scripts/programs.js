@@ -14,6 +14,7 @@ const path = require('node:path')
  * @property {string} [variable]   the environment variable that names an executable instead
  * @property {number} minVersion   the oldest suitable major version
  * @property {(file: string) => boolean} isSuitable
+ * @property {string} [alias]   another name of its executable, under which that behaves differently
  * @property {{ apt: string, brew: string, conda?: string }} packages
  */
 
@@ -24,7 +25,9 @@ const REDIS = {
   variable: 'REDIS_SERVER',
   minVersion: 7,
   isSuitable: (file) => Number.parseInt(redisVersion(file)) >= REDIS.minVersion && hasTls(file),
-  packages: { apt: 'redis-server', brew: 'redis', conda: 'redis-server' },
+  // Debian's redis-server package only adds a link to this executable, and a service without a password.
+  alias: 'redis-check-rdb',
+  packages: { apt: 'redis-tools', brew: 'redis', conda: 'redis-server' },
 }
 
 /** @type {Program} Enough for the demo. */
@@ -55,7 +58,7 @@ const WRK = {
 }
 
 /**
- * Returns the first suitable executable on the PATH or in the program's conda prefix. One that its
+ * Returns the first suitable executable on the PATH or in the program's local prefix. One that its
  * variable names is returned even if it is not suitable, so that any version can be tried.
  *
  * @param {Program} program
@@ -73,7 +76,7 @@ function findProgram(program) {
  * @param {Program} program
  */
 function candidates(program) {
-  const prefix = path.join(condaPrefix(program), 'bin')
+  const prefix = path.join(localPrefix(program), 'bin')
   return program.names.flatMap((name) => executables(name, [prefix]))
 }
 
@@ -93,11 +96,11 @@ function requireProgram(program) {
 }
 
 /**
- * Where micromamba installs a program.
+ * The folder in target/ into which a program is linked, or installed by micromamba.
  *
  * @param {Program} program
  */
-function condaPrefix({ names }) {
+function localPrefix({ names }) {
   return path.join(__dirname, '../target/programs', names[0])
 }
 
@@ -163,7 +166,7 @@ module.exports = {
   ...{ ANY_REDIS, OPENSSL, REDIS, WRK },
   ...{
     candidates,
-    condaPrefix,
+    localPrefix,
     executables,
     findProgram,
     isOnPath,

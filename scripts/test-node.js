@@ -11,6 +11,7 @@ const { spawnSync } = require('node:child_process')
 const path = require('node:path')
 const { parseArgs } = require('node:util')
 const { testFiles } = require('../__test__/support/suites.js')
+const { REDIS, findProgram } = require('./programs.js')
 const { fail } = require('./progress.js')
 
 function parseCommandLine() {
@@ -30,6 +31,14 @@ function parseCommandLine() {
 
 const options = parseCommandLine()
 
+const env = {
+  ...process.env,
+  // The tests start thousands of processes, and loading a CA bundle triples the startup time of each.
+  NODE_EXTRA_CA_CERTS: undefined,
+  // Otherwise each test file would run the server twice to check that it is suitable.
+  REDIS_SERVER: findProgram(REDIS) ?? process.env.REDIS_SERVER,
+}
+
 /**
  * @param {string[]} files   relative to `__test__/`
  * @param {{ concurrency: number, timeout: number }} limits
@@ -48,8 +57,7 @@ function run(files, { concurrency, timeout }) {
   const paths = files.map((file) => `__test__/${file}`)
   const { status } = spawnSync(process.execPath, [...flags, ...paths], {
     cwd: path.join(__dirname, '..'),
-    // The tests start thousands of processes, and loading a CA bundle triples the startup time of each.
-    env: { ...process.env, NODE_EXTRA_CA_CERTS: undefined },
+    env,
     stdio: 'inherit',
   })
   if (status !== 0) process.exitCode = 1

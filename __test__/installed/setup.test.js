@@ -22,8 +22,10 @@ const ON_LINUX = `Object.defineProperty(process, 'platform', { value: 'linux' })
 const create = (file, script) =>
   `/bin/mkdir -p "\${${file}%/*}"; printf '#!/bin/sh\\n%s\\n' "${script}" > "$${file}"; /bin/chmod +x "$${file}"`
 /** A package manager whose `install` puts this Redis on the PATH. */
-const installs = (version) =>
-  `[ "$1" != install ] || { f=$PATH/redis-server; ${create('f', redis(version))}; }`
+const installs = (version, name = 'redis-server') =>
+  `[ "$1" != install ] || { f=$PATH/${name}; ${create('f', redis(version))}; }`
+/** The package redis-tools has the server's executable under this name only. */
+const CHECKER = 'redis-check-rdb'
 const MICROMAMBA = `f=$4/bin/redis-server; ${create('f', redis('8.8.0'))}`
 
 /** Creates a machine with these programs and a clone that needs no build. */
@@ -64,7 +66,7 @@ test('a suitable server is used, and nothing is installed', (t) => {
 })
 
 for (const [manager, programs, preload] of [
-  ['apt-get', { 'apt-get': installs('7.0.15'), micromamba: 'exit 1' }, ROOT_USER],
+  ['apt-get', { 'apt-get': installs('7.0.15', CHECKER), micromamba: 'exit 1' }, ROOT_USER],
   ['Homebrew', { 'apt-get': 'exit 100', brew: installs('8.8.0') }],
   ['micromamba', { 'apt-get': 'exit 100', '.local/bin/micromamba': MICROMAMBA }],
 ]) {
@@ -78,13 +80,39 @@ for (const [manager, programs, preload] of [
   })
 }
 
+test('apt installs no service and upgrades nothing, and its Redis runs from target/', (t) => {
+  const programs = {
+    'apt-get': installs('7.0.15', CHECKER),
+    '.cargo/bin/rustc': 'echo rustc 1.99.0',
+    '.cargo/bin/cargo': 'echo "$REDIS_SERVER"; exit 7',
+  }
+  const run = machine(t, programs, { preload: ROOT_USER })
+
+  const { status, calls } = run(scripts.pretest)
+
+  assert.equal(status, 0)
+  assert.match(calls, /^apt-get install .*--no-upgrade.* redis-tools$/m)
+  assert.match(run(scripts['test:rust']).output, /\/target\/programs\/.+\/redis-server$/m)
+})
+
+test('redis-tools that the user has installed is enough, without root', (t) => {
+  const run = machine(t, { [CHECKER]: redis('7.0.15'), 'apt-get': 'exit 100' })
+
+  const { status, output } = run(scripts.pretest)
+
+  assert.deepEqual([status, output], [0, ''])
+})
+
 test('the demo does not take a server that cannot run', (t) => {
   const run = machine(t, { 'redis-server': 'exit 127', micromamba: MICROMAMBA })
 
   assert.match(run(scripts.demo.split(' && ')[0]).output, /installing redis/)
 })
 
-const UBUNTU_22 = { 'apt-get': installs('6.0.16'), 'apt-cache': 'echo Version: 5:6.0.16-1ubuntu1' }
+const UBUNTU_22 = {
+  'apt-get': installs('6.0.16', CHECKER),
+  'apt-cache': 'echo Version: 5:6.0.16-1ubuntu1',
+}
 
 test('the Redis 6 of apt is enough for the demo, but is not installed or advised for the tests', (t) => {
   const run = machine(t, UBUNTU_22, { preload: ROOT_USER })
@@ -95,13 +123,13 @@ test('the Redis 6 of apt is enough for the demo, but is not installed or advised
   assert.equal(tests.status, 1)
   assert.match(tests.output, /Redis 7.*micromamba/)
   assert.doesNotMatch(tests.calls + tests.output, /apt-get install/)
-  assert.match(demo.calls, /apt-get install .*redis-server/)
+  assert.match(demo.calls, /apt-get install .*redis-tools/)
 })
 
 const ON_MACOS = ON_LINUX.replace('linux', 'darwin')
 
 for (const [situation, programs, options, advice] of [
-  ['without root', { 'apt-get': '' }, {}, /sudo apt-get install redis-server/],
+  ['without root', { 'apt-get': '' }, {}, /sudo apt-get install redis-tools/],
   ['as root on Alpine', { apk: '' }, { preload: ROOT_USER }, /"apk add redis"/],
   ['on a Mac', {}, { preload: ON_MACOS }, /brew install redis/],
   ['on Windows', {}, { preload: ON_LINUX.replace('linux', 'win32') }, /WSL/],
