@@ -226,7 +226,9 @@ jobs:
         run: npm run publish:tarballs
       - name: Create the release on GitHub
         run: |
-          gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --generate-notes
+          case "$GITHUB_REF_NAME" in *-*) prerelease=true ;; *) prerelease=false ;; esac
+          gh release view "$GITHUB_REF_NAME" ||
+            gh release create "$GITHUB_REF_NAME" --generate-notes --prerelease="$prerelease"
           gh release upload "$GITHUB_REF_NAME" --clobber dist/*.tgz
         env:
           GH_TOKEN: ${{ github.token }}
