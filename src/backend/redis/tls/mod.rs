@@ -88,6 +88,10 @@ impl fmt::Debug for TlsSettings {
 impl TlsSettings {
     /// Builds the rustls configuration and the client identity. An error names the invalid option.
     pub fn client_config(&self) -> Result<(ClientConfig, Arc<Identity>)> {
+        #[expect(
+            deprecated,
+            reason = "only aws-lc has post-quantum algorithms, and it needs CMake"
+        )]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let has_identity_check = self.verify_identity.is_some();
