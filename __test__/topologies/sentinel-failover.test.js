@@ -21,7 +21,7 @@ async function setUp(t, { options, permissions } = {}) {
     Object.assign(source, { sentinelUsername: 'locks', sentinelPassword: 'pw' })
   }
   const locks = managerFor(t, source, { ttl: 60_000, ...options })
-  await locks.request('warm-up', () => {})
+  await (await locks.acquire('warm-up')).release()
   const subscriptions = permissions?.match(/&/g).length ?? 3
   const clients = () => leader.command('CLIENT', 'LIST')
   await until(async () => (await clients()).includes(` sub=${subscriptions} `))
@@ -110,6 +110,18 @@ describe('SENTINEL FAILOVER', { concurrency: 2 }, () => {
     await published('-failover-abort-slave-timeout')
     assert.equal(renewed.state, 'held')
     assert.equal(await primary.command('HGET', renewed.key, 'id'), renewed.id)
+  })
+
+  test('delays a single try that is behind another call for the same name', async (t) => {
+    const { replica, locks, beginFailover } = await setUp(t)
+    await refusePromotion(replica)
+
+    await beginFailover()
+    const calls = [locks.acquire('job', { timeout: 60_000 }), locks.acquire('job', { timeout: 0 })]
+
+    const [first, second] = await Promise.all(calls)
+    assert.equal(first.state, 'held')
+    assert.equal(second, false)
   })
 
   test('whose leader dies after the promotion leaves the process on the old primary', async (t) => {

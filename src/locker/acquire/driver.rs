@@ -24,7 +24,7 @@ use super::attempt::{Attempt, Outcome};
 use super::schedule::within;
 use super::state::{AcquireState, Action, BackendStatus, GiveUpReason};
 use super::{Acquire, Lock};
-use crate::backend::{Backend, SharedStr, Wait};
+use crate::backend::{Backend, GracePeriod, SharedStr, Wait};
 use crate::error::{Error, Result};
 use crate::id;
 use crate::lease::Grant;
@@ -447,6 +447,10 @@ impl<B: Backend> BackendStatus for LiveStatus<'_, B> {
         let has_entry = self.entries.has(&self.attempt.waiter().id);
         let heartbeat_error = || self.entries.failure(Instant::now()).filter(|_| has_entry);
         self.waiters.grace_period_error().or_else(heartbeat_error)
+    }
+
+    fn is_promoting(&self) -> bool {
+        matches!(self.waiters.backend().grace_period(), Some(GracePeriod::Promotion(_)))
     }
 }
 

@@ -89,6 +89,9 @@ pub trait BackendStatus {
 
     /// The error that keeps the backend from granting the lock or from notifying us, if any.
     fn error(&self) -> Option<Error>;
+
+    /// Whether a replica is being promoted. That error is so brief that every call waits for it.
+    fn is_promoting(&self) -> bool;
 }
 
 /// What the driver must do next.
@@ -428,7 +431,8 @@ impl AcquireState {
         let will_resend = has_failed && (status.can_queue() || !status.is_subscribed());
         let has_reply = local.busy_replies(self.sequence) > 0;
         // During the failover grace period, the head of the local queue gets no reply either.
-        let until = if has_reply && !will_resend || status.error().is_some() {
+        let is_failing = status.error().is_some() && !status.is_promoting();
+        let until = if has_reply && !will_resend || is_failing {
             now
         } else if has_reply {
             until.min(now + MIN_REPLY_TIMEOUT)

@@ -36,4 +36,8 @@ impl BackendStatus for FakeStatus {
     fn error(&self) -> Option<Error> {
         None
     }
+
+    fn is_promoting(&self) -> bool {
+        false
+    }
 }
