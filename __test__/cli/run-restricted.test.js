@@ -68,6 +68,20 @@ test(
 )
 
 test(
+  'if /proc may not be read, a descendant outside the process group gets signals',
+  { skip: needsModel.skip || !isOnPath('setsid') || !isOnPath('ps') },
+  async (t) => {
+    const work = 'trap "echo got TERM; exit" TERM; echo runs; sleep 10 >/dev/null 2>&1 & wait'
+    const running = runRestricted(t, ['sh', '-c', `setsid sh -c '${work}' & wait`])
+    await running.waitForOutput('runs')
+
+    running.child.kill('SIGTERM')
+
+    assert.equal((await running).stdout, 'runs\ngot TERM\n')
+  },
+)
+
+test(
   'if files may not be inspected, a missing command still releases the lock',
   needsModel,
   async (t) => {

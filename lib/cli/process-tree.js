@@ -203,7 +203,7 @@ function exists(pid) {
 
 /**
  * @typedef {{ hasEnded: boolean, isStopped: boolean, parent: number, group: number, session: number,
- *   started: string }} ProcessInfo
+ *   started?: string }} ProcessInfo
  * @param {number[]} [pids]   the only ones that are needed, including our own
  * @returns {Map<number, ProcessInfo> | undefined} all processes by pid, if they can be listed (not on Windows)
  */
@@ -212,7 +212,7 @@ function processes(pids) {
     const hasEnded = /^[ZX]/.test(state)
     const isStopped = /^[Tt]/.test(state)
     const ids = { parent: +parent, group: +group, session: +session }
-    return [+pid, { hasEnded, isStopped, ...ids, started: started.join(' ') }]
+    return [+pid, { hasEnded, isStopped, ...ids, started: started.join(' ') || undefined }]
   })
   const list = new Map(all)
   return list.has(process.pid) ? list : undefined
@@ -222,6 +222,10 @@ function processes(pids) {
 function readRows(pids) {
   if (process.platform === 'win32') return []
   try {
+    // The watchdog may read /proc, whose start times cannot be compared with those of ps.
+    if (process.permission?.has('fs.read', '/proc/self/stat') === false) {
+      return fromPs().map((row) => row.slice(0, 5))
+    }
     if (!fs.existsSync('/proc/self/stat')) return fromPs()
     return (pids ?? fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name))).flatMap(readStat)
   } catch {

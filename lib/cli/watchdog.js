@@ -11,16 +11,19 @@ const { spawn } = require('node:child_process')
 const path = require('node:path')
 const { SIGNALS } = require('./signals.js')
 
-/** It ignores the signals that a supervisor may send to all processes before it kills `run`. */
+/**
+ * It ignores the signals that a supervisor may send to all processes before it kills `run`. It unsets
+ * NODE_OPTIONS itself, because `spawn` adds the flags of Node's permission model to any environment.
+ */
 const SCRIPT = `trap '' ${SIGNALS.map((name) => name.replace('SIG', '')).join(' ')}
-tree=; while read -r line; do tree=$line; done
+unset NODE_OPTIONS; tree=; while read -r line; do tree=$line; done
 [ -z "$tree" ] || printf %s "$tree" | "$RUNTIME" "$PROGRAM" "$1"`
 
 /**
  * Variables that are meant for the command alone. With TMOUT, `read` in bash times out as if `run` had
  * died. Others are kept, because Node may need them to start.
  */
-const FOR_COMMAND = /^(NODE_OPTIONS|TMOUT|SHELLOPTS|BASH_FUNC_.*)$/
+const FOR_COMMAND = /^(TMOUT|SHELLOPTS|BASH_FUNC_.*)$/
 
 /** Does nothing on a system without `/bin/sh`. */
 class Watchdog {
