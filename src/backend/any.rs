@@ -81,9 +81,9 @@ impl AnyBackend {
     }
 }
 
-/// Forwards an async method call to the selected backend.
+/// Forwards a method call to the selected backend.
 macro_rules! forward {
-    ($self:ident.$method:ident($($argument:expr),*)) => {
+    ($self:ident.$method:ident($($argument:expr),*).await) => {
         match $self {
             AnyBackend::Memory(backend) => backend.$method($($argument),*).await,
             AnyBackend::Redis(backend) => backend.$method($($argument),*).await,
@@ -93,15 +93,24 @@ macro_rules! forward {
             AnyBackend::Quorum(backend) => Box::pin(backend.$method($($argument),*)).await,
         }
     };
+    ($self:ident.$method:ident($($argument:expr),*)) => {
+        match $self {
+            AnyBackend::Memory(backend) => backend.$method($($argument),*),
+            AnyBackend::Redis(backend) => backend.$method($($argument),*),
+            AnyBackend::Cluster(backend) => backend.$method($($argument),*),
+            AnyBackend::Quorum(backend) => backend.$method($($argument),*),
+        }
+    };
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default would silently turn a safeguard off")]
 impl Backend for AnyBackend {
     async fn acquire(&self, key: &SharedStr, waiter: &Waiter, wait: Wait) -> Result<AcquireReply> {
-        forward!(self.acquire(key, waiter, wait))
+        forward!(self.acquire(key, waiter, wait).await)
     }
 
     async fn acquire_all(&self, wanted: &[(SharedStr, Waiter)]) -> Result<AcquireAllReply> {
-        forward!(self.acquire_all(wanted))
+        forward!(self.acquire_all(wanted).await)
     }
 
     async fn steal(
@@ -110,44 +119,35 @@ impl Backend for AnyBackend {
         waiter: &Waiter,
         from: &StealFrom,
     ) -> Result<AcquireReply> {
-        forward!(self.steal(key, waiter, from))
+        forward!(self.steal(key, waiter, from).await)
     }
 
     async fn force_release(&self, key: &SharedStr) -> Result<UpdateReply> {
-        forward!(self.force_release(key))
+        forward!(self.force_release(key).await)
     }
 
     async fn names(&self, prefix: &str) -> Result<Vec<SharedStr>> {
-        forward!(self.names(prefix))
+        forward!(self.names(prefix).await)
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
-        forward!(self.list(keys))
+        forward!(self.list(keys).await)
     }
 
     fn slot_of(&self, key: &SharedStr) -> u16 {
-        match self {
-            AnyBackend::Redis(backend) => backend.slot_of(key),
-            AnyBackend::Cluster(backend) => backend.slot_of(key),
-            AnyBackend::Memory(_) | AnyBackend::Quorum(_) => 0,
-        }
+        forward!(self.slot_of(key))
     }
 
     fn process(&self) -> &SharedStr {
-        match self {
-            AnyBackend::Memory(backend) => backend.process(),
-            AnyBackend::Redis(backend) => backend.process(),
-            AnyBackend::Cluster(backend) => backend.process(),
-            AnyBackend::Quorum(backend) => backend.process(),
-        }
+        forward!(self.process())
     }
 
     async fn release(&self, key: &SharedStr, id: &SharedStr) -> Result<UpdateReply> {
-        forward!(self.release(key, id))
+        forward!(self.release(key, id).await)
     }
 
     async fn extend(&self, key: &SharedStr, id: &SharedStr, ttl: Ttl) -> Result<UpdateReply> {
-        forward!(self.extend(key, id, ttl))
+        forward!(self.extend(key, id, ttl).await)
     }
 
     async fn extend_and_repair(
@@ -157,17 +157,15 @@ impl Backend for AnyBackend {
         ttl: Ttl,
         terms: RepairTerms,
     ) -> Result<UpdateReply> {
-        forward!(self.extend_and_repair(key, id, ttl, terms))
+        forward!(self.extend_and_repair(key, id, ttl, terms).await)
     }
 
     fn abandon_repairs(&self, key: &SharedStr, id: &SharedStr, delay: Duration) {
-        if let AnyBackend::Quorum(backend) = self {
-            backend.abandon_repairs(key, id, delay);
-        }
+        forward!(self.abandon_repairs(key, id, delay))
     }
 
     async fn cancel(&self, key: &SharedStr, waiter: &Waiter) -> Result<UpdateReply> {
-        forward!(self.cancel(key, waiter))
+        forward!(self.cancel(key, waiter).await)
     }
 
     async fn heartbeat(
@@ -176,65 +174,50 @@ impl Backend for AnyBackend {
         first: &Waiter,
         delay: Duration,
     ) -> Result<Heartbeat> {
-        forward!(self.heartbeat(key, first, delay))
+        forward!(self.heartbeat(key, first, delay).await)
     }
 
     async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
-        forward!(self.read(key))
+        forward!(self.read(key).await)
     }
 
     async fn subscribe(&self) -> Result<Messages> {
-        forward!(self.subscribe())
+        forward!(self.subscribe().await)
     }
 
     async fn mode(&self, key: Option<&SharedStr>) -> Result<Mode> {
-        forward!(self.mode(key))
+        forward!(self.mode(key).await)
     }
 
     async fn check_primary(&self, prefix: &str) -> Result<()> {
-        forward!(self.check_primary(prefix))
+        forward!(self.check_primary(prefix).await)
     }
 
     async fn describe(&self) -> Result<Option<String>> {
-        forward!(self.describe())
+        forward!(self.describe().await)
     }
 
     async fn client_list(&self) -> String {
-        forward!(self.client_list())
+        forward!(self.client_list().await)
     }
 
     fn is_connected(&self) -> bool {
-        match self {
-            AnyBackend::Memory(backend) => backend.is_connected(),
-            AnyBackend::Redis(backend) => backend.is_connected(),
-            AnyBackend::Cluster(backend) => backend.is_connected(),
-            AnyBackend::Quorum(backend) => backend.is_connected(),
-        }
+        forward!(self.is_connected())
     }
 
     async fn failed_over(&self) {
-        forward!(self.failed_over())
+        forward!(self.failed_over().await)
     }
 
     fn waits_for_replicas(&self) -> bool {
-        match self {
-            AnyBackend::Memory(backend) => backend.waits_for_replicas(),
-            AnyBackend::Redis(backend) => backend.waits_for_replicas(),
-            AnyBackend::Cluster(backend) => backend.waits_for_replicas(),
-            AnyBackend::Quorum(backend) => backend.waits_for_replicas(),
-        }
+        forward!(self.waits_for_replicas())
     }
 
     fn grace_period(&self) -> Option<GracePeriod> {
-        match self {
-            AnyBackend::Memory(backend) => backend.grace_period(),
-            AnyBackend::Redis(backend) => backend.grace_period(),
-            AnyBackend::Cluster(backend) => backend.grace_period(),
-            AnyBackend::Quorum(backend) => backend.grace_period(),
-        }
+        forward!(self.grace_period())
     }
 
     fn is_quorum(&self) -> bool {
-        matches!(self, AnyBackend::Quorum(_))
+        forward!(self.is_quorum())
     }
 }

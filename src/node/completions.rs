@@ -22,7 +22,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::outcome::{Completion, Outcome};
 use super::runtime;
-use crate::backend::redis::handshake::credentials::{Login, PeerCertificate};
+use crate::backend::redis::handshake::login::Login;
+use crate::backend::redis::handshake::provider::PeerCertificate;
 use crate::diagnostics;
 use crate::diagnostics::{DiagnosticsSink, Event, Warning};
 use crate::error::{Cause, Error, Result};

@@ -3,7 +3,7 @@
 
 use super::grant::{AcquireCall, Granted, Locks};
 use super::protocol::{COMPLETION_FIELDS as FIELDS, end_code, outcome as code};
-use crate::backend::redis::handshake::credentials::PeerCertificate;
+use crate::backend::redis::handshake::provider::PeerCertificate;
 use crate::backend::{Holder, Mode, Token};
 use crate::diagnostics::{Event, Warning};
 use crate::error::Error;

@@ -10,8 +10,10 @@ use super::completions::CompletionQueue;
 use crate::backend::Settings;
 use crate::backend::quorum::Settings as Quorum;
 use crate::backend::redis::cluster::Settings as Cluster;
-use crate::backend::redis::handshake::credentials::{
-    Callback, Credentials, Login, PeerCertificate, PendingLogin, Provider,
+use crate::backend::redis::handshake::credentials::Credentials;
+use crate::backend::redis::handshake::login::Login;
+use crate::backend::redis::handshake::provider::{
+    Callback, PeerCertificate, PendingLogin, Provider,
 };
 use crate::backend::redis::handshake::refresh::RefreshableLogin;
 use crate::backend::redis::settings::{

@@ -1,13 +1,12 @@
 //! Shared locks and semaphores. A share is one holder's part of such a lock.
 //!
-//! **In Redis, shares are fields of the lock's hash.** The hash has no `id`, but one field per
-//! holder, with its expiry, token and owner. So one read of one key still returns the holders,
-//! version 2 sees that the key exists, and the key lives as long as the longest share. The next
-//! operation removes expired shares. `mode: 'shared'` is a semaphore with unlimited permits.
+//! This mirrors `lua/shares.lua`, which describes how Redis stores them. The lock lives as long as
+//! its longest share, and later operations remove expired shares. `mode: 'shared'` is a semaphore
+//! with unlimited permits.
 //!
-//! **All modes use one queue, so a shared caller never overtakes an exclusive waiter.** A share is
-//! granted immediately only if the queue is empty. A release grants shares in order, and stops at
-//! the first exclusive waiter. Otherwise a stream of readers would starve a writer.
+//! **All modes use one queue, so a shared caller never overtakes an exclusive waiter that began
+//! before it.** A release grants shares in order, and stops at the first exclusive waiter.
+//! Otherwise a stream of readers would starve a writer.
 
 use std::collections::BTreeMap;
 

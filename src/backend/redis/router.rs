@@ -4,9 +4,9 @@ use futures_util::TryFutureExt;
 use futures_util::future::try_join_all;
 use redis::Value;
 
+use super::command::error_reply::explain;
 use super::command::operation::{Action, Operation};
 use super::command::reply;
-use super::command::reply::explain;
 use super::command::script;
 use super::command::script::ScriptOptions;
 use super::connection::Connection;

@@ -5,7 +5,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use super::handshake::credentials::{Credentials, Login};
+pub use super::handshake::credentials::Credentials;
+pub use super::handshake::login::Login;
 use super::tls::TlsSettings;
 
 /// How to connect. Equal settings share one connection.

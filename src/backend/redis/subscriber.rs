@@ -13,7 +13,7 @@ use redis::{RedisError, Value};
 use tokio::time::timeout;
 
 use super::client::{Client, without_handshake};
-use super::command::reply;
+use super::command::error_reply;
 use super::connector::stream::SharedStream;
 use crate::error::Result;
 
@@ -42,7 +42,7 @@ impl Subscriber {
         let error_reply = |error: RedisError| Some(error.into_server_errors()?.first()?.1.clone());
         match self.pubsub.subscribe(channel).await.map_err(error_reply) {
             Ok(()) => Ok(()),
-            Err(Some(reply)) => reply::or_unknown(Value::ServerError(reply)).map(drop),
+            Err(Some(reply)) => error_reply::or_unknown(Value::ServerError(reply)).map(drop),
             Err(None) => Err(self.stream.error()),
         }
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::settings::Address;
 use super::slots;
 use super::slots::Range;
-use crate::backend::redis::command::reply;
+use crate::backend::redis::command::error_reply;
 use crate::backend::redis::connector::Connector;
 use crate::backend::redis::connector::race;
 use crate::backend::redis::settings::Endpoint;
@@ -130,7 +130,7 @@ impl NodeQuery {
 /// Adds a remedy to the error of a server that has Cluster support disabled.
 fn explain(error: Error) -> Error {
     match error {
-        Error::Redis { code, .. } if reply::is_cluster_disabled(&error) => {
+        Error::Redis { code, .. } if error_reply::is_cluster_disabled(&error) => {
             let message = "this server is not a node of a Redis Cluster: \
                 create the manager from its URL or { host, port }";
             Error::Redis { code, message: message.into() }

@@ -11,12 +11,12 @@
 
 use redis::{Cmd, Value};
 
+use super::error_reply::{is_not_ready, is_unknown_command};
 use super::operation::{Action, Operation, Route};
 use super::pending::{Pending, fail};
-use super::reply;
-use super::reply::{is_not_ready, is_unknown_command};
 use super::script;
 use super::script::ScriptOptions;
+use super::{error_reply, reply};
 use crate::backend::SharedStr;
 use crate::error::{Cause, Error, Result};
 
@@ -147,7 +147,7 @@ impl Batch {
     ) -> BatchOutcome {
         let mut outcome = BatchOutcome::default();
         if self.is_plain_command {
-            let result = reply::or_unknown(reply).map_err(unsupported);
+            let result = error_reply::or_unknown(reply).map_err(unsupported);
             self.deliver(vec![result], role, needs_ack, &mut outcome);
             return outcome;
         }
@@ -287,7 +287,7 @@ impl Batch {
 fn unsupported(error: Error) -> Error {
     match error {
         Error::Redis { message, .. } if is_unknown_command(&message) => {
-            Error::Unsupported(Cause::new(reply::without_script(&message)))
+            Error::Unsupported(Cause::new(error_reply::without_script(&message)))
         }
         error => error,
     }

@@ -11,7 +11,7 @@
 
 use redis::{Cmd, Value};
 
-use super::reply;
+use super::error_reply;
 use crate::backend::redis::settings::Replication;
 use crate::error::{Cause, Error, Result};
 
@@ -28,7 +28,7 @@ impl Replication {
     /// Checks the reply to [`wait`](Self::wait). [`Error::NotReplicated`] has the number of
     /// acknowledgements.
     pub fn check(&self, reply: Value) -> Result<()> {
-        let (got, cause) = match reply::into_result(reply) {
+        let (got, cause) = match error_reply::into_result(reply) {
             Ok(Value::Int(got)) => {
                 let got = u32::try_from(got).unwrap_or(0);
                 if got >= self.replicas {

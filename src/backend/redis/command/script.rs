@@ -93,6 +93,7 @@ static CLASSIC: LazyLock<Script> = LazyLock::new(|| {
 /// needed, so it is not preloaded.
 static MIGRATING: LazyLock<Script> = LazyLock::new(|| {
     Script::new(concat!(
+        include_str!("../lua/constants.lua"),
         include_str!("../lua/common.lua"),
         include_str!("../lua/shares.lua"),
         include_str!("../lua/migrating.lua"),
@@ -100,7 +101,7 @@ static MIGRATING: LazyLock<Script> = LazyLock::new(|| {
 });
 
 /// Checks whether the server allows every command of the full script.
-const PROBE: &str = include_str!("../lua/probe.lua");
+const PROBE: &str = concat!(include_str!("../lua/constants.lua"), include_str!("../lua/probe.lua"));
 
 /// Returns the server's run id.
 const SERVER_ID: &str = include_str!("../lua/server_id.lua");
@@ -175,7 +176,7 @@ pub fn detect_version_2() -> Cmd {
     command
 }
 
-/// The Pub/Sub channel of a process. It must match `publish` in `lua/queue/queue.lua`.
+/// The Pub/Sub channel of a process. It must match `CHANNEL_PREFIX` in `lua/constants.lua`.
 pub fn channel(process: &str) -> String {
     format!("dist-lock:process:{process}")
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::client::Client;
 use super::command::pending::Pending;
 use super::command::script::ScriptOptions;
-use super::command::{reply, script};
+use super::command::{error_reply, reply, script};
 use super::handshake::server::{Server, Topic};
 use super::handshake::{Handshake, HandshakeInfo, auth, eviction, name};
 use super::sentinel::primary::{Candidate, FailoverSignal, Primary};
@@ -522,7 +522,7 @@ impl Connector {
         if self.primary.uses_sentinel() {
             auth::check_primary(&candidate.endpoint, replies.next())?;
         }
-        let reply = replies.next().map(reply::or_unknown);
+        let reply = replies.next().map(error_reply::or_unknown);
         Ok((client, self.confirm_primary(candidate), reply.unwrap_or(Ok(Value::Nil))?))
     }
 }

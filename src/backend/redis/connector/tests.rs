@@ -1,9 +1,8 @@
 use std::pin::Pin;
 
 use super::*;
-use crate::backend::redis::handshake::credentials::{
-    Callback, Credentials, PeerCertificate, Provider,
-};
+use crate::backend::redis::handshake::credentials::Credentials;
+use crate::backend::redis::handshake::provider::{Callback, PeerCertificate, Provider};
 
 #[derive(Debug)]
 struct NeverReturns;

@@ -17,7 +17,7 @@ use super::io_error::{from_tls_error, tls_error};
 use super::socket::{Socket, unreachable};
 use super::stream::Stream;
 use super::tls_detection;
-use crate::backend::redis::handshake::credentials::{PeerCertificate, Provider};
+use crate::backend::redis::handshake::provider::{PeerCertificate, Provider};
 use crate::backend::redis::settings::Endpoint;
 use crate::backend::redis::tls;
 use crate::backend::redis::tls::{Identity, TlsSettings, authorities};

@@ -4,7 +4,7 @@
 use redis::Pipeline;
 
 use crate::backend::redis::client::Client;
-use crate::backend::redis::command::reply;
+use crate::backend::redis::command::error_reply;
 use crate::backend::redis::settings::{Endpoint, Login};
 use crate::error::{Cause, Error, Result, is_wrong_password};
 
@@ -35,7 +35,7 @@ pub async fn authenticate(
     if let Some(login) = login
         && let Some(reply) = replies.next()
     {
-        check_auth_reply(login, reply::into_result(reply))?;
+        check_auth_reply(login, error_reply::into_result(reply))?;
     }
     if let Some(reply) = replies.next() {
         check_access(&reply)?;
@@ -89,7 +89,7 @@ fn not_redis(first_bytes: &[u8], cause: Cause) -> Error {
 /// protected mode blocks this host, or `maxclients` is reached. Only the last is transient.
 fn check_access(reply: &redis::Value) -> Result<()> {
     let redis::Value::ServerError(_) = reply else { return Ok(()) };
-    match reply::into_result(reply.clone()) {
+    match error_reply::into_result(reply.clone()) {
         Err(Error::Redis { message, .. }) if message.contains(MAX_CLIENTS) => {
             Err(Error::Unreachable(Cause::new(message)))
         }
@@ -110,7 +110,7 @@ fn check_auth_reply(login: &Login, reply: Result<redis::Value>) -> Result<()> {
     if let Some(rest) = message.strip_prefix("WRONGPASS") {
         (code, message) = ("WRONGPASS".into(), rest.trim_start().into());
     }
-    let is_unknown_command = reply::is_unknown_command(&message);
+    let is_unknown_command = error_reply::is_unknown_command(&message);
     let is_permanent = code != "ERR"
         || has_no_password
         || is_unknown_command

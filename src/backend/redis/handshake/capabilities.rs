@@ -16,8 +16,8 @@ use redis::Value;
 use tokio::time::Instant;
 
 use crate::backend::Mode;
-use crate::backend::redis::command::reply;
-use crate::backend::redis::command::reply::{NON_LOCAL_KEY, explain};
+use crate::backend::redis::command::error_reply;
+use crate::backend::redis::command::error_reply::{NON_LOCAL_KEY, explain};
 use crate::error::{Error, Result};
 use crate::retry::Backoff;
 
@@ -70,7 +70,7 @@ impl Capabilities {
             Value::Array(mut publish) => {
                 (publish.pop().map_or(Ok(Value::Nil), publish_result), Mode::Polling)
             }
-            reply => (reply::into_result(reply), Mode::Classic),
+            reply => (error_reply::into_result(reply), Mode::Classic),
         };
         let refusal = refusal.map_err(explain).err();
         match &refusal {
@@ -85,7 +85,7 @@ impl Capabilities {
             }
         }
         self.schedule_probe();
-        refusal.filter(reply::is_not_ready).map_or(Ok(()), Err)
+        refusal.filter(error_reply::is_not_ready).map_or(Ok(()), Err)
     }
 
     fn schedule_probe(&mut self) {
@@ -111,7 +111,7 @@ pub fn worse(first: Value, second: Value) -> Value {
 /// Converts the reply to the probe's `PUBLISH`. That command has no key, so "non local key" does not
 /// indicate a slot migration here: the server restricts channels to the script's own shard.
 fn publish_result(reply: Value) -> Result<Value> {
-    reply::into_result(reply).map_err(|error| match error {
+    error_reply::into_result(reply).map_err(|error| match error {
         Error::Redis { message, .. } if message.contains(NON_LOCAL_KEY) => {
             Error::Redis { code: "ERR".into(), message: format!("PUBLISH is refused: {message}") }
         }
@@ -151,7 +151,9 @@ fn is_known_refusal(error: &Error) -> bool {
 
 fn describe(error: &Error) -> String {
     match error {
-        Error::Redis { code, message } => format!("{code} {}", reply::without_script(message)),
+        Error::Redis { code, message } => {
+            format!("{code} {}", error_reply::without_script(message))
+        }
         error => error.to_string(),
     }
 }

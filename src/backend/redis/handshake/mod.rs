@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use redis::Pipeline;
 
 use super::client::Client;
-use super::command::{proxy, reply, script};
+use super::command::{error_reply, proxy, reply, script};
 use super::sentinel::primary::Candidate;
 use super::settings::Login;
 use crate::error::{Cause, Error, Result};
@@ -20,7 +20,9 @@ pub mod capabilities;
 pub mod credentials;
 pub mod eviction;
 pub mod identity;
+pub mod login;
 pub mod name;
+pub mod provider;
 pub mod refresh;
 pub mod server;
 
@@ -81,8 +83,8 @@ impl Handshake<'_> {
             return Err(Error::Unreachable(cause));
         }
         if slot.is_some()
-            && let Some(Err(error)) = replies.pop().map(reply::into_result)
-            && reply::is_cluster_disabled(&error)
+            && let Some(Err(error)) = replies.pop().map(error_reply::into_result)
+            && error_reply::is_cluster_disabled(&error)
         {
             // A standalone server at a former node's address would grant any lock.
             let message = format!("{}: no longer a Cluster node", self.candidate.endpoint);
@@ -95,12 +97,12 @@ impl Handshake<'_> {
         if self.database != 0
             && let Some(selected) = replies.next()
         {
-            reply::into_result(selected)?;
+            error_reply::into_result(selected)?;
         }
         if slot.is_none() {
-            let refusal = probed.clone().map(reply::into_result).and_then(Result::err);
+            let refusal = probed.clone().map(error_reply::into_result).and_then(Result::err);
             let is_sharded = match refusal {
-                _ if probed.as_ref().is_some_and(reply::is_cross_slot) => true,
+                _ if probed.as_ref().is_some_and(error_reply::is_cross_slot) => true,
                 // These errors may take precedence over `CROSSSLOT`, and hide it.
                 Some(error) if matches!(error.redis_code(), Some("CLUSTERDOWN" | "TRYAGAIN")) => {
                     return Err(error);
@@ -114,7 +116,7 @@ impl Handshake<'_> {
                 probed = Some(self.probe_slots(client).await?);
             }
         }
-        let refusal = server_id.clone().map(reply::into_result).and_then(Result::err);
+        let refusal = server_id.clone().map(error_reply::into_result).and_then(Result::err);
         let refusal = refusal.as_ref().and_then(Error::redis_code);
         let mut is_replica = refusal == Some("READONLY");
         if matches!(refusal, Some("NOPERM" | "CLUSTERDOWN" | "MOVED" | "ASK")) {

@@ -17,7 +17,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 
-use super::credentials::{Callback, Login, PendingLogin, Provider, into_transient, is_refusal};
+use super::login::{Login, into_transient, is_refusal};
+use super::provider::{Callback, PendingLogin, Provider};
 use crate::error::Result;
 use crate::task::lock;
 

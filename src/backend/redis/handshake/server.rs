@@ -20,8 +20,8 @@ use super::capabilities;
 use super::capabilities::Capabilities;
 use super::identity::ServerIdentity;
 use crate::backend::Mode;
+use crate::backend::redis::command::error_reply;
 use crate::backend::redis::command::pending::Pending;
-use crate::backend::redis::command::reply;
 use crate::backend::redis::command::script;
 use crate::backend::redis::settings::Settings;
 use crate::clock::BootInstant;
@@ -177,7 +177,7 @@ impl Server {
             return;
         }
         // The handshake's probe may have failed before it could reveal a Cluster behind the address.
-        self.is_sharded |= self.slot.is_none() && reply::is_cross_slot(&reply);
+        self.is_sharded |= self.slot.is_none() && error_reply::is_cross_slot(&reply);
         // The operations on the same connection fail by themselves if the server is not ready.
         let _ = self.record_probe(reply);
     }

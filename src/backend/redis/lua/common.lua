@@ -65,9 +65,9 @@ local function error_reply(failure)
   return { err = string.find(failure, '^%u+ ') and failure or 'ERR ' .. failure }
 end
 
--- Stores the last number issued, with a TTL of 90 days.
+-- Stores the last number issued.
 local function save_counter()
-  if last_number then redis.pcall('SET', FENCE, last_number, 'PX', '7776000000') end
+  if last_number then redis.pcall('SET', FENCE, last_number, 'PX', FENCE_TTL) end
 end
 
 -- Renews the lock, but never shortens it: a repeated acquire may arrive after an extension, and the

@@ -1,5 +1,13 @@
--- Constants that the fast path and the queue share.
+-- Constants that several scripts, or the fast path and the general path, share.
 
+-- The TTL of the fencing counter: 90 days (ms). It is a string, so that it needs no formatting.
+local FENCE_TTL = '7776000000'
+-- An id starts with the name of its process, which has this length.
+local PROCESS_LENGTH = 13
+-- The Pub/Sub channel of a process is this, followed by its name.
+local CHANNEL_PREFIX = 'dist-lock:process:'
+-- While pollers compete, a barge window opens after this many handoffs. The fast path needs one digit.
+local HANDOFFS_PER_WINDOW = 4
 -- The TTL of a grant that is sent by Pub/Sub, until the waiter confirms it (ms).
 local PROVISIONAL_TTL = 2000
 -- A process counts as alive for this long after its last heartbeat (ms).

@@ -31,7 +31,7 @@ do
     local call, lock = redis.pcall, KEYS[2]
     if operation == 'release' then
       first_read = call('HMGET', lock, 'id', 'queued')
-      local is_ours = first_read[1] == ARGV[cursor + 1] and string.sub(first_read[1], 1, 13) == ARGV[1]
+      local is_ours = first_read[1] == ARGV[cursor + 1] and string.sub(first_read[1], 1, PROCESS_LENGTH) == ARGV[1]
       if is_ours and not first_read[2] and call('DEL', lock) == 1 then return 1 end
     elseif operation == 'acquire' then
       first_read = call('EXISTS', lock, KEYS[3])
@@ -44,10 +44,10 @@ do
         if redis.REDIS_VERSION_NUM then
           -- KEEPTTL would be cheaper. But the counter could then expire while the clock is wrong, even
           -- though locks are acquired daily, and tokens would repeat once the clock is corrected.
-          last = call('SET', KEYS[1], token, 'PX', '7776000000', 'GET')
+          last = call('SET', KEYS[1], token, 'PX', FENCE_TTL, 'GET')
         else
           last = call('GET', KEYS[1])
-          local written = call('SET', KEYS[1], token, 'PX', '7776000000')
+          local written = call('SET', KEYS[1], token, 'PX', FENCE_TTL)
           if written.err then last = written end
         end
         if not last or type(last) == 'string' and last < token and #last <= #token then
@@ -58,7 +58,7 @@ do
           call('DEL', lock)
         elseif type(last) == 'string' then
           -- The clock went backwards. Restore the counter, which `next_number` then increments.
-          call('SET', KEYS[1], last, 'PX', '7776000000')
+          call('SET', KEYS[1], last, 'PX', FENCE_TTL)
         end
       end
     end
@@ -109,15 +109,15 @@ do
     local function advance_counter(call, number)
       local last
       if redis.REDIS_VERSION_NUM then
-        last = call('SET', KEYS[1], number, 'PX', '7776000000', 'GET')
+        last = call('SET', KEYS[1], number, 'PX', FENCE_TTL, 'GET')
       else
         last = call('GET', KEYS[1])
-        call('SET', KEYS[1], number, 'PX', '7776000000')
+        call('SET', KEYS[1], number, 'PX', FENCE_TTL)
       end
       if last and (last >= number or #last > #number) then
         last = tonumber(last) or 0
         if last >= tonumber(number) and last < 2 ^ 53 - 1 then number = string.format('%.0f', last + 1) end
-        call('SET', KEYS[1], number, 'PX', '7776000000')
+        call('SET', KEYS[1], number, 'PX', FENCE_TTL)
       end
       return number
     end
@@ -180,7 +180,7 @@ do
           local message = 'granted ' .. id .. ' ' .. token .. ' ' .. now .. ' ' .. lock
           -- See `publish_unreplicated` in queue/queue.lua.
           redis.set_repl(redis.REPL_NONE)
-          reply = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
+          reply = redis.pcall('PUBLISH', CHANNEL_PREFIX .. process, message)
           redis.set_repl(redis.REPL_ALL)
         end
         return type(reply) ~= 'table' and reply ~= 0
@@ -191,7 +191,8 @@ do
       local function fast_hand_off(call, lock, queue, process, waiter, previous, acquire_at, has_version_2)
         local id, its_process, ttl, owner = string.match(waiter, '^(%S+) (%S+) (%d+) (.*)$')
         if not id then return end
-        local queued = previous == '1' and '2' or previous == '2' and '3' or previous == '3' and '4' or '1'
+        local count = tonumber(previous) or 0
+        local queued = count >= 1 and count < HANDOFFS_PER_WINDOW and string.sub('23456789', count, count) or '1'
         -- A barge window may be due.
         if queued == '1' and (has_version_2 or call('ZSCORE', queue, 'version-2') or call('HGET', lock, 'polled')) then
           return
@@ -226,7 +227,7 @@ do
         holder = holder or call('HMGET', lock, 'id', 'queued')
         if holder[1] ~= id then return holder[1] and not acquire_at and 0 or nil end
         local process, queued = ARGV[1], holder[2]
-        if not queued or string.sub(id, 1, 13) ~= process then return end
+        if not queued or string.sub(id, 1, PROCESS_LENGTH) ~= process then return end
         local waiter = call('ZRANGEBYSCORE', queue, '0', '+inf', 'LIMIT', '0', '1')[1]
         if waiter then return fast_hand_off(call, lock, queue, process, waiter, queued, acquire_at, has_version_2) end
         if acquire_at or call('ZSCORE', queue, 'shut') then return end

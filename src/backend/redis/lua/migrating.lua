@@ -2,7 +2,7 @@
 -- counter may be on another node. An operation that needs those keys fails with TRYAGAIN, as a
 -- multi-key command does. So does a heartbeat on a free lock, which cannot be handed off.
 --
--- This file follows common.lua and shares.lua. It has no fencing counter, so it must not issue numbers.
+-- This file follows constants.lua, common.lua and shares.lua. It has no fencing counter, so it must not issue numbers.
 --
 -- KEYS: the lock of each operation
 -- ARGV: the name and the arguments of each operation, then the process name
@@ -19,9 +19,9 @@ end
 local function release(key, id, token)
   call('DEL', key)
   -- See `notify_remote_holder` in queue/release.lua.
-  local process = string.sub(id, 1, 13)
+  local process = string.sub(id, 1, PROCESS_LENGTH)
   if token and process ~= ARGV[#ARGV] then
-    redis.pcall('PUBLISH', 'dist-lock:process:' .. process, 'lost ' .. id .. ' ' .. token)
+    redis.pcall('PUBLISH', CHANNEL_PREFIX .. process, 'lost ' .. id .. ' ' .. token)
   end
   return 1
 end

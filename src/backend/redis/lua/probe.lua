@@ -62,9 +62,9 @@ if not missing_feature and not refused and not failed then
   try('HDEL', queue, 'id')
   try('PTTL', queue)
   try('DEL', queue)
-  try('SET', fence, try('GET', fence) or 0, 'PX', 7776000000)
+  try('SET', fence, try('GET', fence) or 0, 'PX', FENCE_TTL)
   local has_passed = not (missing_feature or refused or failed or transient)
-  try('PUBLISH', 'dist-lock:process:' .. process, '')
+  try('PUBLISH', CHANNEL_PREFIX .. process, '')
   if has_passed and (refused or failed) then return { { err = refused or failed } } end
 end
 refused = missing_feature or refused or failed or transient

@@ -8,7 +8,7 @@ local function release(lock, queue, id)
   local holder = call('HMGET', lock, 'id', 'queued')
   if not holder[1] then return queue_ops().release_share(lock, queue, id) end
   if holder[1] ~= id then return 0 end
-  if string.sub(id, 1, 13) ~= PROCESS then queue_ops().notify_remote_holder(lock, id) end
+  if string.sub(id, 1, PROCESS_LENGTH) ~= PROCESS then queue_ops().notify_remote_holder(lock, id) end
   if not holder[2] then return call('DEL', lock) end
   return queue_ops().release(lock, queue, tonumber(holder[2]))
 end

@@ -17,7 +17,7 @@ use redis::{Pipeline, Value};
 use tokio::time::{Instant, timeout};
 
 use super::client::Client;
-use super::command::reply;
+use super::command::error_reply;
 use super::connector::race;
 use super::connector::transport::Transport;
 use super::handshake::auth;
@@ -236,18 +236,19 @@ impl Sentinel {
         let mut query = Pipeline::new();
         query.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&self.settings.name);
         let (_, mut replies) = self.connect(&sentinel, query).await?;
-        let primary =
-            match reply::into_result(replies.pop().unwrap_or(Value::Nil)).map_err(from_sentinel)? {
-                Value::Array(words) => match words.as_slice() {
-                    [Value::BulkString(host), Value::BulkString(port)] => {
-                        let (host, port) =
-                            (String::from_utf8_lossy(host), String::from_utf8_lossy(port));
-                        self.endpoint(&host, &port)
-                    }
-                    _ => None,
-                },
+        let primary = match error_reply::into_result(replies.pop().unwrap_or(Value::Nil))
+            .map_err(from_sentinel)?
+        {
+            Value::Array(words) => match words.as_slice() {
+                [Value::BulkString(host), Value::BulkString(port)] => {
+                    let (host, port) =
+                        (String::from_utf8_lossy(host), String::from_utf8_lossy(port));
+                    self.endpoint(&host, &port)
+                }
                 _ => None,
-            };
+            },
+            _ => None,
+        };
         match &primary {
             None => drop(lock(&self.reported).remove(&sentinel)),
             // A sentinel's view cannot be older than its own announcement, so we missed a failback.

@@ -24,7 +24,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::{ReportedPrimary, Sentinel};
-use crate::backend::redis::command::reply;
+use crate::backend::redis::command::error_reply;
 use crate::backend::redis::handshake::auth;
 use crate::backend::redis::settings::{Endpoint, Target};
 use crate::backend::redis::subscriber::Subscriber;
@@ -277,7 +277,7 @@ impl MonitoredPrimary {
             Ok(role) => auth::check_primary(endpoint, Some(role)).is_ok(),
             // A server that denies or lacks `ROLE` is assumed to be the primary.
             Err(Error::Redis { code, message }) => {
-                code == "NOPERM" || reply::is_unknown_command(&message)
+                code == "NOPERM" || error_reply::is_unknown_command(&message)
             }
             Err(_) => false,
         };

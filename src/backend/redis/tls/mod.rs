@@ -25,7 +25,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, SupportedProtocolVersion, version};
 
-use super::handshake::credentials::Provider;
+use super::handshake::provider::Provider;
 use crate::error::{Error, Result};
 use authorities::Authorities;
 use verifier::{Trust, Verifier};

@@ -21,8 +21,6 @@
 
 -- Version 2 processes are assumed to compete for this long after one of them held the lock (ms).
 local VERSION_2_TTL = 300000
--- While pollers compete, a barge window opens after this many handoffs.
-local HANDOFFS_PER_WINDOW = 4
 -- While only pollers are queued, barge windows open at least this many window lengths apart.
 local WINDOW_SPACING = 4
 -- Between two windows, the queue keeps the lock 1.5 times as long as the pollers had it, up to this
@@ -165,7 +163,7 @@ end
 -- Publishes a message, and returns the number of receivers. Errors are ignored, because the process
 -- would discover the change later anyway.
 local function publish(process, message)
-  local receivers = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
+  local receivers = redis.pcall('PUBLISH', CHANNEL_PREFIX .. process, message)
   return type(receivers) == 'table' and 0 or receivers
 end
 
@@ -175,14 +173,14 @@ end
 -- Returns the number of receivers, or the error.
 local function publish_unreplicated(process, message)
   redis.set_repl(redis.REPL_NONE)
-  local receivers = redis.pcall('PUBLISH', 'dist-lock:process:' .. process, message)
+  local receivers = redis.pcall('PUBLISH', CHANNEL_PREFIX .. process, message)
   redis.set_repl(redis.REPL_ALL)
   return receivers
 end
 
--- Notifies a holder that its lock was revoked. The first 13 characters of an id name its process.
+-- Notifies a holder that its lock was revoked.
 local function publish_lost(id, token)
-  publish(string.sub(id, 1, 13), 'lost ' .. id .. ' ' .. token)
+  publish(string.sub(id, 1, PROCESS_LENGTH), 'lost ' .. id .. ' ' .. token)
 end
 
 -- Requests an immediate heartbeat from the process of the waiter at `position`. If that process is

@@ -26,7 +26,7 @@ function ops.release_share(lock, queue, id)
   local share = capacity and share_of(lock, id)
   if not share then return 0 end
   call('HDEL', lock, '=' .. id)
-  if string.sub(id, 1, 13) ~= PROCESS then
+  if string.sub(id, 1, PROCESS_LENGTH) ~= PROCESS then
     local _, token = decode_share(share)
     publish_lost(id, token)
   end
