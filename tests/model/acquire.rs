@@ -65,7 +65,7 @@ const NO_FAULTS: Scope = Scope {
 };
 
 /// Small worlds come first, because a run with a disabled rule stops at the first violation.
-const WORLDS: [Scope; 23] = [
+const WORLDS: [Scope; 24] = [
     Scope {
         plans: &[plan(&[WAITS], FromTheStart), plan(&[WAITS], FromTheStart)],
         queue_losses: 1,
@@ -123,6 +123,11 @@ const WORLDS: [Scope; 23] = [
         ..NO_FAULTS
     },
     Scope { plans: &[plan(&[TRIES_ONCE, POLLS_SLOWLY, WAITS], Later)], ..NO_FAULTS },
+    Scope {
+        plans: &[plan(&[POLLS_SLOWLY], Never), plan(&[WAITS, WAITS], FromTheStart)],
+        aborts: 1,
+        ..NO_FAULTS
+    },
 ];
 
 /// These take a minute or more: `LONG=1 cargo test --release model::acquire -- --include-ignored`.

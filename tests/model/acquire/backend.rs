@@ -15,6 +15,8 @@ impl World {
                     let joins = matches!(kind, RequestKind::JoinQueue | RequestKind::PollInQueue);
                     if !self.queue.contains(&me) && joins {
                         self.queue.push(me);
+                        self.processes[p].callers[*c].joined_as_poller =
+                            *kind == RequestKind::PollInQueue;
                     }
                     let first = self.queue.iter().find(|one| **one == me || self.can_grant(p, one));
                     let is_next = first.is_none_or(|first| *first == me);
@@ -44,9 +46,13 @@ impl World {
         }
     }
 
-    /// Whether `granter` hands off to this caller. It skips one whose message finds no receiver.
-    fn can_grant(&self, granter: usize, (p, _): &ClientId) -> bool {
-        self.processes[*p].is_subscribed || !self.processes[granter].can_publish
+    /// Whether `granter` hands off to this caller. It skips one whose message finds no receiver,
+    /// unless that is a poller, which needs no message.
+    fn can_grant(&self, granter: usize, &(p, c): &ClientId) -> bool {
+        let process = &self.processes[p];
+        process.is_subscribed
+            || process.callers[c].joined_as_poller
+            || !self.processes[granter].can_publish
     }
 
     pub(super) fn has_room(&mut self, options: Options) -> bool {
@@ -70,7 +76,7 @@ impl World {
             if requester == Some((p, c)) {
                 continue;
             }
-            if self.processes[granter].can_publish {
+            if self.processes[granter].can_publish && self.processes[p].is_subscribed {
                 self.processes[p].messages.push(c);
             } else {
                 self.processes[p].has_missed_message = true;

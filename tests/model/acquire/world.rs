@@ -121,6 +121,8 @@ struct Caller {
     needs_rollback: bool,
     /// The call has joined the queue and not left it, so the lock may have been handed off to it.
     has_queued: bool,
+    /// The call's latest entry in the backend's queue was made by a poll.
+    joined_as_poller: bool,
     /// The last request failed.
     has_failed: bool,
     /// A request got no reply, and may still execute.
@@ -211,6 +213,7 @@ impl World {
                 is_busy: false,
                 needs_rollback: false,
                 has_queued: false,
+                joined_as_poller: false,
                 has_failed: false,
                 may_arrive_late: false,
                 arrived_late: false,
