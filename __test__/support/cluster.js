@@ -75,6 +75,11 @@ class Cluster {
       await node.command('CLUSTER', 'ADDSLOTS', SLOTS - 1 - number)
       await node.command('CLUSTER', 'SET-CONFIG-EPOCH', 4 + number)
     }
+    // Nodes with equal epochs take new ones, which can move a primary's. A replica that has missed that
+    // takes over with the same epoch as its dead primary, and the other nodes never accept it.
+    for (const [number, node] of standby.entries()) {
+      await node.command('CLUSTER', 'SET-CONFIG-EPOCH', 4 + spares.length + number)
+    }
     for (const node of nodes) {
       for (const { host, port, busPort } of nodes) {
         await node.command('CLUSTER', 'MEET', host, port, busPort)
