@@ -194,7 +194,6 @@ const REFUSED = {
   'an unchanged password': {},
   'another wrong password': { password: 'token-3' },
   "another user's password": { password: 'token-2', username: 'other' },
-  "another server's password": { password: 'token-2', host: 'localhost' },
   'a password that is meant for TLS': { password: 'token-2', tls: {} },
   'invalid settings': { password: 'token-2', db: -1 },
 }

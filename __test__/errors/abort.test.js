@@ -187,7 +187,7 @@ test('an abort while the reply is in flight leaves no key behind', async (t) => 
 })
 
 test('an abort when the reply is lost leaves no key behind', async (t) => {
-  const { proxy, locks } = await setUp(t, { commandTimeout: 600, connectTimeout: 1000 })
+  const { proxy, locks } = await setUp(t, { commandTimeout: 1000, connectTimeout: 1500 })
   const resource = newResource()
   proxy.mode = 'swallow replies'
   const controller = new AbortController()

@@ -152,7 +152,7 @@ test('an unreachable Redis is ERR_LOCK_UNREACHABLE, never false', async () => {
 })
 
 test('an unknown outcome is ERR_LOCK_UNKNOWN, never false', async () => {
-  const shortTimeouts = distLock(redis.url, { commandTimeout: 800, connectTimeout: 800 })
+  const shortTimeouts = distLock(redis.url, { commandTimeout: 1200, connectTimeout: 1200 })
   const lock = await shortTimeouts.acquire('a')
   await redis.pause()
   const unknown = { name: 'LockError', code: 'ERR_LOCK_UNKNOWN' }

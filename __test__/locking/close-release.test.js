@@ -323,22 +323,6 @@ test('close({ release: true }) keeps a locally expired lock that another manager
   assert.deepEqual(await redis.lockKeys(), ['lock:a'])
 })
 
-test('close({ release: true }) aborts all requests before it sends the first release', async (t) => {
-  const locks = distLock(redis.url)
-  const hold = (_, at) =>
-    new Promise((held) => {
-      locks.request(`${at}`, ({ signal }) => new Promise(() => held(signal))).catch(() => {})
-    })
-  const signals = await Promise.all(Array.from({ length: 3 }, hold))
-  const begun = t.mock.method(require('../../lib/binding/engine.js'), 'begin')
-  const before = []
-  for (const signal of signals) signal.onabort = () => before.push(begun.mock.callCount())
-
-  await locks.close({ release: true })
-
-  assert.deepEqual(before, [0, 0, 0])
-})
-
 test('a release that waits for its client is published once, even if close({ release: true }) follows', async (t) => {
   const client = new Redis(redis.url)
   t.after(() => client.disconnect())

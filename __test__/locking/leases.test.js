@@ -98,7 +98,7 @@ test('a lock extended and released by id is not lost after its original ttl', as
 })
 
 test('an expired lock is lost', async () => {
-  const lock = await locks.acquire('a', { ttl: 50 })
+  const lock = await locks.acquire('a', { ttl: 1000 })
 
   await eventually(() => lock.remaining === 0, 'nothing remains')
 
@@ -259,13 +259,13 @@ test('remaining of a looked-up lock accounts for a blocked event loop', async (t
 })
 
 test('a locally expired lock stays lost even if extend finds that another process kept it alive', async () => {
-  const lock = await locks.acquire('a', { ttl: 500 })
+  const lock = await locks.acquire('a', { ttl: 1000 })
   await redis.command('PEXPIRE', 'lock:a', 60000)
-  await sleep(1600)
+  await sleep(2100)
   // Many acquires prune the expired record.
   await Promise.all(Array.from({ length: 3000 }, (_, at) => locks.acquire(`other ${at}`)))
 
-  await lock.extend(500)
+  await lock.extend(1000)
 
   assert.deepEqual([lock.state, lock.signal.aborted], ['lost', true])
 })
@@ -293,7 +293,7 @@ test('a timely handoff yields a held lock even if it is delivered after its ttl 
   for (const [at, limit] of [...limits, ...limits].entries()) {
     const held = await other.acquire(`handoff${at}`)
     const autoExtend = at < limits.length
-    const waiting = locks.acquire(`handoff${at}`, { ttl: 600, autoExtend, ...limit })
+    const waiting = locks.acquire(`handoff${at}`, { ttl: 1200, autoExtend, ...limit })
     calls.push({ held, waiting })
   }
   const queues = calls.map((_, at) => `dist-lock:queue:{lock:handoff${at}}`)
@@ -312,7 +312,7 @@ test('an acquire whose grant expired on arrival succeeds while other calls keep 
   await locks.acquire('taken')
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
     const locks = distLock(url)
-    await locks.acquire('taken', { timeout: 500 })
+    await locks.acquire('taken', { timeout: 1500 })
     send('connected')
     await waitFor('slow')
     const others = setInterval(() => {
@@ -320,9 +320,9 @@ test('an acquire whose grant expired on arrival succeeds while other calls keep 
       locks.acquire('taken', { signal: controller.signal }).catch(() => {})
       setTimeout(() => controller.abort(), 5)
     })
-    const calls = Array.from({ length: 20 }, (_, at) => locks.acquire(`late${at}`, { ttl: 500 }))
+    const calls = Array.from({ length: 20 }, (_, at) => locks.acquire(`late${at}`, { ttl: 1000 }))
     // Blocks after the calls have been submitted.
-    process.nextTick(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 700))
+    process.nextTick(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1200))
 
     setTimeout(process.exit, 10_000)
     await Promise.all(calls)

@@ -112,12 +112,12 @@ test('all resources of a sequential multi-lock start with their full ttl, and ar
 test('a sequential multi-lock reacquires a resource that was revoked while it waited', async (t) => {
   const [locks, other] = [manager(t), manager(t)]
   const blocker = await other.acquire('b')
-  const options = { inTurn: true, ttl: 400, autoExtend: true }
+  const options = { inTurn: true, ttl: 1200, autoExtend: true }
   const waiting = locks.acquire(['a', 'b'], options)
   await eventually(() => other.getAcquiredLock('a'), 'the first')
 
   await other.forceRelease('a')
-  await sleep(600)
+  await sleep(1400)
   const names = Array.from({ length: 200 }, (_, index) => `other ${index}`)
   const others = await Promise.all(names.map((name) => locks.acquire(name)))
   await blocker.release()

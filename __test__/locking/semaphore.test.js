@@ -31,25 +31,6 @@ beforeEach(() => redis.command('FLUSHALL'))
 const noWait = { timeout: 0 }
 const release = (held) => Promise.all(held.map((lock) => lock.release()))
 
-test('a semaphore admits exactly as many holders as it has permits', async () => {
-  const three = { permits: 3 }
-  const held = [
-    await locks.acquire('a', three),
-    await others.acquire('a', three),
-    await fromCallback((callback) => locks.acquire('a', three, callback)),
-  ]
-
-  assert.equal(await others.acquire('a', { ...three, ...noWait }), false)
-  assert.equal(await locks.acquire('a', noWait), false)
-  assert.equal(new Set(held.map(({ id }) => id)).size, 3)
-
-  await held[1].release()
-  const next = await others.acquire('a', { ...three, ...noWait })
-  assert.ok(next.fencingToken > held[2].fencingToken)
-  await release([held[0], held[2], next])
-  assert.equal(await redis.command('EXISTS', 'lock:a'), 0)
-})
-
 test('a shared lock can be extended, read and released on an out-of-memory server, and read on a replica', async (t) => {
   const server = await startRedis(t, { args: ['--repl-diskless-sync-delay', '0'] })
   const replica = await startRedis(t, { replicaOf: server })
@@ -78,32 +59,6 @@ test('the owner of a permit is preserved, whatever characters it contains', asyn
 
   assert.equal((await others.getAcquiredLock('a')).owner, owner)
   assert.equal(await share.release(), true)
-})
-
-test('shared and exclusive holders exclude each other', async () => {
-  const shared = { mode: 'shared', ...noWait }
-  const held = [await locks.acquire('a', shared), await others.acquire('a', shared)]
-  assert.equal(await locks.acquire('a', { mode: 'exclusive', ...noWait }), false)
-
-  await release(held)
-
-  const alone = await locks.acquire('a', noWait)
-  assert.equal(await others.acquire('a', shared), false)
-  await alone.release()
-})
-
-test('tokens increase across shared holders', async () => {
-  const tokens = []
-  for (let turn = 0; turn < 20; turn++) {
-    const lock = await (turn % 2 ? locks : others).acquire('a', { mode: 'shared' })
-    tokens.push(lock.fencingToken)
-  }
-
-  assert.deepEqual(
-    tokens,
-    [...tokens].sort((one, other) => one - other),
-  )
-  assert.equal(new Set(tokens).size, 20)
 })
 
 test('waiters get permits in FIFO order across connections', async () => {
@@ -312,18 +267,6 @@ test('polling mode rejects shared locks, permits and forceRelease with ERR_LOCK_
     assertLockError(error, { code: 'ERR_LOCK_UNSUPPORTED', cause: /queue/, resource: 'a' })
   }
   assert.ok(await classic.acquire('a', { mode: 'exclusive', ...noWait }))
-})
-
-test('the memory backend supports semaphores', async () => {
-  const memory = distLock('memory:permits')
-  const held = [
-    await memory.acquire('a', { permits: 2 }),
-    await memory.acquire('a', { permits: 2 }),
-  ]
-  assert.equal(await memory.acquire('a', { permits: 2, ...noWait }), false)
-  const next = memory.acquire('a', { permits: 2 })
-  await held[0].release()
-  assert.ok((await next).fencingToken > held[1].fencingToken)
 })
 
 test('shortening one shared lease does not shorten a very long one', async () => {

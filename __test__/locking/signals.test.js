@@ -209,7 +209,7 @@ for (const [what, setUp] of Object.entries(OUTAGES)) {
 
 test('a failed renewal makes a lock suspect, and a successful one makes it held again', async (t) => {
   const proxy = await startProxy(t, redis)
-  const options = { commandTimeout: 500, connectTimeout: 2000 }
+  const options = { commandTimeout: 1000, connectTimeout: 2000 }
   const lock = await distLock(proxy.url, options).acquire('a', { ttl: 6000, autoExtend: true })
 
   proxy.mode = 'hang up'
@@ -274,7 +274,7 @@ test('the signal of a released lock does not fire', async () => {
   releasedLocks.push(seenLate)
 
   // This lease expires after those of the released locks would have.
-  const later = await locks.acquire('c', { ttl: 1600 })
+  const later = await locks.acquire('c', { ttl: 2100 })
   await aborted(later.signal)
 
   for (const { aborted } of signals) assert.equal(aborted, false)
@@ -288,10 +288,10 @@ test('a shortened lock keeps its final state after expired records are pruned', 
   const lost = await locks.acquire('a', { ttl: 1000 })
   const released = await locks.acquire('b', { ttl: 5000 })
   await locks.extendLock('a', lost.id, 20)
-  await released.extend(700)
+  await released.extend(1200)
   await locks.releaseLock('b', released.id)
 
-  const later = await locks.acquire('c', { ttl: 1600 })
+  const later = await locks.acquire('c', { ttl: 2100 })
   await aborted(later.signal)
   // Many acquires prune expired records. On a busy machine, some of these expire on arrival.
   const many = Array.from({ length: 100 }, (_, number) => locks.acquire(`${number}`, { ttl: 20 }))

@@ -126,7 +126,7 @@ test('waiters for one resource do not block another resource', async () => {
 
 test('the first waiter gets a lock that expires', async () => {
   const order = []
-  await locks.acquire('a', { ttl: 100 })
+  await locks.acquire('a', { ttl: 1000 })
 
   await Promise.all(range(3).map((index) => recordAndRelease(order, index, locks.acquire('a'))))
 

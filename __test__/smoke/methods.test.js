@@ -8,6 +8,7 @@ const { describe, test } = require('node:test')
 const { clientKinds } = require('../support/clients.js')
 const { aborted } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
+const { fromCallback } = require('../support/outcome.js')
 const { sharedRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
@@ -44,6 +45,20 @@ for (const name of ['redis-3.1', 'redis-5', 'ioredis-5']) {
       assert.equal(await locks.extendLock('a', id, 600_000), true)
       assert.ok((await redis.command('PTTL', 'lock:a')) > 60_000)
       assert.equal(await locks.releaseLock('a', id), true)
+      assert.equal(await holderId(), null)
+    })
+
+    test("version 2's methods report to callbacks", async (t) => {
+      const locks = await open(t)
+      const call = (method, ...args) => fromCallback((callback) => method(...args, callback))
+      const lock = await call(locks.acquire, 'a', 'me')
+      assert.equal((await call(locks.getAcquiredLock, 'a')).id, lock.id)
+      assert.equal(await call(lock.extend, 600_000), true)
+      assert.ok((await redis.command('PTTL', 'lock:a')) > 60_000)
+      assert.equal(await call(locks.extendLock, 'a', lock.id, 60_000), true)
+      assert.ok((await redis.command('PTTL', 'lock:a')) <= 60_000)
+      await call(lock.release)
+      await call(locks.releaseLock, 'a', (await call(locks.acquire, 'a')).id)
       assert.equal(await holderId(), null)
     })
 

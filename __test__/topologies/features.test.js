@@ -3,77 +3,16 @@
 // minHold, lead, maxStall, lists, reentrancy, defaults and drain on each kind of backend.
 
 const assert = require('node:assert/strict')
-const { after, before, describe, test } = require('node:test')
-const { startCluster } = require('../support/cluster.js')
+const { describe, test } = require('node:test')
+const { BACKENDS, KINDS, open, startBackends } = require('../support/backends.js')
 const { aborted, assertPending, block, never } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { TIMING_SLACK, failure } = require('../support/outcome.js')
-const { startRedis } = require('../support/redis.js')
-const { startSentinels } = require('../support/sentinels.js')
 const { hold, isFree } = require('../support/web-locks.js')
 
-async function withUser(t, rules) {
-  const { host, port } = await startRedis(t, { users: { app: `on >secret ${rules}` } })
-  return { host, port, username: 'app', password: 'secret' }
-}
-
-/** `start` resolves with a source. Without the queue scripts, only exclusive locks work. */
-const BACKENDS = [
-  { name: 'memory:', start: () => 'memory:features' },
-  { name: 'one server', start: async (t) => (await startRedis(t)).url },
-  {
-    name: 'Sentinel',
-    start: async (t) => (await startSentinels(t, { sentinels: 1, replicas: 0 })).url,
-  },
-  { name: 'Cluster', start: async (t) => (await startCluster(t)).source },
-  {
-    name: 'polling mode without Pub/Sub',
-    isPolling: true,
-    start: (t) => withUser(t, '~* &* +@all -subscribe'),
-  },
-  {
-    name: 'polling mode without the queue scripts',
-    isPolling: true,
-    isExclusiveOnly: true,
-    start: (t) => withUser(t, '~lock:* &* +@all'),
-  },
-  {
-    name: 'a quorum',
-    isPolling: true,
-    isExclusiveOnly: true,
-    start: (t) => Promise.all([1, 2, 3].map(async () => (await startRedis(t)).url)),
-  },
-]
-
-const cleanups = []
-before(async () => {
-  const t = { after: (cleanup) => cleanups.push(cleanup) }
-  await Promise.all(BACKENDS.map(async (backend) => (backend.source = await backend.start(t))))
-})
-after(() => Promise.all(cleanups.map((cleanup) => cleanup())))
-
-let count = 0
-
-/** Two managers with separate connections. Their keys are unique, and in one hash slot. */
-function open(t, { source }, options) {
-  const common = { keyPrefix: `lock:{${++count}}:`, nodeTimeout: 5000 }
-  return {
-    locks: managerFor(t, source, { ...common, ...options }),
-    other: managerFor(t, source, { ...common, connectTimeout: 9999 }),
-  }
-}
+startBackends()
 
 const MIN_HOLD = 1000
-
-/** The kinds of lock: title, names, options, and whether they need the queue scripts. */
-const KINDS = [
-  ['an exclusive lock', 'a', {}, false],
-  ['a list in turn', ['a', 'b'], { inTurn: true }, false],
-  ['an atomic list', ['a', 'b'], {}, true],
-  ['a shared lock', 'a', { mode: 'shared' }, true],
-  ['a permit', 'a', { permits: 1 }, true],
-  ['a shared list in turn', ['a', 'b'], { mode: 'shared', inTurn: true }, true],
-]
 
 for (const backend of BACKENDS) {
   describe(`on ${backend.name}`, { concurrency: true }, () => {
@@ -82,7 +21,10 @@ for (const backend of BACKENDS) {
       assert.equal(mode, backend.isPolling ? 'classic' : 'queue')
     })
 
-    for (const [kind, names, options, needsScripts] of KINDS) {
+    // A second permit would be available throughout.
+    for (const { kind, names, options, needsScripts } of KINDS.filter(
+      ({ capacity }) => capacity !== 2,
+    )) {
       if (needsScripts && backend.isExclusiveOnly) {
         test(`a request for ${kind} fails at once and says why`, async (t) => {
           const { locks, other } = open(t, backend)

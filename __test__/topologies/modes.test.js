@@ -3,9 +3,7 @@
 // If the queue is unavailable, a manager polls as version 2 did, and info() reports that.
 //
 // Known limits that do not affect safety:
-// - If only SUBSCRIBE is refused, callers that could share a lock get it one after another, and one whose
-//   deadline passes before its turn fails with an error.
-// - On a Cluster node in that state, a `retryDelay` above 50 ms costs a waiter most of its turns.
+// - If a Cluster node refuses only SUBSCRIBE, a `retryDelay` above 50 ms costs a waiter most of its turns.
 // - A Cluster user with only version 2's permissions causes one refused command per second for a TTL after
 //   each call.
 

@@ -1,10 +1,8 @@
 'use strict'
 
-// Where scripts may not publish, a process's first waiter joins the queue after polling for a second.
+// Without Pub/Sub, a process's first waiter joins the queue after polling for a second.
 //
 // Known limits that do not affect safety:
-// - A releaser that may publish skips a queued poller. So if only SUBSCRIBE is refused, a backlog can still
-//   starve other processes.
 // - If only some Cluster nodes refuse Pub/Sub, waiters on those nodes may poll without queueing.
 // - Calls that wait less than a second get no turn while queued pollers keep the lock busy. Neither do
 //   pollers of earlier releases on a semaphore that is continuously held.

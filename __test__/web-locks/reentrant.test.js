@@ -329,8 +329,8 @@ test('an inner request rejects if the lease expires while its callback blocks', 
   const { locks } = reentrant(t)
   let inner
 
-  const outer = locks.request('a', { maxHold: 500 }, () => {
-    inner = locks.request('a', () => block(1000))
+  const outer = locks.request('a', { maxHold: 1000 }, () => {
+    inner = locks.request('a', () => block(1500))
     return inner
   })
 

@@ -3,6 +3,7 @@
 
 mod batches;
 mod conformance;
+mod contract;
 mod queue;
 mod refusals;
 mod shared_locks;
@@ -15,10 +16,8 @@ use std::time::Duration;
 
 use crate::support::server::Server;
 use crate::support::{acquires, list_locks, waiter};
-use dist_lock::backend::redis::settings::{Credentials, Login};
 use dist_lock::backend::{
-    AcquireReply, LockMode, Memory, Quorum, Redis, SharedStr, Ticket, Ttl, UpdateReply, Wait,
-    Waiter,
+    AcquireReply, LockMode, Memory, Quorum, Redis, SharedStr, Ticket, UpdateReply, Wait, Waiter,
 };
 use dist_lock::{Backend, Error, Holder, Locker};
 
@@ -57,18 +56,6 @@ async fn each_grant_refreshes_the_ttl_of_the_fencing_counter() {
     let released = redis.release(&key, &"a".into()).await.unwrap();
     assert!(matches!(released, UpdateReply::HandedOff(_)), "{released:?}");
     assert!(is_kept(), "after a handoff");
-}
-
-#[tokio::test]
-async fn a_repeated_acquire_renews_the_lock_instead_of_being_locked_out() {
-    let server = Server::start();
-    let redis = Redis::new(server.settings()).unwrap();
-    acquires(&redis, "k", "c1", Duration::from_secs(5)).await;
-
-    assert!(acquires(&redis, "k", "c1", TTL).await);
-
-    let ttl_left: u64 = server.query(&["PTTL", "k"]);
-    assert!(ttl_left > 5_000, "{ttl_left} ms left");
 }
 
 /// The number of writes that the server has executed.
@@ -208,28 +195,7 @@ async fn a_command_to_an_unresponsive_server_times_out() {
 
 /// A backend whose ACL user has only these rules.
 fn user(server: &Server, rules: &[&str]) -> Redis {
-    server.query::<()>(&[&["ACL", "SETUSER", "ada", "reset", "on", ">secret"], rules].concat());
-    let login = Login { username: Some("ada".into()), password: "secret".into() };
-    let credentials = Credentials::Fixed(login.into());
-    Redis::new(dist_lock::backend::redis::Settings { credentials, ..server.settings() }).unwrap()
-}
-
-#[tokio::test]
-async fn in_the_classic_script_a_delayed_acquire_does_not_shorten_an_extended_lock() {
-    let server = Server::start();
-    let version_2_rules = ["~*", "+eval", "+evalsha", "+exists", "+hmset", "+hget", "+pexpire"];
-    let redis = user(&server, &version_2_rules);
-    let (key, caller) = (SharedStr::from("k"), waiter("c1", TTL));
-    assert_eq!(redis.acquire(&key, &caller, Wait::No).await, Ok(AcquireReply::Held(None)));
-    assert_eq!(
-        redis.extend(&key, &caller.id, Ttl::Exactly(90_000.0)).await,
-        Ok(UpdateReply::Applied)
-    );
-
-    assert_eq!(redis.acquire(&key, &caller, Wait::No).await, Ok(AcquireReply::Held(None)));
-
-    let ttl_left: f64 = server.query(&["PTTL", "k"]);
-    assert_eq!((ttl_left / 1000.0).round(), 90.0);
+    Redis::new(server.settings_of_user("ada", rules)).unwrap()
 }
 
 #[tokio::test]

@@ -11,12 +11,21 @@ use redis::FromRedisValue;
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// The servers to try: the one that `REDIS_SERVER` names, or else those on the `PATH`.
+/// Where `scripts/setup.js` puts a server if the machine has none.
+const INSTALLED: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/target/programs/redis-server/bin/redis-server");
+
+/// The servers to try: the one that `REDIS_SERVER` names, or else those on the `PATH` and ours.
 fn programs() -> Vec<OsString> {
     match std::env::var_os("REDIS_SERVER").filter(|named| !named.is_empty()) {
         Some(named) => vec![named],
-        None => vec!["redis-server".into(), "valkey-server".into()],
+        None => vec!["redis-server".into(), "valkey-server".into(), INSTALLED.into()],
     }
+}
+
+fn free_port() -> u16 {
+    let address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+    address.expect("no free port").port()
 }
 
 /// A running server.
@@ -29,20 +38,33 @@ pub struct Server {
 impl Server {
     /// Starts a server, and returns once it replies to `PING`.
     pub fn start() -> Self {
+        Self::start_with(Vec::new)
+    }
+
+    /// Starts a Cluster node that has no slots and knows no other node.
+    pub fn start_cluster_node() -> Self {
+        let bus_port = || free_port().to_string();
+        Self::start_with(|| {
+            vec!["--cluster-enabled".into(), "yes".into(), "--cluster-port".into(), bus_port()]
+        })
+    }
+
+    fn start_with(arguments: impl Fn() -> Vec<String>) -> Self {
         // Another process may take the free port before the server binds it, so retry with a new
         // one.
         (0..5)
-            .find_map(|_| Self::try_start())
+            .find_map(|_| Self::try_start(&arguments()))
             .unwrap_or_else(|| panic!("none of {:?} started", programs()))
     }
 
-    fn try_start() -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?.port();
+    fn try_start(arguments: &[String]) -> Option<Self> {
+        let port = free_port();
         let directory = tempfile::tempdir().ok()?;
         let process = programs().into_iter().find_map(|program| {
             Command::new(program)
                 .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
                 .args(["--save", "", "--appendonly", "no"])
+                .args(arguments)
                 .current_dir(&directory)
                 .stdout(Stdio::null())
                 .spawn()
@@ -91,17 +113,13 @@ impl Server {
 
     /// The settings for a user that may use every command and key, but no channel.
     pub fn settings_without_pubsub(&self) -> Settings {
-        self.query::<()>(&[
-            "ACL",
-            "SETUSER",
-            "poller",
-            "on",
-            ">pw",
-            "~*",
-            "resetchannels",
-            "+@all",
-        ]);
-        let login = Login { username: Some("poller".into()), password: "pw".into() };
+        self.settings_of_user("poller", &["~*", "resetchannels", "+@all"])
+    }
+
+    /// The settings for a user that has only these ACL rules.
+    pub fn settings_of_user(&self, name: &str, rules: &[&str]) -> Settings {
+        self.query::<()>(&[&["ACL", "SETUSER", name, "reset", "on", ">pw"], rules].concat());
+        let login = Login { username: Some(name.into()), password: "pw".into() };
         Settings { credentials: Credentials::Fixed(login.into()), ..self.settings() }
     }
 

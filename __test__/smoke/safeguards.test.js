@@ -1,0 +1,91 @@
+'use strict'
+
+// One short test for each safeguard whose other tests are in the slow suite.
+
+const assert = require('node:assert/strict')
+const { describe, test } = require('node:test')
+const Redis = require('ioredis-5')
+const distLock = require('../..')
+const { certificates } = require('../support/certificates.js')
+const { cli } = require('../support/cli.js')
+const { managerFor } = require('../support/manager.js')
+const { queued } = require('../support/queue.js')
+const { sharedRedis, startRedis } = require('../support/redis.js')
+
+const redis = sharedRedis()
+
+/** Survives SIGTERM, and ends after 30 seconds. */
+const STUBBORN =
+  'trap "echo got TERM" TERM; echo runs; n=0; while [ $((n += 1)) -lt 300 ]; do sleep 0.1; done'
+
+async function run(t, name, ...options) {
+  const args = ['run', '--json', '--url', redis.url, ...options, name, '--', 'sh', '-c', STUBBORN]
+  const running = cli(t, args)
+  await Promise.all([running.waitForOutput('runs'), running.waitForOutput('"started"')])
+  return { running }
+}
+
+describe('dist-lock run', { concurrency: true }, () => {
+  test('stops its command and exits with 79 if the lock is lost', async (t) => {
+    const { running } = await run(t, 'lost', '--kill-after', '1s')
+
+    await managerFor(t, redis.url).forceRelease('lost')
+
+    const { code, stdout } = await running
+    assert.deepEqual([code, stdout], [79, 'runs\ngot TERM\n'])
+  })
+
+  test('has its command killed before the lock expires, if it is killed itself', async (t) => {
+    const { running } = await run(t, 'killed', '--ttl', '6s', '--kill-after', '1h')
+
+    running.child.kill('SIGKILL')
+
+    // The output closes when the command has exited.
+    await running
+    assert.equal(await redis.command('EXISTS', 'lock:killed'), 1)
+  })
+})
+
+test('a trusted certificate for another host name is rejected', async (t) => {
+  const { host, tlsPort } = await startRedis(t, { tls: true })
+  const tls = { ca: certificates().ca.cert, servername: 'elsewhere.test' }
+
+  await assert.rejects(managerFor(t, { host, port: tlsPort, tls }).acquire('a'), {
+    code: 'ERR_LOCK_UNREACHABLE',
+    message: /certificate.*elsewhere\.test/,
+  })
+})
+
+test("a client's password for another server is not sent to the former one", async (t) => {
+  const server = await startRedis(t, { users: { app: 'on >token-1 ~* &* +@all' } })
+  const { host, port } = server
+  const client = new Redis({ host, port, username: 'app', password: 'token-1', lazyConnect: true })
+  await managerFor(t, server.url).acquire('a')
+  const refused = assert.rejects(managerFor(t, client).acquire('a', { timeout: 10_000 }), {
+    redisCode: 'WRONGPASS',
+  })
+  await queued(server, 1)
+
+  // The former server would accept the new password.
+  Object.assign(client.options, { host: 'localhost', password: 'token-2' })
+  await server.command('ACL', 'SETUSER', 'app', 'resetpass', '>token-2')
+  await server.command('CLIENT', 'KILL', 'USER', 'app')
+
+  await refused
+})
+
+test('close({ release: true }) aborts all requests before it sends the first release', async (t) => {
+  const locks = distLock(redis.url)
+  const hold = (_, at) =>
+    new Promise((held) => {
+      locks.request(`${at}`, ({ signal }) => new Promise(() => held(signal))).catch(() => {})
+    })
+  const signals = await Promise.all(Array.from({ length: 3 }, hold))
+  const begun = t.mock.method(require('../../lib/binding/engine.js'), 'begin')
+  const before = []
+  for (const signal of signals) signal.onabort = () => before.push(begun.mock.callCount())
+
+  await locks.close({ release: true })
+
+  assert.deepEqual(before, [0, 0, 0])
+})
