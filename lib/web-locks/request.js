@@ -1,6 +1,8 @@
 // @ts-check
 'use strict'
 
+const { warn } = require('../diagnostics/warnings.js')
+const { describeLock } = require('../errors.js')
 const { argumentFor } = require('./lock.js')
 const { assertFunction, nameOf, parseRequest } = require('./options.js')
 const { withReentrancy } = require('./reentrancy.js')
@@ -22,12 +24,35 @@ function request(manager, args) {
     const callback = args.length > 2 ? args[2] : args[1]
     assertFunction(callback)
     const parsed = parseRequest(manager, name, args.length > 2 ? args[1] : undefined)
+    if (parsed.ifAvailable) warnIfLockIsIgnored(parsed, callback)
     return execute(manager, parsed, (monitors, terms) =>
       callback(monitors && argumentFor(parsed, monitors, terms)),
     )
   } catch (error) {
     return rejected(error)
   }
+}
+
+/** `length` is also 0 with a rest or default parameter, so the source has to show an empty list. */
+const NO_PARAMETERS = /^[^(]*\(\s*\)/
+let hasWarned = false
+
+/**
+ * Warns about an `ifAvailable` callback that would run without the lock. An adoption may use one just
+ * to release the lock.
+ *
+ * @param {import('./options.js').Request} request
+ * @param {Function} callback
+ */
+function warnIfLockIsIgnored({ name, options }, callback) {
+  if (hasWarned || callback.length > 0 || options.adopt !== undefined) return
+  if (!NO_PARAMETERS.test(Function.prototype.toString.call(callback))) return
+  hasWarned = true
+  warn(
+    'DIST_LOCK_IGNORED_LOCK',
+    `the ifAvailable callback for ${describeLock(name)} takes no parameter, so it also runs when the lock is busy`,
+    'It then receives null instead of a lock. Check that: async (lock) => { if (lock) await job() }',
+  )
 }
 
 /**
