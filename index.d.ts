@@ -91,7 +91,7 @@ declare namespace distLock {
     ): void
 
     /**
-     * Given a list of distinct names, acquires all of the locks or none, and resolves with
+     * Given a non-empty list of distinct names, acquires all of the locks or none, and resolves with
      * {@link Locks} or `false`. In a Cluster, the names must share a `{hash tag}` unless you set
      * `inTurn`.
      */

@@ -10,7 +10,7 @@ type Names = readonly string[] | ReadonlySet<string> | IterableIterator<string>
 // The last one is a fallback that leaves the blame for a mismatch to the options; see `DistLock`.
 export interface WebLocks {
   /**
-   * Given an array, a `Set` or an iterator of names, acquires them as `acquire` does and passes a
+   * Given a non-empty array, `Set` or iterator of distinct names, acquires them as `acquire` does and passes a
    * {@link MultiWebLock}. If one lock is lost, the request rejects, and the others stay held until
    * the callback settles. `steal` and `adopt` are not supported.
    */
@@ -26,6 +26,17 @@ export interface WebLocks {
     callback: (locks: MultiWebLock | null) => T,
   ): Promise<Awaited<T>>
 
+  /** @hidden */
+  request<T>(
+    oneOrSeveral: string | Names,
+    callback: (lock: WebLock | MultiWebLock) => T,
+  ): Promise<Awaited<T>>
+  /** @hidden */
+  request<T>(
+    oneOrSeveral: string | Names,
+    options: Given<MultiRequestOptions & { ifAvailable?: false }>,
+    callback: (lock: WebLock | MultiWebLock) => T,
+  ): Promise<Awaited<T>>
   /** @hidden */
   request<T>(
     oneOrSeveral: string | Names,
@@ -100,7 +111,7 @@ export interface RequestOptions {
   permits?: number
 
   /**
-   * The callback receives `null` at once if the lock is busy. An outage still rejects, after
+   * The callback receives `null` at once if the lock is busy, so it must check its parameter. An outage still rejects, after
    * `timeout` or `connectTimeout`. Cannot be combined with `signal`.
    * @default false
    */

@@ -284,6 +284,13 @@ locks.acquire(['a', 'b'], { timeout: 0 }, (error, both) => {
 await locks.request('a' as any, (lock) => expectType<distLock.WebLock>()(lock, true))
 await locks.request('a' as any, {}, (lock) => expectType<distLock.WebLock>()(lock, true))
 await locks.request('a', {} as any, (lock) => expectType<distLock.WebLock>()(lock, true))
+declare const oneOrMore: string | string[]
+type Either = distLock.WebLock | distLock.MultiWebLock
+await locks.request(oneOrMore, (lock) => expectType<Either>()(lock, true))
+await locks.request(oneOrMore, { timeout: 5000 }, (lock) => expectType<Either>()(lock, true))
+await locks.request(oneOrMore, { ifAvailable: true }, (lock) =>
+  expectType<Either | null>()(lock, true),
+)
 declare const acquireArguments: Parameters<DistLock['acquire']>
 expectType<readonly string[]>()(acquireArguments[0], true)
 expectType<Callback<distLock.Locks | false>>()(acquireArguments[2], true)
