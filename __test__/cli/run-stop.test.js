@@ -8,7 +8,7 @@
 // - On a terminal, SIGINT and SIGQUIT are forwarded only to processes outside the foreground group, and a
 //   process that is just starting may miss a signal.
 // - A nested `run` doubles SIGTERM. A command that is killed may leave the terminal without echo.
-// - The command can receive SIGTERM twice under `timeout` or `kill %1`, but not with `--max-hold` or `kill $!`.
+// - The command can receive SIGTERM twice under `kill %1`, but not with `--max-hold` or `kill $!`.
 // - If all three standard streams are redirected, the command has no terminal for `sudo` or `ssh` to prompt on.
 
 const assert = require('node:assert/strict')
