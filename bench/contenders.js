@@ -9,13 +9,15 @@ const path = require('node:path')
  * @typedef {object} Contender
  * @property {string} column its column in the published tables
  * @property {string} [library] its npm package
- * @property {(url: string, checkout?: string) => Client | Promise<Client>} connect
+ * @property {(source: any, options: { checkout?: string, permits?: number }) => Client | Promise<Client>} connect
+ *   `source` is a URL, or for some contenders a list of URLs or the settings of a Cluster
  *
  * @typedef {object} Client has either `acquire` and `release`, or `using` and `isHeld`
  * @property {(name: string) => Promise<any>} [acquire] waits until it has the lock
  * @property {(lock: any) => Promise<unknown>} [release]
  * @property {(name: string, work: Function, ttl?: number) => Promise<unknown>} [using] holds and
  *   renews the lock while `work` runs
+ * @property {any} [redis] the ioredis client that the library was given
  * @property {(argument: any) => boolean} [isHeld] whether the library reports the lock as held,
  *   given the argument that `work` received
  */
@@ -29,7 +31,7 @@ const ROOT = path.join(__dirname, '..')
 const CONTENDERS = {
   acquire: {
     column: '`acquire`',
-    connect(url, checkout = ROOT) {
+    connect(url, { checkout = ROOT }) {
       const locks = require(checkout)(url)
       return { acquire: (name) => locks.acquire(name), release: (lock) => lock.release() }
     },
@@ -37,7 +39,7 @@ const CONTENDERS = {
 
   request: {
     column: '`request`',
-    connect(url, checkout = ROOT) {
+    connect(url, { checkout = ROOT }) {
       const locks = require(checkout)(url)
       return {
         using: (name, work, ttl) =>
@@ -49,11 +51,12 @@ const CONTENDERS = {
 
   'request-signal': {
     column: '`request`',
-    connect(url, checkout = ROOT) {
-      const locks = require(checkout)(url)
+    connect(source, { checkout = ROOT, permits }) {
+      const locks = require(checkout)(source)
+      const options = permits ? { timeout: 2000, permits } : { timeout: 2000 }
       return {
         using: (name, work) =>
-          locks.request(name, { timeout: 2000 }, (lock) => {
+          locks.request(name, options, (lock) => {
             lock.signal.throwIfAborted()
             return work(lock)
           }),
@@ -61,23 +64,22 @@ const CONTENDERS = {
     },
   },
 
+  'drop-in': {
+    column: '`acquire`',
+    connect: (source, { checkout = ROOT }) =>
+      withCallbacks(require(checkout), connectIoredis(source)),
+  },
+
   'version-2': {
     column: 'Version 2',
     library: 'dist-lock-2',
-    connect(url) {
-      const locks = require('dist-lock-2')(require('redis-3').createClient(url))
-      // Not util.promisify, which would be slow to call for each lock.
-      return {
-        acquire: (name) =>
-          new Promise((resolve, reject) => {
-            locks.acquire(name, (error, lock) => (error ? reject(error) : resolve(lock)))
-          }),
-        release: (lock) =>
-          new Promise((resolve, reject) => {
-            lock.release((error) => (error ? reject(error) : resolve()))
-          }),
-      }
-    },
+    connect: (url) => withCallbacks(require('dist-lock-2'), require('redis-3').createClient(url)),
+  },
+
+  'version-2-ioredis': {
+    column: 'Version 2',
+    library: 'dist-lock-2',
+    connect: (source) => withCallbacks(require('dist-lock-2'), connectIoredis(source)),
   },
 
   redlock: {
@@ -98,7 +100,8 @@ const CONTENDERS = {
     connect(url) {
       const redlock = connectRedlock(url)
       return {
-        using: (name, work, ttl = TTL) => redlock.using([name], ttl, { retryCount: -1 }, work),
+        using: (name, work, ttl = TTL) =>
+          redlock.using(Array.isArray(name) ? name : [name], ttl, { retryCount: -1 }, work),
         isHeld: (signal) => !signal.aborted,
       }
     },
@@ -126,14 +129,16 @@ const CONTENDERS = {
   'redis-semaphore-refresh': {
     column: 'redis-semaphore',
     library: 'redis-semaphore',
-    connect(url) {
-      const { Mutex } = require('redis-semaphore')
+    connect(url, { permits }) {
+      const { Mutex, Semaphore } = require('redis-semaphore')
       const client = connectIoredis(url)
       const onLockLost = () => {} // The default ends the process.
       return {
         async using(name, work, lockTimeout = TTL) {
           const options = { lockTimeout, acquireTimeout: Infinity, onLockLost }
-          const mutex = new Mutex(client, name, options)
+          const mutex = permits
+            ? new Semaphore(client, name, permits, options)
+            : new Mutex(client, name, options)
           await mutex.acquire()
           try {
             return await work(mutex)
@@ -197,22 +202,39 @@ const CONTENDERS = {
   bare: { column: 'Bare client', connect: (url) => require('./bare.js').connect(url) },
 }
 
-function connectIoredis(url) {
+/** Uses the API of version 2. */
+function withCallbacks(distLock, redis) {
+  const locks = distLock(redis)
+  // Not util.promisify, which would be slow to call for each lock.
+  return {
+    redis,
+    acquire: (name) =>
+      new Promise((resolve, reject) => {
+        locks.acquire(name, (error, lock) => (error ? reject(error) : resolve(lock)))
+      }),
+    release: (lock) =>
+      new Promise((resolve, reject) => {
+        lock.release((error) => (error ? reject(error) : resolve()))
+      }),
+  }
+}
+
+function connectIoredis(source) {
   const Redis = require('ioredis')
-  return new Redis(url)
+  return source.cluster ? new Redis.Cluster(source.cluster) : new Redis(source)
 }
 
 function connectNodeRedis(url) {
   return require('redis').createClient({ url }).connect()
 }
 
-function connectRedlock(url) {
+function connectRedlock(urls) {
   const { default: Redlock } = require('redlock')
   // The settings from its README.
-  return new Redlock([connectIoredis(url)], { retryDelay: 200, retryJitter: 200 })
+  return new Redlock([urls].flat().map(connectIoredis), { retryDelay: 200, retryJitter: 200 })
 }
 
 /** The contenders that use this package. */
-const OURS = ['acquire', 'request', 'request-signal']
+const OURS = ['acquire', 'request', 'request-signal', 'drop-in']
 
 module.exports = { CONTENDERS, OURS }

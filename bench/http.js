@@ -6,10 +6,11 @@
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
 const { promisify } = require('node:util')
+const { sum } = require('./statistics.js')
 
 /**
  * @typedef {object} Session
- * @property {{ command(...args: string[]): Promise<string> }} redis
+ * @property {{ command(...args: string[]): Promise<string> }[]} servers
  * @property {{ run(task: string): Promise<any> }[]} workers
  */
 
@@ -41,11 +42,12 @@ async function measureHttp(session, seconds = 1) {
  * @param {Session} session
  * @returns {Promise<Record<string, number>>}
  */
-async function readCounters({ redis, workers: [worker] }) {
+async function readCounters({ servers, workers: [worker] }) {
   const own = await worker.run('serverCounters')
-  const info = await redis.command('INFO', 'all')
+  const infos = await Promise.all(servers.map((server) => server.command('INFO', 'all')))
   /** @param {string} label */
-  const read = (label) => Number(new RegExp(`^${label}([\\d.]+)`, 'm').exec(info)?.[1] ?? 0)
+  const read = (label) =>
+    sum(infos.map((info) => Number(new RegExp(`^${label}([\\d.]+)`, 'm').exec(info)?.[1] ?? 0)))
   return {
     ...own,
     redisCpu: 1e6 * (read('used_cpu_sys:') + read('used_cpu_user:')),

@@ -23,7 +23,7 @@ const USAGE = `Usage: npm run bench -- [options]   builds an optimized addon fir
   --workload A,B     run only these workloads
   --contenders A,B   run only these contenders
   --rounds N         run N rounds of each workload
-  --checkout DIR     also run acquire and request from another checkout, which has its own addon
+  --checkout DIR     also run our contenders from another checkout, which has its own addon
   --save FILE        save a full run; "npm run bench:publish FILE FILE FILE" publishes the middle one
 
 Workloads and their contenders:
@@ -43,7 +43,7 @@ async function main() {
   checkAddon(path.join(__dirname, '..'))
   if (options.checkout) checkAddon(options.checkout)
   installPackages(__dirname)
-  if (plans.some(({ name }) => name === 'http')) installProgram(WRK)
+  if (plans.some(({ name }) => name.startsWith('http'))) installProgram(WRK)
   if (plans.some(({ contenders }) => contenders.some(({ id }) => id === 'bare'))) bare.build()
 
   const samples = {}

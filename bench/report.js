@@ -17,7 +17,6 @@ const { median, quantile, sum } = require('./statistics.js')
  * @property {Map<string, Record<string, number>[]>} samples by contender, one for each round
  */
 
-const BASELINE = 'version-2'
 /** The columns that the README omits. */
 const MINOR = ['Other', 'Bare client']
 const COLUMNS = ['Better', ...new Set(Object.values(CONTENDERS).map(({ column }) => column))]
@@ -64,12 +63,12 @@ function describeSetup(server) {
   )
 }
 
-/** Ranks a run: the geometric mean of how many times better than version 2 our headline figures are. */
+/** Ranks a run: the geometric mean of how many times better than their peers our headline figures are. */
 function score(results) {
   const headline = toRows(results).filter(({ figure }) => figure.isHeadline)
   const logarithms = headline.flatMap(({ figure, values }) =>
     OURS.filter((id) => values.has(id)).map((id) => {
-      const ratio = median(values.get(id)) / median(values.get(BASELINE))
+      const ratio = median(values.get(id)) / median(values.get(figure.peer))
       return Math.log(figure.better === 'more' ? ratio : 1 / ratio)
     }),
   )
@@ -79,25 +78,21 @@ function score(results) {
 /** Rewrites the generated parts of docs/benchmarks.md and README.md from the results of a full run. */
 async function publish(results, setup) {
   const rows = toRows(results)
-  const ratios = rows.filter(({ figure }) => figure.isRelative)
-  const absolute = rows.filter(({ figure }) => !figure.isRelative)
+  const ratios = rows.filter(({ figure }) => figure.peer)
+  const absolute = rows.filter(({ figure }) => !figure.peer)
   const headline = rows
     .filter(({ figure }) => figure.isHeadline)
-    .map(({ workload, figure, values }) =>
-      toRow(workload, { ...figure, isRelative: false }, values),
-    )
+    .map(({ workload, figure, values }) => toRow(workload, { ...figure, peer: undefined }, values))
   const except = (...names) => COLUMNS.filter((column) => !names.includes(column))
-  const summary = markdownTable(headline, except(...MINOR))
 
   const panels = rows.filter(({ figure }) => figure.isCharted).map(toPanel)
   fs.writeFileSync(path.join(__dirname, '../docs/images/benchmark.svg'), drawChart(panels))
   await replaceGenerated('docs/benchmarks.md', [
     setup,
-    summary,
     markdownTable(ratios, COLUMNS),
     markdownTable(absolute, except('Bare client')),
   ])
-  await replaceGenerated('README.md', [summary])
+  await replaceGenerated('README.md', [markdownTable(headline, except(...MINOR))])
 }
 
 function toRows(results) {
@@ -134,8 +129,8 @@ function valuesOf(samples, { key }) {
 }
 
 /** The contender that a figure is divided by, if it took part. */
-function referenceOf(values, { isRelative }) {
-  return isRelative && values.has(BASELINE) ? BASELINE : undefined
+function referenceOf(values, { peer }) {
+  return values.has(peer) ? peer : undefined
 }
 
 function formatValue(values, { better }) {

@@ -3,6 +3,7 @@
 const { fork } = require('node:child_process')
 const { once } = require('node:events')
 const path = require('node:path')
+const { startCluster } = require('../__test__/support/cluster.js')
 const { startRedis } = require('../__test__/support/redis.js')
 const { startDelayProxy } = require('./proxy.js')
 
@@ -14,11 +15,8 @@ class Worker {
   #child
   #exited
 
-  constructor(execArgv, env) {
-    this.#child = fork(path.join(__dirname, 'worker.js'), {
-      execArgv,
-      env: { ...process.env, ...env },
-    })
+  constructor(execArgv) {
+    this.#child = fork(path.join(__dirname, 'worker.js'), { execArgv })
     this.#exited = once(this.#child, 'exit')
   }
 
@@ -40,28 +38,39 @@ class Worker {
 }
 
 /**
- * Starts a Redis server and the worker processes for one contender. Contenders never share a server,
+ * Starts the Redis servers and the worker processes for one contender. Contenders never share a server,
  * because dist-lock behaves differently on one that version 2 has used.
  *
  * @param {import('./workloads.js').Workload} workload
  * @param {{ name: string, checkout?: string }} contender
  */
-async function startSession({ processes = 1, delay, nodeFlags = [], env }, { name, checkout }) {
-  const redis = await startRedis()
-  const proxy = delay ? await startDelayProxy(redis.url, delay) : undefined
-  const { url } = proxy ?? redis
-  const workers = Array.from({ length: processes }, () => new Worker(nodeFlags, env))
-  await Promise.all(workers.map((worker) => worker.run('connect', { name, url, checkout })))
+async function startSession(workload, { name, checkout }) {
+  const { processes = 1, topology, usage, delay, nodeFlags = [] } = workload
+  const { servers, source } = await startServers(topology)
+  const proxy = delay ? await startDelayProxy(source, delay) : undefined
+  const workers = Array.from({ length: processes }, () => new Worker(nodeFlags))
+  const options = { name, source: proxy?.url ?? source, checkout, usage }
+  await Promise.all(workers.map((worker) => worker.run('connect', options)))
 
   return {
-    redis,
+    servers,
     workers,
     async close() {
       await Promise.all(workers.map((worker) => worker.kill()))
       proxy?.close()
-      await redis.close()
+      await Promise.all(servers.map((server) => server.close()))
     },
   }
+}
+
+/** @param {import('./workloads.js').Workload['topology']} topology */
+async function startServers(topology) {
+  if (topology === 'cluster') {
+    const { nodes, source } = await startCluster()
+    return { servers: nodes, source }
+  }
+  const servers = await Promise.all(Array.from({ length: topology ? 3 : 1 }, () => startRedis()))
+  return { servers, source: topology ? servers.map(({ url }) => url) : servers[0].url }
 }
 
 module.exports = { startSession }

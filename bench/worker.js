@@ -10,8 +10,18 @@ const { now, spin, threadCpuTime } = require('./clock.js')
 const { CONTENDERS } = require('./contenders.js')
 const { jainIndex, median, sum } = require('./statistics.js')
 
+/**
+ * @typedef {object} Usage   how the HTTP server uses its locks. By default, it takes a mutex on a new name
+ * @property {boolean} [isList] two new names in one call
+ * @property {boolean} [isOneName] all requests use the same name
+ * @property {number} [permits]
+ * @property {boolean} [writes] the work is a GET and a SET through the lock's client, instead of a timer
+ */
+
 /** @type {import('./contenders.js').Client} */
 let client
+/** @type {Usage} */
+let usage
 
 /** The locks that this process holds until it ends. */
 const held = []
@@ -21,15 +31,22 @@ const pending = []
 
 let requests = 0
 
-/** Each request holds a lock on a new name across a timer. */
 const server = http.createServer(async (request, response) => {
-  await withLockAsync(`bench:${requests++}`, () => sleep(1))
+  const number = requests++
+  const name = `bench:${usage.isOneName ? 0 : number}`
+  const work = usage.writes ? () => increment(`value:${number % 1000}`) : () => sleep(1)
+  await withLockAsync(usage.isList ? [name, `${name}:b`] : name, work)
   response.end('done')
 })
 
+async function increment(key) {
+  await client.redis.set(key, Number(await client.redis.get(key)) + 1)
+}
+
 const TASKS = {
-  async connect({ name, url, checkout }) {
-    client = await CONTENDERS[name].connect(url, checkout)
+  async connect({ name, source, checkout, ...options }) {
+    usage = options.usage ?? {}
+    client = await CONTENDERS[name].connect(source, { checkout, permits: usage.permits })
   },
 
   /** Returns the URL of the HTTP server. */

@@ -18,15 +18,16 @@ const { jainIndex } = require('./statistics.js')
  * @property {(session: object) => Promise<unknown>} [warmUp] if present, a contender's processes are
  *   warmed up once and serve all rounds. Otherwise each round starts new ones.
  * @property {number} [processes] per contender
+ * @property {'redlock' | 'cluster'} [topology] of three servers, instead of one
+ * @property {import('./worker.js').Usage} [usage]
  * @property {number} [delay] per request
  * @property {string[]} [nodeFlags]
- * @property {Record<string, string>} [env]
  *
  * @typedef {object} Figure
  * @property {string} key in the result of `measure`
  * @property {string} unit
  * @property {'more' | 'less' | 'yes'} better
- * @property {boolean} [isRelative] the full results show it as a multiple of version 2's
+ * @property {string} [peer] the full results show it as a multiple of this contender's
  * @property {boolean} [isHeadline] the README repeats it
  * @property {boolean} [isCharted] the README's chart shows it
  */
@@ -38,11 +39,15 @@ const DURATION = 500
 const OTHERS = ['version-2', 'redlock', 'redis-semaphore']
 const RENEWING = ['redlock-using', 'redis-semaphore-refresh']
 
-const THROUGHPUT = { key: 'rate', unit: 'locks/s', better: 'more', isRelative: true }
-const LATENCY = { key: 'latency', unit: 'median latency in ms', better: 'less', isRelative: true }
-const GRANTS = { key: 'rate', unit: 'grants/s', better: 'more', isRelative: true }
-const COST = { better: 'less', isRelative: true }
+const THROUGHPUT = { key: 'rate', unit: 'locks/s', better: 'more', peer: 'version-2' }
+const LATENCY = { key: 'latency', unit: 'median latency in ms', better: 'less', peer: 'version-2' }
+const GRANTS = { key: 'rate', unit: 'grants/s', better: 'more', peer: 'version-2' }
+const COST = { better: 'less', peer: 'version-2' }
+const REQUESTS = { ...THROUGHPUT, unit: 'requests/s' }
+const REDIS_CPU = { ...COST, key: 'redisCpu', unit: 'µs of Redis CPU per request' }
 const FAIRNESS = { key: 'jain', unit: 'Jain index', better: 'more' }
+
+const HTTP = { rounds: 7, warmUp: (session) => measureHttp(session, 2), measure: measureHttp }
 
 /** @type {Record<string, Workload>} */
 const WORKLOADS = {
@@ -50,15 +55,48 @@ const WORKLOADS = {
     title: 'HTTP server',
     contenders: ['acquire', 'request-signal', 'version-2', ...RENEWING],
     figures: [
-      { ...THROUGHPUT, unit: 'requests/s', isHeadline: true, isCharted: true },
-      { ...COST, key: 'loopCpu', unit: 'µs of event loop CPU per request', isHeadline: true },
+      { ...REQUESTS, isHeadline: true, isCharted: true },
+      { ...COST, key: 'loopCpu', unit: 'µs of event loop CPU per request' },
       { ...COST, key: 'cpu', unit: 'µs of process CPU per request' },
-      { ...COST, key: 'redisCpu', unit: 'µs of Redis CPU per request', isHeadline: true },
+      { ...REDIS_CPU, isHeadline: true },
       { key: 'scripts', unit: 'scripts per lock', better: 'less' },
     ],
-    rounds: 7,
-    warmUp: (session) => measureHttp(session, 2),
-    measure: measureHttp,
+    ...HTTP,
+  },
+  'http-drop-in': {
+    title: 'HTTP server, version 2 program on ioredis',
+    ...versus('drop-in', 'version-2-ioredis', { isHeadline: true }),
+    usage: { writes: true },
+  },
+  'http-list': {
+    title: 'HTTP server, two names',
+    ...versus('request-signal', 'redlock-using'),
+    usage: { isList: true },
+  },
+  'http-permits-5': {
+    title: 'HTTP server, 5 permits of a new name',
+    ...versus('request-signal', 'redis-semaphore-refresh'),
+    usage: { permits: 5 },
+  },
+  'http-permits-1000': {
+    title: 'HTTP server, 1,000 permits of one name',
+    ...versus('request-signal', 'redis-semaphore-refresh'),
+    usage: { permits: 1000, isOneName: true },
+  },
+  'http-permits-20': {
+    title: 'HTTP server, 20 permits of one name, always full',
+    ...versus('request-signal', 'redis-semaphore-refresh'),
+    usage: { permits: 20, isOneName: true },
+  },
+  'http-redlock': {
+    title: 'HTTP server, Redlock on three servers',
+    ...versus('request-signal', 'redlock-using'),
+    topology: 'redlock',
+  },
+  'http-cluster': {
+    title: 'HTTP server, Cluster of three primaries',
+    ...versus('request-signal', 'version-2-ioredis'),
+    topology: 'cluster',
   },
   service: {
     title: 'Light load',
@@ -81,36 +119,17 @@ const WORKLOADS = {
     figures: [THROUGHPUT],
     ...uncontended(1000),
   },
-  'no-signal-1000': {
-    title: '1,000 in flight, with renewal, no `signal` or `timeout`',
-    contenders: ['request', 'version-2'],
-    figures: [THROUGHPUT],
-    ...uncontended(1000),
-  },
   'acquire-1000': {
     title: '1,000 in flight',
     contenders: ['acquire', ...OTHERS, 'ioredis-lock', 'bare'],
     figures: [THROUGHPUT],
     ...uncontended(1000),
   },
-  'acquire-100': {
-    title: '100 in flight',
-    contenders: ['acquire', ...OTHERS, 'redlock-universal', 'bare'],
-    figures: [THROUGHPUT],
-    ...uncontended(100),
-  },
   latency: {
     title: 'One at a time, back to back',
     contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
     figures: [LATENCY],
     ...uncontended(1),
-  },
-  'latency-sleeping': {
-    title: 'One at a time, back to back, without busy polling',
-    contenders: ['acquire', 'request', 'version-2'],
-    figures: [LATENCY],
-    ...uncontended(1),
-    env: { DIST_LOCK_BUSY_POLL: '0' },
   },
   'latency-delayed': {
     title: 'One at a time, 0.4 ms of delay per request',
@@ -146,7 +165,7 @@ const WORKLOADS = {
         key: 'longestWait',
         unit: 'longest wait in ms',
         better: 'less',
-        isRelative: true,
+        peer: 'version-2',
         isHeadline: true,
         isCharted: true,
       },
@@ -174,9 +193,28 @@ const WORKLOADS = {
     processes: 2,
     measure: measureBlockedEventLoop,
   },
-  'memory-10000': { contenders: ['acquire', 'request', ...OTHERS], ...memory(10_000) },
-  // Libraries that poll cannot serve this many waiters.
-  'memory-100000': { contenders: ['acquire', 'request'], ...memory(100_000) },
+  memory: {
+    title: 'Memory at 10,000',
+    contenders: ['acquire', 'request', ...OTHERS],
+    figures: [
+      { key: 'held', unit: 'bytes per held lock', better: 'less' },
+      { key: 'waiter', unit: 'bytes per waiter', better: 'less' },
+    ],
+    rounds: 1,
+    processes: 2,
+    // A young generation that grows by tens of megabytes would hide what the locks take.
+    nodeFlags: ['--expose-gc', '--max-semi-space-size=1'],
+    measure: (session) => measureMemory(session, 10_000),
+  },
+}
+
+/** The HTTP server with one of our contenders and with its peer. */
+function versus(ours, peer, requests) {
+  const figures = [
+    { ...REQUESTS, peer, ...requests },
+    { ...REDIS_CPU, peer },
+  ]
+  return { contenders: [ours, peer], figures, ...HTTP }
 }
 
 function uncontended(inFlight) {
@@ -220,7 +258,7 @@ async function measureProcesses({ workers }) {
   }
 }
 
-async function measureIdleWaiters({ redis, workers: [holder, waiter] }) {
+async function measureIdleWaiters({ servers: [redis], workers: [holder, waiter] }) {
   await holder.run('hold', { count: 1 })
   await waiter.run('wait', { count: 1000, locks: 1 })
   await sleep(1500) // Midway between two of dist-lock's heartbeats, so that the count is stable.
@@ -240,21 +278,6 @@ async function measureBlockedEventLoop({ workers: [holder, waiter] }) {
   const isReportedHeld = await holder.run('block', { duration: 3000 })
   const isKept = (await waiter.run('countHeld')) === 0
   return { isKept: Number(isKept), isReportedCorrectly: Number(isReportedHeld === isKept) }
-}
-
-function memory(count) {
-  return {
-    title: `Memory at ${count.toLocaleString('en')}`,
-    figures: [
-      { key: 'held', unit: 'bytes per held lock', better: 'less' },
-      { key: 'waiter', unit: 'bytes per waiter', better: 'less' },
-    ],
-    rounds: 1,
-    processes: 2,
-    // A young generation that grows by tens of megabytes would hide what the locks take.
-    nodeFlags: ['--expose-gc', '--max-semi-space-size=1'],
-    measure: (session) => measureMemory(session, count),
-  }
 }
 
 async function measureMemory({ workers }, count) {
