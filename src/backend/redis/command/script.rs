@@ -7,7 +7,8 @@
 //!
 //! **Frequent operations are cheap**, because a script blocks the server. `fast_path.lua` handles
 //! them at the top of the script, before the other closures are created. The closures for the queue
-//! are created only for a contended or shared lock, because they alone cost 85,000 instructions.
+//! are created only for a contended lock, and those for shares only for a shared one, because together
+//! they cost 85,000 instructions.
 //!
 //! Average costs in Redis 7.0.15. Instructions are counted by callgrind, from reading the command to
 //! writing the reply. Commands are those inside the script.
@@ -49,7 +50,7 @@ impl Script {
 }
 
 /// The full script: the fast path, shared helpers, the uncontended operations, the lazily created
-/// operations for contended and shared locks, and the batch loop. The order matters, because a Lua
+/// operations for shared and for contended locks, and the batch loop. The order matters, because a Lua
 /// function can only use the locals defined before it.
 static FULL: LazyLock<Script> = LazyLock::new(|| {
     Script::new(concat!(
@@ -61,8 +62,11 @@ static FULL: LazyLock<Script> = LazyLock::new(|| {
         include_str!("../lua/release.lua"),
         include_str!("../lua/extend.lua"),
         include_str!("../lua/read.lua"),
-        "create_queue_ops = function()\nlocal ops = {}\n",
+        include_str!("../lua/multi.lua"),
+        "create_share_ops = function()\n",
         include_str!("../lua/shares.lua"),
+        include_str!("../lua/share_operations.lua"),
+        "create_queue_ops = function()\nlocal ops = {}\n",
         include_str!("../lua/queue/queue.lua"),
         include_str!("../lua/queue/acquire.lua"),
         include_str!("../lua/queue/release.lua"),
@@ -70,9 +74,9 @@ static FULL: LazyLock<Script> = LazyLock::new(|| {
         include_str!("../lua/queue/cancel.lua"),
         include_str!("../lua/queue/heartbeat.lua"),
         include_str!("../lua/queue/steal.lua"),
-        include_str!("../lua/queue/multi.lua"),
         include_str!("../lua/queue/list.lua"),
         "return ops\nend\n",
+        "return { take = take_uncontended_share, release = release_share }\nend\n",
         include_str!("../lua/batch.lua"),
     ))
 });

@@ -46,8 +46,12 @@ local function run_remaining()
       cursor = first + 1
       if wait == 'poll' or wait == 'poll-in-queue' then delay, cursor = args[cursor], cursor + 1 end
       if wait == 'poll-ahead' then delay, waited, cursor = args[cursor], args[cursor + 1], cursor + 2 end
-      local run = name == 'acquire' and acquire or name == 'share' and queue_ops().acquire or queue_ops().acquire_mixed
-      results[index] = run(lock, queue, args[first], owner, ttl, wait, delay, waited)
+      if name == 'acquire' then
+        results[index] = acquire(lock, queue, args[first], owner, ttl, wait, delay, waited)
+      else
+        results[index] = share_ops().take(lock, queue, args[first], owner, ttl)
+          or queue_ops()[name == 'mix' and 'acquire_mixed' or 'acquire'](lock, queue, args[first], owner, ttl, wait, delay, waited)
+      end
     elseif name == 'release' then
       cursor = first + 1
       results[index] = release(lock, queue, args[first])
@@ -65,7 +69,7 @@ local function run_remaining()
       results[index] = queue_ops().steal(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'all' then
       key = key_count + 1
-      results[index] = queue_ops().acquire_all(args, first)
+      results[index] = acquire_all(args, first)
     elseif name == 'list' then
       cursor = first + 1
       results[index] = queue_ops().list(lock, queue, args[first])

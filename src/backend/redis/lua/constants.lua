@@ -8,6 +8,8 @@ local PROCESS_LENGTH = 13
 local CHANNEL_PREFIX = 'dist-lock:process:'
 -- While pollers compete, a barge window opens after this many handoffs. The fast path needs one digit.
 local HANDOFFS_PER_WINDOW = 4
+-- The kinds of holder. They correspond to `Held` in src/backend/mod.rs.
+local FREE, OURS, FOREIGN, WINDOW, SHARED = 0, 1, 2, 3, 4
 -- The TTL of a grant that is sent by Pub/Sub, until the waiter confirms it (ms).
 local PROVISIONAL_TTL = 2000
 -- A process counts as alive for this long after its last heartbeat (ms).

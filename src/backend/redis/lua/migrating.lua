@@ -11,8 +11,7 @@
 
 local function heartbeat(key, id, token, capacity)
   if not id and not capacity then return { err = 'TRYAGAIN The slot of a lock that is free is being moved' } end
-  -- SHARED, OURS or FOREIGN in queue/queue.lua.
-  local kind = capacity and 4 or token and 1 or 2
+  local kind = capacity and SHARED or token and OURS or FOREIGN
   return { kind, call('PTTL', key), id or '', token or '0', now(), 1 }
 end
 

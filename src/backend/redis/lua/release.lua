@@ -6,7 +6,7 @@
 -- Returns: 1 released | 0 not the holder | { id, token, ... } of the local waiters that now hold it
 local function release(lock, queue, id)
   local holder = call('HMGET', lock, 'id', 'queued')
-  if not holder[1] then return queue_ops().release_share(lock, queue, id) end
+  if not holder[1] then return share_ops().release(lock, queue, id) end
   if holder[1] ~= id then return 0 end
   if string.sub(id, 1, PROCESS_LENGTH) ~= PROCESS then queue_ops().notify_remote_holder(lock, id) end
   if not holder[2] then return call('DEL', lock) end

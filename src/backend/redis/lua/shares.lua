@@ -57,8 +57,7 @@ end
 -- operation then repeats the check.
 -- Returns true if shares remain | false if the lock is now free | nil if the hash has no shares, and
 --   so is not a lock
-local function remove_expired_shares(lock, next_scan)
-  if (tonumber(next_scan) or 0) > now() then return true end
+local function remove_expired_shares(lock)
   local earliest, count, expires = math.huge, 0
   for id, share in each_share(lock) do
     expires = expiry_of(share)
@@ -94,23 +93,20 @@ local function open_shares(lock, id, owner, ttl, token, capacity, queued)
   expire_or_delete(lock, ttl)
 end
 
--- Writes a new or renewed share. The key lives at least as long as its longest share.
-local function write_share(lock, id, owner, ttl, token)
+-- Writes a share of a lock that is already shared. The key lives at least as long as its longest share.
+-- `next_scan` (the field `ends`) and `ttl_left` (the key's TTL) are read unless they are given.
+local function write_share(lock, id, owner, ttl, token, is_new, next_scan, ttl_left)
   local expires = now() + ttl
-  call('HSET', lock, '=' .. id, encode_share(expires, token, owner))
-  if expires < (tonumber(call('HGET', lock, 'ends')) or 0) then call('HSET', lock, 'ends', expires) end
-  if call('PTTL', lock) < tonumber(ttl) then call('PEXPIRE', lock, ttl) end
+  local share = encode_share(expires, token, owner)
+  if is_new then call('HSET', lock, 'fence', token, '=' .. id, share) else call('HSET', lock, '=' .. id, share) end
+  if expires < (tonumber(next_scan or call('HGET', lock, 'ends')) or 0) then call('HSET', lock, 'ends', expires) end
+  if (ttl_left or call('PTTL', lock)) < tonumber(ttl) then call('PEXPIRE', lock, ttl) end
 end
 
--- Adds a share to a lock that is already shared.
-local function add_share(lock, id, owner, ttl, token)
-  call('HSET', lock, 'fence', token)
-  write_share(lock, id, owner, ttl, token)
-end
-
--- Returns the share of `id`, or false if it has none or the share has expired.
-local function share_of(lock, id)
-  local share = call('HGET', lock, '=' .. id)
+-- Returns the share of `id`, or false if it has none or the share has expired. `share` is its field,
+-- which is read unless it is given.
+local function share_of(lock, id, share)
+  if share == nil then share = call('HGET', lock, '=' .. id) end
   return share and expiry_of(share) > now() and share
 end
 

@@ -1,4 +1,4 @@
--- Acquires a lock that is busy, has a queue, or is requested in shared mode. If `id` already holds it
+-- Acquires a lock that is busy or has a queue. If `id` already holds it
 -- (after a retry, a lost reply or a lost message), renews it.
 --
 -- Keys: lock, queue
@@ -76,7 +76,7 @@ function ops.acquire(lock, queue, id, owner, terms, wait, delay, waited, on_mism
   if wait == 'leave' then
     -- A lock that has become available goes to the waiters in order, and the caller is still one.
     pcall(grant_if_available, lock, queue, id, kind, queued, capacity)
-    dequeue(lock, queue, waiter, select(5, read_state(lock)))
+    dequeue(lock, queue, waiter, (select(5, read_state(lock))))
     return ops.acquire(lock, queue, id, owner, terms, 'try', nil, nil, on_mismatch)
   end
 
@@ -136,4 +136,12 @@ function ops.acquire_mixed(lock, queue, id, owner, terms, wait, delay, waited)
   local other
   local result = ops.acquire(lock, queue, id, owner, terms, wait, delay, waited, function(capacity) other = capacity end)
   return other and type(result) ~= 'string' and { other, result } or result
+end
+
+-- Returns whether ../multi.lua may take the lock, and its token if `id` holds it already. A free lock
+-- goes to its waiters first.
+function ops.is_available(lock, queue, id)
+  local kind, holder, token, queued, capacity = read_state(lock)
+  if kind ~= FREE and holder == id then return true, token end
+  return grant_if_available(lock, queue, nil, kind, queued, capacity) == FREE
 end

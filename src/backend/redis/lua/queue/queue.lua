@@ -43,8 +43,6 @@ local MAX_PROMOTIONS = 64
 -- `promote` never lets different capacities hold the lock together.
 local MAX_CAPACITY_CHECKS = 64
 
--- The kinds of holder. They correspond to `Held` in src/backend/mod.rs.
-local FREE, OURS, FOREIGN, WINDOW, SHARED = 0, 1, 2, 3, 4
 local DEAD = 'dead'
 
 -- Runs a command on the queue. A value of another type under the queue's key must not block the lock,
@@ -69,26 +67,6 @@ end
 local function time_until(queue, name, max)
   local remaining = get_meta(queue, name) - now()
   return remaining > 0 and remaining <= max and remaining or 0
-end
-
--- Reads the state of the lock. A hash without a TTL is application data, which waiters must not
--- modify. It counts as FOREIGN, unless `allows_persistent` is set.
--- Returns the kind of holder and its id ('' if free or shared). For OURS, also returns the token,
---   the `queued` field or nil, and the capacity if the lock is shared.
-local function read_state(lock, allows_persistent)
-  local fields = redis.pcall('HMGET', lock, 'id', 'fence', 'queued', 'capacity', 'ends')
-  if is_wrong_type(fields) then return FOREIGN, '' end
-  local id, fence, queued, capacity, next_scan = unpack(fields)
-  -- Application data may use any field name, so a lock must have both a token and a holder.
-  local is_held = id
-  if fence and not allows_persistent and call('PTTL', lock) == -1 then return FOREIGN, id or '' end
-  if fence and capacity then
-    is_held = remove_expired_shares(lock, next_scan)
-    if is_held == false then return FREE, '' end
-  end
-  if fence and is_held then return OURS, id or '', fence, tonumber(queued), tonumber(capacity) end
-  if id or call('EXISTS', lock) == 1 then return FOREIGN, id or '' end
-  return FREE, ''
 end
 
 -- Records that the calling process is alive, and refreshes the TTL of the queue.
@@ -203,7 +181,7 @@ local function grant(lock, queue, queued, is_shared, waiter, token, in_reply)
   -- The waiter may be unable to publish too, so those behind it must keep polling.
   if cannot_publish then queued = 0 end
   if is_shared then
-    add_share(lock, id, owner, ttl, token)
+    write_share(lock, id, owner, ttl, token, true)
   elseif capacity then
     call('DEL', lock)
     open_shares(lock, id, owner, ttl, token, capacity, queued)
@@ -285,28 +263,6 @@ end
 -- The `gets_reply` of a release, whose reply can carry grants for all local waiters.
 local function any_id()
   return true
-end
-
--- Takes a free lock, or its first share if `capacity` is given. Returns the token.
-local function take_or_open_shares(lock, id, owner, ttl, capacity)
-  if not capacity then return take(lock, id, owner, ttl) end
-  local token = next_number()
-  open_shares(lock, id, owner, ttl, token, capacity, cannot_publish and 0)
-  return token
-end
-
--- Returns the `token` of the caller's grant. If the caller cannot publish its handoff, first marks the
--- lock so that waiters poll.
-local function grant_reply(lock, token)
-  if cannot_publish and call('EXISTS', lock) == 1 then call('HSET', lock, 'queued', 0) end
-  return token
-end
-
--- Takes another share of a lock that has room. Returns the token.
-local function take_share(lock, id, owner, ttl)
-  local token = next_number()
-  add_share(lock, id, owner, ttl, token)
-  return grant_reply(lock, token)
 end
 
 -- Returns the length (ms) of the barge window to open now, or nil for none. Windows serve version 2,

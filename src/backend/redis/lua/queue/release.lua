@@ -1,5 +1,5 @@
--- The cases of ../release.lua in which the lock has waiters, is shared, or was acquired by another
--- process.
+-- The cases of ../release.lua and ../share_operations.lua in which the lock has waiters, or was acquired
+-- by another process.
 --
 -- Keys: lock, queue
 -- Arguments: id
@@ -15,26 +15,19 @@ function ops.notify_remote_holder(lock, id)
   publish_lost(id, token)
 end
 
--- Releases an exclusive lock that has waiters. The caller has checked the id.
+-- The same for a share.
+function ops.notify_remote_share(id, share)
+  local _, token = decode_share(share)
+  publish_lost(id, token)
+end
+
+-- Releases an exclusive lock, or follows the release of the last share. The caller has checked the id.
 function ops.release(lock, queue, queued)
   return release_reply(hand_off(lock, queue, queued))
 end
 
--- Releases one share.
-function ops.release_share(lock, queue, id)
-  local _, _, _, queued, capacity = read_state(lock, true)
-  local share = capacity and share_of(lock, id)
-  if not share then return 0 end
-  call('HDEL', lock, '=' .. id)
-  if string.sub(id, 1, PROCESS_LENGTH) ~= PROCESS then
-    local _, token = decode_share(share)
-    publish_lost(id, token)
-  end
-  if count_shares(lock, queued) == 0 then
-    call('DEL', lock)
-    return queued and release_reply(hand_off(lock, queue, queued)) or 1
-  end
-  if not queued or capacity == 0 then return 1 end
+-- Grants the permit that was just released to a waiter.
+function ops.refill(lock, queue, queued, capacity)
   local ok, _, local_grants = pcall(promote, lock, queue, queued, capacity, any_id)
   return ok and release_reply(local_grants) or 1
 end

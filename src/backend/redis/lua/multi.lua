@@ -4,16 +4,16 @@
 -- Keys: a lock and a queue for each lock. This operation is never batched, so it uses all of KEYS.
 -- Arguments, from args[first] on: owner, ttl (ms), and one id per lock
 -- Returns: the fencing token | -n if the nth lock is the first that is busy
-function ops.acquire_all(args, first)
+local function acquire_all(args, first)
   local owner, ttl, count = args[first], args[first + 1], math.floor((#KEYS - 1) / 2)
-  local token
+  local token, has_existing
   for index = 1, count do
     local lock, queue, held_token = KEYS[2 * index], KEYS[2 * index + 1]
     if call('EXISTS', lock, queue) > 0 then
-      local kind, holder, fence, queued, capacity = read_state(lock)
-      local is_ours = kind ~= FREE and holder == args[first + 1 + index]
-      held_token = is_ours and fence
-      if not is_ours and grant_if_available(lock, queue, nil, kind, queued, capacity) ~= FREE then return -index end
+      local is_available
+      is_available, held_token = queue_ops().is_available(lock, queue, args[first + 1 + index])
+      if not is_available then return -index end
+      has_existing = true
     end
     token = (index == 1 or token == held_token) and held_token
   end
@@ -21,8 +21,8 @@ function ops.acquire_all(args, first)
   for index = 1, count do
     local lock = KEYS[2 * index]
     -- Never shorten a lock that the caller already holds.
-    local ttl_left = call('PTTL', lock)
-    take(lock, args[first + 1 + index], owner, ttl_left > tonumber(ttl) and ttl_left or ttl, token)
+    local ttl_left = has_existing and call('PTTL', lock)
+    take(lock, args[first + 1 + index], owner, ttl_left and ttl_left > tonumber(ttl) and ttl_left or ttl, token)
   end
   return token
 end
