@@ -11,6 +11,12 @@ const STATES = ['held', 'suspect', 'released', 'lost']
 const MAX_UNRANKED = 4
 
 /**
+ * @typedef {object} LossSource   how a group learns that one of its locks is lost
+ * @property {(controller: AbortController) => void} abortOnLoss
+ * @property {() => void} refresh   detects a loss that a blocked event loop has not reported yet
+ */
+
+/**
  * Several locks that are held together. The group has the worst state of its locks. After the first
  * read of a property, the cost of a read does not depend on their number.
  */
@@ -18,20 +24,24 @@ class LockGroup {
   /** Not `locks`, which the program may sort or empty. */
   #members
   #leases
+  /** @type {LossSource[] | undefined} */
+  #sources
   #token
   /** @type {AbortController | undefined} */
   #controller
-  /** @type {(() => any[]) | undefined} */
+  /** @type {(() => number[]) | undefined} */
   #findWeakest
 
   /**
    * @param {any[]} locks   from `acquire` or from `request`
    * @param {Lock[]} [leases]   the underlying lock of each
+   * @param {LossSource[]} [sources]   by default, the signal of each
    */
-  constructor(locks, leases = locks) {
+  constructor(locks, leases = locks, sources) {
     this.locks = [...locks]
     this.#members = locks
     this.#leases = leases
+    this.#sources = sources
     const tokens = locks.map((lock) => lock.fencingToken)
     this.#token = tokens.includes(undefined) ? undefined : largest(tokens)
   }
@@ -44,41 +54,62 @@ class LockGroup {
   }
 
   get remaining() {
-    return Math.min(...this.#weakest().map((lock) => lock.remaining))
+    return Math.min(...this.#weakest(this.#members).map((lock) => lock.remaining))
   }
 
   get state() {
-    return STATES[largest(this.#weakest().map((lock) => STATES.indexOf(lock.state)))]
+    return STATES[largest(this.#weakest(this.#members).map((lock) => STATES.indexOf(lock.state)))]
   }
 
   get signal() {
-    this.#controller ??= this.#watch()
-    // The signals of the individual locks are up to date even after the event loop was blocked.
-    const lost = this.#weakest().find((lock) => lock.signal.aborted)
-    if (lost) this.#controller.abort(lost.signal.reason)
+    const sources = (this.#sources ??= this.#members.map(signalSource))
+    if (this.#controller === undefined) {
+      this.#controller = contextBoundController()
+      for (const source of sources) source.abortOnLoss(this.#controller)
+    }
+    for (const source of this.#weakest(sources)) source.refresh()
     return this.#controller.signal
   }
 
-  /** A few locks that include the one with the worst state, and the one that expires first. */
-  #weakest() {
-    const members = this.#members
-    if (members.length <= MAX_UNRANKED) return members
+  /**
+   * Selects a few locks that include the one with the worst state, and the one that expires first.
+   *
+   * @template T
+   * @param {T[]} items   one for each lock
+   */
+  #weakest(items) {
+    if (items.length <= MAX_UNRANKED) return items
     if (this.#findWeakest === undefined) {
       const ranking = Lock.rank(this.#leases)
       // Rust may no longer have the record of a lock that was lost earlier.
-      const lost = members.find((lock) => lock.state === 'lost')
-      this.#findWeakest = () => (lost ? [lost] : ranking.weakest().map((at) => members[at]))
+      const lost = this.#members.findIndex((lock) => lock.state === 'lost')
+      this.#findWeakest = () => (lost >= 0 ? [lost] : ranking.weakest())
     }
-    return this.#findWeakest()
+    return this.#findWeakest().map((at) => items[at])
   }
+}
 
-  #watch() {
-    const controller = contextBoundController()
-    for (const { signal } of this.#members) {
-      if (signal.aborted) controller.abort(signal.reason)
-      else onAbort(signal, () => controller.abort(signal.reason))
-    }
-    return controller
+/**
+ * Follows a lock through its `signal`, which checks the lease whenever it is read.
+ *
+ * @param {{ signal: AbortSignal }} lock
+ * @returns {LossSource}
+ */
+function signalSource(lock) {
+  /** @type {AbortController} */
+  let group
+  const refresh = () => {
+    const { signal } = lock
+    if (signal.aborted) group.abort(signal.reason)
+    return signal
+  }
+  return {
+    refresh,
+    abortOnLoss(controller) {
+      group = controller
+      const signal = refresh()
+      if (!signal.aborted) onAbort(signal, () => controller.abort(signal.reason))
+    },
   }
 }
 
@@ -91,4 +122,4 @@ function largest(numbers) {
   return numbers.reduce((one, other) => Math.max(one, other))
 }
 
-module.exports = { LockGroup, largest }
+module.exports = { LockGroup, largest, signalSource }

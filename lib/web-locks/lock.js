@@ -4,7 +4,7 @@
 // The objects that the callbacks of `request` and `lead` receive.
 
 const { INSPECT, inspectAs } = require('../format/inspect.js')
-const { LockGroup } = require('../operations/lock-group.js')
+const { LockGroup, signalSource } = require('../operations/lock-group.js')
 
 /** @typedef {import('./loss-monitor.js').LossMonitor} LossMonitor */
 /** @typedef {import('./options.js').Term} Term */
@@ -88,10 +88,15 @@ class WebLocks extends LockGroup {
   /**
    * @param {WebLock[]} locks
    * @param {LossMonitor[]} monitors
+   * @param {(Term | undefined)[]} [terms]
    */
-  constructor(locks, monitors) {
+  constructor(locks, monitors, terms) {
     const leases = monitors.map(({ lock }) => lock)
-    super(locks, leases)
+    // A leader's signal also aborts when its term ends, of which the monitor knows nothing.
+    const sources = terms
+      ? monitors.map((one, at) => (terms[at] ? signalSource(locks[at]) : one))
+      : monitors
+    super(locks, leases, sources)
     this.names = locks.map((lock) => lock.name)
   }
 
@@ -112,7 +117,7 @@ class WebLocks extends LockGroup {
 function argumentFor({ name, mode }, monitors, terms) {
   if (typeof name === 'string') return new WebLock(CONSTRUCTOR_KEY, monitors[0], mode, terms?.[0])
   const locks = monitors.map((one, at) => new WebLock(CONSTRUCTOR_KEY, one, mode, terms?.[at]))
-  return new WebLocks(locks, monitors)
+  return new WebLocks(locks, monitors, terms)
 }
 
 module.exports = { argumentFor }

@@ -30,6 +30,14 @@ class LossMonitor {
   onEnd = undefined
   /** @type {AbortController | undefined} */
   #controller = undefined
+  /**
+   * The controllers of the lists that include this lock.
+   *
+   * @type {AbortController[] | undefined}
+   */
+  #followers = undefined
+  /** @type {LockLostError | undefined} */
+  #loss = undefined
 
   /**
    * @param {string} name
@@ -89,7 +97,17 @@ class LossMonitor {
 
   /** The error that describes the loss. */
   get loss() {
-    return new LockLostError(this.name, this.isReleasedEarly ? 'gone' : this.#how)
+    return (this.#loss ??= new LockLostError(this.name, this.isReleasedEarly ? 'gone' : this.#how))
+  }
+
+  /**
+   * Aborts `controller` together with `signal`, without creating that.
+   *
+   * @param {AbortController} controller
+   */
+  abortOnLoss(controller) {
+    if (this.hasEnded) controller.abort(this.loss)
+    else (this.#followers ??= []).push(controller)
   }
 
   /** Checks for a loss whose report has not arrived, because the event loop was blocked. */
@@ -123,6 +141,7 @@ class LossMonitor {
     this.#how = how
     this.onEnd?.()
     this.#controller?.abort(this.loss)
+    for (const controller of this.#followers ?? []) controller.abort(this.loss)
   }
 }
 
