@@ -14,6 +14,7 @@ use dist_lock::backend::{
     AcquireAllReply, AcquireReply, AnyBackend, Heartbeat, LockMode, Message, PROVISIONAL_TTL,
     SharedStr, StealFrom, Token, Ttl, UpdateReply, Wait, Waiter,
 };
+use tokio::time::timeout;
 
 use crate::support::waiter;
 use deployment::{Deployment, TAG};
@@ -268,7 +269,9 @@ async fn a_remote_handoff_is_provisional_until_it_is_confirmed(case: &Case) {
     case.send(case.backend.release(&key, &holder.id)).await;
 
     let handoff = loop {
-        if let Message::Granted(_, handoff) = messages.recv().await.unwrap() {
+        if let Message::Granted(_, handoff) =
+            timeout(MINUTE / 6, messages.recv()).await.unwrap().unwrap()
+        {
             break handoff;
         }
     };
