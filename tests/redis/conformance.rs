@@ -3,17 +3,13 @@
 //! that of Redis; see `Comparison`.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::server::Server;
-use crate::support::waiter;
 use crate::support::world::{
     BatchComparison, Comparison, IDS, Operation, Outcome, TTL, any_operation,
 };
-use dist_lock::Backend;
-use dist_lock::backend::memory::Memory;
-use dist_lock::backend::{LockMode, Redis, SharedStr, StealFrom, Ttl, Wait, Waiter};
+use dist_lock::backend::{Ttl, Wait};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 

@@ -9,6 +9,9 @@ use crate::backend::{LockMode, SharedStr, StealFrom, Ticket, Ttl, Wait, Waiter};
 use crate::key;
 use crate::key::Slot;
 
+/// A multi-lock with more locks is sent alone, so that a full batch still blocks Redis only briefly.
+const MAX_BATCHED_LOCKS: usize = 4;
+
 /// One atomic [`crate::Backend`] operation on one key.
 #[derive(Debug, Clone)]
 pub struct Operation {
@@ -145,10 +148,13 @@ impl Operation {
         }
     }
 
-    /// The bytes of its key, id and owner: the parts of an operation on one lock that can be large.
+    /// The bytes of its keys, id and owner: the parts of an operation that can be large.
     pub fn size(&self) -> usize {
-        self.key.len()
+        self.keys().map(|key| key.len()).sum::<usize>()
             + match &self.action {
+                Action::AcquireAll { wanted } => {
+                    wanted.first().map_or(0, |(_, one)| one.owner.len())
+                }
                 Action::Steal { waiter, from: StealFrom::Holder { id, .. } } => {
                     waiter.id.len() + waiter.owner.len() + id.len()
                 }
@@ -223,7 +229,10 @@ impl Operation {
 
     /// Whether the operation is sent in a command of its own.
     pub fn is_unbatched(&self) -> bool {
-        matches!(self.action, Action::AcquireAll { .. } | Action::Command(_))
+        match &self.action {
+            Action::AcquireAll { wanted } => wanted.len() > MAX_BATCHED_LOCKS,
+            action => matches!(action, Action::Command(_)),
+        }
     }
 
     /// Appends the header of a run of `count` similar operations: their name and common arguments.
@@ -234,11 +243,6 @@ impl Operation {
         command.arg(self.name());
         if let Action::Acquire { waiter, wait } = &self.action {
             write_terms(command.arg(&*waiter.owner), waiter).arg(wait_name(*wait));
-        }
-        if let Action::AcquireAll { wanted } = &self.action
-            && let Some((_, waiter)) = wanted.first()
-        {
-            write_terms(command.arg(&*waiter.owner), waiter);
         }
     }
 
@@ -267,9 +271,14 @@ impl Operation {
             Action::Cancel { waiter } => {
                 write_waiter(command, waiter);
             }
-            Action::AcquireAll { wanted } => wanted.iter().for_each(|(_, waiter)| {
-                command.arg(&*waiter.id);
-            }),
+            Action::AcquireAll { wanted } => {
+                if let Some((_, first)) = wanted.first() {
+                    write_terms(command.arg(wanted.len()).arg(&*first.owner), first);
+                }
+                for (_, waiter) in wanted.iter() {
+                    command.arg(&*waiter.id);
+                }
+            }
             Action::ForceRelease => {
                 command.arg("").arg("").arg(0).arg("").arg("");
             }

@@ -1,6 +1,6 @@
 -- Executes the operations of a batch in order. Each operation succeeds or fails independently.
 --
--- KEYS: the fencing counter, then the lock and the queue of each operation. In a Cluster, a key that
+-- KEYS: the fencing counter, then the lock and the queue of each name. In a Cluster, a key that
 --   never exists comes last.
 -- ARGV: the process name; `version-2` if version 2 has used this server; `no-publish` if scripts may
 --   not publish; then runs of similar operations. A run consists of its length (omitted if 1), the
@@ -14,7 +14,7 @@
 --   abandon                              id, owner, terms
 --   beat                                 id, owner, terms, delay
 --   steal                                id, owner, ttl, from, expiry
---   all             owner, ttl           one id per lock
+--   all                                  the number of locks, owner, ttl, one id per lock
 --   list                                 after
 --   read
 --
@@ -68,8 +68,9 @@ local function run_remaining()
       cursor = first + 5
       results[index] = queue_ops().steal(lock, queue, unpack(args, first, cursor - 1))
     elseif name == 'all' then
-      key = key_count + 1
-      results[index] = acquire_all(args, first)
+      local count, first_key = tonumber(args[first]), key - 2
+      key, cursor = first_key + 2 * count, first + 3 + count
+      results[index] = acquire_all(first_key, count, args, first + 1)
     elseif name == 'list' then
       cursor = first + 1
       results[index] = queue_ops().list(lock, queue, args[first])
