@@ -337,3 +337,20 @@ test('an inner request rejects if the lease expires while its callback blocks', 
   await assert.rejects(outer, { name: 'AbortError' })
   await assert.rejects(inner, { name: 'AbortError' })
 })
+
+test("the signal of a list inside a leader's callback aborts when the term ends", async (t) => {
+  const { locks } = reentrant(t)
+  const controller = new AbortController()
+
+  const seen = await new Promise((resolve) => {
+    const inner = (list) => {
+      const { signal } = list
+      const before = signal.aborted
+      controller.abort('shutdown')
+      resolve([before, signal.reason, list.state])
+    }
+    locks.lead('a', { signal: controller.signal }, () => locks.request(['a'], inner))
+  })
+
+  assert.deepEqual(seen, [false, 'shutdown', 'held'])
+})
