@@ -193,3 +193,17 @@ test('other values become one name, with one warning if that looks accidental', 
   }
   assert.deepEqual(warned, ['undefined', '[object Promise]'])
 })
+
+test("the list's signal has aborted when a listener of one of its locks runs", async (t) => {
+  const { locks, other } = twoManagers(t, redis)
+  let seen
+
+  const request = locks.request(['a', 'b'], async (list) => {
+    const [{ signal }, [first]] = [list, list.locks]
+    first.signal.onabort = () => (seen = signal.aborted)
+    await Promise.all([aborted(first.signal), other.forceRelease('a')])
+  })
+
+  await assert.rejects(request, isAbort)
+  assert.equal(seen, true)
+})

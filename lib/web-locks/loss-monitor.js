@@ -140,8 +140,9 @@ class LossMonitor {
     if (this.#how !== undefined) return
     this.#how = how
     this.onEnd?.()
-    this.#controller?.abort(this.loss)
+    // Reading `signal` aborts it, so in this order every listener sees all of them aborted.
     for (const controller of this.#followers ?? []) controller.abort(this.loss)
+    this.#controller?.abort(this.loss)
   }
 }
 
