@@ -17,6 +17,9 @@ test('only the first ifAvailable callback without a parameter causes a warning',
   await locks.request('a', { ifAvailable: false }, () => {})
   await locks.request('a', { ifAvailable }, (lock) => lock)
   await locks.request('a', { ifAvailable }, (...args) => args)
+  await locks.request('a', { ifAvailable }, function () {
+    return arguments[0]
+  })
   await locks.request('a', { ifAvailable, adopt: (await locks.acquire('a')).id }, () => {})
   await nextTurn()
   assert.deepEqual(warnings, [])

@@ -46,7 +46,8 @@ let hasWarned = false
  */
 function warnIfLockIsIgnored({ name, options }, callback) {
   if (hasWarned || callback.length > 0 || options.adopt !== undefined) return
-  if (!NO_PARAMETERS.test(Function.prototype.toString.call(callback))) return
+  const source = Function.prototype.toString.call(callback)
+  if (!NO_PARAMETERS.test(source) || /\barguments\b/.test(source)) return
   hasWarned = true
   warn(
     'DIST_LOCK_IGNORED_LOCK',
