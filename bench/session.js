@@ -3,7 +3,6 @@
 const { fork } = require('node:child_process')
 const { once } = require('node:events')
 const path = require('node:path')
-const { startCluster } = require('../__test__/support/cluster.js')
 const { startRedis } = require('../__test__/support/redis.js')
 const { startDelayProxy } = require('./proxy.js')
 
@@ -66,7 +65,8 @@ async function startSession(workload, { name, checkout }) {
 /** @param {import('./workloads.js').Workload['topology']} topology */
 async function startServers(topology) {
   if (topology === 'cluster') {
-    const { nodes, source } = await startCluster()
+    // This module loads the addon, which `index.js` has to check first.
+    const { nodes, source } = await require('../__test__/support/cluster.js').startCluster()
     return { servers: nodes, source }
   }
   const servers = await Promise.all(Array.from({ length: topology ? 3 : 1 }, () => startRedis()))

@@ -16,10 +16,8 @@ const { sharedRedis, startRedis } = require('../support/redis.js')
 const { startPatchedRedis } = require('../support/patched-redis.js')
 const { queued } = require('../support/queue.js')
 
-const users = { classic: 'on >secret ~lock:* &* +@all' }
-
 let locks
-const redis = sharedRedis({ users })
+const redis = sharedRedis()
 before(async () => {
   await redis.started
   locks = distLock(redis.url)

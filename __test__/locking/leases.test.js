@@ -261,8 +261,8 @@ test('remaining of a looked-up lock accounts for a blocked event loop', async (t
 test('a locally expired lock stays lost even if extend finds that another process kept it alive', async () => {
   const lock = await locks.acquire('a', { ttl: 1000 })
   await redis.command('PEXPIRE', 'lock:a', 60000)
-  await sleep(2100)
-  // Many acquires prune the expired record.
+  // A record is kept for two TTLs after its lease. Many acquires then prune it.
+  await sleep(3100)
   await Promise.all(Array.from({ length: 3000 }, (_, at) => locks.acquire(`other ${at}`)))
 
   await lock.extend(1000)

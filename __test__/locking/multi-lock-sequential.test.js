@@ -117,7 +117,7 @@ test('a sequential multi-lock reacquires a resource that was revoked while it wa
   await eventually(() => other.getAcquiredLock('a'), 'the first')
 
   await other.forceRelease('a')
-  await sleep(1400)
+  await sleep(1800)
   const names = Array.from({ length: 200 }, (_, index) => `other ${index}`)
   const others = await Promise.all(names.map((name) => locks.acquire(name)))
   await blocker.release()

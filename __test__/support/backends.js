@@ -20,8 +20,8 @@ async function withUser(t, rules) {
  *
  * - `isInProcess`: there is no other process, and no key that someone could delete.
  * - `isPolling`: no handoff message is sent, and a revocation shows only at the next renewal.
- * - `isExclusiveOnly`: without the queue scripts, there are no shares, atomic lists, tokens, `steal`, `adopt`
- *   or `forceRelease`. Before Redis 7, a renewal can shorten a lock.
+ * - `isExclusiveOnly`: there are no shares, atomic lists, tokens, `steal`, `adopt` or `forceRelease`. Without
+ *   the queue scripts, a renewal can also shorten a lock before Redis 7. Redlock's nodes do run those scripts.
  * - Redlock's repair recreates a key on a minority of the servers.
  * - Everywhere, a deleted key shows only at the next renewal, and a handoff to another process lasts two
  *   seconds until it is confirmed.

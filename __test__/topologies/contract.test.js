@@ -278,8 +278,7 @@ const LOSSES = [
   },
 ]
 
-async function checkLoss(context, { revoke, isSilent }, { isPolling }) {
-  const needsRenewal = isSilent || isPolling
+async function checkLoss(context, { revoke }, needsRenewal) {
   const lock = await context.acquire(context.locks, needsRenewal && { ttl: 4500, autoExtend: true })
   const { signal } = lock
   await context.migrate()
@@ -310,15 +309,17 @@ describe('the contract', { concurrency: true }, () => {
         })
       }
 
-      // These wait for a renewal, so they are concurrent.
-      describe('a loss is reported', { concurrency: true }, () => {
-        for (const loss of LOSSES) {
-          forEachCase(backend, loss, (kind, sending) => {
-            test(`for ${kind.kind} after ${loss.how} (${sending})`, LIMIT, async (t) => {
-              await checkLoss(await setUp(t, backend, sending, kind), loss, backend)
-            })
+      const waitsForRenewal = (loss) => loss.isSilent || backend.isPolling
+      const defineLoss = (loss) =>
+        forEachCase(backend, loss, (kind, sending) => {
+          test(`${kind.kind} is lost after ${loss.how} (${sending})`, LIMIT, async (t) => {
+            await checkLoss(await setUp(t, backend, sending, kind), loss, waitsForRenewal(loss))
           })
-        }
+        })
+      LOSSES.filter((loss) => !waitsForRenewal(loss)).forEach(defineLoss)
+      // These take over a second each, so they are concurrent and may share a batch.
+      describe('at the next renewal', { concurrency: true }, () => {
+        LOSSES.filter(waitsForRenewal).forEach(defineLoss)
       })
     })
   }

@@ -88,7 +88,7 @@ async fn check(deployment: Deployment, support: Support) {
         a_renewal_creates_no_key(&case).await;
         a_rollback_does_not_release_another_holder(&case).await;
         if support != Support::Classic {
-            a_retried_list_returns_the_same_token_and_is_not_shortened(&case).await;
+            a_retried_list_returns_the_same_token_and_only_lengthens_its_locks(&case).await;
             a_heartbeat_does_not_report_another_holder_as_the_caller(&case).await;
         }
         if support == Support::Full {
@@ -142,6 +142,14 @@ impl Case {
         self.send(self.backend.extend(key, &caller.id, Ttl::AtLeast(ttl))).await
     }
 
+    async fn set_ttl(&self, key: &SharedStr, caller: &Waiter, ttl: Duration) {
+        let ttl = Ttl::Exactly(ttl.as_millis() as f64);
+        assert_eq!(
+            self.send(self.backend.extend(key, &caller.id, ttl)).await,
+            UpdateReply::Applied
+        );
+    }
+
     async fn assert_ttl(&self, key: &SharedStr, holder: &Waiter, expected: Duration) {
         let ttl = self.deployment.ttl(key, &holder.id).await;
         assert!(expected / 2 < ttl && ttl <= expected, "expected {expected:?}, got {ttl:?}");
@@ -161,7 +169,7 @@ async fn a_retry_returns_the_same_grant_and_renews_it(case: &Case) {
 async fn a_delayed_retry_does_not_shorten_an_extended_lock(case: &Case) {
     let (key, caller) = (case.key(), case.caller(MINUTE));
     let token = case.grant(&key, &caller).await;
-    case.send(case.backend.extend(&key, &caller.id, Ttl::Exactly(HOUR.as_millis() as f64))).await;
+    case.set_ttl(&key, &caller, HOUR).await;
 
     assert_eq!(case.grant(&key, &caller).await, token);
 
@@ -214,12 +222,13 @@ async fn a_rollback_does_not_release_another_holder(case: &Case) {
     case.assert_ttl(&key, &holder, MINUTE).await;
 }
 
-async fn a_retried_list_returns_the_same_token_and_is_not_shortened(case: &Case) {
+async fn a_retried_list_returns_the_same_token_and_only_lengthens_its_locks(case: &Case) {
     let member = |_| (case.key(), Waiter { mode: LockMode::Exclusive, ..case.caller(MINUTE) });
     let list = [0, 1].map(member);
     let granted = case.send(case.backend.acquire_all(&list)).await;
     let [(first_key, first), (second_key, second)] = &list;
-    case.renew(second_key, second, HOUR).await;
+    case.set_ttl(first_key, first, MINUTE / 3).await;
+    case.set_ttl(second_key, second, HOUR).await;
 
     let retried = case.send(case.backend.acquire_all(&list)).await;
 
@@ -249,13 +258,13 @@ async fn a_retried_steal_returns_the_same_grant(case: &Case) {
 
     let granted = steal().await;
     case.assert_ttl(&key, &thief, MINUTE).await;
-    case.renew(&key, &thief, HOUR).await;
-
-    let retried = steal().await;
-
     assert!(matches!(granted, AcquireReply::Held(Some(_))), "{granted:?}");
-    assert_eq!(retried, granted);
-    case.assert_ttl(&key, &thief, HOUR).await;
+
+    for (before, after) in [(MINUTE / 3, MINUTE), (HOUR, HOUR)] {
+        case.set_ttl(&key, &thief, before).await;
+        assert_eq!(steal().await, granted);
+        case.assert_ttl(&key, &thief, after).await;
+    }
 }
 
 async fn a_remote_handoff_is_provisional_until_it_is_confirmed(case: &Case) {

@@ -6,8 +6,8 @@
 //! re-sent one by one.
 //!
 //! The limit of 64 operations keeps a script from blocking other clients for more than about 0.1
-//! ms, or four times that with multi-locks. Large operations get a smaller batch, and a script that has scanned many holders of shared
-//! locks defers its remaining reads to another call.
+//! ms, or four times that with multi-locks. Large operations get a smaller batch, and a script that
+//! has scanned many holders of shared locks defers its remaining reads to another call.
 
 use redis::{Cmd, Value};
 

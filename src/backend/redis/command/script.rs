@@ -125,8 +125,8 @@ pub struct ScriptOptions<'p> {
     pub process: &'p str,
 }
 
-/// The maximum number of arguments per operation: two keys, the length and name of its run, and up
-/// to six values.
+/// The maximum number of arguments of an operation on one lock: two keys, the length and name of
+/// its run, and up to six values.
 const MAX_ARGUMENTS: usize = 10;
 
 /// The expected size of one operation's arguments in bytes. Long names exceed it.
