@@ -89,11 +89,12 @@ test('every guarantee links to a test', () => {
   for (const text of guarantees) assert.match(text, /Tests: \[.+?\]\(\.\.\/(tests|__test__)\//)
 })
 
-test("the README's benchmark figures match docs/benchmarks.md", () => {
+test("the README's benchmark figures are from the same run as docs/benchmarks.md", () => {
   const figures = generatedFigures('docs/benchmarks.md')
-  const headline = generatedFigures('README.md')
+  // The page shows the other columns as multiples of this one.
+  const headline = generatedFigures('README.md').filter((figure) => figure.includes('Version 2'))
 
-  assert.ok(headline.length > 0)
+  assert.equal(headline.length, 6)
   assert.deepEqual(
     headline.filter((figure) => !figures.includes(figure)),
     [],
