@@ -115,7 +115,7 @@ impl Batch<'_> {
             let mixed_permits = &*name == "mix";
             let name = if &*name == "share" || mixed_permits { "acquire" } else { &*name };
             if name == "all" {
-                results.push(self.all());
+                results.extend((0..count).map(|_| self.all()));
                 continue;
             }
             let acquire_args = (name == "acquire").then(|| {
@@ -212,8 +212,10 @@ impl Batch<'_> {
     }
 
     fn all(&mut self) -> String {
+        let count = self.number() as usize;
         let (process, owner, (ttl, mode)) = (self.process, self.text(), self.terms());
-        let keys: Vec<SharedStr> = self.keys.by_ref().map(|key| key.as_str().into()).collect();
+        let keys: Vec<SharedStr> =
+            self.keys.by_ref().take(count).map(|key| key.as_str().into()).collect();
         let waiter = |id| Waiter { id, owner: owner.clone(), ttl, mode, mixed_permits: false };
         let wanted: Vec<(SharedStr, Waiter)> =
             keys.into_iter().map(|key| (key, waiter(self.text()))).collect();
