@@ -49,6 +49,11 @@ function withCurrentCode(release) {
     path.join(folder, 'index.d.ts'),
     `import distLock = require(${current})\nexport = distLock`,
   )
+  const program = 'bin/dist-lock.js'
+  fs.writeFileSync(
+    path.join(folder, program),
+    `require(${JSON.stringify(path.join(ROOT, program))})`,
+  )
 
   // If the examples' dependencies have changed since, the release's tests install their own.
   const lockFile = (root) => fs.readFileSync(path.join(root, 'examples/package-lock.json'), 'utf8')
