@@ -106,7 +106,7 @@ async function main() {
 
   const first = await locks.acquire(['report', 'invoice'], 'ada')
   const waiting = locks.acquire('report', 'bob')
-  await locks.request('report', { owner: 'eve', ifAvailable: true }, (lock) => lock !== null)
+  await locks.request('report', { owner: 'eve', ifAvailable: true }, () => {})
   await new Promise((resolve) => setTimeout(resolve, 50))
   await first.release()
   const second = await waiting

@@ -1,6 +1,6 @@
 'use strict'
 
-// With `ifAvailable`, a callback that takes no parameter cannot tell whether it has the lock.
+// With `ifAvailable`, a callback that takes no parameter cannot know whether it has the lock.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -13,14 +13,15 @@ test('only the first ifAvailable callback without a parameter causes a warning',
   process.on('warning', (warning) => warnings.push(warning))
   const ifAvailable = true
 
-  await locks.request('a', () => {})
-  await locks.request('a', { ifAvailable: false }, () => {})
+  await locks.request('a', () => 'ran')
+  await locks.request('a', { ifAvailable: false }, () => 'ran')
+  await locks.request('a', { ifAvailable }, () => {})
   await locks.request('a', { ifAvailable }, (lock) => lock)
   await locks.request('a', { ifAvailable }, (...args) => args)
   await locks.request('a', { ifAvailable }, function () {
     return arguments[0]
   })
-  await locks.request('a', { ifAvailable, adopt: (await locks.acquire('a')).id }, () => {})
+  await locks.request('a', { ifAvailable, adopt: (await locks.acquire('a')).id }, () => 'ran')
   await nextTurn()
   assert.deepEqual(warnings, [])
 

@@ -35,6 +35,8 @@ function request(manager, args) {
 
 /** `length` is also 0 with a rest or default parameter, so the source has to show an empty list. */
 const NO_PARAMETERS = /^[^(]*\(\s*\)/
+/** A callback that reads the lock in another way, or that does nothing. */
+const HARMLESS = /\barguments\b|^[^(]*\(\s*\)\s*(?:=>\s*)?\{\s*\}$/
 let hasWarned = false
 
 /**
@@ -47,7 +49,7 @@ let hasWarned = false
 function warnIfLockIsIgnored({ name, options }, callback) {
   if (hasWarned || callback.length > 0 || options.adopt !== undefined) return
   const source = Function.prototype.toString.call(callback)
-  if (!NO_PARAMETERS.test(source) || /\barguments\b/.test(source)) return
+  if (!NO_PARAMETERS.test(source) || HARMLESS.test(source)) return
   hasWarned = true
   warn(
     'DIST_LOCK_IGNORED_LOCK',
