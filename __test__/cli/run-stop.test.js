@@ -20,7 +20,14 @@ const path = require('node:path')
 const { before, beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
-const { cli, cliOnTerminal, hasTerminals, shellOnTerminal } = require('../support/cli.js')
+const {
+  LOOP,
+  STUBBORN,
+  cli,
+  cliOnTerminal,
+  hasTerminals,
+  shellOnTerminal,
+} = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -34,12 +41,8 @@ beforeEach(() => redis.command('FLUSHALL'))
 
 const run = (t, args, env) => cli(t, ['run', ...args], { DIST_LOCK_URL: redis.url, ...env })
 
-/** Exits after 30 seconds if nothing else terminates it. */
-const LOOP = 'n=0; while [ $((n += 1)) -lt 600 ]; do sleep 0.05; done'
 /** Prints a line when it starts, and another on SIGTERM. */
 const WORK = `trap 'echo got TERM; exit 15' TERM; echo runs; ${LOOP}`
-/** Survives SIGTERM. */
-const STUBBORN = `trap 'echo got TERM' TERM; echo runs; ${LOOP}; echo survived`
 /** After SIGTERM, exits only once it reads a line from stdin. */
 const SLOW = `trap 'echo got TERM; read end; exit 0' TERM; echo runs; ${LOOP}`
 

@@ -7,16 +7,12 @@ const { describe, test } = require('node:test')
 const Redis = require('ioredis-5')
 const distLock = require('../..')
 const { certificates } = require('../support/certificates.js')
-const { cli } = require('../support/cli.js')
+const { STUBBORN, cli } = require('../support/cli.js')
 const { managerFor } = require('../support/manager.js')
 const { queued } = require('../support/queue.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
-
-/** Survives SIGTERM, and ends after 30 seconds. */
-const STUBBORN =
-  'trap "echo got TERM" TERM; echo runs; n=0; while [ $((n += 1)) -lt 300 ]; do sleep 0.1; done'
 
 async function run(t, name, ...options) {
   const args = ['run', '--json', '--url', redis.url, ...options, name, '--', 'sh', '-c', STUBBORN]

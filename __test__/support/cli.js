@@ -10,6 +10,11 @@ const PROGRAM = path.join(__dirname, '../../bin/dist-lock.js')
 /** After this many milliseconds, the command is killed. */
 const TIMEOUT = 60000
 
+/** A shell command that exits after 30 seconds if nothing else terminates it. */
+const LOOP = 'n=0; while [ $((n += 1)) -lt 600 ]; do sleep 0.05; done'
+/** A shell command that survives SIGTERM. */
+const STUBBORN = `trap 'echo got TERM' TERM; echo runs; ${LOOP}; echo survived`
+
 /**
  * Starts `dist-lock` with these arguments.
  *
@@ -108,4 +113,4 @@ async function cliInProcess(args, env = {}) {
   }
 }
 
-module.exports = { cliInProcess, cli, cliOnTerminal, shellOnTerminal, hasTerminals }
+module.exports = { LOOP, STUBBORN, cliInProcess, cli, cliOnTerminal, shellOnTerminal, hasTerminals }
