@@ -39,8 +39,8 @@ impl Subscriber {
 
     /// Subscribes to `channel` and waits for the confirmation.
     pub async fn subscribe(&mut self, channel: &str) -> Result<()> {
-        let error_reply = |error: RedisError| Some(error.into_server_errors()?.first()?.1.clone());
-        match self.pubsub.subscribe(channel).await.map_err(error_reply) {
+        let to_reply = |error: RedisError| Some(error.into_server_errors()?.first()?.1.clone());
+        match self.pubsub.subscribe(channel).await.map_err(to_reply) {
             Ok(()) => Ok(()),
             Err(Some(reply)) => error_reply::or_unknown(Value::ServerError(reply)).map(drop),
             Err(None) => Err(self.stream.error()),
