@@ -18,6 +18,7 @@ mod outages;
 mod overload;
 mod parked_waiters;
 mod polling;
+mod promotion;
 mod queue;
 mod quorum;
 mod quorum_votes;

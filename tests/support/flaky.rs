@@ -66,7 +66,7 @@ pub struct Flaky {
     requests: Arc<Mutex<Vec<String>>>,
     messages: Arc<Mutex<PubSub>>,
     work: Arc<Mutex<Load>>,
-    grace_period_end: Arc<Mutex<Option<BootInstant>>>,
+    grace_period: Arc<Mutex<Option<GracePeriod>>>,
     failover: Arc<Notify>,
     memory: Arc<Memory>,
     cut_off: Arc<Mutex<Option<SharedStr>>>,
@@ -104,7 +104,7 @@ impl Flaky {
                 done: Instant::now(),
                 longest: Duration::ZERO,
             })),
-            grace_period_end: Arc::default(),
+            grace_period: Arc::default(),
             failover: Arc::default(),
             memory: memory.clone(),
             cut_off: Arc::default(),
@@ -146,7 +146,13 @@ impl Flaky {
 
     /// Starts a failover grace period of this length.
     pub fn start_grace_period(&self, time: Duration) {
-        *self.grace_period_end.lock().unwrap() = Some(BootInstant::now() + time);
+        *self.grace_period.lock().unwrap() = Some(GracePeriod::Settling(BootInstant::now() + time));
+    }
+
+    /// Starts the pause for the promotion of a replica, or changes the time that is left of it.
+    pub fn start_promotion(&self, time: Duration) {
+        *self.grace_period.lock().unwrap() =
+            Some(GracePeriod::Promotion(BootInstant::now() + time));
     }
 
     /// Drops all further requests and messages, as if the process or its machine had crashed.
@@ -381,8 +387,7 @@ impl Backend for Flaky {
     }
 
     fn grace_period(&self) -> Option<GracePeriod> {
-        let end = self.grace_period_end.lock().unwrap().filter(|until| !until.has_passed());
-        end.map(GracePeriod::Settling)
+        self.grace_period.lock().unwrap().filter(|period| !period.end().has_passed())
     }
 
     fn is_connected(&self) -> bool {

@@ -19,7 +19,6 @@
 
 use std::mem::{replace, take};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::sleep;
 
@@ -36,9 +35,6 @@ use crate::retry::{MIN_REPLY_TIMEOUT, Rollback, SplitVoteBackoff};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 use crate::waiters::{RollbackDone, Waiters};
-
-/// How often a waiting attempt checks whether [`GracePeriod::Promotion`] has ended early.
-const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An attempt to acquire one key under one id. If a request executed but its reply was lost, the
 /// next request finds that the lock is ours. A quorum backend rolls requests back itself, so there
@@ -363,7 +359,7 @@ impl<B: Backend> Attempt<B> {
     async fn wait_out_grace_period(&self) -> Result<()> {
         while let Some(period) = self.waiters.backend().grace_period() {
             let interval = match (period, self.in_grace_period) {
-                (GracePeriod::Promotion(_), _) => PROMOTION_POLL_INTERVAL,
+                (GracePeriod::Promotion(_), _) => GracePeriod::PROMOTION_POLL_INTERVAL,
                 (GracePeriod::Settling(_), GracePeriodPolicy::Wait) => CLOCK_CHECK_INTERVAL,
                 (GracePeriod::Settling(_), GracePeriodPolicy::Fail) => {
                     return Err(Error::Unreachable(period.cause()));

@@ -446,7 +446,10 @@ impl<B: Backend> BackendStatus for LiveStatus<'_, B> {
         // A call without an entry sends its own requests, so it sees failures without the heartbeat.
         let has_entry = self.entries.has(&self.attempt.waiter().id);
         let heartbeat_error = || self.entries.failure(Instant::now()).filter(|_| has_entry);
-        self.waiters.grace_period_error().or_else(heartbeat_error)
+        match self.waiters.backend().grace_period() {
+            Some(period @ GracePeriod::Settling(_)) => Some(Error::Unreachable(period.cause())),
+            Some(GracePeriod::Promotion(_)) | None => heartbeat_error(),
+        }
     }
 
     fn is_promoting(&self) -> bool {

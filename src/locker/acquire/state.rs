@@ -11,6 +11,10 @@
 //! does not count. The call also fails during the failover grace period, because the holder on the
 //! new primary may be a caller that never learned of its grant.
 //!
+//! **A promotion only delays calls.** While Sentinel promotes a replica, calls wait in the local
+//! queue, so they keep their order. The old primary still replies to heartbeats, so a call that is in
+//! its queue still returns "busy". Any other call whose wait ends then fails.
+//!
 //! **Only the head of the local queue polls.** In polling mode, a thousand callers in one process
 //! cost one request per `retryDelay`. A release in the same process makes the head try at once.
 //! That try is unscheduled, so `maxRetries` keeps its meaning. A schedule with a retry limit keeps
@@ -45,7 +49,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::schedule::Schedule;
-use crate::error::Error;
+use crate::backend::GracePeriod;
+use crate::error::{Cause, Error};
 use crate::lease::Grant;
 use crate::retry::{MIN_REPLY_TIMEOUT, RetryBudget};
 use crate::waiters::entries::WaiterEvent;
@@ -87,10 +92,11 @@ pub trait BackendStatus {
     /// Whether the last reply to this call was "busy" and the backend is still responsive.
     fn is_busy(&self) -> bool;
 
-    /// The error that keeps the backend from granting the lock or from notifying us, if any.
+    /// The error that keeps the backend from granting the lock or from notifying us, if any. A
+    /// promotion is not an error.
     fn error(&self) -> Option<Error>;
 
-    /// Whether a replica is being promoted. That error is so brief that every call waits for it.
+    /// Whether a replica is being promoted; see [`GracePeriod::Promotion`].
     fn is_promoting(&self) -> bool;
 }
 
@@ -307,9 +313,10 @@ impl AcquireState {
     ) -> Action {
         self.leave_local_queue(local);
         // While the backend fails, the call stays: without an entry it would no longer see the error.
-        let is_failing = status.error().is_some();
+        // During a promotion, it could not send the request that removes the entry.
+        let must_stay = status.error().is_some() || status.is_promoting();
         let end = self.schedule.wait_end();
-        let leave_at = if is_failing { end } else { self.withdrawal_time(end, local) };
+        let leave_at = if must_stay { end } else { self.withdrawal_time(end, local) };
         if leave_at.is_some_and(|at| at <= now) && end > Some(now) {
             self.remove_entry(local);
             self.withdrawal = Withdrawal::Started;
@@ -352,12 +359,18 @@ impl AcquireState {
         let awaits_subscription =
             self.waits_for_subscription && !self.has_entry() && status.is_subscription_pending();
         let would_overtake = !status.is_subscribed() && local.has_queued_before(self.sequence);
-        let may_have_to_wait = awaits_subscription || would_overtake || !local.is_empty();
+        // After a failure, the head blocks the other calls anyway, and they must inherit that failure.
+        let is_paused = status.is_promoting() && local.failure().is_none();
+        let may_have_to_wait =
+            awaits_subscription || is_paused || would_overtake || !local.is_empty();
         if may_have_to_wait || self.sends_for_all(kind, local) {
             self.join_local_queue(local);
         }
         if awaits_subscription {
             return Action::AwaitSubscription;
+        }
+        if is_paused {
+            return Action::Wait(Some(now + GracePeriod::PROMOTION_POLL_INTERVAL));
         }
         if would_overtake || !local.may_send(self.sequence, kind) {
             return self.wait_for_turn(local, status, now);
@@ -431,7 +444,7 @@ impl AcquireState {
         let will_resend = has_failed && (status.can_queue() || !status.is_subscribed());
         let has_reply = local.busy_replies(self.sequence) > 0;
         // During the failover grace period, the head of the local queue gets no reply either.
-        let is_failing = status.error().is_some() && !status.is_promoting();
+        let is_failing = status.error().is_some();
         let until = if has_reply && !will_resend || is_failing {
             now
         } else if has_reply {
@@ -492,9 +505,12 @@ impl AcquireState {
         now: Instant,
     ) -> GiveUpReason {
         let inherited = local.failure().map(|failure| failure.error.clone().for_unsent());
+        let was_queued_to_the_end = self.has_entry() || self.withdrawal != Withdrawal::NotStarted;
+        let promotion = (status.is_promoting() && !was_queued_to_the_end)
+            .then(|| Error::Unreachable(Cause::promotion()));
         // The backend's error comes first: nothing is sent during the failover grace period, so the
         // error of the last request may be long out of date.
-        let error = status.error().or_else(|| self.budget.error()).or(inherited);
+        let error = status.error().or(promotion).or_else(|| self.budget.error()).or(inherited);
         let in_flight = local.in_flight_since().map(|since| now - since);
         let stalled = in_flight.filter(|in_flight| *in_flight >= MIN_REPLY_TIMEOUT);
         let has_busy_reply = self.withdrawal == Withdrawal::Done
