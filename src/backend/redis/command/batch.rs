@@ -50,8 +50,10 @@ pub struct ServerRole {
 /// The follow-up work after the reply to a batch.
 #[derive(Debug, Default)]
 pub struct BatchOutcome {
-    /// The batches to re-send with `EVAL`.
+    /// The batches to re-send.
     pub resend: Vec<Batch>,
+    /// Whether the server lacks the script, so that they need `EVAL`.
+    pub is_script_missing: bool,
     /// Whether the server or its ACL rejects `EVALSHA`.
     pub needs_eval: bool,
     /// Grants that need replica acknowledgement before they are reported.
@@ -163,6 +165,7 @@ impl Batch {
             }
             // `EVAL` also adds the script to the server's cache.
             Err(Error::Redis { code, .. }) if code == "NOSCRIPT" && !uses_eval => {
+                outcome.is_script_missing = true;
                 outcome.resend.push(self);
             }
             // A user with only the ACL permissions of version 2 may be allowed `EVAL` but not

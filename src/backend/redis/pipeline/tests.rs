@@ -117,6 +117,30 @@ async fn noscript_resends_an_operation_unless_it_was_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rejected_batch_is_resent_with_the_script_only_if_the_server_needs_it() {
+    const TRYAGAIN: &str = "-TRYAGAIN Multiple keys request during rehashing of slot\r\n";
+    const NO_EVALSHA: &str = "-NOPERM no permissions to run the 'evalsha' command\r\n";
+    let cases: [(&[&str], &[&str]); 5] = [
+        (&[TRYAGAIN], &["EVALSHA", "EVALSHA"]),
+        (&["*2\r\n:1\r\n-DEFERRED to the next script\r\n"], &["EVALSHA"]),
+        (&[TRYAGAIN, NOSCRIPT], &["EVALSHA", "EVALSHA", "EVAL"]),
+        (&[NOSCRIPT, TRYAGAIN], &["EVAL", "EVALSHA", "EVALSHA"]),
+        (&[NO_EVALSHA, TRYAGAIN], &["EVAL", "EVAL", "EVAL"]),
+    ];
+    for (replies, resent) in cases {
+        let mut fixture = Fixture::new();
+        let (batch, _replies): (_, Vec<_>) =
+            ["a", "b"].into_iter().map(|key| Pending::new(release(key))).unzip();
+        fixture.pipeline.send(batch);
+        fixture.run().unwrap();
+
+        replies.iter().for_each(|reply| fixture.reply(reply).unwrap());
+
+        assert_eq!(fixture.received_names()[1..], *resent, "{replies:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_busy_reply_is_void_if_it_overtook_a_resent_release_of_the_same_key() {
     // The "busy" replies of the queue, of polling mode and of a multi-lock.
     for busy in [0, -1, -2] {
