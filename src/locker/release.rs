@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::{Either, join_all};
 use tokio::runtime::Handle;
 
@@ -82,7 +83,13 @@ impl<B: Backend> Locker<B> {
                 let now = BootInstant::now();
                 let ttl = Ttl::Exactly(min_hold.left(now).as_millis().max(1) as f64);
                 self.backend().abandon_repairs(key, id, min_hold.left(now));
-                Either::Left(self.waiters.extend(key, id, ttl, now))
+                // If the id was exposed, another process may extend the lock, and a replay would delete it.
+                let is_replayable = self.leases().is_scoped(id);
+                Either::Left(self.waiters.extend(key, id, ttl, now).inspect_ok(move |was_held| {
+                    if *was_held && is_replayable {
+                        self.waiters.recent_releases.record(key, id);
+                    }
+                }))
             }
             _ => Either::Right(self.waiters.release(key, id)),
         };

@@ -59,7 +59,7 @@ pub struct Waiters<B: Backend> {
     /// The state of the Pub/Sub subscription.
     pub subscription: Subscription,
     /// Recent releases, to replay after a failover.
-    recent_releases: RecentReleases,
+    pub(crate) recent_releases: RecentReleases,
 }
 
 impl<B: Backend> Waiters<B> {

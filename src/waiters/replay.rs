@@ -3,6 +3,8 @@
 //! The new primary may have missed the latest releases, and waiters would then wait until those
 //! locks expire. The replay is delayed: the new primary may also have missed the next grant of such
 //! a lock, and that holder must detect its loss before anybody else acquires the lock.
+//!
+//! A replay is a rollback, so it also waits for the end of the lock's minimum hold time.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dist_lock::backend::{LockMode, SharedStr};
-use dist_lock::lease::table::State;
+use dist_lock::backend::{LockMode, SharedStr, Ttl};
+use dist_lock::lease::table::{Renewal, State};
 use dist_lock::lease::validity;
 use dist_lock::{Acquire, Backend, Lock};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -322,4 +322,35 @@ async fn early_release_on_a_quorum_keeps_the_key_on_every_node() {
         sleep(2 * DELAY).await;
         assert_eq!(nodes.held().await, 0);
     }
+}
+
+/// Releases a lock early. After that, its key has the full TTL again, and a failover follows.
+async fn release_before_failover(process: &Process, is_scoped: bool) -> SharedStr {
+    let renewal = process.renewal(None).map(|renewal| Renewal { is_scoped, ..renewal });
+    let id = id_of(process.spawn_request(Acquire { renewal, ..with_min_hold(TTL) })).await;
+    assert!(process.release(&id).await);
+    process.locker.leases().forget(&id);
+    process.acquire_others(200).await;
+    process.backend.extend(&KEY.into(), &id, Ttl::AtLeast(TTL)).await.unwrap();
+    process.backend.fail_over();
+    id
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_release_of_a_scoped_lock_is_replayed_when_the_minimum_hold_time_ends() {
+    let (process, granted) = (Process::new(), Instant::now());
+
+    let id = release_before_failover(&process, true).await;
+
+    assert_busy_for_min_hold(&process, &id, granted).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_release_is_not_replayed_if_another_process_may_have_extended_the_lock() {
+    let process = Process::new();
+
+    let id = release_before_failover(&process, false).await;
+
+    sleep(TTL - seconds(1)).await;
+    assert!(process.is_holder(&id).await);
 }
