@@ -129,8 +129,12 @@ async fn an_announced_length_allocates_no_memory() {
     assert_eq!(reply_to(b"$1099511627776\r\nabc").await, None);
 }
 
-/// A stream on which every write fails, while reading still works.
-struct WriteFails(DuplexStream);
+/// A stream on which every write fails, while reading still works. Like rustls at the record limit
+/// of TLS 1.2, it has an alert buffered, which only a flush sends.
+struct WriteFails {
+    stream: DuplexStream,
+    alert: &'static [u8],
+}
 
 impl Stream for WriteFails {}
 
@@ -140,17 +144,23 @@ impl AsyncRead for WriteFails {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for WriteFails {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        _: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.alert = b"close_notify";
         Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let alert = std::mem::take(&mut self.alert);
+        Pin::new(&mut self.stream).poll_write(context, alert).map_ok(drop)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -158,12 +168,28 @@ impl AsyncWrite for WriteFails {
     }
 }
 
-#[tokio::test]
-async fn the_last_reply_is_read_after_a_write_error_and_then_that_error_is_reported() {
-    let (stream, mut server) = duplex(1024);
-    let mut client = Client::new(Box::new(WriteFails(stream))).await.unwrap();
+/// A client whose first command could not be written, and the server's end of its connection.
+async fn after_write_error() -> (Client, DuplexStream) {
+    let (stream, server) = duplex(1024);
+    let mut client = Client::new(Box::new(WriteFails { stream, alert: b"" })).await.unwrap();
     client.send(redis::cmd("PING"));
     assert!(client.receive().now_or_never().is_none());
+    (client, server)
+}
+
+#[tokio::test]
+async fn a_buffered_alert_is_sent_after_a_write_error() {
+    let (_client, mut server) = after_write_error().await;
+
+    let mut received = Vec::new();
+    server.read_buf(&mut received).now_or_never();
+
+    assert_eq!(received, b"close_notify");
+}
+
+#[tokio::test]
+async fn the_last_reply_is_read_after_a_write_error_and_then_that_error_is_reported() {
+    let (mut client, mut server) = after_write_error().await;
 
     server.write_all(b"-DENIED protected mode\r\n").await.unwrap();
     drop(server);

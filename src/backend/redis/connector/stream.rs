@@ -92,14 +92,20 @@ impl SharedStream {
     /// that the crate goes on reading: a server that closed the connection may have sent its reason first.
     fn poll_or_discard<T>(
         &self,
+        context: &mut Context<'_>,
         discarded: T,
-        write: impl FnOnce(Pin<&mut dyn Stream>) -> Poll<io::Result<T>>,
+        write: impl FnOnce(Pin<&mut dyn Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         let mut state = lock(&self.0);
         if state.write_error.is_none() {
-            match ready!(write(Pin::new(&mut *state.stream))) {
+            match ready!(write(Pin::new(&mut *state.stream), context)) {
                 Ok(written) => return Poll::Ready(Ok(written)),
-                Err(error) => state.write_error = Some(from_io_error(&error)),
+                Err(error) => {
+                    state.write_error = Some(from_io_error(&error));
+                    // At the record limit of TLS 1.2, rustls has buffered a `close_notify`. Without
+                    // it, the server would keep the connection open, and the read would stall.
+                    let _ = Pin::new(&mut *state.stream).poll_flush(context);
+                }
             }
         }
         Poll::Ready(Ok(discarded))
@@ -137,11 +143,13 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll_or_discard(bytes.len(), |stream| stream.poll_write(context, bytes))
+        self.poll_or_discard(context, bytes.len(), |stream, context| {
+            stream.poll_write(context, bytes)
+        })
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.poll_or_discard((), |stream| stream.poll_flush(context))
+        self.poll_or_discard(context, (), |stream, context| stream.poll_flush(context))
     }
 
     /// Does nothing: another clone may still use the stream.

@@ -88,11 +88,7 @@ impl fmt::Debug for TlsSettings {
 impl TlsSettings {
     /// Builds the rustls configuration and the client identity. An error names the invalid option.
     pub fn client_config(&self) -> Result<(ClientConfig, Arc<Identity>)> {
-        #[expect(
-            deprecated,
-            reason = "only aws-lc has post-quantum algorithms, and it needs CMake"
-        )]
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let algorithms = provider.signature_verification_algorithms;
         let has_identity_check = self.verify_identity.is_some();
         let verifier = Verifier { algorithms, trust: self.trust()?, has_identity_check };
@@ -168,6 +164,16 @@ impl TlsSettings {
     }
 }
 
+#[expect(
+    deprecated,
+    reason = "only aws-lc has post-quantum algorithms, but it compiles about 390 C and assembly files instead of 30"
+)]
+fn crypto_provider() -> CryptoProvider {
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    // rustls offers P-384 first, which costs Redis over three times the CPU, or another round trip.
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..ring::default_provider() }
+}
+
 fn certificates(option: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>> {
     let all: std::result::Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
@@ -188,6 +194,25 @@ mod tests {
 
     fn error_of(settings: TlsSettings) -> String {
         settings.client_config().expect_err("it was accepted").to_string()
+    }
+
+    #[test]
+    fn the_first_key_share_is_x25519_and_the_nist_curves_follow() {
+        let (config, _) = TlsSettings::default().client_config().unwrap();
+        let name = "localhost".try_into().unwrap();
+        let mut hello = Vec::new();
+
+        rustls::ClientConnection::new(config.into(), name).unwrap().write_tls(&mut hello).unwrap();
+
+        // Each has its type and two lengths, and then X25519 (29), P-256 (23) or P-384 (24).
+        let supported_groups = [0, 10, 0, 8, 0, 6, 0, 29, 0, 23, 0, 24];
+        let key_share = [0, 51, 0, 38, 0, 36, 0, 29];
+        for extension in [&supported_groups[..], &key_share] {
+            assert!(
+                hello.windows(extension.len()).any(|bytes| bytes == extension),
+                "{extension:?}"
+            );
+        }
     }
 
     #[test]
