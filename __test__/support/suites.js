@@ -71,6 +71,7 @@ const SERVERS = [
   'topologies/cluster-resharding',
   'topologies/contract',
   'topologies/eviction',
+  'topologies/maintenance',
   'topologies/modes',
   'topologies/replicas',
   'topologies/sentinel',

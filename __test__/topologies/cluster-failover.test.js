@@ -43,25 +43,6 @@ async function heldAndWaitedFor([one, other], name, waiters = 4) {
 
 const grows = (tokens) => tokens.every((token, at) => at === 0 || token > tokens[at - 1])
 
-test('a manual failover preserves a held lock and its waiters', async () => {
-  const managers = cluster.twoManagers()
-  const [name] = await cluster.namesOn([cluster.primaries[0]])
-  const { held, tokens, all } = await heldAndWaitedFor(managers, name)
-
-  const [standby] = cluster.standby
-  await standby.command('CLUSTER', 'FAILOVER')
-  await eventually(
-    async () => (await standby.command('ROLE'))[0] === 'master',
-    'the replica is promoted',
-  )
-
-  assert.equal(await held.extend(30000), true)
-  assert.equal(held.state, 'held')
-  assert.equal(await held.release(), true)
-  await all
-  assert.ok(grows(tokens), 'tokens')
-})
-
 test('holding, renewing and waiting continue on the replica after its primary crashes', async () => {
   const managers = cluster.twoManagers()
   const [name] = await cluster.namesOn([cluster.primaries[1]])
@@ -114,8 +95,8 @@ test('calls fail by their deadline while the Cluster is down, and work once it r
 
 test('`run` starts its command immediately even if another node hangs', async (t) => {
   const [locks] = cluster.twoManagers()
-  // The first two replicas have been promoted by now, and the third primary has no replica left.
-  const [node] = cluster.standby
+  // The third primary has no replica left by now.
+  const [node] = cluster.primaries
   const [name] = await cluster.namesOn([node])
   const other = cluster.primaries[2]
   await other.pause()
@@ -134,7 +115,7 @@ test('`run` starts its command immediately even if another node hangs', async (t
 test('a multi-lock queued behind an earlier call is granted even if another node hangs', async () => {
   // Use new connections, which have not yet detected the mode.
   const [locks] = cluster.twoManagers({ commandTimeout: 4999 })
-  const tag = `{${await cluster.namesOn([cluster.standby[0]], '')}}`
+  const tag = `{${await cluster.namesOn([cluster.primaries[0]], '')}}`
   const other = cluster.primaries[2]
   await (await locks.acquire(tag)).release()
   await other.pause()

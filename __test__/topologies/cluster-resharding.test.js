@@ -3,7 +3,7 @@
 // A Redis Cluster whose slots are migrated while their locks have holders and waiters.
 //
 // Known limits that do not affect safety:
-// - During a migration, `forceRelease` fails, waiters are not listed, and after 3 seconds they may lose their
+// - During a migration, `forceRelease` fails, waiters are not listed, and they may lose their
 //   order. A waiter that gives up keeps its queue entry, and delays its process's later calls for that lock,
 //   until the migration ends.
 // - `query` fails on a migrating shared lock or foreign key. It can miss a lock that moves during the scan,

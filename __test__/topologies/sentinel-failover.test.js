@@ -1,18 +1,17 @@
 'use strict'
 
 // `SENTINEL FAILOVER` with healthy servers. The replica detaches up to a second before the sentinels
-// announce it, and loses what the old primary grants in between.
+// announce it, and loses what the old primary grants in between. `maintenance.test.js` covers the usual case.
 
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
 const { managerFor } = require('../support/manager.js')
+const { prepareFailover, refusePromotion } = require('../support/sentinel-failover.js')
 const { startSentinels, until } = require('../support/sentinels.js')
 
 /** Starts a deployment in which only a command starts a failover, and a manager that follows it. */
 async function setUp(t, { options, permissions } = {}) {
   const group = await startSentinels(t, { downAfter: 60_000 })
-  const [leader] = group.sentinels
-  const [primary, replica] = group.servers
   const source = { sentinels: group.addresses, name: group.name }
   if (permissions) {
     for (const sentinel of group.sentinels) {
@@ -22,30 +21,9 @@ async function setUp(t, { options, permissions } = {}) {
   }
   const locks = managerFor(t, source, { ttl: 60_000, ...options })
   await (await locks.acquire('warm-up')).release()
-  const subscriptions = permissions?.match(/&/g).length ?? 3
-  const clients = () => leader.command('CLIENT', 'LIST')
-  await until(async () => (await clients()).includes(` sub=${subscriptions} `))
-  // A replica that has synced without a disk receives writes only after its first acknowledgement.
-  await primary.command('SET', 'replicated', 1)
-  await until(() => replica.command('EXISTS', 'replicated'))
-  await until(async () =>
-    /link-status,ok/.test(await leader.command('SENTINEL', 'REPLICAS', group.name)),
-  )
-
-  const events = new Set()
-  await group.watch(({ event }) => events.add(event))
-  const published = (event) => until(() => events.has(event))
-  /** Resolves once the leader has sent `REPLICAOF NO ONE`. */
-  const beginFailover = async () => {
-    await until(() => leader.command('SENTINEL', 'FAILOVER', group.name).catch(() => false))
-    await published('+failover-state-wait-promotion')
-  }
-  return { group, leader, primary, replica, locks, published, beginFailover }
+  const channels = permissions?.match(/&/g).length
+  return { locks, ...(await prepareFailover(group, { channels })) }
 }
-
-/** Keeps a failover from progressing, until it times out. */
-const refusePromotion = (replica) =>
-  replica.command('ACL', 'SETUSER', 'default', '-slaveof', '-replicaof')
 
 /** Starts calls for new names until the returned function is called, which resolves with their locks. */
 function keepAcquiring(locks) {
@@ -71,26 +49,6 @@ async function assertAllStored(server, granted) {
 }
 
 describe('SENTINEL FAILOVER', { concurrency: 2 }, () => {
-  test('loses no grant and fails no call', async (t) => {
-    const { group, leader, primary, replica, locks, beginFailover } = await setUp(t)
-    const held = await locks.acquire('contended')
-    const waiting = locks.acquire('contended')
-    await until(() => replica.command('EXISTS', 'dist-lock:queue:{lock:contended}'))
-    // The leader cannot announce the promotion while it is denied INFO.
-    await replica.command('ACL', 'SETUSER', 'default', '-info')
-
-    await beginFailover()
-    await until(async () => (await replica.command('ROLE').catch(() => []))[0] === 'master')
-    const stop = keepAcquiring(locks)
-    assert.equal(await held.release(), true)
-    await replica.command('ACL', 'SETUSER', 'default', '+info')
-    await group.switchedFrom(primary)
-
-    await assertAllStored(await group.primary(leader), await stop())
-    const { key, id } = await waiting
-    assert.equal(await replica.command('HGET', key, 'id'), id)
-  })
-
   test('that aborts only delays grants, while renewals and releases continue', async (t) => {
     const { primary, replica, locks, published, beginFailover } = await setUp(t)
     const renewed = await locks.acquire('renewed', { ttl: 1800, autoExtend: true })
