@@ -134,7 +134,7 @@ function select(kind, list, available) {
 function checkAddon(checkout) {
   const files = fs.existsSync(checkout) ? fs.readdirSync(checkout) : []
   const isDebug = files
-    .filter((file) => file.endsWith('.node.built'))
+    .filter((file) => file.endsWith('.node.built') && !file.startsWith('.'))
     .some((file) => JSON.parse(fs.readFileSync(path.join(checkout, file))).way === 'debug')
   if (isDebug || !files.some((file) => file.endsWith('.node'))) {
     fail(`${checkout} has no optimized addon: run \`npm run build\` there`)

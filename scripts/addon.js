@@ -60,11 +60,13 @@ function hash(files) {
   return all.digest('hex')
 }
 
+/** Omits a folder's hidden entries, such as `.DS_Store` or an editor's lock file. */
 function filesIn(name) {
   const file = path.join(ROOT, name)
   if (!fs.statSync(file).isDirectory()) return [file]
   return fs
     .readdirSync(file)
+    .filter((inside) => !inside.startsWith('.'))
     .sort()
     .flatMap((inside) => filesIn(path.join(name, inside)))
 }

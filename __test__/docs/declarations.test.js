@@ -9,6 +9,7 @@ const ts = require('typescript')
 const distLock = require('../..')
 const { eventually } = require('../support/outcome.js')
 const { freePort } = require('../support/redis.js')
+const { filesUnder, namesIn } = require('../support/sources.js')
 
 const ROOT = path.join(__dirname, '../..')
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')
@@ -188,7 +189,7 @@ test('every property of a LockError in index.d.ts exists', () => {
 })
 
 test('index.d.ts declares exactly the error codes in the source', () => {
-  const files = ['lib', 'src'].flatMap((directory) => sources(path.join(ROOT, directory)))
+  const files = ['lib', 'src'].flatMap((directory) => filesUnder(path.join(ROOT, directory)))
   const text = files.map((file) => fs.readFileSync(file, 'utf8')).join()
   const used = new Set(text.match(/\bERR_LOCK_[A-Z]+(_[A-Z]+)*\b/g))
 
@@ -233,9 +234,7 @@ test('every setting in source.d.ts is accepted, and an unknown one is rejected',
 })
 
 test('every TLS option in source.d.ts is read and accepted', () => {
-  const files = fs
-    .readdirSync(path.join(ROOT, 'lib/config/tls'))
-    .map((file) => `lib/config/tls/${file}`)
+  const files = namesIn(path.join(ROOT, 'lib/config/tls')).map((file) => `lib/config/tls/${file}`)
   const texts = ['lib/config/tls.js', ...files].map((file) =>
     fs.readFileSync(path.join(ROOT, file), 'utf8'),
   )
@@ -291,11 +290,4 @@ function recorder() {
     },
   )
   return { proxy, names: () => [...names].sort() }
-}
-
-function sources(directory) {
-  return fs.readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
-    const file = path.join(directory, entry.name)
-    return entry.isDirectory() ? sources(file) : [file]
-  })
 }

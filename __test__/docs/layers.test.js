@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const path = require('node:path')
 const { test } = require('node:test')
-const { filesUnder } = require('../support/sources.js')
+const { filesUnder, namesIn } = require('../support/sources.js')
 
 const LIB = path.join(__dirname, '../../lib')
 
@@ -27,7 +27,7 @@ const LAYERS = [
 const layerOf = (file) => path.relative(LIB, file).split(path.sep)[0]
 
 test('every entry of lib/ is a layer', () => {
-  assert.deepEqual(fs.readdirSync(LIB).sort(), [...LAYERS].sort())
+  assert.deepEqual(namesIn(LIB).sort(), [...LAYERS].sort())
 })
 
 test('no file in lib/ requires one from a higher layer', () => {

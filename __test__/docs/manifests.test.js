@@ -10,6 +10,7 @@ const { PREBUILT } = require('../../lib/binding/platform.js')
 const manifest = require('../../package.json')
 const { LICENSES, shippedCrates } = require('../../scripts/licenses.js')
 const { isOnPath } = require('../../scripts/programs.js')
+const { entriesOf } = require('../support/sources.js')
 
 const ROOT = path.join(__dirname, '../..')
 
@@ -17,7 +18,7 @@ const read = (file) => fs.readFileSync(path.resolve(ROOT, file), 'utf8')
 const captures = (file, pattern) => [...read(file).matchAll(pattern)].map(([, text]) => text)
 
 test('npm/ has one folder for each of napi.targets', () => {
-  const entries = fs.readdirSync(path.join(ROOT, 'npm'), { withFileTypes: true })
+  const entries = entriesOf(path.join(ROOT, 'npm'))
   const folders = entries.filter((entry) => entry.isDirectory()).map(({ name }) => name)
 
   assert.deepEqual(folders.sort(), [...PREBUILT].sort())

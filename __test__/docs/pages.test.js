@@ -9,12 +9,9 @@ const { version } = require('../../package.json')
 const { anchors } = require('../../scripts/anchor.js')
 const { apiPage } = require('../../scripts/api.js')
 const { ROOT, read, testExamples } = require('../support/pages.js')
-const { filesUnder } = require('../support/sources.js')
+const { filesUnder, namesIn } = require('../support/sources.js')
 
-const PAGES = [
-  ...fs.readdirSync(ROOT),
-  ...fs.readdirSync(path.join(ROOT, 'docs')).map((name) => `docs/${name}`),
-]
+const PAGES = [...namesIn(ROOT), ...namesIn(path.join(ROOT, 'docs')).map((name) => `docs/${name}`)]
   .filter((name) => name.endsWith('.md'))
   .sort()
 

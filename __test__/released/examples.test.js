@@ -9,6 +9,7 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { test } = require('node:test')
 const { installPackages } = require('../../scripts/packages.js')
+const { filesUnder, namesIn } = require('../support/sources.js')
 const { RELEASES, ROOT } = require('./versions.js')
 
 /** Its opentelemetry.js relies on a bug in `extend(1)` that has been fixed. */
@@ -72,18 +73,17 @@ function withCurrentCode(release) {
  * @returns {string[]} their paths
  */
 function testsOfExamples(folder) {
-  const tests = fs
-    .readdirSync(path.join(folder, '__test__'), { recursive: true })
-    .filter((name) => name.endsWith('.test.js') && !name.startsWith('released'))
+  const released = path.join(folder, '__test__', 'released')
+  const tests = filesUnder(path.join(folder, '__test__'))
+    .filter((file) => file.endsWith('.test.js') && !file.startsWith(released))
     // That one only mentions the folder, and builds the release's own package.
-    .filter((name) => !name.endsWith('install.test.js'))
-    .map((name) => path.join(folder, '__test__', name))
+    .filter((file) => !file.endsWith('install.test.js'))
     .map((file) => ({ file, code: fs.readFileSync(file, 'utf8') }))
     .filter(({ code }) => /['/]examples['/]/.test(code))
 
-  const untested = fs
-    .readdirSync(path.join(folder, 'examples'))
-    .filter((name) => /\.(js|mts)$/.test(name) && !tests.some(({ code }) => code.includes(name)))
+  const untested = namesIn(path.join(folder, 'examples')).filter(
+    (name) => /\.(js|mts)$/.test(name) && !tests.some(({ code }) => code.includes(name)),
+  )
   assert.deepEqual(untested, [])
   return tests.map(({ file }) => file)
 }

@@ -3,8 +3,8 @@
 
 // Defines the Node test suites. A new test file or folder belongs to `main` and `slow` without being listed.
 
-const fs = require('node:fs')
 const path = require('node:path')
+const { entriesOf, namesIn } = require('./sources.js')
 
 const TESTS = path.join(__dirname, '..')
 
@@ -81,10 +81,9 @@ const SERVERS = [
 /** The other tests need Unix sockets, signals or a POSIX shell. */
 const WINDOWS = ['installed/package', 'installed/redis', 'installed/types', 'platforms/portable']
 
-const FILES = fs
-  .readdirSync(TESTS, { withFileTypes: true })
+const FILES = entriesOf(TESTS)
   .filter((entry) => entry.isDirectory())
-  .flatMap(({ name }) => fs.readdirSync(path.join(TESTS, name)).map((file) => `${name}/${file}`))
+  .flatMap(({ name }) => namesIn(path.join(TESTS, name)).map((file) => `${name}/${file}`))
   .filter((file) => file.endsWith('.test.js'))
 
 /** @type {Record<string, () => string[]>} */

@@ -9,6 +9,7 @@ const { describe, test } = require('node:test')
 const distLock = require('../..')
 const { eventually } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
+const { entriesOf } = require('../support/sources.js')
 
 const root = path.join(__dirname, '../..')
 const read = (file) => fs.readFileSync(path.join(root, file), 'utf8')
@@ -273,8 +274,7 @@ test('changed permissions take effect after a reconnect', async () => {
 
 describe('the scripts', () => {
   const sources = (dir) =>
-    fs
-      .readdirSync(path.join(root, dir), { withFileTypes: true })
+    entriesOf(path.join(root, dir))
       .filter((file) => file.isFile())
       .map(({ name }) => path.join(dir, name))
   const run = (files) =>
