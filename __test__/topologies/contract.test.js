@@ -152,6 +152,44 @@ const RULES = [
       await assertTtl(holder, HOUR)
     },
   },
+  {
+    rule: 'keeps no name after it has failed, or while it waits',
+    applies: ({ isMigrating }, { names, options }) =>
+      !isMigrating && Array.isArray(names) && !options.inTurn,
+    async check({ locks, other, acquire }) {
+      await other.acquire('b', { ttl: HOUR })
+
+      assert.equal(await acquire(locks, { timeout: 0 }), false)
+      assert.equal(await other.getAcquiredLock('a'), null)
+
+      await assertPending(acquire(locks), locks)
+      assert.equal((await other.acquire('a', { timeout: 0 })).state, 'held')
+    },
+  },
+  {
+    rule: 'does not overtake a queued writer',
+    applies: ({ isMigrating, isPolling }, { capacity }) =>
+      !isMigrating && !isPolling && capacity > 1,
+    async check({ locks, other, acquire, queued }) {
+      const holder = await acquire(locks)
+      const writer = other.acquire('a', { ttl: MINUTE })
+      writer.catch(() => {})
+      await queued(1)
+
+      for (const manager of [locks, other]) {
+        assert.equal(await acquire(manager, { timeout: 0 }), false)
+      }
+      const reader = acquire(locks)
+      reader.catch(() => {})
+      await queued(2)
+      await release(locks, holder)
+
+      const granted = await writer
+      await assertPending(reader, locks)
+      await release(other, granted)
+      assert.equal((await reader).state, 'held')
+    },
+  },
   ...[0, 1].map((waiters) => ({
     rule: `ignores a stale id, with ${waiters} waiters`,
     async check({ locks, other, acquire, assertTtl, queued, migrate }, { options }, backend) {
@@ -202,10 +240,12 @@ const RULES = [
     applies: ({ isMigrating }) => !isMigrating,
     async check({ locks, other, acquire, assertTtl }, { capacity }, backend) {
       const grants = []
-      for (const [index, ttl] of [HOUR, MINUTE, HOUR].entries()) {
+      const ttls = [HOUR, MINUTE, HOUR]
+      for (const [index, ttl] of ttls.entries()) {
         grants.push(await acquire(index % 2 ? other : locks, { ttl }))
         await assertTtl(last(grants), ttl)
         // Shares overlap, so that each joins a lock that has another TTL.
+        if (capacity > 1 && index > 0) await assertTtl(grants[index - 1], ttls[index - 1])
         if (grants.length >= Math.min(capacity, 2)) {
           await release(locks, grants.at(-Math.min(capacity, 2)))
         }
@@ -232,6 +272,7 @@ const RULES = [
       assert.deepEqual(await release(locks, holders[0]), [true])
 
       await assertTtl(await first, MINUTE)
+      for (const holder of holders.slice(1)) await assertTtl(holder, HOUR)
       assertTokens([...holders, await first], backend)
       await assertPending(second, manager)
     },
@@ -333,13 +374,13 @@ describe('the contract', { concurrency: true }, () => {
 
     /** Each prepares a call while the replica responds, and returns a function that completes it. */
     const handoff = async ({ acquire, queued }, holder) => {
-      const lock = await holder.acquire('a')
+      const lock = await holder.acquire('a', { ttl: HOUR })
       const waiting = acquire()
       await queued()
       return () => Promise.all([release(holder, lock), waiting]).then(last)
     }
     const takeOver = async ({ locks, other }, optionsFor) => {
-      const { id } = await other.acquire('a')
+      const { id } = await other.acquire('a', { ttl: HOUR })
       return () => locks.request('a', optionsFor(id), (lock) => lock)
     }
     const forEveryKind = {
@@ -386,11 +427,13 @@ test('the calls of a batched manager share a script with their companion', async
   await locks.acquire('connects')
   const monitor = await server.monitor()
 
-  const { id } = await locks.acquire('a', { timeout: 0 })
+  const { id } = await locks.acquire('a', { timeout: 0, ttl: MINUTE })
   await locks.extendLock('a', id, MINUTE)
   await locks.releaseLock('a', id)
 
-  const scripts = (await monitor.lines()).filter((line) => /"EVALSHA".*"lock:a"/.test(line))
+  // A manager also checks its locks once it has subscribed, which may be between these calls.
+  const isCall = (line) => /"EVALSHA".*"lock:a".*"(acquire|extend|release)"/.test(line)
+  const scripts = (await monitor.lines()).filter(isCall)
   assert.deepEqual(
     scripts.map((line) => line.includes(COMPANION)),
     [true, true, true],
