@@ -25,6 +25,8 @@ describe('after a full wait, only a ready connection is skipped', { concurrency:
       proxy.mode = 'blackhole'
       client.set('x', 'new', () => {})
       await source.pendingReplies(1000)
+      // Silence is counted from just after a wait starts, so the first wait can fall short.
+      await source.pendingReplies(1000)
       assert.equal(source.pendingReplies(1000), undefined)
 
       proxy.hangUp()

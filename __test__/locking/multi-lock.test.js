@@ -166,16 +166,6 @@ test('a multi-lock can be extended and released with callbacks', async (t) => {
   assert.throws(() => both.release(null), TypeError)
 })
 
-test('a multi-lock that lost one lock stays lost after the others are released', async (t) => {
-  const locks = manager(t)
-  const both = await locks.acquire(['a', 'b'])
-  await locks.forceRelease('b')
-
-  assert.equal(await both.release(), false)
-
-  assert.equal(both.state, 'lost')
-})
-
 test('a multi-lock validates its names and options', async (t) => {
   const locks = manager(t)
   const halves = ['a\ud800', 'a\udbff']

@@ -8,7 +8,9 @@ const Redis = require('ioredis-5')
 const distLock = require('../..')
 const { certificates } = require('../support/certificates.js')
 const { STUBBORN, cli } = require('../support/cli.js')
+const { startGateway } = require('../support/gateway.js')
 const { managerFor } = require('../support/manager.js')
+const { assertLost } = require('../support/outcome.js')
 const { queued } = require('../support/queue.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -69,6 +71,30 @@ test("a client's password for another server is not sent to the former one", asy
 
   await refused
 })
+
+test('a call outlasts a login outage', async (t) => {
+  const refusals = Array(3).fill('ERR IAM Authentication service is not available.')
+  const { port } = await startGateway(t, redis, ([command]) =>
+    command === 'AUTH' ? (refusals.pop() ?? ['PING']) : undefined,
+  )
+  const locks = managerFor(t, { host: '127.0.0.1', port, password: 'token-1' })
+
+  assert.equal((await locks.acquire('login')).state, 'held')
+  assert.deepEqual(refusals, [])
+})
+
+for (const lost of ['a', 'b']) {
+  test(`a multi-lock that lost '${lost}' reports that in its signal, results and state`, async (t) => {
+    const locks = managerFor(t, redis.url, { keyPrefix: `lost ${lost}:`, ttl: 60_000 })
+    const both = await locks.acquire(['a', 'b'])
+    await locks.forceRelease(lost)
+
+    assertLost(both.signal.reason, lost)
+    assert.equal(await both.extend(60_000), false)
+    assert.equal(await both.release(), false)
+    assert.equal(both.state, 'lost')
+  })
+}
 
 test('close({ release: true }) aborts all requests before it sends the first release', async (t) => {
   const locks = distLock(redis.url)

@@ -19,6 +19,7 @@ const QUICK = [
   'clients/common-sources',
   'clients/options-objects',
   'clients/release-order',
+  'clients/release-order-reconnect',
   'compat/clients',
   'compat/validation',
   'docs/declarations',

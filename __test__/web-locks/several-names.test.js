@@ -194,6 +194,17 @@ test('other values become one name, with one warning if that looks accidental', 
   assert.deepEqual(warned, ['undefined', '[object Promise]'])
 })
 
+test("the list's signal has aborted if it is first read after the loss", async (t) => {
+  const { locks, other } = twoManagers(t, redis)
+  const { lock: list, open } = await hold(locks, ['a', 'b'])
+  await Promise.all([aborted(list.locks[1].signal), other.forceRelease('b')])
+
+  const { reason } = list.signal
+  open()
+
+  assertLost(reason, 'b')
+})
+
 test("the list's signal has aborted when a listener of one of its locks runs", async (t) => {
   const { locks, other } = twoManagers(t, redis)
   let seen

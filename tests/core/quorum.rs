@@ -38,6 +38,21 @@ async fn quorum_lock_is_exclusive_and_has_no_token() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn half_of_an_even_number_of_nodes_is_not_a_majority() {
+    for size in [2, 4, 6] {
+        let (links, process) = Nodes::new(size).process();
+        links[..size / 2].iter().for_each(|link| link.inject_always(Fault::NotSent));
+
+        let result = process.acquire(once()).await;
+        assert!(result.is_err(), "{size} nodes: {result:?}");
+
+        links[0].inject_always(Fault::None);
+        run_background_tasks().await;
+        hold(&process).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_hung_or_unreachable_node_causes_no_delay() {
     for fault in [Fault::NoReply, Fault::Blackholed, Fault::NotSent] {
         let nodes = Nodes::new(3);
