@@ -9,7 +9,7 @@ use dist_lock::backend::{AcquireAllReply, LockMode, Memory, Redis, SharedStr, Tt
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Error, Locker};
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const TTL: Duration = Duration::from_secs(30);
 const RETRY_BUDGET: Duration = Duration::from_secs(10);
@@ -28,7 +28,10 @@ fn request(mode: LockMode) -> Acquire {
 
 /// Waits until the queue has `count` waiters.
 async fn wait_for_waiters(server: &Server, count: usize) {
-    while server.query::<usize>(&["ZCOUNT", "dist-lock:queue:{lock:k}", "0", "+inf"]) < count {
+    let queued = || server.query::<usize>(&["ZCOUNT", "dist-lock:queue:{lock:k}", "0", "+inf"]);
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while queued() < count {
+        assert!(Instant::now() < deadline, "only {} of {count} waiters are queued", queued());
         sleep(Duration::from_millis(5)).await;
     }
 }

@@ -1,3 +1,4 @@
+use std::pin::pin;
 use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -365,19 +366,22 @@ async fn seeds_are_queried_in_time_when_all_known_nodes_hang() {
 
 #[tokio::test(start_paused = true)]
 async fn the_next_node_is_queried_even_with_a_short_connect_timeout() {
-    let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let listeners =
+        [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
+            .map(|listener| listener.unwrap());
     let [first, next] = listeners.each_ref().map(|one| settings(one.local_addr().unwrap().port()));
     let short = redis::Settings { connect_timeout: Duration::from_millis(200), ..first.node };
+    let connector = Connector::new(short).unwrap();
 
-    let discovered = discovery::discover_slots(
-        [first.seeds, next.seeds].concat(),
-        &Connector::new(short).unwrap(),
-    )
-    .await;
-
+    // Suspended before its deadline, the discovery keeps its sockets open but starts no more queries.
+    let mut discovery =
+        pin!(discovery::discover_slots([first.seeds, next.seeds].concat(), &connector));
+    let discovered = timeout(Duration::from_millis(190), &mut discovery).await;
     assert!(discovered.is_err(), "neither node replies");
-    listeners[1].set_nonblocking(true).unwrap();
-    assert!(listeners[1].accept().is_ok());
+
+    // On macOS, even a loopback connection takes real time.
+    tokio::time::resume();
+    timeout(LIMIT, listeners[1].accept()).await.expect("the next node is queried").unwrap();
 }
 
 /// Sends `node` an acquire with this `ttl`, which fails.
