@@ -134,6 +134,9 @@ async function runThrough(event, deployment, workload) {
   workload.request(0, 'scheduled', { minHold: 7000 }, () => begun.promise)
   const waiters = await queueBehindLongJob(workload, deployment)
   workload.request(1, 'scheduled')
+  // These locks have waiters when the event begins, and are released during it.
+  for (const name of ['mutex', 'document']) workload.request(0, name, {}, () => begun.promise)
+  await keepCalling(200)
 
   const state = await event.begin?.(deployment)
   begun.open()
