@@ -39,11 +39,8 @@ class Scope {
   constructor(manager, joined) {
     this.manager = manager
     this.joined = joined
-    // Skip ended scopes, or a callback that schedules the next request would retain all before it.
-    let parent = context?.getStore()
-    while (parent?.state === 'ended') parent = parent.parent
     /** @type {Scope | undefined} */
-    this.parent = parent
+    this.parent = skipEnded(context?.getStore())
   }
 
   /**
@@ -62,6 +59,7 @@ class Scope {
       for (const ended of this.#innerRequests) await ended
       this.state = 'ended'
       this.holds.clear()
+      this.parent = skipEnded(this.parent)
     }
   }
 
@@ -70,6 +68,17 @@ class Scope {
     this.#innerRequests.add(ended)
     ended.then(() => this.#innerRequests.delete(ended))
   }
+}
+
+/**
+ * The innermost scope that has not ended. A scope skips the others when it starts and when it ends.
+ * Otherwise, jobs that each start the next would retain all earlier ones.
+ *
+ * @param {Scope | undefined} scope
+ */
+function skipEnded(scope) {
+  while (scope?.state === 'ended') scope = scope.parent
+  return scope
 }
 
 /**
