@@ -5,6 +5,7 @@
 const assert = require('node:assert/strict')
 const childProcess = require('node:child_process')
 const fs = require('node:fs')
+const os = require('node:os')
 const path = require('node:path')
 const { test } = require('node:test')
 const { isOnPath } = require('../../scripts/programs.js')
@@ -43,11 +44,20 @@ const model = ['--permission', '--experimental-permission'].find((flag) =>
 )
 
 /** Starts `run` under Node's permission model, with read access to its own package only. */
-function runRestricted(t, command) {
+function runRestricted(t, command, env) {
   const root = fs.realpathSync(path.join(__dirname, '../..'))
   const flags = [`--allow-fs-read=${root}/*`, '--allow-addons', '--allow-child-process']
   const args = [...flags, `${root}/bin/dist-lock.js`, 'run', '--json', 'a', '--', ...command]
-  return cli(t, args, { DIST_LOCK_URL: 'memory:' }, model)
+  return cli(t, args, { DIST_LOCK_URL: 'memory:', ...env }, model)
+}
+
+/** An environment whose `ps` rejects the column `lstart`, as BusyBox's does. */
+function withMinimalPs(t) {
+  const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-ps-'))
+  t.after(() => fs.rmSync(folder, { recursive: true }))
+  const script = '#!/bin/sh\ncase "$*" in *lstart*) exit 1;; esac\nPATH=${PATH#*:}\nexec ps "$@"\n'
+  fs.writeFileSync(path.join(folder, 'ps'), script, { mode: 0o755 })
+  return { PATH: `${folder}:${process.env.PATH}` }
 }
 
 const needsModel = { skip: !model || !process.allowedNodeEnvironmentFlags.has('--allow-addons') }
@@ -72,7 +82,11 @@ test(
   { skip: needsModel.skip || !isOnPath('setsid') || !isOnPath('ps') },
   async (t) => {
     const work = 'trap "echo got TERM; exit" TERM; echo runs; sleep 10 >/dev/null 2>&1 & wait'
-    const running = runRestricted(t, ['sh', '-c', `setsid sh -c '${work}' & wait`])
+    const running = runRestricted(
+      t,
+      ['sh', '-c', `setsid sh -c '${work}' & wait`],
+      withMinimalPs(t),
+    )
     await running.waitForOutput('runs')
 
     running.child.kill('SIGTERM')

@@ -224,9 +224,9 @@ function readRows(pids) {
   try {
     // The watchdog may read /proc, whose start times cannot be compared with those of ps.
     if (process.permission?.has('fs.read', '/proc/self/stat') === false) {
-      return fromPs().map((row) => row.slice(0, 5))
+      return fromPs({ withStartTime: false })
     }
-    if (!fs.existsSync('/proc/self/stat')) return fromPs()
+    if (!fs.existsSync('/proc/self/stat')) return fromPs({ withStartTime: true })
     return (pids ?? fs.readdirSync('/proc').filter((name) => /^\d+$/.test(name))).flatMap(readStat)
   } catch {
     // Too many open files, or Node's permission model.
@@ -247,8 +247,9 @@ function readStat(pid) {
   }
 }
 
-function fromPs() {
-  const columns = ['pid=', 'stat=', 'ppid=', 'pgid=', 'lstart=']
+/** @param {{ withStartTime: boolean }} options   BusyBox's ps rejects that column */
+function fromPs({ withStartTime }) {
+  const columns = ['pid=', 'stat=', 'ppid=', 'pgid=', ...(withStartTime ? ['lstart='] : [])]
   const args = ['-A', ...columns.flatMap((column) => ['-o', column])]
   const { status, stdout } = spawnSync('ps', args, { encoding: 'utf8' })
   // Ctrl-C may have interrupted ps.
