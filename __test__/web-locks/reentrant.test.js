@@ -1,6 +1,6 @@
 'use strict'
 
-// The manager option `reentrant`, and the warning about a nested request without it.
+// The manager option `reentrant`, and the warnings about nested requests.
 
 const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
@@ -305,6 +305,35 @@ describe('DIST_LOCK_LONG_WAIT', { concurrency: true }, () => {
     assert.deepEqual(warningsFor('changing'), [])
   })
 
+  test('a request that was made before the grant of the holder causes none', async (t) => {
+    const { locks } = twoManagers(t, redis, { ttl })
+    const request = (duration) => locks.request('batch', { permits: 2 }, () => sleep(duration))
+    await Promise.all([LONG, LONG, 0].map(request))
+    assert.deepEqual(warningsFor('batch'), [])
+  })
+
+  test('a nested request causes one behind an older request, and beside a younger share', async (t) => {
+    const { locks, other } = twoManagers(t, redis, { ttl })
+    const options = { permits: 2 }
+    const warned = eventually(() => warningsFor('mixed')[0], 'the warning')
+    const foreign = await hold(other, 'mixed', options)
+    const request = (work) => locks.request('mixed', options, work)
+    let inner
+    const outer = () => {
+      inner = request(() => {})
+      // The second request gets this permit, and the third keeps waiting ahead of the inner one.
+      foreign.open()
+      return warned
+    }
+    // Finished requests leave free slots, so that the manager lists the younger share first.
+    await Promise.all(['x', 'y', 'z'].map((name) => locks.request(name, () => {})))
+
+    await Promise.all([outer, () => warned, () => {}].map(request))
+
+    await inner
+    assert.equal(warningsFor('mixed').length, 1)
+  })
+
   test('a long wait behind another manager causes none', async (t) => {
     const { locks, other } = twoManagers(t, redis, { ttl })
     const holder = await hold(other, 'foreign')
@@ -323,6 +352,25 @@ describe('DIST_LOCK_LONG_WAIT', { concurrency: true }, () => {
     holder.open()
     await waiter
   })
+})
+
+test('a job that starts its next run inside its callback causes one warning at depth 100', async (t) => {
+  const { locks } = reentrant(t)
+  const warnings = []
+  process.on('warning', (one) => one.code === 'DIST_LOCK_DEEP_NESTING' && warnings.push(one))
+  const poll = (name, runs) =>
+    locks.request(name, () => {
+      if (runs > 1) poll(name, runs - 1)
+    })
+
+  await locks.request('wide', () => Promise.all(Array.from({ length: 150 }, () => poll('wide', 2))))
+  await poll('shallow', 99)
+  await poll('outbox', 100)
+  await poll('later', 250)
+
+  await turn()
+  assert.equal(warnings.length, 1)
+  assert.match(warnings[0].message, /'outbox'/)
 })
 
 test('an inner request rejects if the lease expires while its callback blocks', async (t) => {

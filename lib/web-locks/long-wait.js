@@ -95,21 +95,25 @@ class LongWaitDetector {
   #check() {
     const now = performance.now()
     /** @type {Map<string, ActiveRequest>} */
-    const holders = new Map()
+    const oldestHolders = new Map()
     /** @type {[name: string, waiter: ActiveRequest][]} */
     const waiters = []
     for (const active of this.#requests.values()) {
       for (const name of [active.request.name].flat()) {
         const counts = this.#counts.get(name)
         if (!counts?.holders || !counts.waiters) continue
-        if (active.monitors !== undefined) holders.set(name, holders.get(name) ?? active)
-        else if (active.mayWaitForItself) waiters.push([name, active])
+        if (active.monitors !== undefined) {
+          const oldest = oldestHolders.get(name)
+          if (oldest === undefined || active.since < oldest.since) oldestHolders.set(name, active)
+        } else if (active.mayWaitForItself) waiters.push([name, active])
       }
     }
     for (const [name, waiter] of waiters) {
-      const holder = holders.get(name)
+      const holder = oldestHolders.get(name)
       if (holder === undefined || this.#reportedHolders.has(holder)) continue
-      const waited = Math.round(now - Math.max(holder.since, waiter.since))
+      // A request that precedes every holder's grant was not made inside their callbacks.
+      if (waiter.startedAt < holder.since) continue
+      const waited = Math.round(now - waiter.since)
       if (waited < LONG_WAIT * intervalOf(waiter)) continue
       this.#reportedHolders.add(holder)
       const message = `a request for ${describeLock(name)} has waited ${waited} ms behind a request of the same manager`

@@ -12,6 +12,7 @@ const { MAX_TIMER_DELAY } = require('../config/options.js')
 const { LockError, describeLock } = require('../errors.js')
 const { onAbort, reasonOf } = require('../operations/abort.js')
 const debugLog = require('../diagnostics/debug-log.js')
+const { warn } = require('../diagnostics/warnings.js')
 const { clearTimeout, setTimeout } = require('../runtime/clock.js')
 const { lost, timedOut } = require('./errors.js')
 const { InnerLock, InnerRequest } = require('./inner-lock.js')
@@ -30,9 +31,14 @@ const { withLocks } = require('./with-locks.js')
  * @property {Request} request
  * @property {InnerLock} innerLock
  * @property {LossMonitor} monitor
+ * @property {number} depth   the number of nested callbacks that hold it, up to this one
  * @property {number} minHold   with which the lock was acquired
  * @property {Request['term']} [term]   of the innermost leader that holds the lock
  */
+
+/** At this depth, a job is probably starting its next run inside its callback. */
+const WARNING_DEPTH = 100
+let hasWarnedOfDepth = false
 
 /**
  * Like `withLocks`, but uses the locks that the calling async context already holds.
@@ -49,25 +55,39 @@ async function withReentrancy(manager, request, work) {
   // Only Redis can check the id of an adoption, which never waits and so cannot deadlock.
   const joinable = adopt === undefined ? keys : []
   const outer = joinable.map((key) => findHold(manager, key)).filter((hold) => hold !== undefined)
-  /** @param {Pick<Hold, 'monitor' | 'minHold' | 'term'>[]} locks */
+  /** @param {Pick<Hold, 'monitor' | 'depth' | 'minHold' | 'term'>[]} locks */
   const run = (locks) => {
     const scope = new Scope(manager, [...new Set(outer.map((hold) => hold.scope))])
     const monitors = locks.map(({ monitor }) => monitor)
     const terms = locks.map(({ term }) => request.term ?? term)
     locks.forEach((lock, at) => {
       const innerLock = new InnerLock()
-      scope.holds.set(keys[at], { ...lock, scope, request, innerLock, term: terms[at] })
+      const depth = lock.depth + 1
+      if (depth === WARNING_DEPTH) warnOfDepth(lock.monitor.name)
+      scope.holds.set(keys[at], { ...lock, scope, request, innerLock, depth, term: terms[at] })
     })
     return scope.run(() => work(monitors, terms))
   }
   if (outer.length === 0) {
     return await withLocks(manager, { ...request, isReentrant: true }, (monitors) =>
-      monitors ? run(monitors.map((monitor) => ({ monitor, minHold }))) : work(null),
+      monitors ? run(monitors.map((monitor) => ({ monitor, depth: 0, minHold }))) : work(null),
     )
   }
   assertCompatible(request, outer, keys.length)
   const ran = await takeTurn(manager, request, outer, () => run(outer))
   return ran ? ran.value : await work(null)
+}
+
+/** @param {string} name */
+function warnOfDepth(name) {
+  if (hasWarnedOfDepth) return
+  hasWarnedOfDepth = true
+  warn(
+    'DIST_LOCK_DEEP_NESTING',
+    `requests for ${describeLock(name)} are nested ${WARNING_DEPTH} deep`,
+    'If a job starts its next run inside its callback, the lock is never released, and memory grows. ' +
+      'Start the next run after the request has settled: for (;;) await locks.request(name, job)',
+  )
 }
 
 /**
