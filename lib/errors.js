@@ -116,6 +116,21 @@ function closed(resource, what) {
 }
 
 /**
+ * A `DOMException` with its own `name` and `message`. The inherited getters cannot be assigned, and
+ * are lost when a job runner copies the error to another thread or process.
+ *
+ * @param {string} message
+ * @param {string} name
+ */
+function domException(message, name) {
+  const attributes = { configurable: true, enumerable: true, writable: true }
+  return Object.defineProperties(new DOMException(message, name), {
+    name: { ...attributes, value: name },
+    message: { ...attributes, value: message },
+  })
+}
+
+/**
  * The message of a value thrown by user code. Handles any value, even one that `String` rejects.
  */
 function messageOf(thrown) {
@@ -126,4 +141,13 @@ function messageOf(thrown) {
   }
 }
 
-module.exports = { LockError, LockLostError, closed, describeLock, failure, isOutage, messageOf }
+module.exports = {
+  LockError,
+  LockLostError,
+  closed,
+  describeLock,
+  domException,
+  failure,
+  isOutage,
+  messageOf,
+}

@@ -85,10 +85,33 @@ describe('a loss is an AbortError whose cause is the LockLostError', () => {
   })
 })
 
+test('a copy of an error has its name and message, and both can be assigned', async (t) => {
+  const { locks, other } = twoManagers(t, redis)
+  await Promise.all([other.acquire('busy'), locks.info()])
+  const stepDown = async () => (await locks.lead('term', (lock) => lock.signal)).throwIfAborted()
+
+  for (const [name, call] of [
+    ['TimeoutError', () => locks.request('busy', { timeout: 0 }, never)],
+    ['AbortError', () => locks.request('lost', () => other.forceRelease('lost'))],
+    ['AbortError', stepDown],
+    ['NotSupportedError', () => locks.request('-', never)],
+    ['NotSupportedError', () => locks.request('a', { adopt: 'id', steal: true }, never)],
+  ]) {
+    const error = await failure(call(), 0)
+    assert.ok(error instanceof DOMException)
+    assert.equal(error.code, new DOMException('', name).code)
+    for (const copy of [JSON.parse(JSON.stringify(error)), structuredClone(error)]) {
+      assert.deepEqual([copy.name, copy.message], [name, error.message])
+    }
+    assert.equal(String(Object.assign(error, { name: 'Job', message: 'failed' })), 'Job: failed')
+  }
+})
+
 test("the callback's own error and the reason of a signal are passed on unchanged", async (t) => {
   const { locks } = twoManagers(t, redis)
   const error = new DOMException('its own', 'TimeoutError')
-  const isUnchanged = (thrown) => thrown === error && !('resource' in error) && !error.cause
+  const isUnchanged = (thrown) =>
+    thrown === error && Object.keys(error).length === 0 && !error.cause
   await assert.rejects(
     locks.request('a', () => Promise.reject(error)),
     isUnchanged,

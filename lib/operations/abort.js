@@ -9,6 +9,7 @@ const {
     signal.addEventListener('abort', listener, { once: true })
   },
 } = require('node:events')
+const { domException } = require('../errors.js')
 const { nextTick } = require('../runtime/clock.js')
 
 /**
@@ -64,7 +65,7 @@ function toError(reason) {
 }
 
 function abortError() {
-  return new DOMException('This operation was aborted', 'AbortError')
+  return domException('This operation was aborted', 'AbortError')
 }
 
 function listen(signal) {

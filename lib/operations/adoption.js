@@ -4,6 +4,7 @@
 // Validates the `adopt` option. A lock id is a secret, so no message shows the value.
 
 const { EXCLUSIVE, STEAL } = require('../config/options.js')
+const { domException } = require('../errors.js')
 const { adoptLimitError } = require('./limits.js')
 
 /** @typedef {import('../binding/submission-queue.js').AcquireOptions} AcquireOptions */
@@ -40,7 +41,7 @@ function checkAdoption(manager, resource, owner, options, id) {
  */
 function conflict({ isScoped }, other) {
   const message = `\`adopt\` cannot be combined with ${other}`
-  return isScoped ? new DOMException(message, 'NotSupportedError') : new TypeError(message)
+  return isScoped ? domException(message, 'NotSupportedError') : new TypeError(message)
 }
 
 module.exports = { checkAdoption }

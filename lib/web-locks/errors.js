@@ -4,7 +4,7 @@
 // The errors of `request`. They have the names and codes of the Web Locks API, and a `cause` with
 // a stable code that distinguishes them from the errors of the callback.
 
-const { LockError, LockLostError, closed, describeLock } = require('../errors.js')
+const { LockError, LockLostError, closed, describeLock, domException } = require('../errors.js')
 
 /**
  * @param {string | string[]} resource
@@ -45,7 +45,7 @@ function adoptionLost(resource, reason) {
  * @param {Error} cause
  */
 function withCause(name, resource, cause) {
-  const error = new DOMException(cause.message, name)
+  const error = domException(cause.message, name)
   Object.defineProperty(error, 'cause', { value: cause, configurable: true, writable: true })
   return Object.assign(error, { resource })
 }

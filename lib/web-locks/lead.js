@@ -7,7 +7,7 @@
 const { OPTION_NAMES } = require('../config/acquire-options.js')
 const option = require('../config/options.js')
 const { warn } = require('../diagnostics/warnings.js')
-const { closed, describeLock, isOutage } = require('../errors.js')
+const { closed, describeLock, domException, isOutage } = require('../errors.js')
 const { describeValue } = require('../format/redact.js')
 const { contextBoundController, onAbort, reasonOf } = require('../operations/abort.js')
 const { clearInterval, performance, setInterval, sleep } = require('../runtime/clock.js')
@@ -154,7 +154,7 @@ async function serve(request, monitor, stopSignal, callback) {
   } finally {
     for (const unsubscribe of unsubscribes) unsubscribe()
     const message = `the leader of ${describeLock(request.name)} stepped down: its callback has settled`
-    controller.abort(new DOMException(message, 'AbortError'))
+    controller.abort(domException(message, 'AbortError'))
   }
 }
 

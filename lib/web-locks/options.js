@@ -7,7 +7,7 @@ const { isSet } = require('node:util').types
 const { OPTION_NAMES } = require('../config/acquire-options.js')
 const option = require('../config/options.js')
 const { warn } = require('../diagnostics/warnings.js')
-const { describeLock } = require('../errors.js')
+const { describeLock, domException } = require('../errors.js')
 const { describeValue } = require('../format/redact.js')
 const { checkAdoption } = require('../operations/adoption.js')
 const { limitError, readNames } = require('../operations/limits.js')
@@ -168,7 +168,7 @@ function assertFunction(callback) {
 
 /** @param {string} message */
 function notSupported(message) {
-  return new DOMException(message, 'NotSupportedError')
+  return domException(message, 'NotSupportedError')
 }
 
 module.exports = {
