@@ -273,7 +273,9 @@ impl LocalQueue {
         // A slow round trip decays with each later one.
         self.took = took.max(self.took * 7 / 8);
         self.mark_blocking(sequence);
-        let attempt = self.callers.get(&sequence).map_or(0, |caller| caller.attempt);
+        // A call that has left sent only for itself. Scanning the timed-out calls for each such reply
+        // would take quadratic time.
+        let Some(&Caller { attempt, .. }) = self.callers.get(&sequence) else { return };
         self.last_busy = self.last_busy.max(attempt);
         if waits || self.shares(sequence) {
             self.last_busy_shared = self.last_busy_shared.max(attempt);
@@ -419,6 +421,26 @@ fn decrement<T: Ord>(counts: &mut BTreeMap<T, usize>, key: T) {
         *count.get_mut() -= 1;
         if *count.get() == 0 {
             count.remove();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_to_a_call_that_has_left_does_not_scan_the_timed_out_calls() {
+        let (mut queue, now) = (LocalQueue::default(), Instant::now());
+        [1, 2].into_iter().for_each(|sequence| queue.join(sequence, false, Duration::ZERO));
+        queue.sent_for_all(1, now);
+        queue.found_busy(1, true, Duration::ZERO, now);
+        // A scan wakes this call, because it has a busy reply.
+        queue.await_any_reply(2);
+
+        for (sender, is_scanned) in [(0, false), (1, true)] {
+            queue.found_busy(sender, false, Duration::ZERO, now);
+            assert_eq!(queue.woken().contains(&2), is_scanned);
         }
     }
 }

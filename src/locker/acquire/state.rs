@@ -12,8 +12,8 @@
 //! new primary may be a caller that never learned of its grant.
 //!
 //! **A promotion only delays calls.** While Sentinel promotes a replica, calls wait in the local
-//! queue, so they keep their order. The old primary still replies to heartbeats, so a call that is in
-//! its queue still returns "busy". Any other call whose wait ends then fails.
+//! queue, so they keep their order. A call in the backend's queue still returns "busy", unless its
+//! heartbeat fails. Any other call whose wait ends then fails.
 //!
 //! **Only the head of the local queue polls.** In polling mode, a thousand callers in one process
 //! cost one request per `retryDelay`. A release in the same process makes the head try at once.
