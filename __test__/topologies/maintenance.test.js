@@ -90,7 +90,12 @@ async function deploySentinel(t) {
 }
 
 async function deployCluster(t, options) {
-  const cluster = await startCluster(t, options)
+  const cluster = await startCluster(t, { nodeTimeout: 5000, ...options })
+  // A primary votes only for a node that it knows as a replica, which it learns by gossip.
+  for (const node of cluster.primaries) {
+    const replicas = async () => (await node.command('CLUSTER', 'NODES')).split('slave').length - 1
+    await eventually(async () => (await replicas()) === cluster.standby.length, 'the gossip')
+  }
   const clients = await connect(t, cluster.source)
   const primary = await cluster.ownerOf(clients.keyPrefix)
   return { ...clients, cluster, primary, servers: cluster.nodes }
