@@ -52,7 +52,8 @@ async function each(lock, call) {
   return [...new Set(results)]
 }
 
-const release = (locks, lock) => each(lock, locks.releaseLock)
+/** The first name goes last. An atomic list that is handed it while another is busy loses its turn. */
+const release = (locks, lock) => each({ locks: [...membersOf(lock)].reverse() }, locks.releaseLock)
 const extend = (locks, lock, ttl) => each(lock, (name, id) => locks.extendLock(name, id, ttl))
 
 /** The TTL of an exclusive lock or of one share on a server, or 0. */
