@@ -7,6 +7,7 @@ const { beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { runChild } = require('../support/child.js')
+const { startGateway } = require('../support/gateway.js')
 const { managerFor } = require('../support/manager.js')
 const { TIMING_SLACK, eventually, failure } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
@@ -16,6 +17,60 @@ const redis = sharedRedis()
 beforeEach(() => redis.command('FLUSHALL'))
 
 const manager = (t) => managerFor(t, redis.url)
+
+/** A manager with a warm connection, and the number of its scripts that have named a row. */
+async function counting(t, refuse = () => {}) {
+  const sent = { scripts: 0 }
+  const { url } = await startGateway(t, redis, (command) => {
+    if (command.some((word) => word.startsWith('lock:row:'))) sent.scripts += 1
+    return refuse(command)
+  })
+  const locks = managerFor(t, url, { ttl: 3_600_000 })
+  await locks.request('warm-up', () => {})
+  return { locks, sent }
+}
+
+const rows = (length) => Array.from({ length }, (_, number) => `row:${number}`)
+
+for (const count of [2, 20, 100]) {
+  test(`an uncontended request takes ${count} names in turn in two round trips`, async (t) => {
+    const { locks, sent } = await counting(t)
+    const earlier = await manager(t).request(rows(count), (all) => all.fencingToken)
+
+    await locks.request(rows(count), { inTurn: true }, async (all) => {
+      assert.equal(sent.scripts, 2)
+      assert.equal((await redis.lockKeys()).length, count)
+      assert.ok(all.locks.every(({ fencingToken }) => fencingToken > earlier))
+    })
+  })
+}
+
+for (const refusal of [
+  'ERR too many keys',
+  "CROSSSLOT Keys in request don't hash to the same slot",
+]) {
+  test(`a sequential multi-lock works if lists get "${refusal}"`, async (t) => {
+    const { locks } = await counting(t, (command) =>
+      command.includes('all') ? refusal : undefined,
+    )
+
+    const all = await locks.acquire(rows(3), { inTurn: true, timeout: 0 })
+
+    assert.equal(await all.release(), true)
+  })
+}
+
+test('a sequential multi-lock fails if no replica acknowledges its later names', async (t) => {
+  const acknowledgements = [1, 0, 1, 1, 1]
+  const { url } = await startGateway(t, redis, ([name]) =>
+    name === 'WAIT' ? ['EVAL', `return ${acknowledgements.shift()}`, '0'] : undefined,
+  )
+
+  const acquired = managerFor(t, url, { minReplicas: 1 }).acquire(rows(3), { inTurn: true })
+
+  await assert.rejects(acquired, { code: 'ERR_LOCK_NOT_REPLICATED' })
+  await eventually(async () => (await redis.lockKeys()).length === 0, 'rolled back')
+})
 
 test('a sequential multi-lock succeeds although each resource always has other waiters', async (t) => {
   const [locks, other] = [manager(t), manager(t)]

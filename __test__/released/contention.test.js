@@ -33,6 +33,25 @@ for (const release of RELEASES) {
     assert.equal(total, TURNS, `an update was lost: ${seen}`)
     assert.ok(Math.min(...turns) >= TURNS / versions.length / 2, `a process starves: ${seen}`)
   })
+
+  test(`lists in turn of ${release.name} and of today exclude each other, and do not deadlock`, async (t) => {
+    const lists = ['abc', 'dcb', 'eca', 'bcde'].map((names) => [...names])
+    const processes = [TODAY, release, release, TODAY].map((one) => startProcess(t, one, redis.url))
+    await redis.command('DEL', 'counter')
+    await Promise.all(processes.map(waiting))
+
+    const turns = await Promise.all(
+      processes.map(({ run }, at) =>
+        run(countUnderLock, TURNS / 4, lists[at], { inTurn: true, autoExtend: true }),
+      ),
+    )
+
+    assert.equal(
+      turns.reduce((sum, turns) => sum + turns),
+      TURNS / 4,
+      'an update was lost',
+    )
+  })
 }
 
 function waiting({ run }) {
@@ -43,10 +62,10 @@ function waiting({ run }) {
  * Increments a counter in a tight loop with a read and a write, which is safe only under the lock. Returns
  * the number of turns.
  */
-async function countUnderLock({ locks, connect }, limit) {
+async function countUnderLock({ locks, connect }, limit, names = 'counter', options = {}) {
   const redis = await connect()
   for (let turns = 0; ; turns++) {
-    const lock = await locks.acquire('counter')
+    const lock = await locks.acquire(names, options)
     const count = Number(await redis.command('GET', 'counter'))
     if (count < limit) await redis.command('SET', 'counter', count + 1)
     await lock.release()

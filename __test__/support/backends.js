@@ -74,7 +74,7 @@ const BACKENDS = [
 /** `capacity` is the number of holders that a lock admits. */
 const KINDS = [
   { kind: 'an exclusive lock', names: 'a', options: {}, capacity: 1 },
-  { kind: 'a list in turn', names: ['a', 'b'], options: { inTurn: true }, capacity: 1 },
+  { kind: 'a list in turn', names: ['a', 'b', 'c'], options: { inTurn: true }, capacity: 1 },
   ...[
     { kind: 'an atomic list', names: ['a', 'b'], options: {}, capacity: 1 },
     { kind: 'a shared lock', names: 'a', options: { mode: 'shared' }, capacity: Infinity },

@@ -66,6 +66,22 @@ describe('in front of one node', () => {
     assert.ok(probes > 0)
   })
 
+  test('a list in turn causes no reconnect, in one hash slot or across several', async (t) => {
+    const gateway = await startGateway(t, node, () => {})
+    const locks = distLock(gateway.url, { ttl: 3_600_000 })
+    await locks.request('connects', () => {})
+    const handshakes = () => gateway.seen.filter((name) => name === 'CLIENT').length
+    const before = handshakes()
+
+    for (const tag of ['', '{rows}']) {
+      const names = ['x', 'y', 'z'].map((name) => tag + name)
+      assert.equal(await locks.request(names, { inTurn: true }, (all) => all.state), 'held')
+    }
+
+    assert.ok(before > 0)
+    assert.equal(handshakes(), before)
+  })
+
   test('processes are served in FIFO order', async () => {
     const all = managers(3)
     const held = await all[0].acquire('a')

@@ -52,7 +52,7 @@ test('a multi-lock is atomic within one slot, and needs `inTurn` across slots', 
 
   await assert.rejects(locks.acquire(['a', 'b']), { code: 'ERR_LOCK_CROSS_SLOT' })
   assert.deepEqual(await cluster.lockKeys(), [])
-  const apart = await locks.acquire(['a', 'b'], { inTurn: true })
+  const apart = await locks.acquire(['a', 'b', 'c'], { inTurn: true })
   assert.equal(await apart.release(), true)
 })
 

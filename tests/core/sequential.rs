@@ -1,6 +1,8 @@
 //! Sequential multi-locks, which are acquired in key order: what is held and what is left behind
 //! under faults.
 
+mod round_trips;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ impl Log {
 /// A program that uses locks which nobody else wants.
 struct Program {
     thread: Arc<Thread>,
-    keys: [SharedStr; 2],
+    keys: [SharedStr; 3],
     rng: Rng,
     is_reliable: bool,
     /// The program has no request in flight.
@@ -92,7 +92,7 @@ impl Program {
 
     /// Acquires the program's locks. Returns `None` after an acceptable error, timeout or abort.
     async fn acquire(&mut self) -> Result<Option<Vec<Lock>>, String> {
-        let [one, other] = self.keys.clone();
+        let [one, other, third] = self.keys.clone();
         self.thread.clone().wait_until_idle().await;
         let request = self.request(&one);
         let (kind, gives_up) = (self.rng.below(4), self.rng.per_mille(400));
@@ -103,7 +103,7 @@ impl Program {
         let locker = &thread.locker;
         let call = thread.call_for(after, async {
             let reply = match kind {
-                0 => locker.acquire_sequentially(vec![one, other], request).await,
+                0 => locker.acquire_sequentially(vec![one, other, third], request).await,
                 1 => locker.acquire_all(vec![one, other], request).await,
                 _ => locker.acquire(request).await.map(|lock| lock.map(|lock| vec![lock])),
             };
@@ -232,7 +232,7 @@ async fn simulate(mut rng: Rng) -> Result<usize, String> {
     let (mut programs, mut others) = (JoinSet::new(), JoinSet::new());
     let mut all = vec![SharedStr::from("lock:contended")];
     for number in 0..PROGRAMS * THREADS {
-        let keys = ["a", "b"].map(|name| SharedStr::from(format!("lock:{number}{name}")));
+        let keys = ["a", "b", "c"].map(|name| SharedStr::from(format!("lock:{number}{name}")));
         let thread = threads[number % THREADS].clone();
         all.extend(keys.clone());
         let rng = rng.fork();

@@ -113,6 +113,8 @@ enum LastReply {
 struct History {
     /// The lock was busy at some time during the call.
     was_contended: bool,
+    /// The attempt has sent more than one request.
+    was_retried: bool,
     /// A request tried to join the backend's queue.
     has_queued: bool,
     /// A request to a quorum failed. Until the backend has rolled it back, it can make the lock
@@ -236,6 +238,11 @@ impl<B: Backend> Attempt<B> {
         self.history.was_contended
     }
 
+    /// Whether the attempt has sent only one request, and never found the lock busy.
+    pub fn is_first_try(&self) -> bool {
+        !self.history.was_retried && !self.history.was_contended
+    }
+
     /// Records that a request on behalf of the whole local queue found the lock busy.
     pub fn mark_contended(&mut self) {
         self.history.was_contended = true;
@@ -318,15 +325,18 @@ impl<B: Backend> Attempt<B> {
             let Some(first) = attempts.first() else { return Ok(MultiOutcome::Busy(0)) };
             first.wait_out_grace_period().await?;
             let waiters = first.waiters.clone();
-            let outcome = Self::send_all(attempts, &waiters).await?;
-            if let Some(outcome) = outcome.filter(|_| waiters.grace_period_error().is_none()) {
+            if let Some(outcome) = Self::send_all(attempts, &waiters).await? {
                 return Ok(outcome);
             }
         }
     }
 
-    /// Sends one multi-lock request. Returns `None` if the grant was expired on arrival.
-    async fn send_all(attempts: &mut [Self], waiters: &Waiters<B>) -> Result<Option<MultiOutcome>> {
+    /// Sends one multi-lock request. Returns `None` if the grant was expired on arrival, or the reply
+    /// came in a failover grace period.
+    pub async fn send_all(
+        attempts: &mut [Self],
+        waiters: &Waiters<B>,
+    ) -> Result<Option<MultiOutcome>> {
         let locks: Vec<_> =
             attempts.iter().map(|attempt| (attempt.key.clone(), attempt.waiter.clone())).collect();
         let sent_at = BootInstant::now();
@@ -337,14 +347,17 @@ impl<B: Backend> Attempt<B> {
             let is_busy = !matches!(reply, AcquireAllReply::Held(_));
             attempts.iter_mut().for_each(|attempt| attempt.record_reply(is_busy));
         }
+        let counts = waiters.grace_period_error().is_none();
         let result = match result {
             Ok(AcquireAllReply::Held(token)) => {
                 let ttl = locks.iter().map(|(_, waiter)| waiter.ttl).min().unwrap_or_default();
                 let grant = Grant { token: Some(token), since: sent_at, ttl };
                 let Some(first) = attempts.first_mut() else { return Ok(None) };
-                return Ok(first.check_grant(&grant)?.then_some(MultiOutcome::Granted(grant)));
+                return Ok(
+                    (first.check_grant(&grant)? && counts).then_some(MultiOutcome::Granted(grant))
+                );
             }
-            Ok(AcquireAllReply::Busy(index)) => Ok(Some(MultiOutcome::Busy(index))),
+            Ok(AcquireAllReply::Busy(index)) => Ok(counts.then_some(MultiOutcome::Busy(index))),
             Err(error) => Err(error),
         };
         for (attempt, before) in attempts.iter_mut().zip(before) {
@@ -372,6 +385,7 @@ impl<B: Backend> Attempt<B> {
 
     /// Records that a request is being sent. Returns the previous rollback state.
     fn record_request(&mut self, sent_at: BootInstant) -> RollbackState {
+        self.history.was_retried = self.replies > 0 || self.awaiting_reply_since.is_some();
         self.awaiting_reply_since.get_or_insert(sent_at);
         let before = self.rollback;
         if before == RollbackState::NotNeeded {
@@ -474,7 +488,12 @@ impl<B: Backend> Attempt<B> {
                 rollback: RollbackState::Needed,
                 rollback_by: RollbackBy::Attempt,
                 last_reply: LastReply::Busy,
-                history: History { was_contended: true, has_queued: true, may_block_itself: false },
+                history: History {
+                    was_contended: true,
+                    was_retried: _,
+                    has_queued: true,
+                    may_block_itself: false
+                },
                 awaiting_reply_since: None,
             }
         )
@@ -498,8 +517,7 @@ impl<B: Backend> Attempt<B> {
         attempt.replies = replies;
         attempt.rollback = RollbackState::Needed;
         attempt.last_reply = LastReply::Busy;
-        attempt.history =
-            History { was_contended: true, has_queued: true, may_block_itself: false };
+        attempt.history = History { was_contended: true, has_queued: true, ..History::default() };
         attempt
     }
 }

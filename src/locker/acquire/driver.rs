@@ -29,6 +29,7 @@ use crate::error::{Error, Result};
 use crate::id;
 use crate::lease::Grant;
 use crate::locker::Locker;
+use crate::retry::RetryBudget;
 use crate::task::{Timer, after_first_poll, lock};
 use crate::waiters::Waiters;
 use crate::waiters::entries::{Queue, WaiterEvent};
@@ -74,8 +75,15 @@ enum Progress<T, P> {
 impl<'a, L: LockerRef + 'a> AcquireFuture<'a, L> {
     /// Starts a call. Its FIFO position is assigned here, not at the first poll.
     pub fn new(locker: L, request: Box<Acquire>) -> Self {
+        let budget = locker.retry_budget();
+        Self::with_budget(locker, request, budget)
+    }
+
+    /// Like [`new`](Self::new), for a call whose earlier request may have used part of its `budget`.
+    pub(super) fn with_budget(locker: L, request: Box<Acquire>, budget: RetryBudget) -> Self {
         let attempt = locker.new_attempt(request.key.clone(), &request);
-        let state = request.initial_state(attempt.sequence(), locker.retry_limit);
+        let state =
+            request.initial_state(attempt.sequence(), locker.retry_limit).with_budget(budget);
         AcquireFuture { stage: Stage::running(locker.clone(), request, state, attempt), locker }
     }
 

@@ -121,6 +121,8 @@ pub struct Lock {
     pub attempts: u64,
     /// Whether the lock was busy at any time during the call.
     pub was_contended: bool,
+    /// Whether the first request for this lock was granted, and its reply arrived.
+    pub is_first_try: bool,
     /// The time from the start of the call to the grant.
     pub waited: Duration,
     /// When the lease expires unless it is renewed.

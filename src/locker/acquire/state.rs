@@ -228,6 +228,11 @@ impl AcquireState {
         }
     }
 
+    /// Continues with the retry budget of an earlier request of the same call.
+    pub fn with_budget(self, budget: RetryBudget) -> Self {
+        AcquireState { budget, ..self }
+    }
+
     /// The call's position in the order of this process's calls.
     pub fn sequence(&self) -> Sequence {
         self.sequence

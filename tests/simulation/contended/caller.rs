@@ -96,6 +96,7 @@ impl Run {
         let request = Acquire { mixed_permits: self.plan.mixed_permits, ..request };
         let keys = match is_sequential {
             None => vec![key.clone()],
+            Some(true) if rng.per_mille(600) => KEYS.map(SharedStr::from).into(),
             Some(_) => {
                 KEYS.iter().filter(|name| ***name != *key).map(|name| (*name).into()).collect()
             }

@@ -25,7 +25,7 @@ pub struct Plan {
     pub mixed_permits: bool,
     /// Locks are sometimes stolen, adopted or force-released.
     pub steals: bool,
-    /// Some callers acquire two locks, atomically or sequentially.
+    /// Some callers acquire two locks atomically, or two or three sequentially.
     pub multi_locks: bool,
     /// Some locks have a minimum hold time.
     pub min_holds: bool,

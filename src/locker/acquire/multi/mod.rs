@@ -17,10 +17,11 @@ use crate::lease::Grant;
 use crate::locker::{Acquire, Lock, Locker};
 use crate::retry::MIN_REPLY_TIMEOUT;
 use crate::waiters::RollbackDone;
-use crate::waiters::local_queue::RequestKind;
+use crate::waiters::local_queue::{RequestKind, Sequence};
 use crate::waiters::table::KeyWaiters;
 use state::{Action, LockStatus, MultiAcquireState};
 
+mod remainder;
 mod sequential;
 pub mod state;
 
@@ -98,7 +99,9 @@ impl<B: Backend> Locker<B> {
                     state.on_granted(index, false);
                 }
                 // The backend would also reject keys in different hash slots.
-                Action::WaitFor(_) if self.spans_slots(attempts) => return Err(Error::CrossSlot),
+                Action::WaitFor(_) if self.spans_slots(attempts.iter().map(Attempt::key)) => {
+                    return Err(Error::CrossSlot);
+                }
                 Action::WaitFor(index) => {
                     let (attempt, mut schedule) = (&mut attempts[index], state.schedule().clone());
                     schedule.skip_missed(Instant::now());
@@ -137,9 +140,18 @@ impl<B: Backend> Locker<B> {
         Ok(None)
     }
 
-    fn spans_slots(&self, attempts: &[Attempt<B>]) -> bool {
-        let slot = |attempt: &Attempt<B>| self.backend().slot_of(attempt.key());
-        attempts.windows(2).any(|pair| slot(&pair[0]) != slot(&pair[1]))
+    fn spans_slots<'k>(&self, keys: impl Iterator<Item = &'k SharedStr>) -> bool {
+        let mut slots = keys.map(|key| self.backend().slot_of(key));
+        slots.next().is_some_and(|first| slots.any(|slot| slot != first))
+    }
+
+    /// Whether a request for `key` has no grace period, earlier local call or rollback to wait for.
+    fn may_send_at_once(&self, key: &SharedStr, sequence: Sequence) -> bool {
+        let is_next = |KeyWaiters { local, .. }: &mut KeyWaiters| {
+            local.may_send(sequence, RequestKind::TryOnce) && !local.has_queued_before(sequence)
+        };
+        self.backend().grace_period().is_none()
+            && self.waiters.callers.with_existing(key, is_next).unwrap_or(true)
     }
 
     async fn has_no_queue(&self, key: &SharedStr) -> bool {

@@ -2,6 +2,12 @@
 //!
 //! All callers acquire in key order, so two that need the same locks cannot deadlock. A caller
 //! keeps the locks that it has while it waits for the next, so it waits in each queue only once.
+//!
+//! **An uncontended call takes two round trips:** one for the first lock, which keeps the call's
+//! position in that queue, and one for the [remainder](super::remainder).
+//!
+//! **A final extension** gives all locks their full TTL, and verifies that the earlier ones are
+//! still held. It is skipped only if neither is needed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,6 +16,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
+use super::remainder::Remainder;
 use crate::backend::{Backend, SharedStr};
 use crate::clock::BootInstant;
 use crate::error::Result;
@@ -18,8 +25,9 @@ use crate::lease::table::Renewal;
 use crate::lease::validity;
 use crate::locker::acquire::attempt::expired_grant;
 use crate::locker::acquire::schedule::within;
-use crate::locker::{Acquire, Lock, Locker};
+use crate::locker::{Acquire, AcquireFuture, Lock, Locker};
 use crate::retry::MIN_REPLY_TIMEOUT;
+use crate::waiters::local_queue::Sequence;
 
 impl<B: Backend> Locker<B> {
     /// Acquires the locks of all `keys` one after another, each within the remaining time.
@@ -37,43 +45,28 @@ impl<B: Backend> Locker<B> {
         let renewal_guard = Arc::new(());
         let holder = Arc::downgrade(&renewal_guard);
         let stall_limit = request.receiver.as_ref().and_then(|one| one.stall_limit.clone());
-        let interim_renewal = Some(Renewal { stall_limit, ..Renewal::new(holder) });
+        let renewal = Some(Renewal { stall_limit, ..Renewal::new(holder) });
+        let interim = Acquire { renewal, receiver: None, ..request.clone() };
         let mut sorted_keys = keys.clone();
         sorted_keys.sort();
-        let mut last_reply: Option<Instant> = None;
-        // Whether any of the locks was busy during the call.
-        let mut was_contended = false;
+        let mut replies = Replies::default();
         let mut has_expired_before = false;
         loop {
-            let mut acquired =
-                PartialLocks { locker: self, ttl: request.initial_ttl(), locks: HashMap::new() };
-            for key in &sorted_keys {
-                let single = Acquire {
-                    key: key.clone(),
-                    schedule: request.schedule.remaining(),
-                    renewal: interim_renewal.clone(),
-                    receiver: None,
-                    ..request.clone()
-                };
-                let result = self.acquire(single).await;
-                let is_responsive = last_reply.is_some_and(|at| at.elapsed() < MIN_REPLY_TIMEOUT);
-                let lock = match result {
-                    // The backend did not fail: other holders used up the time.
-                    Err(error) if was_contended && is_responsive && error.is_timeout() => None,
-                    result => result?,
-                };
-                let Some(lock) = lock else { return Ok(None) };
-                last_reply = Some(Instant::now());
-                was_contended |= lock.was_contended;
-                acquired.locks.insert(key.clone(), lock);
-            }
-            // The locks are still held if the deadline passes before the reply.
+            let acquired = match self.acquire_each(&sorted_keys, &interim, &mut replies).await {
+                // The backend did not fail: other holders used up the time.
+                Err(error) if error.is_timeout() && replies.show_contention() => None,
+                result => result?,
+            };
+            let Some(mut acquired) = acquired else { return Ok(None) };
             let (deadline, ttl, sent_at) =
                 (request.schedule.deadline(), request.lease_ttl(), BootInstant::now());
-            acquired.prolong_min_hold(request.min_hold);
-            let extended = within(deadline, acquired.extend(ttl)).await.transpose()?;
-            if extended.is_some() && !request.min_hold.is_zero() {
-                acquired.confirm_min_hold(request.min_hold, sent_at);
+            if acquired.was_delayed || needs_new_ttl(&request) {
+                acquired.prolong_min_hold(request.min_hold);
+                // The locks are still held if the deadline passes before the reply.
+                let extended = within(deadline, acquired.extend(ttl)).await.transpose()?;
+                if extended.is_some() && !request.min_hold.is_zero() {
+                    acquired.confirm_min_hold(request.min_hold, sent_at);
+                }
             }
             if acquired.are_held() {
                 let waited = request.schedule.elapsed();
@@ -83,7 +76,7 @@ impl<B: Backend> Locker<B> {
                     if let Some(receiver) = &request.receiver {
                         self.leases.await_delivery(&lock.id, receiver);
                     }
-                    Lock { waited, was_contended, ..lock }
+                    Lock { waited, was_contended: replies.was_contended, ..lock }
                 };
                 return Ok(Some(locks.map(deliver).collect()));
             }
@@ -95,6 +88,82 @@ impl<B: Backend> Locker<B> {
             }
         }
     }
+
+    /// Acquires the locks of the sorted `keys`. Returns `None` if one stayed busy.
+    async fn acquire_each(
+        &self,
+        keys: &[SharedStr],
+        request: &Acquire,
+        replies: &mut Replies,
+    ) -> Result<Option<PartialLocks<'_, B>>> {
+        let request_for = |key: &SharedStr| Acquire {
+            key: key.clone(),
+            schedule: request.schedule.remaining(),
+            ..request.clone()
+        };
+        let ttl = request.initial_ttl();
+        let mut acquired =
+            PartialLocks { locker: self, ttl, locks: HashMap::new(), was_delayed: false };
+        let Some((first, rest)) = keys.split_first() else { return Ok(Some(acquired)) };
+        let Some(lock) = self.acquire(request_for(first)).await? else { return Ok(None) };
+        replies.record(lock.was_contended);
+        let fits_one_request = self.fits_one_request(&lock, rest, request.mode);
+        acquired.add(first, lock);
+
+        let mut used_budget = None;
+        if fits_one_request {
+            // Boxed, so that a waiting call does not reserve memory for this future.
+            match Box::pin(self.try_remainder(rest, &request_for(first))).await? {
+                Remainder::Granted(locks) => {
+                    replies.record(false);
+                    rest.iter().zip(locks).for_each(|(key, lock)| acquired.add(key, lock));
+                    return Ok(Some(acquired));
+                }
+                Remainder::Busy => replies.record(true),
+                Remainder::Undecided(budget) => used_budget = Some(budget),
+            }
+            acquired.was_delayed = true;
+        }
+        for key in rest {
+            acquired.was_delayed |= !self.may_send_at_once(key, Sequence::MAX)
+                || self.awaits_subscription(request.waits_for_subscription);
+            let budget = used_budget.take().unwrap_or_else(|| self.retry_budget());
+            let acquiring = AcquireFuture::with_budget(self, Box::new(request_for(key)), budget);
+            let Some((lock, _)) = acquiring.await? else { return Ok(None) };
+            replies.record(lock.was_contended);
+            acquired.add(key, lock);
+        }
+        Ok(Some(acquired))
+    }
+}
+
+/// Whether the holder could notice that the TTLs began before the last grant, or that they are not
+/// limited by its hold times.
+fn needs_new_ttl(request: &Acquire) -> bool {
+    request.renewal.is_none()
+        || request.schedule.elapsed() >= request.ttl / 100
+        || !request.min_hold.is_zero()
+        || request.lease_ttl() < request.ttl
+}
+
+/// What the replies to a call have shown so far.
+#[derive(Default)]
+struct Replies {
+    last: Option<Instant>,
+    /// Whether any of the locks was busy.
+    was_contended: bool,
+}
+
+impl Replies {
+    fn record(&mut self, was_contended: bool) {
+        self.last = Some(Instant::now());
+        self.was_contended |= was_contended;
+    }
+
+    /// Whether a lock was busy, and the backend is still responsive.
+    fn show_contention(&self) -> bool {
+        self.was_contended && self.last.is_some_and(|at| at.elapsed() < MIN_REPLY_TIMEOUT)
+    }
 }
 
 /// The locks that a call has acquired so far. Dropping this releases them.
@@ -102,9 +171,16 @@ struct PartialLocks<'a, B: Backend> {
     locker: &'a Locker<B>,
     ttl: Duration,
     locks: HashMap<SharedStr, Lock>,
+    /// Whether a lock after the first waited or was retried. An earlier one may have been lost meanwhile.
+    was_delayed: bool,
 }
 
 impl<B: Backend> PartialLocks<'_, B> {
+    fn add(&mut self, key: &SharedStr, lock: Lock) {
+        self.was_delayed |= !self.locks.is_empty() && !lock.is_first_try;
+        self.locks.insert(key.clone(), lock);
+    }
+
     async fn extend(&self, ttl: Duration) -> Result<()> {
         let ttl = ttl.as_millis() as f64;
         let extended = self.locks.iter().map(|(key, lock)| self.locker.extend(key, &lock.id, ttl));
