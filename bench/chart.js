@@ -10,7 +10,7 @@
  * @property {{ label: string, value: number, isOurs: boolean }[]} bars
  */
 
-const [PANEL_WIDTH, LABEL_WIDTH, MAX_BAR_WIDTH] = [400, 135, 195]
+const [PANEL_WIDTH, LABEL_WIDTH, MAX_BAR_WIDTH] = [320, 130, 130]
 const [TOP, ROW_HEIGHT, BAR_HEIGHT] = [58, 26, 18]
 
 /** @param {Panel[]} panels */

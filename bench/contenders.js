@@ -1,7 +1,7 @@
 'use strict'
 
-// The libraries under test, with their settings. Each uses its default retry delay, but never stops
-// retrying under contention. To add one, list it in package.json, here and in its workloads.
+// The libraries under test, with their settings. Each uses its default retry delay, and gives up
+// only in a workload with a timeout. To add one, list it in package.json, here and in its workloads.
 
 const path = require('node:path')
 
@@ -9,7 +9,7 @@ const path = require('node:path')
  * @typedef {object} Contender
  * @property {string} column its column in the published tables
  * @property {string} [library] its npm package
- * @property {(source: any, options: { checkout?: string, permits?: number }) => Client | Promise<Client>} connect
+ * @property {(source: any, options: { checkout?: string } & import('./worker.js').Usage) => Client | Promise<Client>} connect
  *   `source` is a URL, or for some contenders a list of URLs or the settings of a Cluster
  *
  * @typedef {object} Client has either `acquire` and `release`, or `using` and `isHeld`
@@ -17,6 +17,7 @@ const path = require('node:path')
  * @property {(lock: any) => Promise<unknown>} [release]
  * @property {(name: string, work: Function, ttl?: number) => Promise<unknown>} [using] holds and
  *   renews the lock while `work` runs
+ * @property {(error: Error) => boolean} [isBusy] whether `using` gave up waiting
  * @property {any} [redis] the ioredis client that the library was given
  * @property {(argument: any) => boolean} [isHeld] whether the library reports the lock as held,
  *   given the argument that `work` received
@@ -24,6 +25,8 @@ const path = require('node:path')
 
 /** The default of dist-lock, in milliseconds. */
 const TTL = 30_000
+
+const [VERSION_2_RETRY_DELAY, REDLOCK_RETRY_DELAY] = [50, 200]
 
 const ROOT = path.join(__dirname, '..')
 
@@ -51,10 +54,11 @@ const CONTENDERS = {
 
   'request-signal': {
     column: '`request`',
-    connect(source, { checkout = ROOT, permits }) {
+    connect(source, { checkout = ROOT, permits, inTurn, timeout = 2000 }) {
       const locks = require(checkout)(source)
-      const options = permits ? { timeout: 2000, permits } : { timeout: 2000 }
+      const options = { timeout, ...(permits && { permits }), ...(inTurn && { inTurn }) }
       return {
+        isBusy: (error) => error.name === 'TimeoutError',
         using: (name, work) =>
           locks.request(name, options, (lock) => {
             lock.signal.throwIfAborted()
@@ -73,7 +77,10 @@ const CONTENDERS = {
   'version-2': {
     column: 'Version 2',
     library: 'dist-lock-2',
-    connect: (url) => withCallbacks(require('dist-lock-2'), require('redis-3').createClient(url)),
+    connect(url, { timeout }) {
+      const options = timeout && { maxRetries: timeout / VERSION_2_RETRY_DELAY }
+      return withCallbacks(require('dist-lock-2'), require('redis-3').createClient(url), options)
+    },
   },
 
   'version-2-ioredis': {
@@ -97,11 +104,13 @@ const CONTENDERS = {
   'redlock-using': {
     column: 'redlock',
     library: 'redlock',
-    connect(url) {
+    connect(url, { timeout }) {
       const redlock = connectRedlock(url)
+      const retryCount = timeout ? timeout / REDLOCK_RETRY_DELAY : -1
       return {
+        isBusy: (error) => error.name === 'ExecutionError',
         using: (name, work, ttl = TTL) =>
-          redlock.using(Array.isArray(name) ? name : [name], ttl, { retryCount: -1 }, work),
+          redlock.using(Array.isArray(name) ? name : [name], ttl, { retryCount }, work),
         isHeld: (signal) => !signal.aborted,
       }
     },
@@ -129,13 +138,14 @@ const CONTENDERS = {
   'redis-semaphore-refresh': {
     column: 'redis-semaphore',
     library: 'redis-semaphore',
-    connect(url, { permits }) {
-      const { Mutex, Semaphore } = require('redis-semaphore')
+    connect(url, { permits, timeout = Infinity }) {
+      const { Mutex, Semaphore, TimeoutError } = require('redis-semaphore')
       const client = connectIoredis(url)
       const onLockLost = () => {} // The default ends the process.
       return {
+        isBusy: (error) => error instanceof TimeoutError,
         async using(name, work, lockTimeout = TTL) {
-          const options = { lockTimeout, acquireTimeout: Infinity, onLockLost }
+          const options = { lockTimeout, acquireTimeout: timeout, onLockLost }
           const mutex = permits
             ? new Semaphore(client, name, permits, options)
             : new Mutex(client, name, options)
@@ -203,8 +213,8 @@ const CONTENDERS = {
 }
 
 /** Uses the API of version 2. */
-function withCallbacks(distLock, redis) {
-  const locks = distLock(redis)
+function withCallbacks(distLock, redis, options) {
+  const locks = distLock(redis, options)
   // Not util.promisify, which would be slow to call for each lock.
   return {
     redis,
@@ -231,7 +241,10 @@ function connectNodeRedis(url) {
 function connectRedlock(urls) {
   const { default: Redlock } = require('redlock')
   // The settings from its README.
-  return new Redlock([urls].flat().map(connectIoredis), { retryDelay: 200, retryJitter: 200 })
+  return new Redlock([urls].flat().map(connectIoredis), {
+    retryDelay: REDLOCK_RETRY_DELAY,
+    retryJitter: 200,
+  })
 }
 
 /** The contenders that use this package. */

@@ -77,7 +77,7 @@ async function measure(workload, contenders, rounds) {
           await workload.warmUp(session)
           warmSessions.set(contender, session)
         }
-        samples.get(contender.id).push(await workload.measure(session))
+        samples.get(contender.id).push(await workload.measure(session, round))
         if (!workload.warmUp) await session.close()
       } catch (cause) {
         throw new Error(`${contender.id} failed`, { cause })

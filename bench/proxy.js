@@ -2,33 +2,49 @@
 
 const { once } = require('node:events')
 const net = require('node:net')
+const path = require('node:path')
 const { pipeline } = require('node:stream')
+const { Worker } = require('node:worker_threads')
+const { now } = require('./clock.js')
 
 /**
  * Starts a TCP proxy for the Redis server at `url`.
  *
  * @param {string} url
- * @param {(bytes: Buffer) => void} onRequest called before a client's bytes are forwarded
+ * @param {(bytes: Buffer) => unknown} onRequest awaited before a client's bytes are forwarded; its
+ *   promises must settle in order
  * @returns {Promise<{ url: string, close(): void }>}
  */
 async function startProxy(url, onRequest) {
   const { hostname, port } = new URL(url)
   const server = net.createServer({ noDelay: true }, (client) => {
     const upstream = net.connect({ host: hostname, port: Number(port), noDelay: true })
-    client.on('data', onRequest)
-    pipeline(client, upstream, client, () => {})
+    client.on('data', async (bytes) => {
+      await onRequest(bytes)
+      upstream.write(bytes)
+    })
+    pipeline(upstream, client, () => upstream.destroy())
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   return { url: `redis://127.0.0.1:${server.address().port}`, close: () => server.close() }
 }
 
-/**
- * Starts a proxy that delays each request. It blocks the thread, because Node's timers cannot wait
- * for less than a millisecond, so it suits only one request at a time.
- */
-function startDelayProxy(url, milliseconds) {
-  const neverNotified = new Int32Array(new SharedArrayBuffer(4))
-  return startProxy(url, () => Atomics.wait(neverNotified, 0, 0, milliseconds))
+/** Starts a proxy that delays each request from its own arrival, so that none waits for another. */
+async function startDelayProxy(url, milliseconds) {
+  const delayed = []
+  const timer = new Worker(path.join(__dirname, 'timer-thread.js'))
+  timer.on('message', () => delayed.shift()())
+  const proxy = await startProxy(url, () => {
+    timer.postMessage(now() + milliseconds)
+    return new Promise((resolve) => delayed.push(resolve))
+  })
+  return {
+    url: proxy.url,
+    close() {
+      proxy.close()
+      timer.terminate()
+    },
+  }
 }
 
 module.exports = { startProxy, startDelayProxy }

@@ -139,11 +139,12 @@ function formatValue(values, { better }) {
   return values.some(Boolean) ? 'sometimes' : 'no'
 }
 
-/** The median of the ratios within each round, and their interquartile range. */
+/** The ratio of the medians, as the README implies, and the interquartile range of the rounds' ratios. */
 function formatRatio(values, references) {
   const ratios = values.map((value, round) => value / references[round])
   const format = (ratio) => (ratio < 0.1 ? ratio.toPrecision(2) : ratio.toFixed(2))
-  const [low, middle, high] = [0.25, 0.5, 0.75].map((at) => format(quantile(ratios, at)))
+  const middle = format(median(values) / median(references))
+  const [low, high] = [0.25, 0.75].map((at) => format(quantile(ratios, at)))
   return ratios.length > 1 ? `${middle}× (${low}–${high})` : `${middle}×`
 }
 

@@ -11,10 +11,12 @@ const { CONTENDERS } = require('./contenders.js')
 const { jainIndex, median, sum } = require('./statistics.js')
 
 /**
- * @typedef {object} Usage   how the HTTP server uses its locks. By default, it takes a mutex on a new name
+ * @typedef {object} Usage   how a workload uses its locks. By default, the HTTP server takes a mutex on a new name
  * @property {boolean} [isList] two new names in one call
  * @property {boolean} [isOneName] all requests use the same name
  * @property {number} [permits]
+ * @property {boolean} [inTurn]
+ * @property {number} [timeout] calls give up after about this long
  * @property {boolean} [writes] the work is a GET and a SET through the lock's client, instead of a timer
  */
 
@@ -46,7 +48,7 @@ async function increment(key) {
 const TASKS = {
   async connect({ name, source, checkout, ...options }) {
     usage = options.usage ?? {}
-    client = await CONTENDERS[name].connect(source, { checkout, permits: usage.permits })
+    client = await CONTENDERS[name].connect(source, { checkout, ...usage })
   },
 
   /** Returns the URL of the HTTP server. */
@@ -99,6 +101,25 @@ const TASKS = {
     await Promise.all(calls)
     const { user, system } = process.cpuUsage(before)
     return { cpu: (user + system) / count, latency: median(latencies) }
+  },
+
+  /** Starts each call at its time after `start`. Returns how long each waited for its lock, or until it gave up. */
+  arrive({ arrivals, start, holdFor }) {
+    const call = async ({ at, names }) => {
+      await sleep(Math.max(start + at - now(), 0))
+      const calledAt = now()
+      let grantedAt
+      try {
+        await withLockAsync(names, () => {
+          grantedAt = now()
+          return sleep(holdFor)
+        })
+      } catch (error) {
+        if (grantedAt || !client.isBusy?.(error)) throw error
+      }
+      return { waited: (grantedAt ?? now()) - calledAt, isGranted: Boolean(grantedAt) }
+    }
+    return Promise.all(arrivals.map(call))
   },
 
   /** All callers acquire and release the same lock in a loop, until the process ends. */
@@ -186,6 +207,7 @@ function withLock(name, work) {
 async function withLockAsync(name, work) {
   if (client.using) return await client.using(name, work)
   const lock = await client.acquire(name)
+  if (!lock && usage.timeout) return
   await work()
   await client.release(lock)
 }

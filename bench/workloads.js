@@ -5,6 +5,7 @@
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { now } = require('./clock.js')
+const { listOf, measureFleet, newName, skewedName } = require('./fleet.js')
 const { measureHttp } = require('./http.js')
 const { jainIndex } = require('./statistics.js')
 
@@ -14,7 +15,7 @@ const { jainIndex } = require('./statistics.js')
  * @property {string[]} contenders
  * @property {number} rounds
  * @property {Figure[]} figures
- * @property {(session: object) => Promise<Record<string, number>>} measure one contender, once
+ * @property {(session: object, round: number) => Promise<Record<string, number>>} measure one contender, once
  * @property {(session: object) => Promise<unknown>} [warmUp] if present, a contender's processes are
  *   warmed up once and serve all rounds. Otherwise each round starts new ones.
  * @property {number} [processes] per contender
@@ -113,6 +114,41 @@ const WORKLOADS = {
     },
     measure: ({ workers: [worker] }) => worker.run('service', { count: DURATION, holdFor: 20 }),
   },
+  fleet: {
+    title: 'Fleet, one name',
+    contenders: ['request-signal', 'version-2', ...RENEWING],
+    ...fleet(
+      { rate: 60, holdFor: 10, names: () => 'bench:0' },
+      { peer: 'version-2', isHeadline: true, isCharted: true },
+    ),
+  },
+  'fleet-list': {
+    title: 'Fleet, 20 new names in turn',
+    contenders: ['request-signal', 'redlock-using'],
+    ...fleet(
+      { rate: 50, holdFor: 10, names: listOf(20, newName) },
+      { peer: 'redlock-using' },
+      { inTurn: true },
+    ),
+  },
+  'fleet-skewed': {
+    title: 'Fleet, 5 of 1,000 skewed names in turn',
+    contenders: ['request-signal', 'redlock-using'],
+    ...fleet(
+      { rate: 60, holdFor: 10, names: listOf(5, skewedName) },
+      { peer: 'redlock-using' },
+      { inTurn: true },
+    ),
+  },
+  'fleet-permits': {
+    title: 'Fleet, 10 permits',
+    contenders: ['request-signal', 'redis-semaphore-refresh'],
+    ...fleet(
+      { rate: 170, holdFor: 50, names: () => 'bench:0' },
+      { peer: 'redis-semaphore-refresh' },
+      { permits: 10 },
+    ),
+  },
   'request-1000': {
     title: '1,000 in flight, with renewal',
     contenders: ['request-signal', 'version-2', ...RENEWING, 'bare'],
@@ -131,24 +167,6 @@ const WORKLOADS = {
     figures: [LATENCY],
     ...uncontended(1),
   },
-  'latency-delayed': {
-    title: 'One at a time, 0.4 ms of delay per request',
-    contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
-    figures: [LATENCY],
-    ...uncontended(1),
-    delay: 0.4,
-    async warmUp({ workers: [worker] }) {
-      // With the delay, a single caller would take too few locks to warm up.
-      await worker.run('uncontended', { inFlight: 50, duration: WARM_UP / 2 })
-      await worker.run('uncontended', { inFlight: 1, duration: WARM_UP })
-    },
-  },
-  'waiters-10': {
-    title: '10 waiters in one process',
-    contenders: ['acquire', ...OTHERS, 'ioredis-lock'],
-    figures: [GRANTS, FAIRNESS],
-    ...contended(10),
-  },
   'waiters-1000': {
     title: '1,000 waiters in one process',
     contenders: ['acquire', ...OTHERS, 'redlock-universal'],
@@ -158,18 +176,7 @@ const WORKLOADS = {
   'processes-8': {
     title: '8 processes on one lock',
     contenders: ['acquire', ...OTHERS, 'ioredis-lock'],
-    figures: [
-      { ...GRANTS, isHeadline: true },
-      FAIRNESS,
-      {
-        key: 'longestWait',
-        unit: 'longest wait in ms',
-        better: 'less',
-        peer: 'version-2',
-        isHeadline: true,
-        isCharted: true,
-      },
-    ],
+    figures: [GRANTS, FAIRNESS, { ...COST, key: 'longestWait', unit: 'longest wait in ms' }],
     rounds: 5,
     processes: 8,
     measure: measureProcesses,
@@ -215,6 +222,29 @@ function versus(ours, peer, requests) {
     { ...REDIS_CPU, peer },
   ]
   return { contenders: [ours, peer], figures, ...HTTP }
+}
+
+/**
+ * Eight processes whose round trip to Redis takes about 1.5 ms, including the proxy's overhead.
+ *
+ * @param {import('./fleet.js').Load} load
+ * @param {Partial<Figure>} waits   how the waits are shown
+ * @param {import('./worker.js').Usage} [usage]
+ */
+function fleet(load, waits, usage) {
+  return {
+    figures: [
+      { key: 'medianWait', unit: 'median wait in ms', better: 'less', ...waits },
+      { key: 'tailWait', unit: '99th percentile wait in ms', better: 'less', ...waits },
+      { key: 'gaveUp', unit: '% of calls that give up', better: 'less' },
+    ],
+    rounds: 3,
+    processes: 8,
+    delay: 1.1,
+    usage: { ...usage, timeout: 2000 },
+    warmUp: (session) => measureFleet(session, load, { seed: 0, duration: 2 * WARM_UP }),
+    measure: (session, round) => measureFleet(session, load, { seed: round + 1, duration: 8000 }),
+  }
 }
 
 function uncontended(inFlight) {
