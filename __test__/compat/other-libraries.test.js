@@ -41,10 +41,7 @@ for (const [library, { keyPrefix, name, withOldLock }] of Object.entries(LIBRARI
     const client = new Redis(url)
     t.after(() => client.disconnect())
     const locks = managerFor(t, url, { keyPrefix })
-    async function withNewLock(work) {
-      const attempt = (lock) => lock && work().then(() => true)
-      while (!(await locks.request(name, { ifAvailable: true }, attempt))) await sleep(200)
-    }
+    const withNewLock = (work) => locks.request(name, work)
     const sides = { old: withOldLock(client), new: withNewLock }
     const turns = { old: 0, new: 0 }
     let [holders, overlaps] = [0, 0]
@@ -57,7 +54,8 @@ for (const [library, { keyPrefix, name, withOldLock }] of Object.entries(LIBRARI
           holders -= 1
           turns[side] += 1
         })
-        await sleep(20)
+        // Four callers keep the lock busy for about 70 % of the time at most.
+        await sleep(45)
       }
     }
     await Promise.all(['old', 'new', 'old', 'new'].map(contend))

@@ -42,6 +42,8 @@ function testExamples(page) {
     for (const [name, alias] of Object.entries({ redis: 'redis-6', ioredis: 'ioredis-5' })) {
       link(name, path.dirname(require.resolve(`${alias}/package.json`)))
     }
+    for (const name of ['redlock', 'redis-semaphore'])
+      link(name, path.join(ROOT, 'node_modules', name))
   })
   after(() => fs.rmSync(dir, { recursive: true, force: true }))
 
