@@ -6,9 +6,9 @@
 //! waiter's member contains everything that a grant has to write.
 //!
 //! **Frequent operations are cheap**, because a script blocks the server. `fast_path.lua` handles
-//! them at the top of the script, before the other closures are created. The closures for the queue
-//! are created only for a contended lock, and those for shares only for a shared one, because together
-//! they cost 85,000 instructions.
+//! them at the top of the script, before the other closures are created. Those for shares and for the
+//! queue cost 85,000 instructions together, so they are created on first use. An uncontended share
+//! creates those for shares. Any operation in `queue/` creates both, even for an exclusive lock.
 //!
 //! Average costs in Redis 7.0.15. Instructions are counted by callgrind, from reading the command to
 //! writing the reply. Commands are those inside the script.
