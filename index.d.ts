@@ -113,13 +113,21 @@ declare namespace distLock {
      * outage, `lead` campaigns again, with backoff, once the callback has settled. It keeps the
      * process alive. The manager's `maxHold` does not apply.
      *
-     * After `signal` aborts or a close, it renews the lock until the callback settles, releases it
-     * and resolves. If the callback settles first, `lead` releases the lock and settles the same way.
+     * To stop, abort the `signal` option or close the manager. A leader keeps renewing its lock until
+     * the callback settles. Then `lead` releases the lock and resolves.
      *
-     * Rejects if retrying cannot help, as with a wrong fixed password, or if the callback throws.
-     * Once `lock.signal` has aborted, these errors end only the term, also as a `cause`: the signal's
-     * reason, a `LockError` from an outage, and a cancellation. That is an error with `isCanceled`,
-     * or whose name or class ends like `AbortError` or `CanceledError`.
+     * If the callback settles while this process is still the leader, `lead` releases the lock and
+     * ends with the callback's result or error. It also rejects if retrying cannot help, as with a
+     * wrong fixed password.
+     *
+     * After `lock.signal` has aborted, the callback may throw because its work was interrupted. `lead`
+     * then ignores the following errors, and any error that has one as its `cause`. It rejects with
+     * all others.
+     *
+     * - `lock.signal.reason`, or `ERR_LOCK_CLOSED` after a close;
+     * - a `LockError` from an outage;
+     * - a cancellation: an error with `isCanceled: true`, or whose name or class name ends in a form of
+     *   `AbortError` or `CanceledError`, such as `APIUserAbortError`.
      */
     lead<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T> | undefined>
     lead<T>(

@@ -148,7 +148,10 @@ export interface Stats {
   /** Successful `extend` calls, excluding renewals. */
   extended: number
 
-  /** Locks that expired or were revoked. A delayed reply can lower this count again. */
+  /**
+   * Locks that were revoked or have expired, including those left to expire on purpose. The count
+   * drops again if a late reply shows that an extension had kept the lock.
+   */
   lost: number
 
   /** Locks held now. */

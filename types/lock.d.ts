@@ -27,8 +27,8 @@ export interface LockDetails {
   release(callback: index.ErrorCallback): void
 
   /**
-   * Sets the TTL to a whole number of `milliseconds` from now. A value below 3 releases the lock
-   * and resolves with `true`, except that 0 is an error.
+   * Makes the lock expire `milliseconds` from now, which must be a whole number other than 0. With 1,
+   * 2 or a negative number, it releases the lock instead, and still resolves with `true`.
    *
    * Resolves with `false` if the lock was released or lost. In that case, stop working and still
    * call `release()`. If it rejects, the lock may or may not have been extended: rely on

@@ -21,28 +21,28 @@ export type Source = SourceOfOne | readonly SourceOfOne[]
 export type SourceOfOne = Client | Settings | ClientOptions | Url | string
 
 /**
- * A client, connected or not: `redis` 0.8 to 6, `@redis/client`, `ioredis` 3 to 6 or `iovalkey`.
+ * A client, connected or not: node-redis 0.8 to 6, `@redis/client`, `ioredis` 3 to 6 or `iovalkey`.
  * The manager reads the client's address, database, credentials, TLS options and key prefix, and
  * opens its own connections. Closing the client also closes the manager.
  *
  * Set the database and credentials in the client's options: a `select()` or `auth()` before
  * `distLock()` is not always detected.
  *
- * A release waits for the client's earlier commands, except with `redis` 4 to 6 and
+ * A release waits for the client's earlier commands, except with node-redis 4 to 6 and
  * `@redis/client`. With those, await your writes before you release a lock.
  *
- * Pools, `createSentinel` and `createMultiDbClient` clients, and Cluster clients of `redis` before
+ * Pools, `createSentinel` and `createMultiDbClient` clients, and Cluster clients of node-redis before
  * 5.1 are not supported. Pass a URL or settings instead.
  */
 export type Client = NodeRedisClient | LegacyNodeRedisClient | IORedisClient | ClusterClient
 
-/** A client of `redis` or `@redis/client`, versions 4 to 6. */
+/** A client of node-redis or `@redis/client`, versions 4 to 6. */
 export interface NodeRedisClient {
   readonly isOpen: boolean
   sendCommand(...args: any[]): any
 }
 
-/** A client of `redis`, versions 0.8 to 3. */
+/** A client of node-redis, versions 0.8 to 3. */
 export interface LegacyNodeRedisClient {
   send_command(...args: any[]): any
 }
@@ -54,7 +54,7 @@ export interface IORedisClient {
   readonly options: object
 }
 
-/** A Cluster client of `ioredis`, `iovalkey`, or `redis` 5.1 and newer. */
+/** A Cluster client of `ioredis`, `iovalkey`, or node-redis 5.1 and newer. */
 export type ClusterClient = IORedisCluster | NodeRedisCluster
 
 export interface IORedisCluster {
@@ -74,7 +74,7 @@ export interface Url {
 }
 
 /**
- * The options object of your `redis` or `ioredis` client, or a `url` with other settings as in
+ * The options object of your node-redis or `ioredis` client, or a `url` with other settings as in
  * BullMQ. Connection options apply; retry and offline queue options are ignored. `db` and
  * `keyPrefix` apply even where your client would ignore them, but a database in the URL takes
  * precedence.
@@ -86,7 +86,7 @@ export type ClientOptions = (
   | { readonly rootNodes: readonly object[]; readonly defaults?: object }
 ) & { readonly [name in IgnoredOption]?: unknown }
 
-/** Options of `redis` that accompany its `url` or `socket`. */
+/** Options of node-redis that accompany its `url` or `socket`. */
 export interface RedisOptions extends CommonSettings {
   /** The database number, unless the URL has one. */
   database?: number

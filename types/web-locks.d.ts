@@ -52,8 +52,9 @@ export interface WebLocks {
    * settles. Resolves with the callback's result. The callback receives a {@link WebLock}. A name
    * refers to the same lock as in `acquire`.
    *
-   * The callback never starts with a lock that is known to be lost. The request then acquires it
-   * again, up to three times and within `timeout`, unless `steal` or `adopt` is involved.
+   * If the lock is known to be lost before the callback starts, the request acquires it again, up to
+   * three times and within `timeout`. It rejects instead if it has `steal` or `adopt`, or if a later
+   * request of this thread stole the lock.
    *
    * Rejects with:
    *
