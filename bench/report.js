@@ -133,8 +133,9 @@ function referenceOf(values, { peer }) {
   return values.has(peer) ? peer : undefined
 }
 
-function formatValue(values, { better }) {
-  if (better !== 'yes') return median(values).toLocaleString('en', { maximumSignificantDigits: 3 })
+function formatValue(values, { better, isMean }) {
+  const value = isMean ? sum(values) / values.length : median(values)
+  if (better !== 'yes') return value.toLocaleString('en', { maximumSignificantDigits: 3 })
   if (values.every(Boolean)) return 'yes'
   return values.some(Boolean) ? 'sometimes' : 'no'
 }

@@ -29,6 +29,7 @@ const { jainIndex } = require('./statistics.js')
  * @property {string} unit
  * @property {'more' | 'less' | 'yes'} better
  * @property {string} [peer] the full results show it as a multiple of this contender's
+ * @property {boolean} [isMean] shown as the mean of the rounds, because a median would hide rare events
  * @property {boolean} [isHeadline] the README repeats it
  * @property {boolean} [isCharted] the README's chart shows it
  */
@@ -236,7 +237,7 @@ function fleet(load, waits, usage) {
     figures: [
       { key: 'medianWait', unit: 'median wait in ms', better: 'less', ...waits },
       { key: 'tailWait', unit: '99th percentile wait in ms', better: 'less', ...waits },
-      { key: 'gaveUp', unit: '% of calls that give up', better: 'less' },
+      { key: 'gaveUp', unit: '% of calls that give up', better: 'less', isMean: true },
     ],
     rounds: 3,
     processes: 8,
