@@ -347,17 +347,16 @@ impl<B: Backend> Attempt<B> {
             let is_busy = !matches!(reply, AcquireAllReply::Held(_));
             attempts.iter_mut().for_each(|attempt| attempt.record_reply(is_busy));
         }
-        let counts = waiters.grace_period_error().is_none();
+        let is_trusted = waiters.grace_period_error().is_none();
         let result = match result {
             Ok(AcquireAllReply::Held(token)) => {
                 let ttl = locks.iter().map(|(_, waiter)| waiter.ttl).min().unwrap_or_default();
                 let grant = Grant { token: Some(token), since: sent_at, ttl };
                 let Some(first) = attempts.first_mut() else { return Ok(None) };
-                return Ok(
-                    (first.check_grant(&grant)? && counts).then_some(MultiOutcome::Granted(grant))
-                );
+                return Ok((first.check_grant(&grant)? && is_trusted)
+                    .then_some(MultiOutcome::Granted(grant)));
             }
-            Ok(AcquireAllReply::Busy(index)) => Ok(counts.then_some(MultiOutcome::Busy(index))),
+            Ok(AcquireAllReply::Busy(index)) => Ok(is_trusted.then_some(MultiOutcome::Busy(index))),
             Err(error) => Err(error),
         };
         for (attempt, before) in attempts.iter_mut().zip(before) {

@@ -21,7 +21,7 @@ use crate::waiters::local_queue::{RequestKind, Sequence};
 use crate::waiters::table::KeyWaiters;
 use state::{Action, LockStatus, MultiAcquireState};
 
-mod remainder;
+pub(in crate::locker) mod remainder;
 mod sequential;
 pub mod state;
 

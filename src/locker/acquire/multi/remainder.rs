@@ -21,6 +21,10 @@ use crate::retry::RetryBudget;
 /// script would block the server for too long.
 const SIZES: RangeInclusive<usize> = 2..=100;
 
+/// The most locks that a locker has in such requests at a time. Renewals wait behind them, so a burst
+/// of long lists could otherwise make a held lock expire.
+pub const MAX_REMAINDER_LOCKS: usize = 2000;
+
 /// The result of [`Locker::try_remainder`].
 pub enum Remainder {
     /// The locks, in the order of their keys.
@@ -46,12 +50,15 @@ impl<B: Backend> Locker<B> {
             && !self.spans_slots(keys.iter())
     }
 
-    /// Tries once for the locks of all `keys`. Whatever it does not return is rolled back.
+    /// Tries for the locks of all `keys`, without waiting. Whatever it does not return is rolled back.
     pub(super) async fn try_remainder(
         &self,
         keys: &[SharedStr],
         request: &Acquire,
     ) -> Result<Remainder> {
+        let Ok(_permits) = self.remainder_locks.try_acquire_many(keys.len() as u32) else {
+            return Ok(Remainder::Undecided(self.retry_budget()));
+        };
         let mut attempts: Vec<_> =
             keys.iter().map(|key| self.new_attempt(key.clone(), request)).collect();
         let (mut budget, deadline) = (self.retry_budget(), request.schedule.deadline());

@@ -137,8 +137,8 @@ impl<B: Backend> Locker<B> {
     }
 }
 
-/// Whether the holder could notice that the TTLs began before the last grant, or that they are not
-/// limited by its hold times.
+/// Whether the TTLs must restart at the last grant: no renewal will reset them, the call has used 1 %
+/// of them, or `min_hold` or `max_hold` determines them.
 fn needs_new_ttl(request: &Acquire) -> bool {
     request.renewal.is_none()
         || request.schedule.elapsed() >= request.ttl / 100
