@@ -169,7 +169,8 @@ describe('a service that starts to reject keys of different slots', () => {
   test('causes one reconnect if the probe finds no sharding', async (t) => {
     const service = await startShardingService(t)
     const locks = managerFor(t, service.url, PATIENT)
-    await locks.acquire('a')
+    // A request also opens the Pub/Sub connection, which would otherwise be counted later.
+    await locks.request('a', () => {})
     const connections = () => service.seen.filter((name) => name === 'CLIENT').length
     const before = connections()
     service.rejects = (keys) => keys.includes('lock:b')
