@@ -121,13 +121,13 @@ declare namespace distLock {
      * wrong fixed password.
      *
      * After `lock.signal` has aborted, the callback may throw because its work was interrupted. `lead`
-     * then ignores the following errors, and any error that has one as its `cause`. It rejects with
-     * all others.
+     * then ignores the following errors, and any error that has one as its `cause`. It campaigns again
+     * unless you stopped it. It rejects with any other error.
      *
      * - `lock.signal.reason`, or `ERR_LOCK_CLOSED` after a close;
      * - a `LockError` from an outage;
-     * - a cancellation: an error with `isCanceled: true`, or whose name or class name ends in a form of
-     *   `AbortError` or `CanceledError`, such as `APIUserAbortError`.
+     * - a cancellation: an error with `isCanceled: true`, or whose name or class name ends in `AbortError`,
+     *   `AbortedError`, `CancelError`, `CanceledError` or `CancelledError`.
      */
     lead<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T> | undefined>
     lead<T>(

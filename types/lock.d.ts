@@ -27,8 +27,8 @@ export interface LockDetails {
   release(callback: index.ErrorCallback): void
 
   /**
-   * Makes the lock expire `milliseconds` from now, which must be a whole number other than 0. With 1,
-   * 2 or a negative number, it releases the lock instead, and still resolves with `true`.
+   * Makes the lock expire `milliseconds` from now, which must be a whole number. 0 is an error. Any
+   * other value below 3 would leave no lease, so it releases the lock, and resolves with `true`.
    *
    * Resolves with `false` if the lock was released or lost. In that case, stop working and still
    * call `release()`. If it rejects, the lock may or may not have been extended: rely on

@@ -53,7 +53,7 @@ export interface WebLocks {
    * refers to the same lock as in `acquire`.
    *
    * If the lock is known to be lost before the callback starts, the request acquires it again, up to
-   * three times and within `timeout`. It rejects instead if it has `steal` or `adopt`, or if a later
+   * three more times and within `timeout`. It rejects instead if it has `steal` or `adopt`, or if a later
    * request of this thread stole the lock.
    *
    * Rejects with:
