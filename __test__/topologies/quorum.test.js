@@ -266,39 +266,59 @@ test('without a quorum, each call fails in time with the cause for each server',
 test('contending processes lose no update while one server restarts empty and another hangs', async (t) => {
   const servers = await startServers(t, 5)
   const counter = await startRedis(t)
-  const rounds = 25
-  const children = Array.from({ length: 4 }, () =>
+  const names = ['first', 'second', 'third', 'fourth']
+  const children = names.map((name) =>
     runChild(
       t,
-      { urls: servers.map(({ url }) => url), counter: counter.url, rounds },
-      async ({ distLock, send, urls, counter, rounds }) => {
+      { urls: servers.map(({ url }) => url), counter: counter.url, name },
+      async ({ distLock, send, waitFor, urls, counter, name }) => {
+        const { setTimeout: sleep } = require('node:timers/promises')
         const Redis = require('ioredis-5')
         const redis = new Redis(counter)
         const locks = distLock(urls, { connectTimeout: 10000 })
-        for (let round = 0; round < rounds; round++) {
+        const stop = new AbortController()
+        waitFor('stop').then(() => stop.abort())
+        while (!stop.signal.aborted) {
           const lock = await locks.acquire('a', { ttl: 10000 })
           const value = Number(await redis.get('count'))
-          await new Promise((resolve) => setTimeout(resolve, 2))
+          await sleep(2)
           await redis.set('count', value + 1)
           // If too few servers reply in time, the lock expires with its TTL at the latest.
           const released = await lock.release().catch(({ code }) => code)
           if (released !== true && released !== 'ERR_LOCK_UNKNOWN') send('not released', released)
+          await redis.incr(name)
+          // Polling is unfair, so leave the other processes a gap.
+          await sleep(2)
         }
         redis.disconnect()
       },
     ),
   )
-  await sleep(500)
-  await servers[0].restart()
+  const turns = async () => (await counter.command('MGET', ...names)).map(Number)
+  /** Waits until each process has released a lock that it requested after this call. */
+  const eachHasTurn = async () => {
+    const before = await turns()
+    const isDone = async () => (await turns()).every((count, at) => count >= before[at] + 2)
+    await eventually(isDone, 'a turn of each process', 30_000)
+  }
+
+  await eachHasTurn()
+  // Redlock requires that a server without its data stays offline until its locks have ended.
+  await servers[0].stop()
+  await eachHasTurn()
+  await servers[0].start()
   await servers[4].pause()
-  await sleep(500)
+  await eachHasTurn()
   servers[4].resume()
+  await eachHasTurn()
+  for (const child of children) child.send('stop')
 
   for (const { code, messages, errors } of await Promise.all(children)) {
     assert.equal(code, 0, errors)
     assert.deepEqual(messages, [])
   }
-  assert.equal(await counter.command('GET', 'count'), String(4 * rounds))
+  const total = (await turns()).reduce((sum, count) => sum + count)
+  assert.equal(await counter.command('GET', 'count'), String(total))
 })
 
 test('a release succeeds even if the process is paused for longer than nodeTimeout', async (t) => {
