@@ -18,9 +18,9 @@ const { sum } = require('./statistics.js')
  * Returns the requests per second, and the scripts and microseconds of CPU time per request.
  *
  * @param {Session} session
- * @param {number} [seconds]   an integer
+ * @param {number} seconds   an integer
  */
-async function measureHttp(session, seconds = 1) {
+async function measureHttp(session, seconds) {
   const url = await session.workers[0].run('listen')
   const before = await readCounters(session)
   const { stdout } = await promisify(execFile)('wrk', ['-t1', '-c100', `-d${seconds}s`, url])

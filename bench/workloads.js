@@ -49,7 +49,11 @@ const REQUESTS = { ...THROUGHPUT, unit: 'requests/s' }
 const REDIS_CPU = { ...COST, key: 'redisCpu', unit: 'µs of Redis CPU per request' }
 const FAIRNESS = { key: 'jain', unit: 'Jain index', better: 'more' }
 
-const HTTP = { rounds: 7, warmUp: (session) => measureHttp(session, 2), measure: measureHttp }
+const HTTP = {
+  rounds: 7,
+  warmUp: (session) => measureHttp(session, 2),
+  measure: (session) => measureHttp(session, 1),
+}
 
 /** @type {Record<string, Workload>} */
 const WORKLOADS = {
