@@ -9,7 +9,7 @@ const { describeSteal } = require('./steal.js')
 const { drawChart } = require('./chart.js')
 const { CONTENDERS, OURS } = require('./contenders.js')
 const { packages } = require('./package-lock.json')
-const { median, quantile, sum } = require('./statistics.js')
+const { median, sum } = require('./statistics.js')
 
 /**
  * @typedef {object} Result
@@ -140,12 +140,12 @@ function formatValue(values, { better, isMean }) {
   return values.some(Boolean) ? 'sometimes' : 'no'
 }
 
-/** The ratio of the medians, as the README implies, and the interquartile range of the rounds' ratios. */
+/** The ratio of the medians, as the README implies, and the range of the rounds' ratios, which contains it. */
 function formatRatio(values, references) {
   const ratios = values.map((value, round) => value / references[round])
   const format = (ratio) => (ratio < 0.1 ? ratio.toPrecision(2) : ratio.toFixed(2))
   const middle = format(median(values) / median(references))
-  const [low, high] = [0.25, 0.75].map((at) => format(quantile(ratios, at)))
+  const [low, high] = [Math.min(...ratios), Math.max(...ratios)].map(format)
   return ratios.length > 1 ? `${middle}× (${low}–${high})` : `${middle}×`
 }
 

@@ -172,6 +172,12 @@ const WORKLOADS = {
     figures: [LATENCY],
     ...uncontended(1),
   },
+  'waiters-10': {
+    title: '10 waiters in one process',
+    contenders: ['acquire', ...OTHERS, 'ioredis-lock'],
+    figures: [GRANTS, FAIRNESS],
+    ...contended(10),
+  },
   'waiters-1000': {
     title: '1,000 waiters in one process',
     contenders: ['acquire', ...OTHERS, 'redlock-universal'],
