@@ -87,27 +87,32 @@ test('every guarantee links to a test', () => {
 })
 
 test("the README's benchmark figures are from the same run as docs/benchmarks.md", () => {
-  const figures = generatedFigures('docs/benchmarks.md')
-  // The page shows the other columns as multiples of this one.
-  const headline = generatedFigures('README.md').filter((figure) => figure.includes('Version 2'))
+  const [headline, page] = ['README.md', 'docs/benchmarks.md'].map(generatedRows)
+  const numberIn = (cell) => Number.parseFloat(cell.replaceAll(',', ''))
 
-  assert.equal(headline.length, 6)
-  assert.deepEqual(
-    headline.filter((figure) => !figures.includes(figure)),
-    [],
-  )
+  assert.equal(headline.size, 6)
+  for (const [title, { Better, 'Version 2': reference, ...others }] of headline) {
+    const row = page.get(title)
+    assert.deepEqual([row?.Better, row?.['Version 2']], [Better, reference], title)
+    for (const [column, cell] of Object.entries(others)) {
+      const [implied, ratio] = [numberIn(cell) / numberIn(reference), numberIn(row[column])]
+      // The README rounds both figures to three digits, and the page rounds their ratio to two decimals.
+      const isEqual = cell === row[column] || Math.abs(implied - ratio) <= implied / 100 + 0.005
+      assert.ok(isEqual, `${title}, ${column}: ${cell} ÷ ${reference} is not ${row[column]}`)
+    }
+  }
 })
 
-/** The cells of a page's generated tables, each with its row and column, and without its spread. */
-function generatedFigures(page) {
+/** The rows of a page's generated tables by title, each with its cells by column. */
+function generatedRows(page) {
   const [generated] = read(page).match(/<!-- generated .*<!-- \/generated -->/s)
-  return generated.match(/(^\|.*\n)+/gm).flatMap((table) => {
+  const rows = generated.match(/(^\|.*\n)+/gm).flatMap((table) => {
     const lines = table.trim().split('\n')
-    const [columns, , ...rows] = lines.map((line) => line.split(/ *\| */).slice(1, -1))
-    return rows.flatMap((row) =>
-      row.map((cell, index) => `${row[0]}, ${columns[index]}: ${cell.replace(/ \(.*\)$/, '')}`),
-    )
+    const [[, ...columns], , ...body] = lines.map((line) => line.split(/ *\| */).slice(1, -1))
+    const byColumn = (cells) => Object.fromEntries(cells.map((cell, at) => [columns[at], cell]))
+    return body.map(([title, ...cells]) => [title, byColumn(cells)])
   })
+  return new Map(rows)
 }
 
 /** The targets of a page's links within the repository. */
