@@ -84,6 +84,8 @@ differs('acquireDelay is the time it took, in whole milliseconds', async (world)
 
   const started = performance.now()
   const waiting = callAsync(locks.acquire, 'a')
+  // After this reply, the native thread has started the call's clock.
+  await callAsync(locks.getAcquiredLock, 'a')
   await sleep(100)
   await callAsync(lock.release)
   const { acquireDelay } = await waiting

@@ -126,6 +126,7 @@ test('acquireDelay of a sequential multi-lock covers all its resources', async (
   const [locks, other] = [manager(t), manager(t)]
   const blocker = await other.acquire('b')
   const waiting = locks.acquire(['a', 'b'], { inTurn: true })
+  await eventually(() => other.getAcquiredLock('a'), 'the first')
 
   await sleep(100)
   await blocker.release()
