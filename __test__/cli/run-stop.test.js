@@ -255,7 +255,7 @@ test('if the lock is deleted, the command receives SIGTERM and run exits with 79
 
   const { code, stdout, stderr } = await running
   assert.equal(code, 79)
-  assert.match(stdout, /got TERM/)
+  assert.match(stdout, /got TERM/, stderr)
   assert.match(stderr, /^dist-lock: a: lock 'a' was lost: .+; stopping the command$/m)
 })
 
