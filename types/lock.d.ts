@@ -91,6 +91,9 @@ export interface Lock extends index.LockDetails {
    * Aborts with a {@link index.LockLostError} when the lock is lost, at the latest when `remaining`
    * reaches 0. Releasing the lock in time does not abort it.
    *
+   * Reading this property checks the lease, and so can abort the signal. Read it again for each
+   * check in a loop or before a write. To check it and then add a listener, use one read for both.
+   *
    * @example
    * ```js
    * await fetch(url, { signal: lock.signal })

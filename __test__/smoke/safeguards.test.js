@@ -7,7 +7,7 @@ const { describe, test } = require('node:test')
 const Redis = require('ioredis-5')
 const distLock = require('../..')
 const { certificates } = require('../support/certificates.js')
-const { STUBBORN, cli } = require('../support/cli.js')
+const { LOOP, STUBBORN, cli } = require('../support/cli.js')
 const { startGateway } = require('../support/gateway.js')
 const { managerFor } = require('../support/manager.js')
 const { assertLost } = require('../support/outcome.js')
@@ -31,6 +31,18 @@ describe('dist-lock run', { concurrency: true }, () => {
 
     const { code, stdout } = await running
     assert.deepEqual([code, stdout], [79, 'runs\ngot TERM\n'])
+  })
+
+  test('stops its command if the lock is lost right after the first check of its signal', async (t) => {
+    const env = { NODE_OPTIONS: `--require "${require.resolve('../support/pause-until-lost.js')}"` }
+    const args = ['run', '--url', redis.url, 'early', '--', 'sh', '-c', `${LOOP}; echo survived`]
+    const running = cli(t, args, env)
+    await running.waitForOutput('paused')
+
+    await managerFor(t, redis.url).forceRelease('early')
+
+    const { code, stdout, stderr } = await running
+    assert.deepEqual([code, stdout], [79, ''], stderr)
   })
 
   test('has its command killed before the lock expires, if it is killed itself', async (t) => {

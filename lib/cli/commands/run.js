@@ -268,9 +268,11 @@ async function hold(lock, child, command, request, report, signal) {
     const exception = child.stop(killAfter) ? '' : ', except for processes of other users'
     report(event, {}, `${why}; stopping the command${exception}`, 'warning')
   }
-  const lost = () => stop('lost', lock.signal.reason.message)
-  if (lock.signal.aborted) lost()
-  else lock.signal.addEventListener('abort', lost)
+  // Reading `lock.signal` can abort it, so the check and the listener must share one read.
+  const lossSignal = lock.signal
+  const lost = () => stop('lost', lossSignal.reason.message)
+  if (lossSignal.aborted) lost()
+  else lossSignal.addEventListener('abort', lost)
   // The lock's own `maxHold` is not used: the next waiter would get the lock while the command is
   // still shutting down.
   const overdue = () => {
@@ -291,6 +293,7 @@ async function hold(lock, child, command, request, report, signal) {
     report('failed', { exitCode, message: why }, text, 'warning')
   }
   clearTimeout(limit)
+  // A new read checks the lease, which may have ended while this process was paused.
   lock.signal.removeEventListener('abort', lost)
   if (stopped === 'lost') return exitCodes.LOST
   // A command that failed to start skips --min-hold, so that another host can still do the job.
