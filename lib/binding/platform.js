@@ -30,18 +30,21 @@ function platformName() {
 /** Checks which libc this process has loaded, regardless of what else is installed. */
 function hasGlibc() {
   try {
+    const maps = readFileSync('/proc/self/maps', 'latin1')
     // After a system update, the name has a suffix such as ` (deleted)`.
-    return /\/libc(\.so\.6|-2\.\d+\.so)/.test(readFileSync('/proc/self/maps', 'latin1'))
+    if (/\/libc(\.so\.6|-2\.\d+\.so)/.test(maps)) return true
+    if (/\/(ld-|libc\.)musl-/.test(maps)) return false
   } catch {
-    // Node's or Deno's permissions may forbid reading that file. A report is only the fallback,
-    // because it takes 20 ms, and longer if it resolves the peers of sockets.
-    const { report } = process
-    const { excludeNetwork = false } = report
-    report.excludeNetwork = true
-    const { glibcVersionRuntime } = report.getReport().header
-    report.excludeNetwork = excludeNetwork
-    return Boolean(glibcVersionRuntime)
+    // Node's or Deno's permissions may forbid reading that file.
   }
+  // The file is unreadable, or a test has mocked `fs`. A report is only the fallback, because it
+  // takes 20 ms, and longer if it resolves the peers of sockets.
+  const { report } = process
+  const { excludeNetwork = false } = report
+  report.excludeNetwork = true
+  const { glibcVersionRuntime } = report.getReport().header
+  report.excludeNetwork = excludeNetwork
+  return Boolean(glibcVersionRuntime)
 }
 
 module.exports = { PREBUILT, platformName, platformOfTarget }
