@@ -100,6 +100,20 @@ class Proxy extends EventEmitter {
     }
   }
 
+  /** How many open connections have switched to RESP3, as only clients of the tests do. */
+  get resp3Connections() {
+    return [...this.#pairs].filter(({ isResp3 }) => isResp3).length
+  }
+
+  /** Sends a push message of strings and integers on the RESP3 connections, which must be idle. */
+  push(...words) {
+    const encode = (word) =>
+      typeof word === 'number' ? `:${word}\r\n` : `$${word.length}\r\n${word}\r\n`
+    for (const { client, isResp3 } of this.#pairs) {
+      if (isResp3) client.write(`>${words.length}\r\n${words.map(encode).join('')}`)
+    }
+  }
+
   close() {
     this.refuse()
     this.hangUp()
@@ -113,7 +127,8 @@ class Proxy extends EventEmitter {
   }
 
   #join(client, server) {
-    const pair = { client, server, isHalfOpen: false }
+    const pair = { client, server, isHalfOpen: false, isResp3: false }
+    client.once('data', (chunk) => (pair.isResp3 = /hello\r\n\$1\r\n3\r\n/i.test(chunk)))
     this.#pairs.add(pair)
     client.once('close', () => this.#pairs.delete(pair))
     this.#forward(pair, client, server, 'request')

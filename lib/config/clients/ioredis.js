@@ -2,6 +2,7 @@
 
 const { observeMethod, wrapMethod } = require('./intercept.js')
 const { serverQueues } = require('./ioredis-queues.js')
+const { addressAfterHandoff } = require('./maintenance.js')
 const { Pending } = require('./pending.js')
 const session = require('./session.js')
 const { withoutProfile } = require('./tls-profile.js')
@@ -30,7 +31,7 @@ module.exports = {
       state?.unsentCredentials ??
       (credentials.isTracked ? credentials.value : credentialsOf(client))
     // Object spread here would cost more than all other JavaScript work for a lock.
-    const read = options.sentinels ? sentinels(client) : server(options)
+    const read = options.sentinels ? sentinels(client) : server(client, state?.address)
     const db =
       piped(client, state) ?? (database.isTracked ? database.value : selected(client, state))
     // The client sends no SELECT for `NaN` or ''.
@@ -81,8 +82,16 @@ function familyOf({ family, familyFallback }) {
   return familyFallback?.enabled ? undefined : (family ?? undefined)
 }
 
-function server(options) {
-  const { tls, path, host, port } = options
+/** In a smart client handoff, the client adopts the connector of a duplicate. */
+function wasHandedOff({ connector, options }) {
+  return connector?.options !== options
+}
+
+function server(client, previous) {
+  const { options } = client
+  const { tls, path } = options
+  const { host, port } =
+    previous && wasHandedOff(client) ? addressAfterHandoff(previous, options) : options
   return {
     // As in ioredis, an address in `tls` takes precedence.
     path: tls?.path ?? path ?? undefined,
@@ -159,7 +168,15 @@ function watch(client) {
     piped: new Pending(isSelect),
     quits: new Pending(isCommand('quit')),
     hasGivenUp: false,
+    /** The address before the first handoff; undefined if that preceded this call. */
+    address: undefined,
   }
+
+  const recordAddress = () => {
+    const { host, port } = client.options
+    if (!wasHandedOff(client)) state.address = { host, port }
+  }
+  recordAddress()
 
   // The status events come a tick later, when `manuallyClosing` has already been reset.
   wrapMethod(client, 'setStatus', function (method, args) {
@@ -177,7 +194,10 @@ function watch(client) {
     state.session.discardPendingReplies()
     state.session.lost()
   })
-  client.on('connect', () => state.session.connected())
+  client.on('connect', () => {
+    state.session.connected()
+    recordAddress()
+  })
   client.on('ready', () => (state.unsentCredentials = undefined))
 
   const auths = new Pending(isCommand('auth'))

@@ -3,6 +3,7 @@
 const { channel, tracingChannel } = require('node:diagnostics_channel')
 const { errorMonitor } = require('node:events')
 const { observeMethod, wrapMethod } = require('./intercept.js')
+const { addressAfterHandoff } = require('./maintenance.js')
 const { checkForMissedSelect } = require('./missed-select.js')
 const { credentialsOf } = require('./redis-auth.js')
 const { Session } = require('./session.js')
@@ -71,7 +72,7 @@ function isV4(client) {
  * `socket` options, which duplicates and other clients may share. The URL therefore takes
  * precedence, except while version 4 is connecting, because it rereads `socket` on each attempt. In
  * 5 and 6, the `known` address stays valid until the URL or `socket` object is replaced, as in a
- * maintenance handoff.
+ * smart client handoff.
  */
 function addressOf(client, known) {
   const url = isV4(client) && !client.isReady ? undefined : client.options?.url
@@ -79,7 +80,9 @@ function addressOf(client, known) {
   if (known && (isV4(client) ? client.isReady : known.url === url && known.socket === socket))
     return known
   const fromUrl = url ? client.constructor.parseURL(url).socket : undefined
-  const { path, host, port, family, tls } = { ...socket, ...fromUrl }
+  const current = { ...socket, ...fromUrl }
+  const { path, family, tls } = current
+  const { host, port } = known && !isV4(client) ? addressAfterHandoff(known, current) : current
   return { url, socket, path, host, port, family, tls: tls ? socket : undefined }
 }
 

@@ -1,0 +1,183 @@
+'use strict'
+
+// Smart client handoffs: before maintenance, Redis Cloud sends `MOVING`, and the client moves to one node's address. The
+// next handoff retires that address, whereas the database's name keeps working. Proxies stand in for the service.
+
+const assert = require('node:assert/strict')
+const { describe, test } = require('node:test')
+const distLock = require('../..')
+const { toSource } = require('../../lib/config/source.js')
+const { certificates } = require('../support/certificates.js')
+const { clientKinds } = require('../support/clients.js')
+const { managerFor } = require('../support/manager.js')
+const { eventually } = require('../support/outcome.js')
+const { startProxy } = require('../support/proxy.js')
+const { queued } = require('../support/queue.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const redis = sharedRedis()
+
+/** Starts the endpoint behind the database's name, and those of two nodes. */
+async function startEndpoints(t) {
+  await redis.started
+  return Promise.all([1, 2, 3].map(() => startProxy(t, redis)))
+}
+
+/** Moves the clients of one endpoint to another, and then closes the old endpoint's connections. */
+async function handOff(from, to, host = '127.0.0.1') {
+  const count = from.resp3Connections
+  from.push('MOVING', 1, 15, `${host}:${to.port}`)
+  await eventually(() => from.resp3Connections === 0 && to.resp3Connections === count, 'handoff')
+  from.hangUp()
+}
+
+function addressOf(client) {
+  const { host, port } = toSource(client).settings()
+  return `${host}:${port}`
+}
+
+const CLIENTS = [
+  ['ioredis-6', 'host and port', (host, port) => ({ host, port })],
+  ['redis-5', 'a URL', (host, port) => ({ url: `redis://${host}:${port}`, RESP: 3 })],
+  ['redis-6', 'a URL', (host, port) => ({ url: `redis://${host}:${port}` })],
+  ['redis-6', 'host and port', (host, port) => ({ host, port })],
+]
+
+for (const [name, form, settingsFor] of CLIENTS) {
+  const kind = clientKinds.find((one) => one.name === name)
+  const open = (t, host, { port }) => kind.open(t, settingsFor(host, port))
+  const connect = async (...args) => {
+    const client = open(...args)
+    await kind.ready(client)
+    return client
+  }
+
+  describe(`${name} with ${form}`, { skip: !kind, concurrency: true }, () => {
+    test('a held lock and a waiter survive two handoffs', async (t) => {
+      const [database, first, second] = await startEndpoints(t)
+      const client = await connect(t, 'localhost', database)
+      const locks = managerFor(t, client, { autoExtend: true })
+      const resource = `${name} ${form}`
+      const early = await locks.acquire(`${resource} early`)
+      await handOff(database, first)
+      const held = await locks.acquire(resource)
+      const waiting = locks.acquire(resource)
+      await queued(redis, 1, resource)
+
+      first.refuse()
+      await handOff(first, second)
+
+      assert.equal(await client.ping(), 'PONG')
+      for (const lock of [early, held]) {
+        assert.equal(await lock.extend(30_000), true)
+        assert.equal(await lock.release(), true)
+      }
+      assert.equal(await (await waiting).release(), true)
+    })
+
+    test('the name is kept even if no call preceded the handoff', async (t) => {
+      const [database, first] = await startEndpoints(t)
+      const client = open(t, 'localhost', database)
+      distLock(client)
+      await kind.ready(client)
+
+      await handOff(database, first)
+
+      assert.equal(addressOf(client), `localhost:${database.port}`)
+    })
+
+    for (const [from, to] of [
+      ['127.0.0.1', '127.0.0.1'],
+      ['127.0.0.1', 'localhost'],
+      ['localhost', 'localhost'],
+    ]) {
+      test(`a handoff from ${from} to ${to} is followed`, async (t) => {
+        const [first, second] = await startEndpoints(t)
+        const client = await connect(t, from, first)
+        distLock(client)
+
+        await handOff(first, second, to)
+
+        assert.equal(addressOf(client), `${to}:${second.port}`)
+      })
+    }
+
+    test('a client that moved before distLock() is followed, and so is its duplicate', async (t) => {
+      const [database, first, second] = await startEndpoints(t)
+      const client = await connect(t, 'localhost', database)
+      await handOff(database, first)
+      const duplicate = client.duplicate()
+      t.after(() => kind.close(duplicate))
+      await kind.ready(duplicate)
+      const addresses = () => [client, duplicate].map(addressOf)
+      assert.deepEqual(addresses(), Array(2).fill(`127.0.0.1:${first.port}`))
+
+      await handOff(first, second)
+
+      assert.deepEqual(addresses(), Array(2).fill(`127.0.0.1:${second.port}`))
+    })
+
+    test('a new certificate and password are followed after a handoff', async (t) => {
+      const [database, first] = await startEndpoints(t)
+      const client = await connect(t, 'localhost', database)
+      const source = toSource(client)
+      await handOff(database, first)
+      assert.equal(source.settings().tls, undefined)
+
+      const { options } = client
+      const { cert, key } = certificates().client
+      options.password = 'rotated'
+      if (name === 'ioredis-6') options.tls = { cert, key }
+      else options.socket = { ...options.socket, tls: true, cert, key }
+      options.url &&= options.url.replace('redis:', 'rediss:')
+
+      const { password, tls } = source.settings()
+      assert.equal(password, 'rotated')
+      assert.equal(String(tls.cert).trim(), String(cert).trim())
+      assert.equal(addressOf(client), `localhost:${database.port}`)
+    })
+  })
+}
+
+const ioredis = clientKinds.find(({ name }) => name === 'ioredis-6')
+
+describe('ioredis-6 whose options are changed', { skip: !ioredis }, () => {
+  test('an IP address that the program sets is followed', async (t) => {
+    const client = ioredis.open(t, { host: 'localhost', port: 1, lazyConnect: true })
+    distLock(client)
+
+    Object.assign(client.options, { host: '127.0.0.1', port: 2 })
+
+    assert.equal(addressOf(client), '127.0.0.1:2')
+  })
+
+  test('a handoff keeps the address of the last connection, not the initial one', async (t) => {
+    const [initial, database, first] = await startEndpoints(t)
+    const client = ioredis.open(t, { host: 'localhost', port: initial.port, lazyConnect: true })
+    distLock(client)
+    client.options.port = database.port
+    await client.connect()
+
+    await handOff(database, first)
+
+    assert.equal(addressOf(client), `localhost:${database.port}`)
+  })
+})
+
+test('a bracketed IPv6 address in a URL is not taken for a name', () => {
+  const client = require('redis-5').createClient({ url: 'redis://[::1]:7000' })
+  distLock(client)
+
+  client.options.url = 'redis://127.0.0.1:7001'
+
+  assert.equal(addressOf(client), '127.0.0.1:7001')
+})
+
+test('redis-4, which has no handoffs, is followed from a name to an IP address', () => {
+  const client = require('redis-4').createClient({ socket: { host: 'localhost', port: 7000 } })
+  distLock(client)
+
+  client.options.socket.host = '127.0.0.1'
+
+  assert.equal(addressOf(client), '127.0.0.1:7000')
+})
