@@ -54,7 +54,7 @@ export interface Options {
 
   /**
    * Grace period without new grants after this process detects a failover or restart. Set it to
-   * your longest `ttl`.
+   * your longest `ttl`. In a Cluster, adding or removing a shard also starts it.
    * @default 0
    */
   failoverSettleTime?: number

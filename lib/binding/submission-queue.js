@@ -24,7 +24,7 @@ const { SLOT, SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
  * @property {number} minHold
  * @property {number} maxHold
  * @property {number} maxStall
- * @property {boolean} isScoped   whether this is a Web Locks request, whose lock id is never exposed
+ * @property {boolean} isScoped   whether this is a Web Locks request, whose callback is not given the lock id
  * @property {boolean} [inTurn]
  * @property {string} [adopt]   the id of the lock to adopt; never empty
  * @property {AbortSignal} [signal]

@@ -7,8 +7,8 @@
 //!    (`expiry.rs`).
 //! 2. **Expiry is final.** Once a lease was reported as expired, no delayed reply revives it.
 //! 3. **Rollback.** If a delayed reply shows that the backend kept an expired lock, the lock is
-//!    rolled back. A lock whose id was exposed is not: another process may have extended it and
-//!    rely on that.
+//!    rolled back. A lock whose holder was given its id is not: another process may have extended
+//!    it and rely on that.
 //! 4. **Resend.** If only a new update can establish when the lock expires, the TTL is sent again.
 //! 5. **Release.** Once a release begins, the lease is invalid and no more TTL updates are sent. A
 //!    release without a reply continues in the background, so the lock counts as released.

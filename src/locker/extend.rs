@@ -68,7 +68,7 @@ impl<B: Backend> PendingExtend<'_, B> {
             }
             None => (BootInstant::now(), new_ttl),
         };
-        // If the id was exposed, another process may have extended the lock too, and rely on that.
+        // If the holder was given the id, another process may rely on its own extension of the lock.
         let rolls_back = self.leases.is_scoped(self.id);
         let result = match self.repair_terms(new_ttl) {
             Some(terms) => {

@@ -83,7 +83,9 @@ impl<B: Backend> Locker<B> {
                 let now = BootInstant::now();
                 let ttl = Ttl::Exactly(min_hold.left(now).as_millis().max(1) as f64);
                 self.backend().abandon_repairs(key, id, min_hold.left(now));
-                // If the id was exposed, another process may extend the lock, and a replay would delete it.
+                // A replay deletes the lock even if another process has extended it, which is likely
+                // only if the holder could pass the id on. Without a replay, a failover would keep
+                // a scoped lock busy for its whole TTL.
                 let is_replayable = self.leases().is_scoped(id);
                 Either::Left(self.waiters.extend(key, id, ttl, now).inspect_ok(move |was_held| {
                     if *was_held && is_replayable {

@@ -4,9 +4,9 @@
 //!
 //! Invariants:
 //!
-//! - The lock of a Web Locks request ends with its thread. Its id is never exposed, so nothing
-//!   could release it later. A lock from `acquire` stays until its TTL expires, because its id may
-//!   have been passed to another process.
+//! - The lock of a Web Locks request ends with its thread. Its callback is not given the id, so
+//!   nothing would release it later. A lock from `acquire` stays until its TTL expires, because its
+//!   id may have been passed to another process.
 //! - The thread's waiters leave the queue first, or a release would hand the lock off to them.
 //! - The thread waits up to 100 ms for the cleanup, because the process may end with it.
 

@@ -204,7 +204,8 @@ impl Leases {
         self.table().by_id.get(id)?.waiter.as_deref().cloned()
     }
 
-    /// Whether the lock is scoped: its id was never exposed, so no other process can have it.
+    /// Whether the lock is scoped: its holder was not given the id, and so cannot have passed it on.
+    /// Another process can still read the id from Redis, as `getAcquiredLock` does.
     pub fn is_scoped(&self, id: &str) -> bool {
         self.table().by_id.get(id).is_some_and(|entry| entry.is_scoped())
     }

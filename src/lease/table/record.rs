@@ -29,7 +29,7 @@ pub struct Renewal {
     pub stall_limit: Option<Arc<StallLimit>>,
     /// Dangling once the holder, and so anything that could release the lock, is gone.
     pub holder: Weak<()>,
-    /// Whether the lock id was never exposed, so that the lock is useless once `holder` is gone.
+    /// Whether the holder was not given the lock id, so that the lock ends with `holder`.
     pub is_scoped: bool,
 }
 

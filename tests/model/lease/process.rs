@@ -334,8 +334,8 @@ impl Process {
             }
             _ => {}
         }
-        // Cover both cases of the rule: a process that extends stands for one whose lock id was
-        // exposed.
+        // Cover both cases of the rule: a process that extends stands for one that was given its
+        // lock id.
         if is_done && !is_held && matches!(call.request, Request::Extend(..)) {
             self.is_left = true;
         } else {
