@@ -12,7 +12,7 @@ updates:
 
   # Dependabot skips aliases such as `redis-4`, so the clients under test keep their versions.
   - package-ecosystem: npm
-    directories: [/, /examples]
+    directories: [/, /examples, /__test__/installed/frameworks]
     schedule: { interval: monthly }
     groups:
       packages: { update-types: [minor, patch] }

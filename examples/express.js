@@ -5,6 +5,7 @@
 //
 // Run `npm install` in this directory first. Uses the Redis at REDIS_URL, which may be `memory:`.
 // In Express 4, wrap the `async` handler, or a rejection ends the process.
+// Take the lock in the handler, not in a middleware: see ../docs/frameworks.md.
 
 const { once } = require('node:events')
 const express = require('express')

@@ -1,4 +1,5 @@
 // A NestJS module that provides the manager and closes it on shutdown, and a service that uses it.
+// To lock in an interceptor, see ../docs/frameworks.md.
 //
 // Run `npm install && npm run nestjs` in this directory. Uses the Redis at REDIS_URL, which may be `memory:`.
 

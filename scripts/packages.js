@@ -22,9 +22,10 @@ function installPackages(directory = ROOT) {
   if (!done) fail('could not install the npm packages; see the errors above')
 }
 
-function isInstalled(directory) {
+/** Whether the node_modules in `location` has all that the package-lock.json in `directory` lists. */
+function isInstalled(directory, location = directory) {
   const wanted = readPackages(path.join(directory, 'package-lock.json'))
-  const present = readPackages(path.join(directory, 'node_modules', '.package-lock.json'))
+  const present = readPackages(path.join(location, 'node_modules', '.package-lock.json'))
   return Object.entries(wanted).every(
     ([name, { version, optional }]) =>
       name === '' || optional || present[name]?.version === version,
@@ -40,4 +41,4 @@ function readPackages(file) {
   }
 }
 
-module.exports = { installPackages }
+module.exports = { installPackages, isInstalled }

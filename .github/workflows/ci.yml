@@ -37,7 +37,7 @@ jobs:
       - run: .ci/run
 
   servers:
-    name: Redis 8 and Valkey 9
+    name: Redis 8, Valkey 9 and PostgreSQL
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:

@@ -7,21 +7,11 @@ const assert = require('node:assert/strict')
 const path = require('node:path')
 const { test } = require('node:test')
 const ts = require('typescript')
+const { evaluate, exampleWith } = require('../support/blocks.js')
 const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
 const { read, runnable } = require('../support/pages.js')
 const { freePort, startRedis } = require('../support/redis.js')
-
-/**
- * The first example on a page that contains `text`.
- *
- * @param {string} page
- * @param {string} text
- */
-function exampleWith(page, text) {
-  const examples = [...read(page).matchAll(/```js[^\n]*\n(.*?)```/gs)].map(([, code]) => code)
-  return examples.find((code) => code.includes(text)) ?? assert.fail(`${page} has no ${text}`)
-}
 
 /**
  * @param {string} code   the body of an async function
@@ -29,8 +19,7 @@ function exampleWith(page, text) {
  */
 function run(code, variables) {
   const main = runnable(`async function main() {\n${code}\n}`)
-  const body = `${main}\nreturn main()`
-  return new Function(...Object.keys(variables), body)(...Object.values(variables))
+  return evaluate(`${main}\nreturn main()`, variables)
 }
 
 test('the HTTP recipe returns 409 for a busy lock, and 503 for a loss or an outage', async (t) => {

@@ -8,7 +8,7 @@ const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const path = require('node:path')
 const { test } = require('node:test')
-const { installPackages } = require('../../scripts/packages.js')
+const { installPackages, isInstalled } = require('../../scripts/packages.js')
 const { filesUnder, namesIn } = require('../support/sources.js')
 const { RELEASES, ROOT } = require('./versions.js')
 
@@ -56,10 +56,9 @@ function withCurrentCode(release) {
     `require(${JSON.stringify(path.join(ROOT, program))})`,
   )
 
-  // If the examples' dependencies have changed since, the release's tests install their own.
-  const lockFile = (root) => fs.readFileSync(path.join(root, 'examples/package-lock.json'), 'utf8')
-  if (lockFile(folder) === lockFile(ROOT)) {
-    installPackages(path.join(ROOT, 'examples'))
+  // If a dependency has been updated or removed since, the release's tests install their own.
+  installPackages(path.join(ROOT, 'examples'))
+  if (isInstalled(path.join(folder, 'examples'), path.join(ROOT, 'examples'))) {
     const packages = 'examples/node_modules'
     fs.symlinkSync(path.join(ROOT, packages), path.join(folder, packages), 'junction')
   }
@@ -85,5 +84,7 @@ function testsOfExamples(folder) {
     (name) => /\.(js|mts)$/.test(name) && !tests.some(({ code }) => code.includes(name)),
   )
   assert.deepEqual(untested, [])
-  return tests.map(({ file }) => file)
+  // Only `test:servers` has PostgreSQL.
+  const postgres = path.join(folder, '__test__', 'postgres')
+  return tests.map(({ file }) => file).filter((file) => !file.startsWith(postgres))
 }

@@ -12,6 +12,7 @@ const { REDIS, requireProgram } = require('../../scripts/programs.js')
 const { certificates } = require('./certificates.js')
 const { openConnection } = require('./connection.js')
 const { isEncrypted } = require('./encryption.js')
+const { startWatchdog } = require('./watchdog.js')
 require('./environment.js')
 
 /** @typedef {import('./certificates.js').Certificate} Certificate */
@@ -331,22 +332,6 @@ function isStopped(pid) {
   } catch {
     return true // This system has no /proc to check.
   }
-}
-
-/**
- * Kills the server even if the test process is killed. A watchdog shell does so when its stdin
- * closes, unless the server has already exited.
- */
-function startWatchdog(child, dir) {
-  const script = 'read -r ended || { kill -9 "$1"; rm -rf "$2"; }'
-  const shell = spawn('sh', ['-c', script, 'sh', child.pid, dir], {
-    stdio: ['pipe', 'ignore', 'ignore'],
-    detached: true, // Ctrl-C must not reach it.
-  })
-  shell.unref()
-  shell.stdin.unref()
-  shell.stdin.on('error', () => {})
-  child.once('exit', () => shell.stdin.end('ended\n'))
 }
 
 function killAll() {

@@ -8,8 +8,8 @@ const { entriesOf, namesIn } = require('./sources.js')
 
 const TESTS = path.join(__dirname, '..')
 
-/** Folders outside `main`. Their tests are CPU-bound or need preparation, and each has its own npm script. */
-const SEPARATE = ['installed', 'leaks', 'released']
+/** Folders outside `main`. Their tests are CPU-bound or need preparation, and other npm scripts run them. */
+const SEPARATE = ['installed', 'leaks', 'postgres', 'released']
 
 /** The Node tests of `npm test`. A file belongs here if it takes a few seconds at most, and tolerates a busy machine. */
 const QUICK = [
@@ -47,6 +47,7 @@ const QUICK = [
   'topologies/mixed-permits',
   'web-locks/abort-and-close',
   'web-locks/inspect',
+  'web-locks/lazy-result',
   'web-locks/lead',
   'web-locks/lost-grant',
   'web-locks/reentrant',

@@ -1,0 +1,151 @@
+'use strict'
+
+// examples/postgres.js and the transaction in docs/frameworks.md, on a real PostgreSQL. Only `test:servers` runs this.
+
+const assert = require('node:assert/strict')
+const path = require('node:path')
+const { after, before, test } = require('node:test')
+const { installPackages } = require('../../scripts/packages.js')
+const { cli } = require('../support/cli.js')
+const { eventually } = require('../support/outcome.js')
+const { freePort, sharedRedis } = require('../support/redis.js')
+const { startPostgres } = require('./server.js')
+
+const EXAMPLES = path.join(__dirname, '../../examples')
+const EXAMPLE = { file: path.join(EXAMPLES, 'postgres.js'), table: 'example_accounts' }
+const MANUAL = { file: path.join(__dirname, 'manual.js'), table: 'accounts' }
+
+const redis = sharedRedis()
+let postgres, database
+
+before(async () => {
+  installPackages(EXAMPLES)
+  postgres = await startPostgres()
+  const { Client } = require('../../examples/node_modules/pg')
+  database = new Client(postgres.url)
+  await database.connect()
+})
+
+after(async () => {
+  await database?.end()
+  await postgres?.close()
+})
+
+function start(t, { file, args = [] }, env) {
+  return cli(t, args, { DATABASE_URL: postgres.url, REDIS_URL: redis.url, ...env }, file)
+}
+
+/** Creates an empty account. A trigger records each committed write, whatever its program was told. */
+function createAccount({ table }) {
+  return database.query(`
+    DROP TABLE IF EXISTS ${table}, writes;
+    CREATE TABLE ${table} (id integer PRIMARY KEY, balance integer DEFAULT 0, fence bigint DEFAULT 0);
+    INSERT INTO ${table} (id) VALUES (42);
+    CREATE TABLE writes ();
+    CREATE OR REPLACE FUNCTION record_write() RETURNS trigger LANGUAGE plpgsql
+      AS 'BEGIN INSERT INTO writes DEFAULT VALUES; RETURN NULL; END';
+    CREATE TRIGGER record AFTER UPDATE OF balance ON ${table} FOR EACH ROW EXECUTE FUNCTION record_write()`)
+}
+
+async function readAccount({ table }) {
+  const sql = `SELECT balance, (SELECT count(*)::integer FROM writes) AS writes FROM ${table}`
+  return (await database.query(sql)).rows[0]
+}
+
+async function isAnyoneBlocked() {
+  return (await database.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount > 0
+}
+
+/** Starts a program, and waits until it has paused before `statement` and its lock has expired. */
+async function startPaused(t, program, statement) {
+  const NODE_OPTIONS = `--require "${path.join(__dirname, 'pause.js')}"`
+  const running = start(t, program, { NODE_OPTIONS, PAUSE_BEFORE: statement })
+  await running.waitForOutput('paused')
+  await eventually(async () => !(await redis.command('EXISTS', 'lock:account:42')), 'expiry')
+  return { running, resume: () => running.child.kill('SIGCONT') }
+}
+
+/** Runs a program twice. The first pauses until the second has finished, or waits for its row. */
+async function runWithPause(t, program, statement) {
+  await createAccount(program)
+  const { running, resume } = await startPaused(t, program, statement)
+
+  let hasFinished = false
+  const next = start(t, program).finally(() => (hasFinished = true))
+  await eventually(async () => hasFinished || (await isAnyoneBlocked()), 'the next holder', 60_000)
+  resume()
+
+  const results = await Promise.all([running, next])
+  return { paused: results[0], next: results[1], ...(await readAccount(program)) }
+}
+
+test('the example creates its table, also in two processes at once', async (t) => {
+  for (const { code, stdout, stderr } of await Promise.all([1, 2].map(() => start(t, EXAMPLE)))) {
+    assert.equal(code, 0, stderr)
+    assert.match(stdout, /^20 deposits of 1 confirmed; the balance is \d+\n$/)
+  }
+
+  const { rows } = await database.query('SELECT balance FROM example_accounts')
+  assert.deepEqual(rows, [{ balance: 40 }])
+})
+
+test('the example names a missing or unreachable database, without its password', async (t) => {
+  const port = await freePort()
+  for (const [DATABASE_URL, expected] of [
+    ['', /^set DATABASE_URL/],
+    [
+      `postgres://test:secret@127.0.0.1:${port}/test`,
+      RegExp(`DATABASE_URL.*ECONNREFUSED.*${port}`),
+    ],
+    [postgres.url.replace('test@', 'test:secret@') + '_none', /DATABASE_URL.*"postgres_none"/],
+    ['postgres://test:secret@127.0.0.1:port/test', /DATABASE_URL.*Invalid URL/],
+  ]) {
+    const { code, stderr } = await start(t, EXAMPLE, { DATABASE_URL })
+
+    assert.equal(code, 1)
+    assert.match(stderr, expected)
+    assert.doesNotMatch(stderr, /secret|\n./)
+  }
+})
+
+for (const [title, program] of Object.entries({ 'the example': EXAMPLE, 'the manual': MANUAL })) {
+  test(`${title} loses no deposit of two concurrent processes`, async (t) => {
+    await createAccount(program)
+
+    await Promise.all([1, 2].map(() => start(t, program)))
+
+    assert.deepEqual(await readAccount(program), { balance: 40, writes: 40 })
+  })
+
+  for (const statement of ['BEGIN', 'COMMIT']) {
+    test(`${title} loses no deposit if a holder pauses beyond its TTL before ${statement}`, async (t) => {
+      const { paused, next, balance, writes } = await runWithPause(t, program, statement)
+
+      assert.equal(balance, writes)
+      assert.match(paused.stderr, /lock 'account:42' was lost/)
+      assert.match(next.stdout, /^20 deposits/, next.stderr)
+    })
+  }
+
+  test(`${title} survives the end of a paused transaction's session`, async (t) => {
+    await createAccount(program)
+    const { running, resume } = await startPaused(t, program, 'COMMIT')
+
+    // This ends the session as `idle_in_transaction_session_timeout` does, but without the wait.
+    await database.query(
+      `SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE state = 'idle in transaction'`,
+    )
+    resume()
+
+    const { stdout, stderr } = await running
+    const { balance, writes } = await readAccount(program)
+    assert.match(stdout, RegExp(`^${writes} deposits of 1 confirmed`, 'm'), stderr)
+    assert.equal(balance, writes)
+  })
+}
+
+test('without the fencing token, a pause before COMMIT loses a deposit', async (t) => {
+  const { balance, writes } = await runWithPause(t, { ...MANUAL, args: ['unfenced'] }, 'COMMIT')
+
+  assert.ok(balance < writes, `the balance is ${balance} after ${writes} deposits`)
+})
