@@ -4,8 +4,10 @@
 // next handoff retires that address, whereas the database's name keeps working. Proxies stand in for the service.
 
 const assert = require('node:assert/strict')
+const { once } = require('node:events')
 const { describe, test } = require('node:test')
 const distLock = require('../..')
+const { addressAfterHandoff } = require('../../lib/config/clients/maintenance.js')
 const { toSource } = require('../../lib/config/source.js')
 const { certificates } = require('../support/certificates.js')
 const { clientKinds } = require('../support/clients.js')
@@ -141,14 +143,39 @@ for (const [name, form, settingsFor] of CLIENTS) {
 
 const ioredis = clientKinds.find(({ name }) => name === 'ioredis-6')
 
+/** Sends an ioredis client's next connection elsewhere, and replaces its options object. */
+function redirect(client, address) {
+  client.options = { ...client.options, ...address }
+  Object.assign(client.connector.options, address)
+}
+
 describe('ioredis-6 whose options are changed', { skip: !ioredis }, () => {
   test('an IP address that the program sets is followed', async (t) => {
     const client = ioredis.open(t, { host: 'localhost', port: 1, lazyConnect: true })
     distLock(client)
 
     Object.assign(client.options, { host: '127.0.0.1', port: 2 })
-
     assert.equal(addressOf(client), '127.0.0.1:2')
+
+    redirect(client, { host: '127.0.0.1', port: 3 })
+    assert.equal(addressOf(client), '127.0.0.1:3')
+  })
+
+  test('a reconnect after a handoff keeps the name, unless the program has set another', async (t) => {
+    const [database, first, other] = await startEndpoints(t)
+    const client = ioredis.open(t, { host: 'localhost', port: database.port })
+    distLock(client)
+    await ioredis.ready(client)
+    const reconnect = () => (first.hangUp(), once(client, 'ready'))
+    await handOff(database, first)
+    await reconnect()
+    assert.equal(addressOf(client), `localhost:${database.port}`)
+
+    redirect(client, { host: 'localhost', port: other.port })
+    await reconnect()
+    await handOff(other, first)
+
+    assert.equal(addressOf(client), `localhost:${other.port}`)
   })
 
   test('a handoff keeps the address of the last connection, not the initial one', async (t) => {
@@ -164,13 +191,12 @@ describe('ioredis-6 whose options are changed', { skip: !ioredis }, () => {
   })
 })
 
-test('a bracketed IPv6 address in a URL is not taken for a name', () => {
-  const client = require('redis-5').createClient({ url: 'redis://[::1]:7000' })
-  distLock(client)
+test('neither an IPv6 address nor a missing host is taken for a name', () => {
+  const target = { host: '127.0.0.1', port: 7001 }
 
-  client.options.url = 'redis://127.0.0.1:7001'
-
-  assert.equal(addressOf(client), '127.0.0.1:7001')
+  for (const host of ['::1', '[::1]', '', undefined]) {
+    assert.equal(addressAfterHandoff({ host, port: 7000 }, target), target)
+  }
 })
 
 test('redis-4, which has no handoffs, is followed from a name to an IP address', () => {

@@ -31,7 +31,7 @@ module.exports = {
       state?.unsentCredentials ??
       (credentials.isTracked ? credentials.value : credentialsOf(client))
     // Object spread here would cost more than all other JavaScript work for a lock.
-    const read = options.sentinels ? sentinels(client) : server(client, state?.address)
+    const read = options.sentinels ? sentinels(client) : server(client, state)
     const db =
       piped(client, state) ?? (database.isTracked ? database.value : selected(client, state))
     // The client sends no SELECT for `NaN` or ''.
@@ -82,16 +82,16 @@ function familyOf({ family, familyFallback }) {
   return familyFallback?.enabled ? undefined : (family ?? undefined)
 }
 
-/** In a smart client handoff, the client adopts the connector of a duplicate. */
-function wasHandedOff({ connector, options }) {
-  return connector?.options !== options
+/** The host and port for locks. A smart client handoff replaces the client's connector. */
+function addressOf({ connector, options }, state) {
+  const wasHandedOff = state !== undefined && connector !== state.connector
+  return wasHandedOff ? addressAfterHandoff(state.address, options) : options
 }
 
-function server(client, previous) {
+function server(client, state) {
   const { options } = client
   const { tls, path } = options
-  const { host, port } =
-    previous && wasHandedOff(client) ? addressAfterHandoff(previous, options) : options
+  const { host, port } = addressOf(client, state)
   return {
     // As in ioredis, an address in `tls` takes precedence.
     path: tls?.path ?? path ?? undefined,
@@ -168,13 +168,14 @@ function watch(client) {
     piped: new Pending(isSelect),
     quits: new Pending(isCommand('quit')),
     hasGivenUp: false,
-    /** The address before the first handoff; undefined if that preceded this call. */
+    connector: client.connector,
+    /** The address for locks when the client last connected. A handoff emits no 'connect'. */
     address: undefined,
   }
 
   const recordAddress = () => {
-    const { host, port } = client.options
-    if (!wasHandedOff(client)) state.address = { host, port }
+    const { host, port } = addressOf(client, state)
+    state.address = { host, port }
   }
   recordAddress()
 
