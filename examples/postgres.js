@@ -29,7 +29,7 @@ function deposit(locks, pool, id, amount) {
       lock.signal.throwIfAborted()
       await client.query('COMMIT')
     } catch (error) {
-      await client.query('ROLLBACK')
+      await client.query('ROLLBACK').catch(() => {}) // fails if the connection was lost
       throw error
     } finally {
       client.release()

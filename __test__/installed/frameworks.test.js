@@ -12,7 +12,7 @@ const { SUCCESSFUL, runWorkload } = require('./frameworks/workload.js')
 
 const skip = Number.parseInt(process.versions.node) < 20 && 'needs Node 20'
 
-describe('requests of which some disconnect, throw or lose the lock', { skip }, () => {
+describe('requests of which some disconnect, throw, time out or lose the lock', { skip }, () => {
   before(() => installPackages(path.join(__dirname, 'frameworks')))
 
   const warnings = []

@@ -127,6 +127,28 @@ for (const [title, program] of Object.entries({ 'the example': EXAMPLE, 'the man
     })
   }
 
+  test(`${title} commits nothing if a later holder has recorded its token`, async (t) => {
+    await createAccount(program)
+    await database.query(`UPDATE ${program.table} SET fence = ${Number.MAX_SAFE_INTEGER}`)
+
+    const { stdout } = await start(t, program)
+
+    assert.match(stdout, /^0 deposits/)
+    assert.deepEqual(await readAccount(program), { balance: 0, writes: 0 })
+  })
+
+  test(`${title} rolls back if its lock has expired, even without a later holder`, async (t) => {
+    await createAccount(program)
+    const { running, resume } = await startPaused(t, program, 'BEGIN')
+
+    resume()
+
+    const { stdout } = await running
+    const { writes } = await readAccount(program)
+    assert.ok(writes < 20)
+    assert.match(stdout, RegExp(`^${writes} deposits`, 'm'))
+  })
+
   test(`${title} survives the end of a paused transaction's session`, async (t) => {
     await createAccount(program)
     const { running, resume } = await startPaused(t, program, 'COMMIT')
@@ -144,7 +166,7 @@ for (const [title, program] of Object.entries({ 'the example': EXAMPLE, 'the man
   })
 }
 
-test('without the fencing token, a pause before COMMIT loses a deposit', async (t) => {
+test('with an unfenced read and write, a pause before COMMIT loses a deposit', async (t) => {
   const { balance, writes } = await runWithPause(t, { ...MANUAL, args: ['unfenced'] }, 'COMMIT')
 
   assert.ok(balance < writes, `the balance is ${balance} after ${writes} deposits`)

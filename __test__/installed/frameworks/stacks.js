@@ -95,10 +95,11 @@ const CORRECT = {
   },
   'a stream in Koa': async (variables) => {
     const send = await sendRows(variables)
-    return koa(async (ctx) => {
+    const reportErrors = (ctx, next) => next().catch(() => (ctx.status = 503))
+    return koa(reportErrors, async (ctx) => {
       ctx.status = 200
-      ctx.respond = false
       await send(ctx.params.id, ctx.res)
+      ctx.respond = false
     })
   },
 }

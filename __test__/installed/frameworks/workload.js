@@ -14,7 +14,7 @@ const NAME = 'account:42'
 /** What happens to each request, in the order in which they are sent. */
 const FATES = [
   ...['succeeds', 'disconnects while it waits', 'disconnects', 'succeeds', 'throws', 'succeeds'],
-  ...['disconnects', 'disconnects', 'is revoked', 'succeeds', 'succeeds'],
+  ...['disconnects', 'disconnects', 'is revoked', 'succeeds', 'succeeds', 'times out'],
 ]
 
 /**
@@ -64,8 +64,11 @@ async function runWorkload(t, url, createHandler) {
     yield 'end\n'
   }
 
-  const request = (...args) => {
-    const call = withLongTimeout(manager).request(...args)
+  const request = (name, options, callback) => {
+    const call =
+      FATES[context.getStore()] === 'times out'
+        ? manager.request(name, { ...options, timeout: 0 }, callback)
+        : withLongTimeout(manager).request(name, options, callback)
     calls.push(call.catch(() => {}))
     return call
   }
@@ -87,6 +90,7 @@ async function runWorkload(t, url, createHandler) {
     await eventually(() => calls.length > index, 'the call for the lock')
     if (fate === 'disconnects while it waits') await disconnect(index)
   }
+  await calls.at(-1)
   startWork()
 
   const outcomes = await Promise.all(results)
