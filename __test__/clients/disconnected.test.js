@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const distLock = require('../..')
-const { clientKinds } = require('../support/clients.js')
+const { clientKinds, openIoredisCluster } = require('../support/clients.js')
 const { startCluster } = require('../support/cluster.js')
 const { eventually } = require('../support/outcome.js')
 const { freePort, sharedRedis } = require('../support/redis.js')
@@ -128,9 +128,9 @@ test('a Sentinel client that gives up looking for the primary is an outage, not 
 test('a Cluster client that gives up leaves the manager open until it is closed', async (t) => {
   const cluster = await startCluster(t)
   for (const { name } of clientKinds.filter(({ name }) => name.startsWith('io'))) {
-    const { Cluster } = require(name)
-    const client = new Cluster(cluster.source.cluster, { clusterRetryStrategy: () => null })
-    t.after(() => client.disconnect())
+    const client = openIoredisCluster(t, name, cluster.source.cluster, {
+      clusterRetryStrategy: () => null,
+    })
     const locks = distLock(client)
     await eventually(() => client.status === 'ready', `${name} connects`)
 

@@ -6,10 +6,9 @@ const assert = require('node:assert/strict')
 const { once } = require('node:events')
 const { describe, test } = require('node:test')
 const { toSource } = require('../../lib/config/source.js')
-const { clientKinds } = require('../support/clients.js')
+const { clientKinds, openIoredisCluster } = require('../support/clients.js')
 const { startCluster } = require('../support/cluster.js')
 const { managerFor } = require('../support/manager.js')
-const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis } = require('../support/redis.js')
 
@@ -47,8 +46,7 @@ test('a release waits for an offline Cluster client', { concurrency: true }, asy
 
   async function run(t, name, isSent) {
     const settings = { clusterRetryStrategy: () => 2500 }
-    const client = new (require(name).Cluster)(cluster.source.cluster, settings)
-    t.after(() => client.disconnect())
+    const client = openIoredisCluster(t, name, cluster.source.cluster, settings)
     const key = `{x}${t.name}`
     await client.on('error', () => {}).del(key)
     const lock = await managerFor(t, client, { connectTimeout: 600_000 }).acquire(key)
@@ -59,9 +57,12 @@ test('a release waits for an offline Cluster client', { concurrency: true }, asy
     const { stream } = client.nodes().find(({ options }) => options.port === node.port)
     stream.cork()
     const early = isSent && writeAndRelease()
-    stream.destroy()
-    for (const one of client.nodes()) one.disconnect()
-    await eventually(() => client.status === 'reconnecting', 'the client is offline')
+    // The client goes offline only if all connections close before a slot refresh replaces one.
+    for (const one of client.nodes()) {
+      if (one.stream) one.stream.destroy()
+      else one.disconnect()
+    }
+    await new Promise((resolve) => client.once('reconnecting', resolve))
 
     assert.equal(await (early || writeAndRelease()), true)
 

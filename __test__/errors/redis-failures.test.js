@@ -6,7 +6,7 @@
 const assert = require('node:assert/strict')
 const { on, once } = require('node:events')
 const { describe, test } = require('node:test')
-const { setTimeout: sleep } = require('node:timers/promises')
+const { setImmediate: nextTurn, setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../../index.js')
 const { runChild } = require('../support/child.js')
 const {
@@ -279,15 +279,21 @@ test('many callers of one resource fail together, not one after the other', asyn
 test('thousands of callers that cannot connect fail together, not in batches', async (t) => {
   const proxy = await startProxy(t, await startRedis(t))
   proxy.mode = 'blackhole'
-  // Long enough that three sequential batches exceed the limit plus TIMING_SLACK.
   const connectTimeout = 2500
   const locks = distLock(proxy.url, { connectTimeout })
+  const codes = []
 
-  const calls = Array.from({ length: 2100 }, (_, at) => {
-    return failure(locks.getAcquiredLock(`a${at}`), connectTimeout)
-  })
+  const calls = Array.from({ length: 2100 }, (_, at) =>
+    locks.getAcquiredLock(`a${at}`).catch(({ code }) => codes.push(code)),
+  )
 
-  for (const { code } of await Promise.all(calls)) assert.equal(code, 'ERR_LOCK_UNREACHABLE')
+  // A call on another connection serves as the clock, because it shares the delays of a busy
+  // machine. If the calls failed in batches, the third batch would outlast it.
+  await Promise.race(calls)
+  const other = distLock(proxy.url, { connectTimeout: connectTimeout + 1 })
+  await assert.rejects(other.getAcquiredLock('a'), { code: 'ERR_LOCK_UNREACHABLE' })
+  await nextTurn()
+  assert.deepEqual(codes, Array(calls.length).fill('ERR_LOCK_UNREACHABLE'))
 })
 
 test('replies that arrive while the process is stopped do not time out', async (t) => {

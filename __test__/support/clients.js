@@ -178,4 +178,14 @@ function kind(name, { create, ...methods }, features, node = 18) {
   }
 }
 
-module.exports = { allClientKinds, clientKinds }
+/** Creates a Cluster client of ioredis or iovalkey that is disconnected when the test ends. */
+function openIoredisCluster(t, name, nodes, options) {
+  // Only ioredis 4 refreshes its slots periodically by default. A refresh that is in flight reopens
+  // connections that a test has closed, and after `disconnect()` it restarts its timer.
+  const defaults = name === 'ioredis-4' ? { slotsRefreshInterval: -1 } : {}
+  const client = new (require(name).Cluster)(nodes, { ...defaults, ...options })
+  t.after(() => client.disconnect())
+  return client
+}
+
+module.exports = { allClientKinds, clientKinds, openIoredisCluster }

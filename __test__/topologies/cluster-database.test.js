@@ -7,6 +7,7 @@ const { test } = require('node:test')
 const { promisify } = require('node:util')
 const { address } = require('../../lib/config/address.js')
 const { toSource } = require('../../lib/config/source.js')
+const { openIoredisCluster } = require('../support/clients.js')
 const { startCluster } = require('../support/cluster.js')
 const { managerFor } = require('../support/manager.js')
 const { startRedis } = require('../support/redis.js')
@@ -14,9 +15,7 @@ const { startRedis } = require('../support/redis.js')
 const NODES = [{ host: '127.0.0.1', port: 1 }]
 
 function ioredisCluster(t, nodes, redisOptions) {
-  const client = new (require('ioredis-5').Cluster)(nodes, { lazyConnect: true, redisOptions })
-  t.after(() => client.disconnect())
-  return client
+  return openIoredisCluster(t, 'ioredis-5', nodes, { lazyConnect: true, redisOptions })
 }
 
 async function hasClusterDatabases(t) {

@@ -13,6 +13,7 @@ const distLock = require('../..')
 const { toSource } = require('../../lib/config/source.js')
 const { allClientKinds, clientKinds } = require('../support/clients.js')
 const { certificates } = require('../support/certificates.js')
+const { openIoredisCluster } = require('../support/clients.js')
 const { startCluster } = require('../support/cluster.js')
 const { eventually } = require('../support/outcome.js')
 const { freePort } = require('../support/redis.js')
@@ -206,18 +207,15 @@ test('TLS verifies each node under the hostname that it announces', async (t) =>
 
 for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalkey-0.4']) {
   if (!clientKinds.some((kind) => kind.name === name)) continue
-  const { Cluster } = require(name)
-
   test(`${name}: a manager uses a Cluster client's settings, and closes and reopens with it`, async (t) => {
     const { cluster: nodes } = cluster.source
-    const client = new Cluster(nodes, {
+    const client = openIoredisCluster(t, name, nodes, {
       keyPrefix: 'mine:',
       redisOptions: { password: PASSWORD },
       scaleReads: 'slave',
       lazyConnect: true,
     })
     client.on('error', () => {})
-    t.after(() => client.disconnect())
     const locks = distLock(client)
 
     await worksOnAll(locks, 'mine:lock:')
@@ -232,8 +230,7 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
   test(`${name}: no lock is renewed after a Cluster client was closed while it reconnected`, async (t) => {
     const options = { redisOptions: { password: PASSWORD }, clusterRetryStrategy: () => 60_000 }
     const closeBy = async (way) => {
-      const client = new Cluster(cluster.source.cluster, options)
-      t.after(() => client.disconnect())
+      const client = openIoredisCluster(t, name, cluster.source.cluster, options)
       await once(client, 'ready')
       const lock = await distLock(client).acquire(name + way, { ttl: 500, autoExtend: true })
       const lost = once(client, 'reconnecting')
@@ -250,17 +247,18 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
 
   test(`${name}: a key prefix in redisOptions applies`, (t) => {
     const redisOptions = { password: PASSWORD, keyPrefix: 'mine:' }
-    const client = new Cluster(cluster.source.cluster, { redisOptions, lazyConnect: true })
-    t.after(() => client.disconnect())
+    const client = openIoredisCluster(t, name, cluster.source.cluster, {
+      redisOptions,
+      lazyConnect: true,
+    })
 
     assert.equal(toSource(client).prefix(), 'mine:')
   })
 
   test(`${name}: natMap is honoured, and unsupported options are rejected`, (t) => {
     const open = (options) => {
-      const client = new Cluster(NODES, { lazyConnect: true, ...options })
+      const client = openIoredisCluster(t, name, NODES, { lazyConnect: true, ...options })
       client.on('error', () => {})
-      t.after(() => client.disconnect())
       return client
     }
     const natMap = { '10.0.0.1:6379': { host: 'one', port: 7000 } }
@@ -276,9 +274,8 @@ for (const name of ['ioredis-3', 'ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalke
     const redisOptions = { username: 'eve', password: 'stale', tls: { ca: certificates().ca.cert } }
     const login = ({ username, password }) => [username, password]
     const open = (...nodes) => {
-      const client = new Cluster(nodes, { lazyConnect: true, redisOptions })
+      const client = openIoredisCluster(t, name, nodes, { lazyConnect: true, redisOptions })
       client.on('error', () => {})
-      t.after(() => client.disconnect())
       return settingsOf(client)
     }
 

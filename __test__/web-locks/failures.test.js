@@ -311,8 +311,12 @@ test('a waiting request keeps its process alive, but a callback that never ends 
 })
 
 test('an unhandled failure of a request causes exactly one unhandled rejection', async (t) => {
-  const { messages } = await runChild(t, {}, async ({ distLock, send }) => {
-    process.on('unhandledRejection', (reason) => send('unhandled', reason?.name ?? reason))
+  const { messages } = await runChild(t, {}, async ({ distLock, send, until }) => {
+    let count = 0
+    process.on('unhandledRejection', (reason) => {
+      count++
+      send('unhandled', reason?.name ?? reason)
+    })
     const locks = distLock('memory:')
     const controller = new AbortController()
     await locks.request('a', async () => {
@@ -320,14 +324,14 @@ test('an unhandled failure of a request causes exactly one unhandled rejection',
       controller.abort('aborted')
     })
     locks.request('b', () => Promise.reject('rejected'))
-    await new Promise((resolve) => setTimeout(resolve, 50))
-    const stolen = locks.request('c', async () => {
-      await new Promise((resolve) => setTimeout(resolve, 100))
-      throw new Error('too late')
-    })
-    stolen.catch((error) => send('stolen', error.name))
+    await until(() => count === 2)
+    let fail
+    const stolen = locks.request('c', () => new Promise((_, reject) => (fail = reject)))
+    const reported = stolen.catch((error) => send('stolen', error.name))
+    await until(() => fail)
     await locks.request('c', { steal: true }, () => {})
-    await new Promise((resolve) => setTimeout(resolve, 200))
+    await reported
+    fail(new Error('too late'))
   })
 
   assert.deepEqual(messages, [
