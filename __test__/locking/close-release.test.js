@@ -312,17 +312,6 @@ test('close({ release: true }) aborts a running request before Redis replies', a
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
-test('close({ release: true }) keeps a locally expired lock that another manager has extended', async () => {
-  const locks = distLock(redis.url)
-  const { id } = await locks.acquire('a', { ttl: 1000 })
-  await distLock(redis.url, { commandTimeout: 4000 }).extendLock('a', id, 60_000)
-  await eventually(() => locks.stats().lost === 1, 'the lease expires')
-
-  await locks.close({ release: true })
-
-  assert.deepEqual(await redis.lockKeys(), ['lock:a'])
-})
-
 test('a release that waits for its client is published once, even if close({ release: true }) follows', async (t) => {
   const client = new Redis(redis.url)
   t.after(() => client.disconnect())

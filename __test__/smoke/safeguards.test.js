@@ -10,7 +10,7 @@ const { certificates } = require('../support/certificates.js')
 const { LOOP, STUBBORN, cli } = require('../support/cli.js')
 const { startGateway } = require('../support/gateway.js')
 const { managerFor } = require('../support/manager.js')
-const { assertLost } = require('../support/outcome.js')
+const { assertLost, eventually } = require('../support/outcome.js')
 const { queued } = require('../support/queue.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
@@ -122,4 +122,16 @@ test('close({ release: true }) aborts all requests before it sends the first rel
   await locks.close({ release: true })
 
   assert.deepEqual(before, [0, 0, 0])
+})
+
+test('close({ release: true }) keeps a lock whose lease has ended, and which another process has extended', async () => {
+  const locks = distLock(redis.url)
+  const lock = await locks.acquire('extended', { ttl: 1000 })
+  assert.equal(await redis.command('PEXPIRE', 'lock:extended', 60_000), 1)
+  // Reading the lock's own state would remove it from those that `close` considers.
+  await eventually(() => locks.stats().lost === 1, 'the lease ends')
+
+  await locks.close({ release: true })
+
+  assert.equal(await redis.command('HGET', 'lock:extended', 'id'), lock.id)
 })

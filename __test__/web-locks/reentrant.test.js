@@ -66,6 +66,16 @@ describe('a reentrant manager', { concurrency: 4 }, () => {
     assert.equal(await isFree(other, 'a'), true)
   })
 
+  test("lets a queued inner request use the list's other names after the outer callback has returned", async (t) => {
+    const { locks } = reentrant(t)
+    let queued
+    await locks.request(['a', 'b'], () => {
+      locks.request('a', () => turn())
+      queued = locks.request('a', () => isFree(locks, 'b'))
+    })
+    assert.equal(await queued, true)
+  })
+
   test('passes the error of an inner callback to its caller, which keeps the lock', async (t) => {
     const { locks } = reentrant(t)
     await locks.request('a', async (outer) => {
