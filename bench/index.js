@@ -14,7 +14,7 @@ const bare = require('./bare.js')
 const { CONTENDERS, OURS } = require('./contenders.js')
 const { describeSetup, print } = require('./report.js')
 const { describeSteal } = require('./steal.js')
-const { startSession } = require('./session.js')
+const { measure } = require('./rounds.js')
 const { WORKLOADS } = require('./workloads.js')
 
 const USAGE = `Usage: npm run bench -- [options]   builds an optimized addon first
@@ -61,31 +61,6 @@ async function main() {
   if (!options.save) return
   const setup = describeSetup(await serverVersion())
   fs.writeFileSync(options.save, JSON.stringify({ setup, samples }))
-}
-
-/** Measures each contender once per round. The order rotates, so that none is always first. */
-async function measure(workload, contenders, rounds) {
-  const samples = new Map(contenders.map(({ id }) => [id, []]))
-  const warmSessions = new Map()
-
-  for (let round = 0; round < rounds; round++) {
-    const first = round % contenders.length
-    for (const contender of [...contenders.slice(first), ...contenders.slice(0, first)]) {
-      try {
-        const session = warmSessions.get(contender) ?? (await startSession(workload, contender))
-        if (workload.warmUp && round === 0) {
-          await workload.warmUp(session)
-          warmSessions.set(contender, session)
-        }
-        samples.get(contender.id).push(await workload.measure(session, round))
-        if (!workload.warmUp) await session.close()
-      } catch (cause) {
-        throw new Error(`${contender.id} failed`, { cause })
-      }
-    }
-  }
-  for (const session of warmSessions.values()) await session.close()
-  return samples
 }
 
 function contendersOf(workload, { contenders, checkout }) {
