@@ -47,6 +47,7 @@ function run(files, { concurrency, timeout }) {
   if (files.length === 0) return
   const flags = [
     '--test',
+    '--require=./__test__/support/exit-check.js',
     `--test-concurrency=${options.concurrency ?? concurrency}`,
     `--test-reporter=${options.verbose ? 'spec' : './__test__/support/reporter.js'}`,
   ]

@@ -1,9 +1,14 @@
 'use strict'
 
-// npm run test:stalls [-- --seed 1] [--at-once 4] [file…]
+// npm run test:stalls [-- --seed 1] [--at-once 4] [NAME…]
+// npm run test:stalls -- --busy 6 [NAME…]
 //
-// Runs test files (all by default), a few at a time, while pausing some or all of their processes at random
-// for up to half a second, as on an overloaded machine. Every file must still pass. Needs Linux.
+// Runs test files, a few at a time, while pausing some or all of their processes at random for up to half
+// a second, as on an overloaded machine. Every file must still pass. Needs Linux.
+//
+// With --busy, the tests run beside that many busy loops instead, with their usual concurrency.
+//
+// A name is one that `test:node` takes, or with --busy also `rust`. The default is `main`.
 
 const { spawn } = require('node:child_process')
 const { once } = require('node:events')
@@ -12,7 +17,9 @@ const { SIGSTOP } = require('node:os').constants.signals
 const path = require('node:path')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { parseArgs } = require('node:util')
+const { fail } = require('../../scripts/progress.js')
 const { testFiles } = require('../support/suites.js')
+const { passesBesideBusyLoops } = require('./busy.js')
 const { Random } = require('./random.js')
 
 const TESTS = path.join(__dirname, '..')
@@ -25,6 +32,7 @@ const { values, positionals } = parseArgs({
   options: {
     seed: { type: 'string', default: String(Date.now() % 1e6) },
     'at-once': { type: 'string', default: '4' },
+    busy: { type: 'string' },
   },
 })
 
@@ -109,15 +117,26 @@ async function run(file, random) {
   process.exitCode = 1
 }
 
-async function main() {
-  const all = testFiles(['main'])
-  const files = positionals.length > 0 ? positionals : all.map((name) => path.join(TESTS, name))
+async function runWithStalls(names) {
+  const files = testFiles(names).map((file) => path.join(TESTS, file))
   console.log(`seed ${values.seed}`)
   const left = files.entries()
   const runSome = async () => {
     for (const [at, file] of left) await run(file, new Random(Number(values.seed) + at))
   }
-  await Promise.all(Array.from({ length: Number(values['at-once']) }, runSome))
+  await Promise.all(Array.from({ length: count('at-once') }, runSome))
 }
 
-main()
+function count(option) {
+  const text = values[option]
+  if (!/^[1-9]\d*$/.test(text)) fail(`--${option} must be a positive integer; got '${text}'`)
+  return Number(text)
+}
+
+async function main() {
+  const names = positionals.length > 0 ? positionals : ['main']
+  if (values.busy === undefined) await runWithStalls(names)
+  else if (!(await passesBesideBusyLoops(count('busy'), names))) process.exitCode = 1
+}
+
+main().catch((error) => fail(error.message))
