@@ -107,7 +107,8 @@ async function disturb(child, random) {
 }
 
 async function run(file, random) {
-  const child = spawn(process.execPath, ['--test', '--test-reporter=spec', file])
+  const exitCheck = `--require=${require.resolve('../support/exit-check.js')}`
+  const child = spawn(process.execPath, ['--test', exitCheck, '--test-reporter=spec', file])
   let output = ''
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text))
   const [[code], stalls] = await Promise.all([once(child, 'close'), disturb(child, random)])
