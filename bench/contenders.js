@@ -7,7 +7,7 @@ const path = require('node:path')
 
 /**
  * @typedef {object} Contender
- * @property {string} column its column in the published tables
+ * @property {string} [label] in the published tables, if that is not its id
  * @property {string} [library] its npm package
  * @property {(source: any, options: { checkout?: string } & import('./worker.js').Usage) => Client | Promise<Client>} connect
  *   `source` is a URL, or for some contenders a list of URLs or the settings of a Cluster
@@ -33,7 +33,7 @@ const ROOT = path.join(__dirname, '..')
 /** @type {Record<string, Contender>} */
 const CONTENDERS = {
   acquire: {
-    column: '`acquire`',
+    label: 'dist-lock `acquire`',
     connect(url, { checkout = ROOT }) {
       const locks = require(checkout)(url)
       return { acquire: (name) => locks.acquire(name), release: (lock) => lock.release() }
@@ -41,7 +41,7 @@ const CONTENDERS = {
   },
 
   request: {
-    column: '`request`',
+    label: 'dist-lock `request`',
     connect(url, { checkout = ROOT }) {
       const locks = require(checkout)(url)
       return {
@@ -53,7 +53,7 @@ const CONTENDERS = {
   },
 
   'request-signal': {
-    column: '`request`',
+    label: 'dist-lock `request`',
     connect(source, { checkout = ROOT, permits, inTurn, timeout = 2000 }) {
       const locks = require(checkout)(source)
       const options = { timeout, ...(permits && { permits }), ...(inTurn && { inTurn }) }
@@ -69,13 +69,13 @@ const CONTENDERS = {
   },
 
   'drop-in': {
-    column: '`acquire`',
+    label: 'dist-lock `acquire`',
     connect: (source, { checkout = ROOT }) =>
       withCallbacks(require(checkout), connectIoredis(source)),
   },
 
   'version-2': {
-    column: 'Version 2',
+    label: 'version 2',
     library: 'dist-lock-2',
     connect(url, { timeout }) {
       const options = timeout && { maxRetries: timeout / VERSION_2_RETRY_DELAY }
@@ -84,13 +84,13 @@ const CONTENDERS = {
   },
 
   'version-2-ioredis': {
-    column: 'Version 2',
+    label: 'version 2',
     library: 'dist-lock-2',
     connect: (source) => withCallbacks(require('dist-lock-2'), connectIoredis(source)),
   },
 
   redlock: {
-    column: 'redlock',
+    label: 'redlock',
     library: 'redlock',
     connect(url) {
       const redlock = connectRedlock(url)
@@ -102,7 +102,7 @@ const CONTENDERS = {
   },
 
   'redlock-using': {
-    column: 'redlock',
+    label: 'redlock',
     library: 'redlock',
     connect(url, { timeout }) {
       const redlock = connectRedlock(url)
@@ -117,7 +117,7 @@ const CONTENDERS = {
   },
 
   'redis-semaphore': {
-    column: 'redis-semaphore',
+    label: 'redis-semaphore',
     library: 'redis-semaphore',
     connect(url) {
       const { Mutex } = require('redis-semaphore')
@@ -136,7 +136,7 @@ const CONTENDERS = {
   },
 
   'redis-semaphore-refresh': {
-    column: 'redis-semaphore',
+    label: 'redis-semaphore',
     library: 'redis-semaphore',
     connect(url, { permits, timeout = Infinity }) {
       const { Mutex, Semaphore, TimeoutError } = require('redis-semaphore')
@@ -162,7 +162,6 @@ const CONTENDERS = {
   },
 
   'ioredis-lock': {
-    column: 'Other',
     library: '@microfleet/ioredis-lock',
     async connect(url) {
       const { createLock } = await import('@microfleet/ioredis-lock')
@@ -176,7 +175,6 @@ const CONTENDERS = {
   },
 
   'redlock-universal': {
-    column: 'Other',
     library: 'redlock-universal',
     async connect(url) {
       const { createLock, NodeRedisAdapter } = require('redlock-universal')
@@ -199,7 +197,6 @@ const CONTENDERS = {
   },
 
   'simple-redis-mutex': {
-    column: 'Other',
     library: 'simple-redis-mutex',
     async connect(url) {
       const { lock } = require('simple-redis-mutex')
@@ -209,7 +206,7 @@ const CONTENDERS = {
   },
 
   // Not a library: it runs the whole uncontended workload itself.
-  bare: { column: 'Bare client', connect: (url) => require('./bare.js').connect(url) },
+  bare: { label: 'bare client', connect: (url) => require('./bare.js').connect(url) },
 }
 
 /** Uses the API of version 2. */

@@ -13,7 +13,7 @@ const { fail } = require('../scripts/progress.js')
 const bare = require('./bare.js')
 const { CONTENDERS, OURS } = require('./contenders.js')
 const { describeSetup, print } = require('./report.js')
-const { describeSteal } = require('./steal.js')
+const { describeSteal, measureSteal } = require('./steal.js')
 const { measure } = require('./rounds.js')
 const { WORKLOADS } = require('./workloads.js')
 
@@ -24,7 +24,7 @@ const USAGE = `Usage: npm run bench -- [options]   builds an optimized addon fir
   --contenders A,B   run only these contenders
   --rounds N         run N rounds of each workload
   --checkout DIR     also run our contenders from another checkout, which has its own addon
-  --save FILE        save a full run; "npm run bench:publish FILE FILE FILE" publishes the middle one
+  --save FILE        save a full run; "npm run bench:publish FILE FILE FILE" publishes three
 
 Workloads and their contenders:
 ${Object.entries(WORKLOADS)
@@ -55,12 +55,13 @@ async function main() {
     const result = { workload, samples: await measure(workload, contenders, rounds) }
     print(result)
     console.log(`  rounds: ${rounds}, in ${Math.round((Date.now() - start) / 1000)} s`)
-    samples[name] = [...result.samples]
+    samples[name] = Object.fromEntries(result.samples)
   }
-  console.log(`\n${describeSteal()}`)
+  const steal = measureSteal()
+  console.log(`\n${describeSteal([steal])}`)
   if (!options.save) return
   const setup = describeSetup(await serverVersion())
-  fs.writeFileSync(options.save, JSON.stringify({ setup, samples }))
+  fs.writeFileSync(options.save, JSON.stringify({ setup, steal, samples }))
 }
 
 function contendersOf(workload, { contenders, checkout }) {

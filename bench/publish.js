@@ -1,32 +1,69 @@
 // @ts-check
 'use strict'
 
-// Publishes a saved run, or the middle one of three, and says which: node bench/publish.js FILE…
+// Publishes three saved runs in docs/benchmarks.md, README.md and the chart: node bench/publish.js FILE FILE FILE
+//
+// On those pages, `<!-- generated: NAME… -->` starts a generated part. The names are `summary`, `setup`, or the
+// workloads of one table.
 
 const fs = require('node:fs')
-const { fail, log } = require('../scripts/progress.js')
-const { publish, score } = require('./report.js')
+const path = require('node:path')
+const prettier = require('prettier')
+const { fail } = require('../scripts/progress.js')
+const { drawChart } = require('./chart.js')
+const { describeSteal } = require('./steal.js')
+const { chartPanels, summaryTable, workloadTable } = require('./tables.js')
 const { WORKLOADS } = require('./workloads.js')
 
-/** @param {string} file   written by `npm run bench -- --save` */
+const ROOT = path.join(__dirname, '..')
+const GENERATED = /(?<=<!-- generated: ([\w -]+) -->).*?(?=<!-- \/generated -->)/gs
+
+/**
+ * @param {string} file   written by `npm run bench -- --save`
+ * @returns {{ setup: string, steal?: number, samples: import('./tables.js').Run }}
+ */
 function readRun(file) {
-  const { setup, samples } = JSON.parse(fs.readFileSync(file, 'utf8'))
-  const results = Object.entries(WORKLOADS).map(([name, workload]) => {
-    const byContender = new Map(samples?.[name])
-    const isComplete = workload.contenders.every((id) =>
-      workload.figures.every(({ key }) => Number.isFinite(byContender.get(id)?.[0][key])),
+  const run = JSON.parse(fs.readFileSync(file, 'utf8'))
+  for (const [name, { contenders, figures }] of Object.entries(WORKLOADS)) {
+    const isComplete = contenders.every((id) =>
+      figures.every(({ key }) => Number.isFinite(run.samples?.[name]?.[id]?.[0][key])),
     )
     if (!isComplete) fail(`expected a full run; ${file} lacks figures of the workload ${name}`)
-    return { workload, samples: byContender }
-  })
-  return { file, setup, results, score: score(results) }
+  }
+  return run
 }
 
-const files = process.argv.slice(2)
-if (![1, 3].includes(files.length)) fail(`expected one or three files; got ${files.length}`)
+/**
+ * @param {string} page
+ * @param {(names: string[]) => string} generate
+ */
+async function rewrite(page, generate) {
+  const filepath = path.join(ROOT, page)
+  const text = fs.readFileSync(filepath, 'utf8')
+  const updated = text.replace(GENERATED, (_, names) => `\n\n${generate(names.split(' '))}\n\n`)
+  const options = { ...(await prettier.resolveConfig(filepath)), filepath }
+  fs.writeFileSync(filepath, await prettier.format(updated, options))
+}
 
-const runs = files.map(readRun).sort((one, other) => one.score - other.score)
-const { file, results, setup } = runs[(runs.length - 1) / 2]
-const selection = runs.length === 1 ? 'a single run' : 'the middle one of three runs'
-log(`scores: ${runs.map((run) => run.score.toFixed(2)).join(', ')}; publishing ${file}`)
-publish(results, `${setup}\nThis is ${selection}.`)
+/** @param {string[]} files */
+async function main(files) {
+  if (files.length !== 3) fail(`expected three files; got ${files.length}`)
+  const saved = files.map(readRun)
+  const runs = saved.map(({ samples }) => samples)
+  const steals = saved.map(({ steal }) => steal)
+  const unpublished = new Set(Object.keys(WORKLOADS))
+
+  /** @param {string[]} names */
+  const generate = (names) => {
+    if (names[0] === 'summary') return summaryTable(runs)
+    if (names[0] === 'setup') return `${saved[0].setup} ${describeSteal(steals)}`
+    for (const name of names) unpublished.delete(name)
+    return workloadTable(runs, names)
+  }
+  for (const page of ['docs/benchmarks.md', 'README.md']) await rewrite(page, generate)
+  fs.writeFileSync(path.join(ROOT, 'docs/images/benchmark.svg'), drawChart(chartPanels(runs)))
+  if (unpublished.size > 0)
+    fail(`docs/benchmarks.md has no table for ${[...unpublished].join(', ')}`)
+}
+
+main(process.argv.slice(2))

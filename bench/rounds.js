@@ -16,27 +16,34 @@ const { startSession } = require('./session.js')
 async function measure(workload, contenders, rounds) {
   /** @type {Map<string, Record<string, number>[]>} */
   const samples = new Map(contenders.map(({ id }) => [id, []]))
-  const warmSessions = new Map()
+  const kept = new Map()
 
   for (let round = 0; round < rounds; round++) {
     const first = round % contenders.length
     for (const contender of [...contenders.slice(first), ...contenders.slice(0, first)]) {
       try {
-        const session = warmSessions.get(contender) ?? (await startSession(workload, contender))
-        if (workload.warmUp && round === 0) {
-          await workload.warmUp(session)
-          warmSessions.set(contender, session)
-        }
+        const session = kept.get(contender) ?? (await startWarmSession(workload, contender))
         const sample = await workload.measure(session, round)
         samples.get(contender.id)?.push(sample)
-        if (!workload.warmUp) await session.close()
+        if (workload.reusesProcesses) kept.set(contender, session)
+        else await session.close()
       } catch (cause) {
         throw new Error(`${contender.id} failed`, { cause })
       }
     }
   }
-  for (const session of warmSessions.values()) await session.close()
+  for (const session of kept.values()) await session.close()
   return samples
+}
+
+/**
+ * @param {import('./workloads.js').Workload} workload
+ * @param {Participant} contender
+ */
+async function startWarmSession(workload, contender) {
+  const session = await startSession(workload, contender)
+  await workload.warmUp?.(session)
+  return session
 }
 
 module.exports = { measure }

@@ -13,12 +13,17 @@ function readCpuTimes() {
 
 const atStart = readCpuTimes()
 
-/** A sentence about the steal time since the benchmark started; empty if it is unknown. */
-function describeSteal() {
+/** The share of steal time since the benchmark started; `undefined` if it is unknown. */
+function measureSteal() {
   const elapsed = readCpuTimes()?.map((time, index) => time - atStart[index])
-  if (elapsed === undefined) return ''
-  const share = elapsed.at(-1) / elapsed.reduce((sum, time) => sum + time)
-  return `CPU steal time was ${(100 * share).toFixed(1)} %.`
+  return elapsed && elapsed.at(-1) / elapsed.reduce((sum, time) => sum + time)
 }
 
-module.exports = { describeSteal }
+/** A sentence about the known shares of steal time of one or more runs; empty if there are none. */
+function describeSteal(shares) {
+  const known = shares.filter((share) => share !== undefined)
+  if (known.length === 0) return ''
+  return `CPU steal time was at most ${(100 * Math.max(...known)).toFixed(1)}%.`
+}
+
+module.exports = { describeSteal, measureSteal }

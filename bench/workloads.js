@@ -16,8 +16,8 @@ const { jainIndex } = require('./statistics.js')
  * @property {number} rounds
  * @property {Figure[]} figures
  * @property {(session: object, round: number) => Promise<Record<string, number>>} measure one contender, once
- * @property {(session: object) => Promise<unknown>} [warmUp] if present, a contender's processes are
- *   warmed up once and serve all rounds. Otherwise each round starts new ones.
+ * @property {(session: object) => Promise<unknown>} [warmUp] runs once in new processes
+ * @property {boolean} [reusesProcesses] a contender's processes serve all rounds, instead of one
  * @property {number} [processes] per contender
  * @property {'redlock' | 'cluster'} [topology] of three servers, instead of one
  * @property {import('./worker.js').Usage} [usage]
@@ -28,10 +28,9 @@ const { jainIndex } = require('./statistics.js')
  * @property {string} key in the result of `measure`
  * @property {string} unit
  * @property {'more' | 'less' | 'yes'} better
- * @property {string} [peer] the full results show it as a multiple of this contender's
+ * @property {string} [peer] the baseline: the results are multiples of this contender's
  * @property {boolean} [isMean] shown as the mean of the rounds, because a median would hide rare events
- * @property {boolean} [isHeadline] the README repeats it
- * @property {boolean} [isCharted] the README's chart shows it
+ * @property {string} [chartTitle] the README's chart shows it under this title
  */
 
 /** V8 is still compiling during the first 2,000 locks or so, with every library. */
@@ -42,15 +41,18 @@ const OTHERS = ['version-2', 'redlock', 'redis-semaphore']
 const RENEWING = ['redlock-using', 'redis-semaphore-refresh']
 
 const THROUGHPUT = { key: 'rate', unit: 'locks/s', better: 'more', peer: 'version-2' }
-const LATENCY = { key: 'latency', unit: 'median latency in ms', better: 'less', peer: 'version-2' }
+const LATENCY = { key: 'latency', unit: 'median ms', better: 'less', peer: 'version-2' }
 const GRANTS = { key: 'rate', unit: 'grants/s', better: 'more', peer: 'version-2' }
 const COST = { better: 'less', peer: 'version-2' }
 const REQUESTS = { ...THROUGHPUT, unit: 'requests/s' }
 const REDIS_CPU = { ...COST, key: 'redisCpu', unit: 'µs of Redis CPU per request' }
+/** The fastest library that also renews its locks. */
+const SEMAPHORE = { peer: 'redis-semaphore-refresh' }
 const FAIRNESS = { key: 'jain', unit: 'Jain index', better: 'more' }
 
+/** A server's rate depends on its process, so each round starts a new one. */
 const HTTP = {
-  rounds: 7,
+  rounds: 5,
   warmUp: (session) => measureHttp(session, 2),
   measure: (session) => measureHttp(session, 1),
 }
@@ -58,49 +60,49 @@ const HTTP = {
 /** @type {Record<string, Workload>} */
 const WORKLOADS = {
   http: {
-    title: 'HTTP server',
+    title: 'Web server',
     contenders: ['acquire', 'request-signal', 'version-2', ...RENEWING],
     figures: [
-      { ...REQUESTS, isHeadline: true, isCharted: true },
-      { ...COST, key: 'loopCpu', unit: 'µs of event loop CPU per request' },
-      { ...COST, key: 'cpu', unit: 'µs of process CPU per request' },
-      { ...REDIS_CPU, isHeadline: true },
+      { ...REQUESTS, ...SEMAPHORE, chartTitle: 'A web server takes a lock per request' },
+      { ...COST, ...SEMAPHORE, key: 'loopCpu', unit: 'µs of event loop CPU per request' },
+      { ...COST, ...SEMAPHORE, key: 'cpu', unit: 'µs of process CPU per request' },
+      { ...REDIS_CPU, ...SEMAPHORE },
       { key: 'scripts', unit: 'scripts per lock', better: 'less' },
     ],
     ...HTTP,
   },
   'http-drop-in': {
-    title: 'HTTP server, version 2 program on ioredis',
-    ...versus('drop-in', 'version-2-ioredis', { isHeadline: true }),
+    title: 'Version 2 program',
+    ...versus('drop-in', 'version-2-ioredis'),
     usage: { writes: true },
   },
   'http-list': {
-    title: 'HTTP server, two names',
+    title: 'Web server, two names',
     ...versus('request-signal', 'redlock-using'),
     usage: { isList: true },
   },
   'http-permits-5': {
-    title: 'HTTP server, 5 permits of a new name',
+    title: 'Web server, 5 permits of a new name',
     ...versus('request-signal', 'redis-semaphore-refresh'),
     usage: { permits: 5 },
   },
   'http-permits-1000': {
-    title: 'HTTP server, 1,000 permits of one name',
+    title: 'Web server, 1,000 permits of one name',
     ...versus('request-signal', 'redis-semaphore-refresh'),
     usage: { permits: 1000, isOneName: true },
   },
   'http-permits-20': {
-    title: 'HTTP server, 20 permits of one name, always full',
+    title: 'Web server, 20 permits of one name, always full',
     ...versus('request-signal', 'redis-semaphore-refresh'),
     usage: { permits: 20, isOneName: true },
   },
   'http-redlock': {
-    title: 'HTTP server, Redlock on three servers',
+    title: 'Web server, Redlock on three servers',
     ...versus('request-signal', 'redlock-using'),
     topology: 'redlock',
   },
   'http-cluster': {
-    title: 'HTTP server, Cluster of three primaries',
+    title: 'Cluster of three primaries',
     ...versus('request-signal', 'version-2-ioredis'),
     topology: 'cluster',
   },
@@ -108,10 +110,11 @@ const WORKLOADS = {
     title: 'Light load',
     contenders: ['acquire', 'request-signal', 'version-2', ...RENEWING],
     figures: [
-      { ...LATENCY, unit: 'ms until the work starts', isHeadline: true },
+      { ...LATENCY, unit: 'ms until the work starts' },
       { ...COST, key: 'cpu', unit: 'µs of CPU per lock' },
     ],
     rounds: 7,
+    reusesProcesses: true,
     async warmUp({ workers: [worker] }) {
       // At the service's rate, V8 would take many seconds to finish compiling.
       await worker.run('uncontended', { inFlight: 2, duration: WARM_UP })
@@ -120,15 +123,15 @@ const WORKLOADS = {
     measure: ({ workers: [worker] }) => worker.run('service', { count: DURATION, holdFor: 20 }),
   },
   fleet: {
-    title: 'Fleet, one name',
+    title: 'Eight processes, one name',
     contenders: ['request-signal', 'version-2', ...RENEWING],
     ...fleet(
       { rate: 60, holdFor: 10, names: () => 'bench:0' },
-      { peer: 'version-2', isHeadline: true, isCharted: true },
+      { ...SEMAPHORE, chartTitle: 'Eight processes share a busy lock' },
     ),
   },
   'fleet-list': {
-    title: 'Fleet, 20 new names in turn',
+    title: 'Eight processes, 20 new names',
     contenders: ['request-signal', 'redlock-using'],
     ...fleet(
       { rate: 50, holdFor: 10, names: listOf(20, newName) },
@@ -137,7 +140,7 @@ const WORKLOADS = {
     ),
   },
   'fleet-skewed': {
-    title: 'Fleet, 5 of 1,000 skewed names in turn',
+    title: 'Eight processes, 5 of 1,000 names',
     contenders: ['request-signal', 'redlock-using'],
     ...fleet(
       { rate: 60, holdFor: 10, names: listOf(5, skewedName) },
@@ -146,40 +149,48 @@ const WORKLOADS = {
     ),
   },
   'fleet-permits': {
-    title: 'Fleet, 10 permits',
+    title: 'Eight processes, 10 permits',
     contenders: ['request-signal', 'redis-semaphore-refresh'],
-    ...fleet(
-      { rate: 170, holdFor: 50, names: () => 'bench:0' },
-      { peer: 'redis-semaphore-refresh' },
-      { permits: 10 },
-    ),
+    ...fleet({ rate: 170, holdFor: 50, names: () => 'bench:0' }, SEMAPHORE, { permits: 10 }),
   },
   'request-1000': {
-    title: '1,000 in flight, with renewal',
+    title: 'With renewal',
     contenders: ['request-signal', 'version-2', ...RENEWING, 'bare'],
     figures: [THROUGHPUT],
     ...uncontended(1000),
   },
   'acquire-1000': {
-    title: '1,000 in flight',
+    title: 'Without renewal',
     contenders: ['acquire', ...OTHERS, 'ioredis-lock', 'bare'],
     figures: [THROUGHPUT],
     ...uncontended(1000),
   },
   latency: {
-    title: 'One at a time, back to back',
+    title: 'On loopback',
     contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
     figures: [LATENCY],
     ...uncontended(1),
   },
+  'latency-delayed': {
+    title: 'With 0.4 ms of delay',
+    contenders: ['acquire', 'request', ...OTHERS, 'ioredis-lock', 'bare'],
+    figures: [LATENCY],
+    ...uncontended(1),
+    delay: 0.4,
+    async warmUp({ workers: [worker] }) {
+      // With the delay, a single caller would take too few locks to warm up.
+      await worker.run('uncontended', { inFlight: 50, duration: WARM_UP / 2 })
+      await worker.run('uncontended', { inFlight: 1, duration: WARM_UP })
+    },
+  },
   'waiters-10': {
-    title: '10 waiters in one process',
+    title: '10 waiters',
     contenders: ['acquire', ...OTHERS, 'ioredis-lock'],
     figures: [GRANTS, FAIRNESS],
     ...contended(10),
   },
   'waiters-1000': {
-    title: '1,000 waiters in one process',
+    title: '1,000 waiters',
     contenders: ['acquire', ...OTHERS, 'redlock-universal'],
     figures: [GRANTS, FAIRNESS],
     ...contended(1000),
@@ -227,9 +238,9 @@ const WORKLOADS = {
 }
 
 /** The HTTP server with one of our contenders and with its peer. */
-function versus(ours, peer, requests) {
+function versus(ours, peer) {
   const figures = [
-    { ...REQUESTS, peer, ...requests },
+    { ...REQUESTS, peer },
     { ...REDIS_CPU, peer },
   ]
   return { contenders: [ours, peer], figures, ...HTTP }
@@ -250,6 +261,7 @@ function fleet(load, waits, usage) {
       { key: 'gaveUp', unit: '% of calls that give up', better: 'less', isMean: true },
     ],
     rounds: 3,
+    reusesProcesses: true,
     processes: 8,
     delay: 1.1,
     usage: { ...usage, timeout: 2000 },
@@ -261,6 +273,7 @@ function fleet(load, waits, usage) {
 function uncontended(inFlight) {
   return {
     rounds: 7,
+    reusesProcesses: true,
     warmUp: ({ workers: [worker] }) => worker.run('uncontended', { inFlight, duration: WARM_UP }),
     measure: ({ workers: [worker] }) => worker.run('uncontended', { inFlight, duration: DURATION }),
   }

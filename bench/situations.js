@@ -1,0 +1,81 @@
+// @ts-check
+'use strict'
+
+// The figures that open docs/benchmarks.md, and that the README repeats.
+
+/**
+ * @typedef {object} Situation
+ * @property {string} title   in a user's words
+ * @property {string} workload
+ * @property {string} key   of one of its figures, whose peer is the alternative
+ * @property {string} [ours]   the contender; by default the workload's first
+ * @property {string} unit   follows the alternative's value
+ */
+
+/** @type {Situation[]} */
+const SITUATIONS = [
+  {
+    title: 'A saturated web server takes a lock per request',
+    workload: 'http',
+    key: 'rate',
+    ours: 'request-signal',
+    unit: 'requests/s',
+  },
+  {
+    title: 'Such a server upgrades from version 2, unchanged',
+    workload: 'http-drop-in',
+    key: 'rate',
+    unit: 'requests/s',
+  },
+  {
+    title: 'Such a server locks on three independent Redis servers',
+    workload: 'http-redlock',
+    key: 'rate',
+    unit: 'requests/s',
+  },
+  {
+    title: 'Such a server keeps a semaphore full',
+    workload: 'http-permits-20',
+    key: 'rate',
+    unit: 'requests/s',
+  },
+  {
+    title: 'A process takes 1,000 free locks at a time',
+    workload: 'acquire-1000',
+    key: 'rate',
+    unit: 'locks/s',
+  },
+  {
+    title: 'Processes share a busy lock: the longest 1% of waits',
+    workload: 'fleet',
+    key: 'tailWait',
+    unit: 'ms',
+  },
+  {
+    title: 'Processes take the same lock nonstop',
+    workload: 'processes-8',
+    key: 'rate',
+    unit: 'grants/s',
+  },
+  {
+    title: 'A process takes and releases one free lock over a network',
+    workload: 'latency-delayed',
+    key: 'latency',
+    unit: 'ms',
+  },
+  {
+    title: 'A quiet service takes a free lock from a local Redis',
+    workload: 'service',
+    key: 'latency',
+    ours: 'request-signal',
+    unit: 'ms',
+  },
+  {
+    title: 'A call takes 20 free locks with `inTurn`',
+    workload: 'fleet-list',
+    key: 'medianWait',
+    unit: 'ms',
+  },
+]
+
+module.exports = { SITUATIONS }
