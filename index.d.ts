@@ -121,13 +121,21 @@ declare namespace distLock {
      * wrong fixed password.
      *
      * After `lock.signal` has aborted, the callback may throw because its work was interrupted. `lead`
-     * then ignores the following errors, and any error that has one as its `cause`. It campaigns again
-     * unless you stopped it. It rejects with any other error.
+     * ignores these errors, also as the `cause` of another, and campaigns again unless you stopped it:
      *
      * - `lock.signal.reason`, or `ERR_LOCK_CLOSED` after a close;
      * - a `LockError` from an outage;
      * - a cancellation: an error with `isCanceled: true`, or whose name or class name ends in `AbortError`,
      *   `AbortedError`, `CancelError`, `CanceledError` or `CancelledError`.
+     *
+     * It rejects with any other error.
+     *
+     * @example
+     * ```js
+     * await locks.lead('scheduler', async (lock) => {
+     *   while (!lock.signal.aborted) await makeReport({ signal: lock.signal })
+     * })
+     * ```
      */
     lead<T>(name: string, callback: (lock: WebLock) => T): Promise<Awaited<T> | undefined>
     lead<T>(
@@ -194,6 +202,12 @@ declare namespace distLock {
     /**
      * Returns this manager's counters since it was created, without contacting Redis. They cover
      * both `request` and `acquire`.
+     *
+     * @example
+     * ```js
+     * const { lost, wait } = locks.stats()
+     * console.log(lost, wait.sum / wait.count)
+     * ```
      */
     stats(): Stats
 
@@ -227,7 +241,7 @@ declare namespace distLock {
 
   /** The result of `info()`. */
   interface Info {
-    /** `queue` if waiters queue in Redis; `classic` in polling mode. */
+    /** `queue` if waiters queue in Redis; `classic` in both polling modes. */
     mode: 'queue' | 'classic'
 
     /** Why the manager uses polling mode. */

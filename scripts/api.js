@@ -89,7 +89,11 @@ function outline(api) {
     method('extendLock'),
     method('getAcquiredLock'),
     method('forceRelease'),
-    method('query', list(api.members('LockInfo', 'HeldLock', 'PendingLock'))),
+    method(
+      'query',
+      'Each holder or waiter has these fields:',
+      list(api.members('LockInfo', 'HeldLock', 'PendingLock')),
+    ),
     ['locks.clientId', api.member('DistLock', 'clientId').text],
     method('info', list(api.members('Info'))),
     method(

@@ -9,7 +9,7 @@ export interface GrantMessage {
   /** The `owner` option. */
   owner: string
 
-  /** The fencing token; may be `undefined` in polling mode. */
+  /** The fencing token; `undefined` with basic polling. */
   fencingToken: number | undefined
 
   /** The requested TTL in milliseconds. */
@@ -77,7 +77,7 @@ export interface LostMessage {
   /** The `owner` option. */
   owner: string
 
-  /** The fencing token; may be `undefined` in polling mode. */
+  /** The fencing token; `undefined` with basic polling. */
   fencingToken: number | undefined
 
   /** Milliseconds from the grant to this message, which may follow `lock.signal` slightly later. */

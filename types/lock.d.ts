@@ -68,7 +68,7 @@ export interface Lock extends index.LockDetails {
 
   /**
    * A number larger than that of every earlier holder. Send it with each read and write of the
-   * protected resource. May be `undefined` in polling mode.
+   * protected resource. `undefined` with basic polling.
    */
   readonly fencingToken: number | undefined
 

@@ -20,7 +20,8 @@ export interface Options {
   retryDelay?: number
 
   /**
-   * Ends the wait after `maxRetries` × `retryDelay`. 0 tries once; -1 has no limit.
+   * Ends the wait after `maxRetries` × `retryDelay`. 0 tries once; -1 has no limit, but the string `'-1'`
+   * tries once, as in version 2.
    * @default -1
    */
   maxRetries?: number

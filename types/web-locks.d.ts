@@ -10,7 +10,7 @@ type Names = readonly string[] | ReadonlySet<string> | IterableIterator<string>
 // The last one is a fallback that leaves the blame for a mismatch to the options; see `DistLock`.
 export interface WebLocks {
   /**
-   * Given a non-empty array, `Set` or iterator of distinct names, acquires them as `acquire` does and passes a
+   * `Names` is a non-empty array, `Set` or iterator of distinct names. `request` acquires them as `acquire` does and passes a
    * {@link MultiWebLock}. If one lock is lost, the request rejects, and the others stay held until
    * the callback settles. `steal` and `adopt` are not supported.
    */
@@ -88,11 +88,20 @@ export interface WebLocks {
    * Lists the holders and waiters of all locks under this manager's `keyPrefix`, across all
    * processes. Resolves with `{ held, pending }`. It scans the database, so use it for diagnostics
    * and keep it off hot paths. `query({ name })` lists one lock, without a scan.
+   *
+   * @example
+   * ```js
+   * const { held, pending } = await locks.query({ name: 'report' })
+   * console.log(held[0]?.owner, pending.length)
+   * ```
    */
   query(options: { name?: string | undefined }): Promise<LockSnapshot>
   query(): Promise<LockSnapshot>
 
-  /** Identifies this manager's entries in `query()`. Not guaranteed to be unique. */
+  /**
+   * Identifies this manager's entries in `query()`. It differs between processes, except clones of a
+   * memory snapshot. Within one process, it repeats every 1,296 managers.
+   */
   readonly clientId: string
 }
 

@@ -86,34 +86,14 @@ test('every guarantee links to a test', () => {
   for (const text of guarantees) assert.match(text, /Tests: \[.+?\]\(\.\.\/(tests|__test__)\//)
 })
 
-test("the README's benchmark figures are from the same run as docs/benchmarks.md", () => {
-  const [headline, page] = ['README.md', 'docs/benchmarks.md'].map(generatedRows)
-  const numberIn = (cell) => Number.parseFloat(cell.replaceAll(',', ''))
+test("the README's benchmark figures are those of docs/benchmarks.md", () => {
+  const [headline, page] = ['README.md', 'docs/benchmarks.md'].map(
+    (name) => read(name).match(/<!-- generated: summary -->(.*?)<!--/s)[1],
+  )
 
-  assert.equal(headline.size, 6)
-  for (const [title, { Better, 'Version 2': reference, ...others }] of headline) {
-    const row = page.get(title)
-    assert.deepEqual([row?.Better, row?.['Version 2']], [Better, reference], title)
-    for (const [column, cell] of Object.entries(others)) {
-      const [implied, ratio] = [numberIn(cell) / numberIn(reference), numberIn(row[column])]
-      // The README rounds both figures to three digits, and the page rounds their ratio to two decimals.
-      const isEqual = cell === row[column] || Math.abs(implied - ratio) <= implied / 100 + 0.005
-      assert.ok(isEqual, `${title}, ${column}: ${cell} ÷ ${reference} is not ${row[column]}`)
-    }
-  }
+  assert.match(headline, /\d×/)
+  assert.equal(headline, page)
 })
-
-/** The rows of a page's generated tables by title, each with its cells by column. */
-function generatedRows(page) {
-  const [generated] = read(page).match(/<!-- generated .*<!-- \/generated -->/s)
-  const rows = generated.match(/(^\|.*\n)+/gm).flatMap((table) => {
-    const lines = table.trim().split('\n')
-    const [[, ...columns], , ...body] = lines.map((line) => line.split(/ *\| */).slice(1, -1))
-    const byColumn = (cells) => Object.fromEntries(cells.map((cell, at) => [columns[at], cell]))
-    return body.map(([title, ...cells]) => [title, byColumn(cells)])
-  })
-  return new Map(rows)
-}
 
 /** The targets of a page's links within the repository. */
 function links(page) {

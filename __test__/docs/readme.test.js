@@ -7,13 +7,14 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, before, test } = require('node:test')
 const ts = require('typescript')
+const { exampleWith } = require('../support/blocks.js')
 const { ROOT, read, testExamples } = require('../support/pages.js')
 const { startRedis } = require('../support/redis.js')
 
 testExamples('README.md')
 
 const page = read('README.md')
-const [, first] = page.match(/```js\n(.*?)```/s)
+const first = exampleWith('README.md', "'memory:'")
 const printed = page.match(/It prints `(.+?)`, then `(.+?)`/).slice(1)
 
 let folder
@@ -25,20 +26,20 @@ before(() => {
 })
 after(() => fs.rmSync(folder, { recursive: true, force: true }))
 
-test('the first example runs when saved under the file name that the README gives', () => {
+test('the in-memory example runs when saved under the file name that the README gives', () => {
   const [, name] = page.match(/Save this as `(.+?)`, and run `node \1`/)
 
   assert.deepEqual(run(save(name, first)), printed)
 })
 
-test('the first example runs as CommonJS with the line in its comment', () => {
+test('the in-memory example runs as CommonJS with the line in its comment', () => {
   const code = first.replace(/^import .* \/\/ in CommonJS: (.*)$/m, '$1')
 
   assert.match(code, /^const distLock = require\('dist-lock'\)$/m)
   assert.deepEqual(run(save('first.cjs', code)), printed)
 })
 
-test('the first example also compiles and runs as TypeScript', () => {
+test('the in-memory example also compiles and runs as TypeScript', () => {
   const file = save('typed.mts', first)
   const options = { strict: true, module: ts.ModuleKind.NodeNext, types: [], skipLibCheck: true }
   const program = ts.createProgram([file], options)

@@ -62,7 +62,7 @@ function save(name, text) {
 }
 
 test("the README's examples run", async () => {
-  const [[, first], [, second]] = read('README.md').matchAll(/```js\n(.*?)```/gs)
+  const [, [, first], [, second]] = read('README.md').matchAll(/```js\n(.*?)```/gs)
   const module = first.replace("'dist-lock'", quote(pathToFileURL(path.join(ROOT, 'index.js'))))
   const script = second
     .replace("'dist-lock'", quote(ROOT))

@@ -115,7 +115,8 @@ impl Acquire {
 pub struct Lock {
     /// The unique id that proves ownership.
     pub id: SharedStr,
-    /// The fencing token, larger than those of all earlier holders. `None` in polling mode.
+    /// The fencing token, larger than those of all earlier holders. `None` with basic polling, where
+    /// the queue scripts cannot run. Fenced polling lacks only Pub/Sub, and has tokens.
     pub token: Option<Token>,
     /// How many requests were sent on this caller's behalf.
     pub attempts: u64,
