@@ -15,7 +15,7 @@
 /** @type {Situation[]} */
 const SITUATIONS = [
   {
-    title: 'A saturated web server takes a lock per request',
+    title: 'A saturated web server locks a new name per request',
     workload: 'http',
     key: 'rate',
     ours: 'request-signal',
@@ -52,6 +52,12 @@ const SITUATIONS = [
     unit: 'ms',
   },
   {
+    title: 'Processes share a busy lock: the median wait',
+    workload: 'fleet',
+    key: 'medianWait',
+    unit: 'ms',
+  },
+  {
     title: 'Processes take the same lock nonstop',
     workload: 'processes-8',
     key: 'rate',
@@ -68,12 +74,6 @@ const SITUATIONS = [
     workload: 'service',
     key: 'latency',
     ours: 'request-signal',
-    unit: 'ms',
-  },
-  {
-    title: 'A call takes 20 free locks with `inTurn`',
-    workload: 'fleet-list',
-    key: 'medianWait',
     unit: 'ms',
   },
 ]

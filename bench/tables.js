@@ -42,7 +42,8 @@ function summaryTable(runs) {
     const own = result.valuesOf(ours ?? result.workload.contenders[0])
     const comparison = compare(own, result.valuesOf(peer))
     const alternative = `${labelOf(peer)}: ${cellOf(result, peer)} ${unit}`
-    return [title, verdictOf(comparison, better), formatComparison(comparison), alternative]
+    const multiple = `${better === 'more' ? 'rate' : 'time'} ${formatComparison(comparison)}`
+    return [title, verdictOf(comparison, better), multiple, alternative]
   })
   return markdownTable(['Situation', 'dist-lock is', 'Multiple (range)', 'Compared with'], rows, 4)
 }
@@ -69,7 +70,8 @@ function workloadTable(runs, names) {
     return markdownTable(['', '', baseline, 'dist-lock'], rows, 2)
   }
 
-  const labels = new Set(results.flatMap(({ workload }) => workload.contenders.map(labelOf)))
+  const ids = results.flatMap(({ workload }) => workload.contenders)
+  const labels = [...OURS.filter((id) => ids.includes(id)), ...ids].map(labelOf)
   const rows = [...new Set([baseline ?? [], ...labels].flat())].map((label) => [
     label,
     ...results.map((result) => {
