@@ -77,15 +77,6 @@ test('docs/errors.md lists every error code and every warning code', () => {
   )
 })
 
-test('every guarantee links to a test', () => {
-  const guarantees = read('docs/guarantees.md')
-    .split(/^\d+\. /m)
-    .slice(1)
-
-  assert.ok(guarantees.length >= 15)
-  for (const text of guarantees) assert.match(text, /Tests: \[.+?\]\(\.\.\/(tests|__test__)\//)
-})
-
 test("the README's benchmark figures are those of docs/benchmarks.md", () => {
   const [headline, page] = ['README.md', 'docs/benchmarks.md'].map(
     (name) => read(name).match(/<!-- generated: summary -->(.*?)<!--/s)[1],

@@ -35,7 +35,7 @@ function start(t, { file, args = [] }, env) {
   return cli(t, args, { DATABASE_URL: postgres.url, REDIS_URL: redis.url, ...env }, file)
 }
 
-/** Creates an empty account. A trigger records each committed write, whatever its program was told. */
+/** Creates an empty account. A trigger records each committed write, whatever its program reports. */
 function createAccount({ table }) {
   return database.query(`
     DROP TABLE IF EXISTS ${table}, writes;
