@@ -5,22 +5,21 @@
 
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
-const { readFileSync } = require('node:fs')
 const { join } = require('node:path')
 const { test } = require('node:test')
 const { promisify } = require('node:util')
 const initSql = require('sql.js')
 const distLock = require('../../index.js')
+const { exampleWith } = require('../support/blocks.js')
 const { sharedRedis } = require('../support/redis.js')
 
 const ROOT = join(__dirname, '../..')
 
 const redis = sharedRedis()
 
-const page = readFileSync(join(ROOT, 'docs/recipes.md'), 'utf8')
-const [addColumn, reads, writes] = [...page.matchAll(/```sql\n(.*?)\n```/gs)].map(
-  ([, code]) => code,
-)
+const addColumn = exampleWith('docs/recipes.md', 'ADD COLUMN')
+const reads = exampleWith('docs/recipes.md', 'RETURNING balance')
+const writes = exampleWith('docs/recipes.md', 'balance = $2')
 
 /** A table that was in use before its token column was added. */
 async function openAccounts() {
