@@ -22,7 +22,7 @@ const HOST = 'redis.inside.test'
 const UUID_OID = '2.25.329800735698586629295641978511506172918'
 
 // A certificate is described by its extensions, and by the other options of `issue`.
-const ROOT = { subject: '/CN=root', basicConstraints: 'CA:TRUE' }
+const ROOT = { subject: '/CN=root', basicConstraints: 'CA:TRUE', subjectKeyIdentifier: 'hash' }
 const INTERMEDIATE = { ...ROOT, subject: '/CN=intermediate' }
 const V1 = { subject: `/O=Inside/CN=${HOST}/emailAddress=ops@inside.test` }
 const COMMON_NAME_ONLY = { ...V1, basicConstraints: 'CA:FALSE' }
@@ -164,13 +164,15 @@ describe('certificate properties', { concurrency: 8 }, () => {
 
 const CONSTRAINED = { ...ROOT, nameConstraints: 'critical,permitted;DNS:inside.test' }
 const NO_INTERMEDIATES = { ...ROOT, basicConstraints: 'CA:TRUE,pathlen:0' }
+/** Distinguishes two issuers with the same subject. OpenSSL 4 no longer adds it by default. */
+const KEY_ID = { authorityKeyIdentifier: 'keyid:always' }
 
 for (const [what, { chain, host, refusal }] of Object.entries({
   'no restrictions': { chain: [ROOT, INTERMEDIATE, SERVER] },
   'only version 1 certificates': { chain: [{ subject: ROOT.subject }, V1] },
   'a self-signed version 1 certificate': { chain: [V1] },
   'a self-issued intermediate beyond pathlen': {
-    chain: [NO_INTERMEDIATES, { ...ROOT, keyName: 'next' }, SERVER],
+    chain: [NO_INTERMEDIATES, { ...ROOT, ...KEY_ID, keyName: 'next' }, { ...SERVER, ...KEY_ID }],
   },
   'a common name that is not a domain': {
     chain: [CONSTRAINED, { subject: '/CN=redis' }],
