@@ -4,6 +4,7 @@
 // next handoff retires that address, whereas the database's name keeps working. Proxies stand in for the service.
 
 const assert = require('node:assert/strict')
+const { setDefaultResultOrder } = require('node:dns')
 const { once } = require('node:events')
 const { describe, test } = require('node:test')
 const distLock = require('../..')
@@ -16,6 +17,9 @@ const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { queued } = require('../support/queue.js')
 const { sharedRedis } = require('../support/redis.js')
+
+// The proxies listen on IPv4 only, and Node 18 tries only the first address of `localhost`.
+setDefaultResultOrder('ipv4first')
 
 const redis = sharedRedis()
 

@@ -486,21 +486,29 @@ test('a release at exit does not wait', async (t) => {
   await eventually(async () => (await redis.lockKeys()).length === 0, 'the lock is released')
 })
 
-for (const [kind, event] of [
-  ['ioredis-5', 'unhandledRejection'],
+const SKIP_ON_NODE_18 =
+  process.versions.node.startsWith('18.') &&
+  'on Node 18, ioredis 5.11 traces every command, and so handles the rejection itself'
+
+for (const [kind, event, skip] of [
+  ['ioredis-5', 'unhandledRejection', SKIP_ON_NODE_18],
   ['redis-3.1', 'error'],
 ]) {
-  test(`${kind}: the failure of an unawaited command is still reported as '${event}'`, async (t) => {
-    const options = { version: 'version 3', kind, port: redis.port }
-    const { messages } = await runProgram(t, options, async ({ locks, client, send }) => {
-      process.on('unhandledRejection', () => send('unhandledRejection'))
-      client.on('error', () => send('error'))
-      const lock = await locks.acquire('a')
-      client.incr(lock.key)
-      send(await lock.release())
-      client.quit()
-    })
+  test(
+    `${kind}: the failure of an unawaited command is still reported as '${event}'`,
+    { skip },
+    async (t) => {
+      const options = { version: 'version 3', kind, port: redis.port }
+      const { messages } = await runProgram(t, options, async ({ locks, client, send }) => {
+        process.on('unhandledRejection', () => send('unhandledRejection'))
+        client.on('error', () => send('error'))
+        const lock = await locks.acquire('a')
+        client.incr(lock.key)
+        send(await lock.release())
+        client.quit()
+      })
 
-    assert.deepEqual(messages, [[event], [true]])
-  })
+      assert.deepEqual(messages, [[event], [true]])
+    },
+  )
 }

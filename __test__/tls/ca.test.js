@@ -28,7 +28,8 @@ async function outcomesIn(env, start, port = redis.tlsPort) {
     const { nodeCanConnect } = require('./__test__/support/tls.js')
     const locks = require('./')(`rediss://localhost:${port}`, { connectTimeout: 5000 })
     const lock = await locks.acquire(`authorities:${process.pid}`).catch(({ message }) => message)
-    const node = await nodeCanConnect({ host: 'localhost', port })
+    // The proxy listens on IPv4 only, and Node 18 tries only the first address.
+    const node = await nodeCanConnect({ host: 'localhost', port, family: 4 })
     console.log(JSON.stringify({ node, lock: lock.id ? true : lock }))
     process.exit()
   }
