@@ -57,6 +57,11 @@ const WRK = {
   packages: { apt: 'wrk', brew: 'wrk' },
 }
 
+/** The environment for starting a program. Redis 7.2 and newer exit at once if the user's locale is not installed. */
+function withCLocale() {
+  return { ...process.env, LC_ALL: 'C' }
+}
+
 /**
  * Returns the first suitable executable on the PATH or in the program's local prefix. One that its
  * variable names is returned even if it is not suitable, so that any version can be tried.
@@ -129,7 +134,11 @@ function hasTls(file) {
  * @param {string[]} args
  */
 function outputOf(file, args) {
-  const { output } = spawnSync(file, args, { encoding: 'utf8', timeout: 30_000 })
+  const { output } = spawnSync(file, args, {
+    encoding: 'utf8',
+    env: withCLocale(),
+    timeout: 30_000,
+  })
   return output?.join('') ?? ''
 }
 
@@ -173,5 +182,6 @@ module.exports = {
     outputOf,
     redisVersion,
     requireProgram,
+    withCLocale,
   },
 }

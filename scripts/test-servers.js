@@ -38,7 +38,8 @@ function passesOnRedis(name, major) {
   const file = path.join(prefix, 'bin', program)
   if (!redisVersion(file).startsWith(`${major}.`)) install(prefix, program, major)
   log(`testing with ${name} ${redisVersion(file)}`)
-  return passes(['--concurrency=4', 'servers'], { REDIS_SERVER: file })
+  // Unlike Redis 7.0, these servers exit if they inherit a locale that is not installed.
+  return passes(['--concurrency=4', 'servers'], { REDIS_SERVER: file, LANG: 'xx_XX.UTF-8' })
 }
 
 function passesOnPostgres() {

@@ -109,7 +109,8 @@ describe('the OpenTelemetry example', () => {
 })
 
 test('the demo loses updates without a lock and none with it, on a server of its own', async () => {
-  const { code, output } = await run(['demo.js', '--short'])
+  // Redis 7.2 and newer exit if they inherit a locale that is not installed.
+  const { code, output } = await run(['demo.js', '--short'], { LANG: 'xx_XX.UTF-8' })
 
   const [without, guarded] = results(output)
   assert.match(output, /a private (redis|valkey)-server/)

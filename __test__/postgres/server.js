@@ -6,6 +6,7 @@ const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
 const { promisify } = require('node:util')
+const { withCLocale } = require('../../scripts/programs.js')
 const { freePort } = require('../support/redis.js')
 const { startWatchdog } = require('../support/watchdog.js')
 
@@ -21,7 +22,8 @@ async function startPostgres() {
   // PostgreSQL refuses to run as root, and other users may not be able to enter root's TMPDIR.
   const isRoot = process.getuid() === 0
   const dir = fs.mkdtempSync(path.join(isRoot ? '/tmp' : os.tmpdir(), 'dist-lock-postgres-'))
-  const options = { cwd: dir, ...(isRoot && { uid: idOfNobody('-u'), gid: idOfNobody('-g') }) }
+  const user = isRoot && { uid: idOfNobody('-u'), gid: idOfNobody('-g') }
+  const options = { cwd: dir, env: withCLocale(), ...user }
   if (isRoot) fs.chownSync(dir, options.uid, options.gid)
 
   const init = ['--pgdata', dir, '--username=test', '--auth=trust', '--no-locale', '--no-sync']

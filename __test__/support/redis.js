@@ -8,7 +8,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, before } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
-const { REDIS, requireProgram } = require('../../scripts/programs.js')
+const { REDIS, requireProgram, withCLocale } = require('../../scripts/programs.js')
 const { certificates } = require('./certificates.js')
 const { openConnection } = require('./connection.js')
 const { isEncrypted } = require('./encryption.js')
@@ -149,6 +149,7 @@ class RedisServer {
   async start() {
     const child = spawn(requireProgram(REDIS), this.#args(), {
       stdio: ['ignore', 'pipe', 'pipe'],
+      env: withCLocale(),
     })
     this.#process = child
     if (child.pid) startWatchdog(child, this.#dir)

@@ -6,7 +6,7 @@ const fs = require('node:fs')
 const net = require('node:net')
 const os = require('node:os')
 const path = require('node:path')
-const { ANY_REDIS, findProgram } = require('../../scripts/programs.js')
+const { ANY_REDIS, findProgram, withCLocale } = require('../../scripts/programs.js')
 
 /**
  * Starts a private server without persistence.
@@ -23,6 +23,7 @@ async function startServer() {
   const settings = { '--port': port, '--bind': '127.0.0.1', '--save': '', '--dir': directory }
   const server = spawn(program, Object.entries(settings).flat().map(String), {
     stdio: ['ignore', 'pipe', 'inherit'],
+    env: withCLocale(),
     // Ctrl-C must not reach the server, which has to outlive its clients.
     detached: true,
     windowsHide: true,

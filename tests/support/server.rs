@@ -65,6 +65,8 @@ impl Server {
                 .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
                 .args(["--save", "", "--appendonly", "no"])
                 .args(arguments)
+                // Redis 7.2 and newer exit at once if the user's locale is not installed.
+                .env("LC_ALL", "C")
                 .current_dir(&directory)
                 .stdout(Stdio::null())
                 .spawn()
