@@ -1,7 +1,7 @@
 'use strict'
 
-// npm runs this after `npm install` in a clone, before `npm pack`, and for `npm install git+…` or `npm install <folder>`.
-// It builds an optimised addon, which needs Rust and none of the devDependencies.
+// npm runs this after `npm install` in a clone, before `npm pack`, for `npm install git+…` and, before npm 12, for
+// `npm install <folder>`. It builds an optimised addon, which needs Rust and none of the devDependencies.
 
 const path = require('node:path')
 const { buildAddon } = require('./addon.js')

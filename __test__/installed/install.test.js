@@ -22,6 +22,7 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-install-'))
 const programs = path.join(directory, 'programs')
 const log = path.join(directory, 'cargo.log')
 const library = path.join(directory, 'library.so')
+const NPM_MAJOR = Number.parseInt(npm(fs.mkdtempSync(path.join(directory, 'npm-')), '--version'))
 let clone
 
 before(() => {
@@ -84,7 +85,8 @@ test('a package installed from git contains its addon and no build files', () =>
   )
 })
 
-test('after a git install with --ignore-scripts, the error gives a remedy that works', () => {
+test('after a git install with --ignore-scripts, the error gives a remedy that works', (t) => {
+  if (NPM_MAJOR < 11) return t.skip('npm 10 builds a git dependency despite --ignore-scripts')
   const install = projectWithRust()
   const packages = install('--ignore-scripts', commitClone())
   assert.match(load(packages), /--ignore-scripts.*node_modules/)
@@ -229,7 +231,10 @@ for (const [command, run] of Object.entries({
     npmInClone('run', 'bench')
   },
 })) {
-  test(`${command} replaces a debug addon with an optimised one`, () => {
+  test(`${command} replaces a debug addon with an optimised one`, (t) => {
+    if (command === 'npm install <clone>' && NPM_MAJOR >= 12) {
+      return t.skip('npm 12 does not run the scripts of a folder that it installs')
+    }
     stubProgram('rustup', 'exit 0')
     npmInClone('run', 'build:debug')
 
@@ -328,6 +333,8 @@ function commitClone() {
 function projectWithRust() {
   const project = fs.mkdtempSync(path.join(directory, 'project-'))
   fs.writeFileSync(path.join(project, 'package.json'), '{}')
+  // As the README says for npm 12.
+  if (NPM_MAJOR >= 12) fs.writeFileSync(path.join(project, '.npmrc'), 'allow-git=root\n')
   return (...args) => {
     const { PATH } = process.env
     process.env.PATH = withPrograms()
