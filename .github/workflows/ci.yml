@@ -64,6 +64,11 @@ jobs:
     name: Audit
     uses: ./.github/workflows/audit.yml
 
+  released:
+    name: All releases
+    if: startsWith(github.ref, 'refs/tags/v')
+    uses: ./.github/workflows/released.yml
+
   build:
     name: Build ${{ matrix.platform }}
     runs-on: ${{ matrix.host }}
@@ -199,7 +204,7 @@ jobs:
   publish:
     name: Publish
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [check, servers, msrv, audit, test, test-musl, test-runtimes]
+    needs: [check, servers, msrv, audit, released, test, test-musl, test-runtimes]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:

@@ -1,14 +1,14 @@
 'use strict'
 
-// Checks out each release in `commits.txt` and builds its addon if it is missing. The commits must be in this
-// clone, so a shallow clone does not work.
+// Checks out each release in `commits.txt`, and builds the missing addons of those that will run. This needs the full
+// git history.
 
 const fs = require('node:fs')
 const path = require('node:path')
 const { platformName } = require('../../lib/binding/platform.js')
 const { fail, runQuietly, log } = require('../../scripts/progress.js')
 const { buildLibrary, findRust } = require('../../scripts/rust.js')
-const { RELEASES, ROOT } = require('./versions.js')
+const { ALL_RELEASES, RELEASES, ROOT } = require('./versions.js')
 
 // A release is built only once, and must not replace the current version's incremental cache.
 process.env.CARGO_INCREMENTAL = '0'
@@ -16,26 +16,31 @@ process.env.CARGO_INCREMENTAL = '0'
 process.env.CARGO_PROFILE_DEV_STRIP = 'none'
 
 async function buildReleases() {
-  for (const release of RELEASES) {
-    const addon = path.join(release.folder, `dist-lock.${platformName()}.node`)
-    if (fs.existsSync(addon)) continue
-    checkOut(release)
-    await build(release.folder, addon)
+  for (const release of ALL_RELEASES) checkOut(release)
+  for (const { folder } of RELEASES) {
+    const addon = path.join(folder, `dist-lock.${platformName()}.node`)
+    if (!fs.existsSync(addon)) await build(folder, addon)
   }
 }
 
 function checkOut({ commit, folder }) {
   if (!runQuietly('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: ROOT })) {
-    fail(`the released commit ${commit} is not in this clone: git fetch --unshallow, or --all`)
+    fail(
+      `these tests need the full git history, but the released commit ${commit} is missing: ` +
+        'run them in a complete clone, not in a shallow one or a source archive',
+    )
   }
-  fs.rmSync(folder, { recursive: true, force: true })
-  fs.mkdirSync(folder, { recursive: true })
-  const archive = path.join(folder, 'archive.tar')
+  if (fs.existsSync(folder)) return
+  // Renamed when it is complete, so that an interrupted checkout is repeated.
+  const partial = `${folder}.new`
+  fs.mkdirSync(partial, { recursive: true })
+  const archive = path.join(partial, 'archive.tar')
   const isThere =
     runQuietly('git', ['archive', `--output=${archive}`, commit], { cwd: ROOT }) &&
-    runQuietly('tar', ['-xf', archive], { cwd: folder })
+    runQuietly('tar', ['-xf', archive], { cwd: partial })
   if (!isThere) fail(`the released commit ${commit} could not be checked out, see above`)
   fs.rmSync(archive)
+  fs.renameSync(partial, folder)
 }
 
 async function build(folder, addon) {

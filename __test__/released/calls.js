@@ -1,10 +1,11 @@
 'use strict'
 
-// A program that uses every call, option and class in the declarations of 8f13efd. It runs on each version,
-// and `calls.test.js` compares the outcomes.
+// A program that uses every method, option and class of a release. It runs on that release and on the current
+// version, and `calls.test.js` compares the outcomes. `later-calls.js` has what was added after 8f13efd.
 
 const { subscribe } = require('node:diagnostics_channel')
 const { promisify } = require('node:util')
+const { LATER_CALLS } = require('./later-calls.js')
 
 /** Each call gets its own manager and lock name, plus `distLock`, `source` and the URLs of real `servers`. */
 const CALLS = {
@@ -27,6 +28,15 @@ const CALLS = {
   'a manager for a client of redis': async ({ distLock, servers, name }) => {
     const client = await require('redis-5').createClient({ url: servers[0] }).connect()
     return [await distLock(client).acquire(name), await client.quit()]
+  },
+  'a manager with credentials from functions': async ({ distLock, servers, name }) => {
+    const { hostname: host, port } = new URL(servers[0])
+    const user = { username: 'default', password: 'any' }
+    const open = (settings) => distLock({ host, port: Number(port), ...settings })
+    return [
+      await open({ ...user, password: () => user.password }).acquire(name),
+      await open({ credentials: async () => user }).acquire(`${name}:2`),
+    ]
   },
   'a source that cannot be read': ({ distLock }) => distLock(7),
   'a LockError': ({ distLock }) => {
@@ -230,10 +240,15 @@ for (const [option, values] of Object.entries(ACQUIRE_OPTIONS)) {
   }
 }
 
-/** Makes all calls in sequence and returns their outcomes as JSON. */
-async function makeCalls({ distLock }, source, servers) {
+/**
+ * Makes all calls in sequence and returns their outcomes as JSON.
+ *
+ * @param {string[]} releases   the names of the releases whose additions are used
+ */
+async function makeCalls({ distLock }, source, servers, releases) {
+  const calls = Object.assign({}, CALLS, ...releases.map((release) => LATER_CALLS[release]))
   const outcomes = {}
-  for (const [name, call] of Object.entries(CALLS)) {
+  for (const [name, call] of Object.entries(calls)) {
     const locks = distLock(source)
     try {
       outcomes[name] = outline(await call({ distLock, source, servers, locks, name }))

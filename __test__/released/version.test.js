@@ -7,7 +7,7 @@ const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
 const { test } = require('node:test')
 const { files, version } = require('../../package.json')
-const { RELEASES, ROOT } = require('./versions.js')
+const { ALL_RELEASES, ROOT } = require('./versions.js')
 
 const git = (...args) => execFileSync('git', args, { cwd: ROOT, encoding: 'utf8' })
 
@@ -20,7 +20,7 @@ const CODE = [
 
 const tags = git('tag', '--list', 'v*').split('\n').filter(Boolean)
 
-for (const release of [...RELEASES.map(({ commit }) => commit), ...tags]) {
+for (const release of [...ALL_RELEASES.map(({ commit }) => commit), ...tags]) {
   test(`the code is that of ${release}, or has another version`, () => {
     const released = JSON.parse(git('show', `${release}:package.json`))
     const changed = git('diff', '--name-only', release, '--', ...CODE)

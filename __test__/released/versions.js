@@ -17,8 +17,8 @@ const ROOT = path.join(__dirname, '../..')
 /** @type {Version} */
 const TODAY = { name: 'today', folder: ROOT }
 
-/** The releases whose processes may share a Redis with the current version. `build.js` builds them. */
-const RELEASES = fs
+/** The releases whose processes may share a Redis with the current version, oldest first. All are checked out. */
+const ALL_RELEASES = fs
   .readFileSync(path.join(__dirname, 'commits.txt'), 'utf8')
   .split(/\s+/)
   .filter(Boolean)
@@ -28,10 +28,14 @@ const RELEASES = fs
     commit,
   }))
 
+/** The releases that are built and run. `run.js` sets the variable for `--all`. */
+const RELEASES =
+  process.env.TEST_RELEASES === 'all' ? ALL_RELEASES : [ALL_RELEASES[0], ALL_RELEASES.at(-1)]
+
 /** Each release paired with the current version, in both orders. */
 const PAIRS = RELEASES.flatMap((release) => [
   [release, TODAY],
   [TODAY, release],
 ])
 
-module.exports = { ROOT, TODAY, RELEASES, PAIRS }
+module.exports = { ROOT, TODAY, ALL_RELEASES, RELEASES, PAIRS }
