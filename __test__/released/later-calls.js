@@ -72,7 +72,7 @@ const LATER_CALLS = {
       await locks.acquire(name, TRY_ONCE),
     ],
     'request several': ({ locks, name }) =>
-      locks.request(new Set([name, `${name}:2`]), async (all) => [
+      locks.request([name, `${name}:2`], async (all) => [
         all,
         await locks.acquire(`${name}:2`, TRY_ONCE),
       ]),
@@ -116,6 +116,7 @@ const LATER_CALLS = {
       await locks.acquire(name, { permits: 1 })
       return locks.acquire(name, { permits: 2, ...TRY_ONCE })
     },
+    'request a Set': ({ locks, name }) => locks.request(new Set([name, `${name}:2`]), (all) => all),
     'query one name': async ({ locks, name }) => {
       await locks.acquire([name, `${name}:2`])
       return locks.query({ name })
