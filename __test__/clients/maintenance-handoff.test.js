@@ -195,6 +195,28 @@ describe('ioredis-6 whose options are changed', { skip: !ioredis }, () => {
   })
 })
 
+for (const name of ['ioredis-4', 'ioredis-5', 'ioredis-6', 'iovalkey-0.4']) {
+  const kind = clientKinds.find((one) => one.name === name)
+
+  test(
+    `${name} is followed from a name to an IP address with a new connector`,
+    { skip: !kind },
+    async (t) => {
+      const [first, second] = await startEndpoints(t)
+      const client = kind.open(t, { host: 'localhost', port: first.port })
+      distLock(client)
+      await kind.ready(client)
+
+      Object.assign(client.options, { host: '127.0.0.1', port: second.port })
+      client.connector = new client.connector.constructor(client.options)
+      first.hangUp()
+      await new Promise((resolve) => client.once('ready', resolve))
+
+      assert.equal(addressOf(client), `127.0.0.1:${second.port}`)
+    },
+  )
+}
+
 test('neither an IPv6 address nor a missing host is taken for a name', () => {
   const target = { host: '127.0.0.1', port: 7001 }
 

@@ -82,9 +82,13 @@ function familyOf({ family, familyFallback }) {
   return familyFallback?.enabled ? undefined : (family ?? undefined)
 }
 
-/** The host and port for locks. A smart client handoff replaces the client's connector. */
+/**
+ * The host and port for locks. A smart client handoff replaces the client's connector with one that has its own
+ * options object. A program that redirects its client may do either, so both are required.
+ */
 function addressOf({ connector, options }, state) {
-  const wasHandedOff = state !== undefined && connector !== state.connector
+  const wasHandedOff =
+    state !== undefined && connector !== state.connector && connector?.options !== options
   return wasHandedOff ? addressAfterHandoff(state.address, options) : options
 }
 
