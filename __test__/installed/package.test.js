@@ -142,6 +142,7 @@ test("with only the main tarball, the error names the addon's tarball, and insta
   const error = await run(process.execPath, '-p', failure(both))
   assert.match(error, /^MODULE_NOT_FOUND .*addon/)
   assert.ok(error.includes(addon), error)
+  assert.match(error, new RegExp(`deployment tool.*list ${addonName(platformName())} `))
 
   npm(both, 'install', '--offline', '--no-audit', packed.addon)
   assert.equal(await run(process.execPath, '-p', failure(both)), 'loaded')
@@ -171,6 +172,14 @@ test('with an addon that cannot be loaded, the error says why', async () => {
   const error = await run(process.execPath, '-p', failure(bare, setting))
   assert.match(error, /^ERR_DLOPEN_FAILED .*addon/)
   assert.match(error, /broken\.node/)
+})
+
+test('if a bundler has replaced the addon with its path, the error names the bundler', async () => {
+  const fileLoader = `require.extensions['.node'] = (module) => (module.exports = './1a2b.node')`
+  const error = await run(process.execPath, '-p', failure(project, fileLoader))
+  assert.match(error, /^ERR_DLOPEN_FAILED .*addon/)
+  assert.match(error, /bundler.*1a2b\.node.*external/s)
+  assert.doesNotMatch(error, /version|reinstall/)
 })
 
 test('if Node forbids addons, the error explains how to allow them', async () => {

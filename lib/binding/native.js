@@ -88,6 +88,10 @@ function load(name) {
 /** Rejects an addon of another version, whose calls and record layouts may differ. */
 function checked(addon) {
   if (addon.VERSION === version) return addon
+  if (typeof addon === 'string') {
+    const error = new Error(`A bundler replaced the addon with its path, ${addon}`)
+    throw Object.assign(error, { isBundled: true })
+  }
   throw new Error(`The addon is of version ${addon.VERSION ?? 'unknown'}, dist-lock of ${version}`)
 }
 
@@ -107,7 +111,10 @@ ${reasons.join('\n')}
 - ${hint(broken[0])}`
 }
 
-function hint({ code, message }) {
+function hint({ code, message, isBundled }) {
+  if (isBundled) {
+    return 'Mark dist-lock as external. With esbuild, the "copy" loader for .node files works too.'
+  }
   if (code === 'ERR_DLOPEN_DISABLED') {
     return 'Node needs --allow-addons together with --permission, and must not be run with --no-addons.'
   }
@@ -139,7 +146,8 @@ function missing() {
     const tarball = `${name.replace(/^@(.+)\//, '$1-')}-${version}.tgz`
     return `${notFound}
 - Install the tarball ${tarball}, too: "npm run package ${platform}" makes it in a
-  clone of the repository, in dist/.`
+  clone of the repository, in dist/.
+- If it is installed, a bundler or deployment tool left it out: list ${name} beside dist-lock there.`
   }
   return isClone()
     ? `${notFound}\n- "npm run build" makes it here, with Rust.`
