@@ -4,6 +4,9 @@
 // Twenty concurrent deposits to one account in PostgreSQL. The lock surrounds each transaction, and the
 // fencing token keeps a paused holder from overwriting a later one. See ../docs/frameworks.md.
 //
+// This shows the order and the token for work that also reaches outside the database. These deposits alone
+// need no distributed lock: a row lock is simpler, and ends with the transaction.
+//
 // Run `npm install` in this directory first. Uses the Redis at REDIS_URL, and creates the table
 // `example_accounts` in the database at DATABASE_URL.
 
@@ -25,6 +28,8 @@ function deposit(locks, pool, id, amount) {
     const client = await pool.connect()
     try {
       await client.query('BEGIN')
+      // Limits how long a paused transaction blocks the next holder. PgBouncer refuses it as an option of the pool.
+      await client.query("SET LOCAL idle_in_transaction_session_timeout = '10s'")
       await fencedDeposit(client, id, amount, lock.fencingToken)
       lock.signal.throwIfAborted()
       await client.query('COMMIT')
@@ -52,9 +57,11 @@ async function fencedDeposit(client, id, amount, token) {
     [token, id],
   )
   if (read.rowCount === 0) throw refused()
+  // pg returns `bigint` and `numeric` as strings, which `+` would concatenate. BigInt refuses decimals.
+  const balance = BigInt(read.rows[0].balance) + BigInt(amount)
   const written = await client.query(
     'UPDATE example_accounts SET fence = $1, balance = $2 WHERE id = $3 AND fence <= $1',
-    [token, read.rows[0].balance + amount, id],
+    [token, balance, id],
   )
   if (written.rowCount === 0) throw refused()
 }
@@ -66,13 +73,8 @@ async function openPool(connectionString) {
       'set DATABASE_URL to a database, such as postgres://user:password@localhost/test',
     )
   }
-  const pool = new pg.Pool({
-    connectionString,
-    connectionTimeoutMillis: 10000,
-    // Limits how long a paused transaction blocks the next holder.
-    idle_in_transaction_session_timeout: 10000,
-  })
-  // Without these listeners, that timeout or a lost connection would crash the process.
+  const pool = new pg.Pool({ connectionString, connectionTimeoutMillis: 10000 })
+  // Without these listeners, a transaction's timeout or a lost connection would crash the process.
   pool.on('connect', (/** @type {pg.PoolClient} */ client) => client.on('error', report))
   pool.on('error', report)
   try {
@@ -126,4 +128,7 @@ function report(error) {
   process.exitCode = 1
 }
 
-main().catch(report)
+main().catch((error) => {
+  report(error)
+  process.exit() // Without a password, pg leaves its connection open.
+})

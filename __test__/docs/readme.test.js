@@ -7,7 +7,8 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, before, test } = require('node:test')
 const ts = require('typescript')
-const { exampleWith } = require('../support/blocks.js')
+const { evaluate, exampleWith } = require('../support/blocks.js')
+const { managerFor } = require('../support/manager.js')
 const { ROOT, read, testExamples } = require('../support/pages.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -25,6 +26,18 @@ before(() => {
   fs.symlinkSync(ROOT, path.join(folder, 'node_modules/dist-lock'))
 })
 after(() => fs.rmSync(folder, { recursive: true, force: true }))
+
+test('the first example passes its token to the read and to the write, as fencing requires', async (t) => {
+  const code = exampleWith('README.md', 'isSent(42').replace(/^import .*/, '')
+  const tokens = []
+  const record = (id, options) => void tokens.push(options?.token)
+  const distLock = () => managerFor(t, 'memory:')
+
+  await evaluate(code, { distLock, isSent: record, sendInvoice: record })
+
+  assert.ok(tokens[1] > 0)
+  assert.deepEqual(tokens, [tokens[1], tokens[1]])
+})
 
 test('the in-memory example runs when saved under the file name that the README gives', () => {
   const [, name] = page.match(/Save this as `(.+?)`, and run `node \1`/)

@@ -11,16 +11,19 @@ const PAGE = 'docs/frameworks.md'
 const READ = exampleWith('docs/recipes.md', 'RETURNING balance')
 const WRITE = exampleWith('docs/recipes.md', 'balance = $2')
 
-async function fencedDeposit(client, id, token) {
+async function fencedDeposit(client, id, amount, token) {
   const { rows } = await client.query(READ, [token, id])
   if (rows.length === 0) throw new Error('fenced off')
-  const { rowCount } = await client.query(WRITE, [token, rows[0].balance + 1, id])
+  const { rowCount } = await client.query(WRITE, [token, rows[0].balance + amount, id])
   if (rowCount === 0) throw new Error('fenced off')
 }
 
-async function unfencedDeposit(client, id) {
+async function unfencedDeposit(client, id, amount) {
   const { rows } = await client.query('SELECT balance FROM accounts WHERE id = $1', [id])
-  await client.query('UPDATE accounts SET balance = $1 WHERE id = $2', [rows[0].balance + 1, id])
+  await client.query('UPDATE accounts SET balance = $1 WHERE id = $2', [
+    rows[0].balance + amount,
+    id,
+  ])
 }
 
 async function main() {
@@ -38,7 +41,8 @@ async function main() {
   const deposit = process.argv[2] === 'unfenced' ? unfencedDeposit : fencedDeposit
 
   const block = exampleWith(PAGE, 'COMMIT')
-  const depositOne = () => evaluate(block, { locks, pool, id: 42, fencedDeposit: deposit })
+  const depositOne = () =>
+    evaluate(block, { locks, pool, id: 42, amount: 1, fencedDeposit: deposit })
   const results = await Promise.allSettled(Array.from({ length: 20 }, depositOne))
 
   await pool.end()

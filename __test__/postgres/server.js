@@ -11,7 +11,7 @@ const { freePort } = require('../support/redis.js')
 const { startWatchdog } = require('../support/watchdog.js')
 
 /**
- * Starts a private PostgreSQL on 127.0.0.1, from the programs in POSTGRES_BIN.
+ * Starts a private PostgreSQL on 127.0.0.1, from the programs in POSTGRES_BIN. Only the user `test` needs no password.
  *
  * @returns {Promise<{ url: string, close(): Promise<void> }>}
  */
@@ -28,7 +28,11 @@ async function startPostgres() {
 
   const init = ['--pgdata', dir, '--username=test', '--auth=trust', '--no-locale', '--no-sync']
   await promisify(execFile)(path.join(bin, 'initdb'), init, options)
+  const rules = ['host all test 127.0.0.1/32 trust', 'host all all 127.0.0.1/32 scram-sha-256']
+  fs.writeFileSync(path.join(dir, 'pg_hba.conf'), rules.join('\n'))
   const port = await freePort()
+  // A client that leaves its login unfinished must not be rescued by the server.
+  fs.appendFileSync(path.join(dir, 'postgresql.conf'), 'authentication_timeout = 600')
   const args = ['-D', dir, '-h', '127.0.0.1', '-p', String(port), '-k', '', '-F']
   const child = spawn(path.join(bin, 'postgres'), args, options)
   startWatchdog(child, dir)

@@ -3,6 +3,8 @@
 // examples/postgres.js and the transaction in docs/frameworks.md, on a real PostgreSQL. Only `test:servers` runs this.
 
 const assert = require('node:assert/strict')
+const { once } = require('node:events')
+const net = require('node:net')
 const path = require('node:path')
 const { after, before, test } = require('node:test')
 const { installPackages } = require('../../scripts/packages.js')
@@ -89,7 +91,17 @@ test('the example creates its table, also in two processes at once', async (t) =
   assert.deepEqual(rows, [{ balance: 40 }])
 })
 
-test('the example names a missing or unreachable database, without its password', async (t) => {
+test('the example adds to a bigint balance, which pg returns as a string', async (t) => {
+  await createAccount(EXAMPLE)
+  await database.query('ALTER TABLE example_accounts RENAME balance TO unused')
+  await database.query('ALTER TABLE example_accounts ADD balance bigint DEFAULT 9007199254740993')
+
+  const { stdout } = await start(t, EXAMPLE)
+
+  assert.equal(stdout, '20 deposits of 1 confirmed; the balance is 9007199254741013\n')
+})
+
+test('the example names a missing, unreachable or refusing database and exits, without its password', async (t) => {
   const port = await freePort()
   for (const [DATABASE_URL, expected] of [
     ['', /^set DATABASE_URL/],
@@ -98,6 +110,7 @@ test('the example names a missing or unreachable database, without its password'
       RegExp(`DATABASE_URL.*ECONNREFUSED.*${port}`),
     ],
     [postgres.url.replace('test@', 'test:secret@') + '_none', /DATABASE_URL.*"postgres_none"/],
+    [postgres.url.replace('test@', 'other@'), /DATABASE_URL.*password/],
     ['postgres://test:secret@127.0.0.1:port/test', /DATABASE_URL.*Invalid URL/],
   ]) {
     const { code, stderr } = await start(t, EXAMPLE, { DATABASE_URL })
@@ -149,13 +162,31 @@ for (const [title, program] of Object.entries({ 'the example': EXAMPLE, 'the man
     assert.match(stdout, RegExp(`^${writes} deposits`, 'm'))
   })
 
-  test(`${title} survives the end of a paused transaction's session`, async (t) => {
+  test(`${title} sends no timeout when it connects, which PgBouncer would refuse`, async (t) => {
+    const startups = []
+    const server = net.createServer((socket) =>
+      socket.once('data', (message) => (startups.push(String(message)), socket.destroy())),
+    )
+    t.after(() => server.close())
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+
+    await start(t, program, {
+      DATABASE_URL: `postgres://test@127.0.0.1:${server.address().port}/db`,
+    })
+
+    assert.match(startups[0], /database\0db/)
+    assert.doesNotMatch(startups[0], /timeout/)
+  })
+
+  test(`${title} lets PostgreSQL end a paused transaction's session, and survives that`, async (t) => {
     await createAccount(program)
     const { running, resume } = await startPaused(t, program, 'COMMIT')
 
-    // This ends the session as `idle_in_transaction_session_timeout` does, but without the wait.
-    await database.query(
-      `SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE state = 'idle in transaction'`,
+    const paused = `SELECT FROM pg_stat_activity WHERE state = 'idle in transaction'`
+    await eventually(
+      async () => (await database.query(paused)).rowCount === 0,
+      'the timeout',
+      60_000,
     )
     resume()
 

@@ -90,7 +90,7 @@ const CORRECT = {
     }),
   'a stream in Express': async (variables) => streaming(await sendRows(variables)),
   'a stream with gzip': async (variables) => {
-    const code = edited(block('sendRows'), 'source, res', 'source, createGzip(), res')
+    const code = edited(block('sendRows'), '}), res', '}), createGzip(), res')
     return streaming(await sendRows(variables, code))
   },
   'a stream in Koa': async (variables) => {
