@@ -9,6 +9,7 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { test } = require('node:test')
 const { installPackages, isInstalled } = require('../../scripts/packages.js')
+const { withCLocale } = require('../../scripts/programs.js')
 const { filesUnder, namesIn } = require('../support/sources.js')
 const { RELEASES, ROOT } = require('./versions.js')
 
@@ -20,8 +21,8 @@ for (const release of RELEASES.filter(({ name }) => name !== EXEMPT)) {
     const folder = withCurrentCode(release.folder)
     const files = testsOfExamples(folder)
 
-    // With NODE_TEST_CONTEXT, the nested test runner would run nothing.
-    const { NODE_TEST_CONTEXT, ...env } = process.env
+    // With NODE_TEST_CONTEXT, the nested test runner would run nothing. Older releases set no locale for Redis.
+    const { NODE_TEST_CONTEXT, ...env } = withCLocale()
     const args = ['--test', '--test-concurrency=2', '--test-reporter=tap', ...files]
     const options = { cwd: folder, env, encoding: 'utf8' }
     const { status, stdout, stderr } = spawnSync(process.execPath, args, options)

@@ -1,9 +1,9 @@
 'use strict'
 
 // The calls of `calls.js` for the options and methods that came after 8f13efd, under the first release that has them.
-// Each outcome must differ if its option is ignored.
+// An outcome should differ if its option is ignored. Neither file covers the TLS settings, or what `retryDelay` does.
 
-const { once } = require('node:events')
+const { promisify } = require('node:util')
 
 const TRY_ONCE = { timeout: 0 }
 
@@ -23,6 +23,31 @@ async function stallInside(start) {
   return state
 }
 
+/** Returns the state that `stall` saw in one term of `lead`. Only `options` can end its lease. */
+async function stallAsLeader({ distLock, source, name }, options) {
+  const stop = new AbortController()
+  let state
+  await distLock(source, { maxStall: 600_000 }).lead(
+    name,
+    { ...options, signal: stop.signal },
+    (lock) => {
+      state = stall(lock)
+      stop.abort()
+    },
+  )
+  return state
+}
+
+/** Closes a manager inside a callback, and returns whether that keeps its lock. */
+async function closeInside({ locks, name }, drain) {
+  let closing
+  const isHeld = await locks.request(name, (lock) => {
+    closing = locks.close({ drain, release: true })
+    return lock.extend(50_000)
+  })
+  return [isHeld, await closing]
+}
+
 const errorOf = (promise) => promise.catch((error) => error)
 
 const LATER_CALLS = {
@@ -31,6 +56,16 @@ const LATER_CALLS = {
       await distLock.default(source).acquire(name),
       await distLock.distLock(source).acquire(`${name}:2`),
     ],
+    'a manager for the options of a client': ({ distLock, servers, name }) =>
+      distLock({ url: servers[0] }).acquire(name),
+    'close with a callback': async ({ locks, name }) => {
+      const lock = await locks.acquire(name)
+      return [
+        await promisify(locks.close)({ release: true }),
+        lock.state,
+        await promisify(locks.close)(),
+      ]
+    },
     'request with permits': ({ locks, name }) => {
       const options = { permits: 2, ifAvailable: true }
       const nest = (depth) =>
@@ -78,26 +113,26 @@ const LATER_CALLS = {
       ]),
     'request several in turn': ({ locks, name }) =>
       locks.request([name, `${name}:2`], { inTurn: true, mode: 'shared' }, (all) => all),
-    lead: ({ locks, name }) => locks.lead(name, (lock) => [lock, lock.state]),
-    'lead until a signal': async ({ locks, name }) => {
-      const stop = new AbortController()
-      const options = { owner: 'me', ttl: 5000, retryDelay: 10, maxHold: 50_000, maxStall: 50_000 }
-      let owner
-      const result = await locks.lead(name, { ...options, signal: stop.signal }, async (lock) => {
-        ;({ owner } = await locks.getAcquiredLock(name))
-        const stopped = once(lock.signal, 'abort')
-        stop.abort()
-        await stopped
-      })
-      return [owner, result, await locks.getAcquiredLock(name)]
+    lead: ({ locks, name }) =>
+      locks.lead(name, { owner: 'me', retryDelay: 10 }, async (lock) => {
+        const { owner } = await locks.getAcquiredLock(name)
+        return [lock.name, lock.mode, lock.state, lock.signal.aborted, owner]
+      }),
+    'lead with an aborted signal': ({ locks, name }) =>
+      locks.lead(name, { signal: AbortSignal.abort() }, () => 'led'),
+    'lead with maxStall': (context) => stallAsLeader(context, { ttl: 1000, maxStall: 100 }),
+    'lead with maxHold': (context) => stallAsLeader(context, { maxHold: 1000 }),
+    'close with drain': (context) => closeInside(context, true),
+    'close with a limit for the drain': (context) => closeInside(context, 50_000),
+    'a reentrant request that would deadlock': ({ distLock, source, name }) => {
+      const locks = distLock(source, { reentrant: true })
+      return locks.request(name, { mode: 'shared' }, () =>
+        locks.request(name, TRY_ONCE, () => 'held'),
+      )
     },
-    'close with drain': async ({ locks, name }) => {
-      let closing
-      const result = await locks.request(name, (lock) => {
-        closing = locks.close({ drain: true, release: true })
-        return lock.extend(50_000)
-      })
-      return [result, await closing]
+    'the cause of a timeout': async ({ locks, name }) => {
+      await locks.acquire(name)
+      return (await errorOf(locks.request(name, TRY_ONCE, () => 'held'))).cause
     },
   },
 
@@ -116,6 +151,7 @@ const LATER_CALLS = {
       await locks.acquire(name, { permits: 1 })
       return locks.acquire(name, { permits: 2, ...TRY_ONCE })
     },
+    'the lock of a term that has ended': ({ locks, name }) => locks.lead(name, (lock) => lock),
     'request a Set': ({ locks, name }) => locks.request(new Set([name, `${name}:2`]), (all) => all),
     'query one name': async ({ locks, name }) => {
       await locks.acquire([name, `${name}:2`])
