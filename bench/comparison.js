@@ -23,16 +23,23 @@ function compare(values, baseline) {
   return { ratio: median(ratios.flat()), low: Math.min(...medians), high: Math.max(...medians) }
 }
 
+/** A multiple within this band may be noise. */
+const [NOISE_LOW, NOISE_HIGH] = [0.85, 1.15]
+
 /**
- * Judges a rate or a duration by its range as it is shown, so that readers reach the same verdict.
+ * Judges a rate or a duration by its figures as they are shown, so that readers reach the same verdict.
  *
  * @param {Comparison} comparison
  * @param {string} better   `more` or `less`
  */
 function verdictOf(comparison, better) {
-  const [low, high] = [comparison.low, comparison.high].map(formatRatio).map(Number)
-  if (low <= 1 && high >= 1) return low >= 0.9 && high <= 1.1 ? 'about equal' : 'varies'
-  return low > 1 === (better === 'more') ? 'faster' : 'slower'
+  const [ratio, low, high] = [comparison.ratio, comparison.low, comparison.high]
+    .map(formatRatio)
+    .map(Number)
+  if (low >= NOISE_LOW && high <= NOISE_HIGH) return 'about equal'
+  if (ratio > NOISE_HIGH && low > 1) return better === 'more' ? 'faster' : 'slower'
+  if (ratio < NOISE_LOW && high < 1) return better === 'more' ? 'slower' : 'faster'
+  return 'varies'
 }
 
 /** @param {Comparison} comparison */

@@ -9,6 +9,7 @@ const path = require('node:path')
  * @typedef {object} Contender
  * @property {string} [label] in the published tables, if that is not its id
  * @property {string} [library] its npm package
+ * @property {boolean} [usesIoredis] with auto-pipelining if the workload has it
  * @property {(source: any, options: { checkout?: string } & import('./worker.js').Usage) => Client | Promise<Client>} connect
  *   `source` is a URL, or for some contenders a list of URLs or the settings of a Cluster
  *
@@ -70,8 +71,9 @@ const CONTENDERS = {
 
   'drop-in': {
     label: 'dist-lock `acquire`',
-    connect: (source, { checkout = ROOT }) =>
-      withCallbacks(require(checkout), connectIoredis(source)),
+    usesIoredis: true,
+    connect: (source, { checkout = ROOT, ...usage }) =>
+      withCallbacks(require(checkout), connectIoredis(source, usage)),
   },
 
   'version-2': {
@@ -86,14 +88,17 @@ const CONTENDERS = {
   'version-2-ioredis': {
     label: 'version 2',
     library: 'dist-lock-2',
-    connect: (source) => withCallbacks(require('dist-lock-2'), connectIoredis(source)),
+    usesIoredis: true,
+    connect: (source, usage) =>
+      withCallbacks(require('dist-lock-2'), connectIoredis(source, usage)),
   },
 
   redlock: {
     label: 'redlock',
     library: 'redlock',
-    connect(url) {
-      const redlock = connectRedlock(url)
+    usesIoredis: true,
+    connect(url, usage) {
+      const redlock = connectRedlock(url, usage)
       return {
         acquire: (name) => redlock.acquire([name], TTL, { retryCount: -1 }),
         release: (lock) => lock.release(),
@@ -104,8 +109,9 @@ const CONTENDERS = {
   'redlock-using': {
     label: 'redlock',
     library: 'redlock',
-    connect(url, { timeout }) {
-      const redlock = connectRedlock(url)
+    usesIoredis: true,
+    connect(source, { timeout, ...usage }) {
+      const redlock = connectRedlock(source, usage)
       const retryCount = timeout ? timeout / REDLOCK_RETRY_DELAY : -1
       return {
         isBusy: (error) => error.name === 'ExecutionError',
@@ -119,9 +125,10 @@ const CONTENDERS = {
   'redis-semaphore': {
     label: 'redis-semaphore',
     library: 'redis-semaphore',
-    connect(url) {
+    usesIoredis: true,
+    connect(url, usage) {
       const { Mutex } = require('redis-semaphore')
-      const client = connectIoredis(url)
+      const client = connectIoredis(url, usage)
       // Renewal is off, as it is in the other libraries' acquire.
       const options = { lockTimeout: TTL, acquireTimeout: Infinity, refreshInterval: 0 }
       return {
@@ -138,34 +145,23 @@ const CONTENDERS = {
   'redis-semaphore-refresh': {
     label: 'redis-semaphore',
     library: 'redis-semaphore',
-    connect(url, { permits, timeout = Infinity }) {
-      const { Mutex, Semaphore, TimeoutError } = require('redis-semaphore')
-      const client = connectIoredis(url)
-      const onLockLost = () => {} // The default ends the process.
-      return {
-        isBusy: (error) => error instanceof TimeoutError,
-        async using(name, work, lockTimeout = TTL) {
-          const options = { lockTimeout, acquireTimeout: timeout, onLockLost }
-          const mutex = permits
-            ? new Semaphore(client, name, permits, options)
-            : new Mutex(client, name, options)
-          await mutex.acquire()
-          try {
-            return await work(mutex)
-          } finally {
-            await mutex.release()
-          }
-        },
-        isHeld: (mutex) => mutex.isAcquired,
-      }
-    },
+    usesIoredis: true,
+    connect: withRefresh,
+  },
+
+  // Shows what auto-pipelining does.
+  'redis-semaphore-unpipelined': {
+    label: 'redis-semaphore, no pipelining',
+    library: 'redis-semaphore',
+    connect: (source, usage) => withRefresh(source, { ...usage, isAutoPipelined: false }),
   },
 
   'ioredis-lock': {
     library: '@microfleet/ioredis-lock',
-    async connect(url) {
+    usesIoredis: true,
+    async connect(url, usage) {
       const { createLock } = await import('@microfleet/ioredis-lock')
-      const client = connectIoredis(url)
+      const client = connectIoredis(url, usage)
       const options = { timeout: TTL, retries: Infinity, delay: 50, jitter: 1.2 }
       return {
         acquire: (name) => createLock(client, options).acquire(name),
@@ -226,19 +222,46 @@ function withCallbacks(distLock, redis, options) {
   }
 }
 
-function connectIoredis(source) {
+/** Uses redis-semaphore with renewal: its `Semaphore` for permits, its `RedlockMutex` for several servers, or its `Mutex`. */
+function withRefresh(source, { permits, timeout = Infinity, ...usage }) {
+  const { Mutex, RedlockMutex, Semaphore, TimeoutError } = require('redis-semaphore')
+  const clients = [source].flat().map((url) => connectIoredis(url, usage))
+  const onLockLost = () => {} // The default ends the process.
+  const create = (name, options) => {
+    if (permits) return new Semaphore(clients[0], name, permits, options)
+    if (clients.length > 1) return new RedlockMutex(clients, name, options)
+    return new Mutex(clients[0], name, options)
+  }
+  return {
+    isBusy: (error) => error instanceof TimeoutError,
+    async using(name, work, lockTimeout = TTL) {
+      const mutex = create(name, { lockTimeout, acquireTimeout: timeout, onLockLost })
+      await mutex.acquire()
+      try {
+        return await work(mutex)
+      } finally {
+        await mutex.release()
+      }
+    },
+    isHeld: (mutex) => mutex.isAcquired,
+  }
+}
+
+function connectIoredis(source, { isAutoPipelined = false }) {
   const Redis = require('ioredis')
-  return source.cluster ? new Redis.Cluster(source.cluster) : new Redis(source)
+  const options = { enableAutoPipelining: isAutoPipelined }
+  return source.cluster ? new Redis.Cluster(source.cluster, options) : new Redis(source, options)
 }
 
 function connectNodeRedis(url) {
   return require('redis').createClient({ url }).connect()
 }
 
-function connectRedlock(urls) {
+function connectRedlock(urls, usage) {
   const { default: Redlock } = require('redlock')
+  const clients = [urls].flat().map((url) => connectIoredis(url, usage))
   // The settings from its README.
-  return new Redlock([urls].flat().map(connectIoredis), {
+  return new Redlock(clients, {
     retryDelay: REDLOCK_RETRY_DELAY,
     retryJitter: 200,
   })

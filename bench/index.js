@@ -2,6 +2,7 @@
 
 // Compares dist-lock with other libraries. docs/benchmarks.md has the results and the method.
 
+const { randomInt } = require('node:crypto')
 const fs = require('node:fs')
 const path = require('node:path')
 const { parseArgs } = require('node:util')
@@ -23,6 +24,7 @@ const USAGE = `Usage: npm run bench -- [options]   builds an optimized addon fir
   --workload A,B     run only these workloads
   --contenders A,B   run only these contenders
   --rounds N         run N rounds of each workload
+  --seed N           repeat the random arrivals of an earlier run
   --checkout DIR     also run our contenders from another checkout, which has its own addon
   --save FILE        save a full run; "npm run bench:publish FILE FILE FILE" publishes three
 
@@ -46,13 +48,15 @@ async function main() {
   if (plans.some(({ name }) => name.startsWith('http'))) installProgram(WRK)
   if (plans.some(({ contenders }) => contenders.some(({ id }) => id === 'bare'))) bare.build()
 
+  const { seed } = options
+  console.log(`Seed: ${seed}`)
   const samples = {}
   for (const { name, contenders } of plans) {
     const workload = WORKLOADS[name]
     const rounds = options.rounds ?? workload.rounds
     const start = Date.now()
     console.log(`\n${workload.title} (${name})`)
-    const result = { workload, samples: await measure(workload, contenders, rounds) }
+    const result = { workload, samples: await measure(workload, contenders, rounds, seed) }
     print(result)
     console.log(`  rounds: ${rounds}, in ${Math.round((Date.now() - start) / 1000)} s`)
     samples[name] = Object.fromEntries(result.samples)
@@ -61,7 +65,7 @@ async function main() {
   console.log(`\n${describeSteal([steal])}`)
   if (!options.save) return
   const setup = describeSetup(await serverVersion())
-  fs.writeFileSync(options.save, JSON.stringify({ setup, steal, samples }))
+  fs.writeFileSync(options.save, JSON.stringify({ setup, seed, steal, samples }))
 }
 
 function contendersOf(workload, { contenders, checkout }) {
@@ -79,13 +83,17 @@ function readOptions() {
   const options = { workload: string, contenders: string, rounds: string, checkout: string }
   let values
   try {
-    values = parseArgs({ options: { ...options, save: string, help: boolean } }).values
+    values = parseArgs({
+      options: { ...options, seed: string, save: string, help: boolean },
+    }).values
   } catch (error) {
     fail(`${error.message}; see --help`)
   }
 
-  const { workload, contenders, rounds, checkout } = values
+  const { workload, contenders, rounds, seed, checkout } = values
   if (rounds !== undefined && !/^[1-9]\d*$/.test(rounds)) fail('--rounds must be 1 or more')
+  if (seed !== undefined && !/^\d{1,9}$/.test(seed))
+    fail(`--seed must have 1 to 9 digits; got '${seed}'`)
   if (values.save && (workload || contenders || checkout)) {
     fail('--save needs a full run, without --workload, --contenders or --checkout')
   }
@@ -94,6 +102,7 @@ function readOptions() {
     workloads: select('workload', workload, WORKLOADS),
     contenders: select('contender', contenders, CONTENDERS),
     rounds: rounds && Number(rounds),
+    seed: seed === undefined ? randomInt(1e9) : Number(seed),
     checkout: checkout && path.resolve(checkout),
   }
 }

@@ -11,9 +11,10 @@ const { startSession } = require('./session.js')
  * @param {import('./workloads.js').Workload} workload
  * @param {Participant[]} contenders
  * @param {number} rounds
+ * @param {number} seed   of the first round; each further round has the next integer
  * @returns {Promise<Map<string, Record<string, number>[]>>} by contender, one sample for each round
  */
-async function measure(workload, contenders, rounds) {
+async function measure(workload, contenders, rounds, seed) {
   /** @type {Map<string, Record<string, number>[]>} */
   const samples = new Map(contenders.map(({ id }) => [id, []]))
   const kept = new Map()
@@ -23,7 +24,7 @@ async function measure(workload, contenders, rounds) {
     for (const contender of [...contenders.slice(first), ...contenders.slice(0, first)]) {
       try {
         const session = kept.get(contender) ?? (await startWarmSession(workload, contender))
-        const sample = await workload.measure(session, round)
+        const sample = await workload.measure(session, seed + round)
         samples.get(contender.id)?.push(sample)
         if (workload.reusesProcesses) kept.set(contender, session)
         else await session.close()

@@ -7,7 +7,7 @@
  * @typedef {object} Situation
  * @property {string} title   in a user's words
  * @property {string} workload
- * @property {string} key   of one of its figures, whose peer is the alternative
+ * @property {string} key   of one of its figures
  * @property {string} [ours]   the contender; by default the workload's first
  * @property {string} unit   follows the alternative's value
  */
@@ -41,6 +41,12 @@ const SITUATIONS = [
   },
   {
     title: 'A process takes 1,000 free locks at a time',
+    workload: 'request-1000',
+    key: 'rate',
+    unit: 'locks/s',
+  },
+  {
+    title: 'It takes them with `acquire`, without renewal',
     workload: 'acquire-1000',
     key: 'rate',
     unit: 'locks/s',
@@ -58,7 +64,7 @@ const SITUATIONS = [
     unit: 'ms',
   },
   {
-    title: 'Processes take the same lock nonstop',
+    title: 'Processes take the same lock nonstop, with `acquire`',
     workload: 'processes-8',
     key: 'rate',
     unit: 'grants/s',
@@ -67,6 +73,7 @@ const SITUATIONS = [
     title: 'A process takes and releases one free lock over a network',
     workload: 'latency-delayed',
     key: 'latency',
+    ours: 'request',
     unit: 'ms',
   },
   {

@@ -15,9 +15,9 @@ const { WORKLOADS } = require('./workloads.js')
 
 /** The contenders of each workload. Together, they are all but the bare client, which needs a release build. */
 const PLAN = {
-  http: ['redis-semaphore-refresh'],
+  http: ['redis-semaphore-unpipelined'],
   'http-drop-in': ['drop-in', 'version-2-ioredis'],
-  'http-redlock': ['redlock-using'],
+  'http-redlock': ['redlock-using', 'redis-semaphore-refresh'],
   'http-cluster': ['request-signal'],
   service: ['acquire'],
   'fleet-skewed': ['request-signal'],
@@ -40,7 +40,7 @@ async function main() {
   for (const [title, names] of Object.entries(PLAN)) {
     const workload = WORKLOADS[title]
     const contenders = names.map((name) => ({ id: name, name }))
-    for (const [id, [sample]] of await measure(workload, contenders, 1)) {
+    for (const [id, [sample]] of await measure(workload, contenders, 1, 1)) {
       for (const { key } of workload.figures) {
         assert.ok(Number.isFinite(sample[key]), `${title}, ${id}: ${key} is ${sample[key]}`)
       }

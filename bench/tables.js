@@ -37,15 +37,30 @@ function resultsOf(runs, name) {
 function summaryTable(runs) {
   const rows = SITUATIONS.map(({ title, workload: name, key, ours, unit }) => {
     const result = resultsOf(runs, name).find(({ figure }) => figure.key === key)
-    if (!result?.figure.peer) throw new Error(`${name} has no figure ${key} with a peer`)
-    const { peer, better } = result.figure
-    const own = result.valuesOf(ours ?? result.workload.contenders[0])
-    const comparison = compare(own, result.valuesOf(peer))
-    const alternative = `${labelOf(peer)}: ${cellOf(result, peer)} ${unit}`
-    const multiple = `${better === 'more' ? 'rate' : 'time'} ${formatComparison(comparison)}`
-    return [title, verdictOf(comparison, better), multiple, alternative]
+    if (!result) throw new Error(`${name} has no figure ${key}`)
+    const { workload, figure, valuesOf } = result
+    const { peer, comparison } = bestPeer(result, ours ?? workload.contenders[0])
+    const setting =
+      workload.usage?.isAutoPipelined && CONTENDERS[peer].usesIoredis ? ', auto-pipelining' : ''
+    const alternative = `${labelOf(peer)}${setting}: ${formatValue(valuesOf(peer).flat(), figure)} ${unit}`
+    const multiple = `${figure.better === 'more' ? 'rate' : 'time'} ${formatComparison(comparison)}`
+    return [title, verdictOf(comparison, figure.better), multiple, alternative]
   })
   return markdownTable(['Situation', 'dist-lock is', 'Multiple (range)', 'Compared with'], rows, 4)
+}
+
+/**
+ * The library against which our contender has its least favourable multiple.
+ *
+ * @param {Result} result
+ * @param {string} ours
+ */
+function bestPeer({ workload, figure, valuesOf }, ours) {
+  const peers = workload.contenders
+    .filter((id) => CONTENDERS[id].library)
+    .map((peer) => ({ peer, comparison: compare(valuesOf(ours), valuesOf(peer)) }))
+    .sort((one, other) => one.comparison.ratio - other.comparison.ratio)
+  return peers[figure.better === 'more' ? 0 : peers.length - 1]
 }
 
 /**
@@ -97,22 +112,31 @@ function cellOf({ figure, valuesOf }, id) {
 }
 
 /**
- * Each bar is the baseline's value times the published multiple, so that the chart agrees with the tables.
+ * Each bar and its range are the baseline's value times the published multiples, so that the chart agrees with the tables.
  *
  * @param {Run[]} runs
  * @returns {import('./chart.js').Panel[]}
  */
 function chartPanels(runs) {
-  const results = Object.keys(WORKLOADS).flatMap((name) => resultsOf(runs, name))
-  return results.flatMap(({ workload, figure: { chartTitle, peer, unit, better }, valuesOf }) => {
-    if (!chartTitle || !peer) return []
-    const bars = workload.contenders.map((id) => ({
-      label: labelOf(id).replaceAll('`', ''),
-      value: median(valuesOf(peer).flat()) * compare(valuesOf(id), valuesOf(peer)).ratio,
-      isOurs: OURS.includes(id),
-    }))
-    return { title: chartTitle, unit: `${unit}; ${better} is better`, bars }
-  })
+  const panelsOf = (/** @type {string} */ name) =>
+    resultsOf(runs, name).flatMap(({ workload, figure, valuesOf }) => {
+      const { chartTitle, peer, unit, better, cutOffAt = Infinity } = figure
+      if (!chartTitle || !peer) return []
+      const baseline = median(valuesOf(peer).flat())
+      const bars = workload.contenders.map((id) => {
+        const { ratio, low, high } = compare(valuesOf(id), valuesOf(peer))
+        return {
+          label: labelOf(id).replaceAll('`', ''),
+          value: baseline * ratio,
+          range: id === peer ? undefined : [baseline * low, baseline * high],
+          isCutOff: runs.some((run) => run[name][id].some(({ gaveUp }) => gaveUp >= cutOffAt)),
+          isOurs: OURS.includes(id),
+        }
+      })
+      const setting = workload.usage?.isAutoPipelined ? '; ioredis with auto-pipelining' : ''
+      return { title: chartTitle, unit: `${unit}; ${better} is better${setting}`, bars }
+    })
+  return Object.keys(WORKLOADS).flatMap(panelsOf)
 }
 
 /** @param {string} id */

@@ -17,6 +17,7 @@ const { jainIndex, median, sum } = require('./statistics.js')
  * @property {number} [permits]
  * @property {boolean} [inTurn]
  * @property {number} [timeout] calls give up after about this long
+ * @property {boolean} [isAutoPipelined] ioredis has `enableAutoPipelining`
  * @property {boolean} [writes] the work is a GET and a SET through the lock's client, instead of a timer
  */
 

@@ -15,7 +15,7 @@ const { jainIndex } = require('./statistics.js')
  * @property {string[]} contenders
  * @property {number} rounds
  * @property {Figure[]} figures
- * @property {(session: object, round: number) => Promise<Record<string, number>>} measure one contender, once
+ * @property {(session: object, seed: number) => Promise<Record<string, number>>} measure one contender, once
  * @property {(session: object) => Promise<unknown>} [warmUp] runs once in new processes
  * @property {boolean} [reusesProcesses] a contender's processes serve all rounds, instead of one
  * @property {number} [processes] per contender
@@ -28,8 +28,9 @@ const { jainIndex } = require('./statistics.js')
  * @property {string} key in the result of `measure`
  * @property {string} unit
  * @property {'more' | 'less' | 'yes'} better
- * @property {string} [peer] the baseline: the results are multiples of this contender's
+ * @property {string} [peer] the baseline in its table: the results are multiples of this contender's
  * @property {boolean} [isMean] shown as the mean of the rounds, because a median would hide rare events
+ * @property {number} [cutOffAt] the timeout cuts it off if this percentage of the calls gives up
  * @property {string} [chartTitle] the README's chart shows it under this title
  */
 
@@ -50,18 +51,20 @@ const REDIS_CPU = { ...COST, key: 'redisCpu', unit: 'µs of Redis CPU per reques
 const SEMAPHORE = { peer: 'redis-semaphore-refresh' }
 const FAIRNESS = { key: 'jain', unit: 'Jain index', better: 'more' }
 
-/** A server's rate depends on its process, so each round starts a new one. */
-const HTTP = {
-  rounds: 5,
-  warmUp: (session) => measureHttp(session, 2),
-  measure: (session) => measureHttp(session, 1),
-}
+/** For many concurrent calls, whose commands dist-lock batches too. */
+const PIPELINED = { isAutoPipelined: true }
 
 /** @type {Record<string, Workload>} */
 const WORKLOADS = {
   http: {
     title: 'Web server',
-    contenders: ['acquire', 'request-signal', 'version-2', ...RENEWING],
+    contenders: [
+      'acquire',
+      'request-signal',
+      'version-2',
+      ...RENEWING,
+      'redis-semaphore-unpipelined',
+    ],
     figures: [
       { ...REQUESTS, ...SEMAPHORE, chartTitle: 'A web server takes a lock per request' },
       { ...COST, ...SEMAPHORE, key: 'loopCpu', unit: 'µs of event loop CPU per request' },
@@ -69,36 +72,32 @@ const WORKLOADS = {
       { ...REDIS_CPU, ...SEMAPHORE },
       { key: 'scripts', unit: 'scripts per lock', better: 'less' },
     ],
-    ...HTTP,
+    ...webServer(),
   },
   'http-drop-in': {
     title: 'Version 2 program',
-    ...versus('drop-in', 'version-2-ioredis'),
-    usage: { writes: true },
+    ...versus('drop-in', 'version-2-ioredis', { writes: true }),
   },
   'http-list': {
     title: 'Web server, two names',
-    ...versus('request-signal', 'redlock-using'),
-    usage: { isList: true },
+    ...versus('request-signal', 'redlock-using', { isList: true }),
   },
   'http-permits-5': {
     title: 'Web server, 5 permits of a new name',
-    ...versus('request-signal', 'redis-semaphore-refresh'),
-    usage: { permits: 5 },
+    ...versus('request-signal', 'redis-semaphore-refresh', { permits: 5 }),
   },
   'http-permits-1000': {
     title: 'Web server, 1,000 permits of one name',
-    ...versus('request-signal', 'redis-semaphore-refresh'),
-    usage: { permits: 1000, isOneName: true },
+    ...versus('request-signal', 'redis-semaphore-refresh', { permits: 1000, isOneName: true }),
   },
   'http-permits-20': {
     title: 'Web server, 20 permits of one name, always full',
-    ...versus('request-signal', 'redis-semaphore-refresh'),
-    usage: { permits: 20, isOneName: true },
+    ...versus('request-signal', 'redis-semaphore-refresh', { permits: 20, isOneName: true }),
   },
   'http-redlock': {
     title: 'Web server, Redlock on three servers',
-    ...versus('request-signal', 'redlock-using'),
+    ...versus('request-signal', 'redis-semaphore-refresh'),
+    contenders: ['request-signal', ...RENEWING],
     topology: 'redlock',
   },
   'http-cluster': {
@@ -158,12 +157,14 @@ const WORKLOADS = {
     contenders: ['request-signal', 'version-2', ...RENEWING, 'bare'],
     figures: [THROUGHPUT],
     ...uncontended(1000),
+    usage: PIPELINED,
   },
   'acquire-1000': {
     title: 'Without renewal',
-    contenders: ['acquire', ...OTHERS, 'ioredis-lock', 'bare'],
+    contenders: ['acquire', ...OTHERS, 'ioredis-lock', 'redlock-universal', 'bare'],
     figures: [THROUGHPUT],
     ...uncontended(1000),
+    usage: PIPELINED,
   },
   latency: {
     title: 'On loopback',
@@ -237,13 +238,27 @@ const WORKLOADS = {
   },
 }
 
+/**
+ * A server's rate depends on its process, so each round starts a new one.
+ *
+ * @param {import('./worker.js').Usage} [usage]
+ */
+function webServer(usage) {
+  return {
+    rounds: 5,
+    usage: { ...PIPELINED, ...usage },
+    warmUp: (session) => measureHttp(session, 2),
+    measure: (session) => measureHttp(session, 1),
+  }
+}
+
 /** The HTTP server with one of our contenders and with its peer. */
-function versus(ours, peer) {
+function versus(ours, peer, usage) {
   const figures = [
     { ...REQUESTS, peer },
     { ...REDIS_CPU, peer },
   ]
-  return { contenders: [ours, peer], figures, ...HTTP }
+  return { contenders: [ours, peer], figures, ...webServer(usage) }
 }
 
 /**
@@ -257,7 +272,13 @@ function fleet(load, waits, usage) {
   return {
     figures: [
       { key: 'medianWait', unit: 'median wait in ms', better: 'less', ...waits },
-      { key: 'tailWait', unit: '99th percentile wait in ms', better: 'less', ...waits },
+      {
+        key: 'tailWait',
+        unit: '99th percentile wait in ms',
+        better: 'less',
+        cutOffAt: 1,
+        ...waits,
+      },
       { key: 'gaveUp', unit: '% of calls that give up', better: 'less', isMean: true },
     ],
     rounds: 3,
@@ -266,7 +287,7 @@ function fleet(load, waits, usage) {
     delay: 1.1,
     usage: { ...usage, timeout: 2000 },
     warmUp: (session) => measureFleet(session, load, { seed: 0, duration: 2 * WARM_UP }),
-    measure: (session, round) => measureFleet(session, load, { seed: round + 1, duration: 8000 }),
+    measure: (session, seed) => measureFleet(session, load, { seed, duration: 8000 }),
   }
 }
 

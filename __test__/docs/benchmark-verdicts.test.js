@@ -17,17 +17,19 @@ test("a comparison has the median ratio of all rounds, and the range of the runs
   assert.deepEqual(compare(values, baseline), { ratio: 5, low: 2, high: 7 })
 })
 
-for (const [low, high, better, expected] of [
-  [0.9, 1.1, 'more', 'about equal'],
-  [1.004, 1.05, 'more', 'about equal'],
-  [0.89, 1.02, 'more', 'varies'],
-  [0.95, 1.44, 'less', 'varies'],
-  [1.01, 1.05, 'more', 'faster'],
-  [1.01, 1.05, 'less', 'slower'],
-  [0.5, 0.99, 'more', 'slower'],
-  [0.5, 0.99, 'less', 'faster'],
+for (const [ratio, low, high, better, expected] of [
+  [1, 0.85, 1.154, 'more', 'about equal'],
+  [1.1, 1.07, 1.12, 'more', 'about equal'],
+  [0.9, 0.84, 0.95, 'more', 'varies'],
+  [1.15, 1.1, 1.2, 'more', 'varies'],
+  [1.3, 1.004, 1.44, 'less', 'varies'],
+  [0.7, 0.6, 1, 'less', 'varies'],
+  [1.16, 1.01, 1.2, 'more', 'faster'],
+  [1.16, 1.01, 1.2, 'less', 'slower'],
+  [0.84, 0.5, 0.99, 'more', 'slower'],
+  [0.84, 0.5, 0.99, 'less', 'faster'],
 ]) {
-  test(`${low} to ${high} is '${expected}' if ${better} is better`, () => {
-    assert.equal(verdictOf({ low, high }, better), expected)
+  test(`${ratio} with the range ${low} to ${high} is '${expected}' if ${better} is better`, () => {
+    assert.equal(verdictOf({ ratio, low, high }, better), expected)
   })
 }
