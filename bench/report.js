@@ -59,7 +59,7 @@ function referenceOf(values, { peer }) {
   return values.has(peer) ? peer : undefined
 }
 
-function formatValue(values, { better, isMean }) {
+function formatValue(values, { better, isMean = false }) {
   const value = isMean ? sum(values) / values.length : median(values)
   if (better !== 'yes') return value.toLocaleString('en', { maximumSignificantDigits: 3 })
   if (values.every(Boolean)) return 'yes'
