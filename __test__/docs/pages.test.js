@@ -77,15 +77,6 @@ test('docs/errors.md lists every error code and every warning code', () => {
   )
 })
 
-test("the README's benchmark figures are those of docs/benchmarks.md", () => {
-  const [headline, page] = ['README.md', 'docs/benchmarks.md'].map(
-    (name) => read(name).match(/<!-- generated: summary -->(.*?)<!--/s)[1],
-  )
-
-  assert.match(headline, /\d×/)
-  assert.equal(headline, page)
-})
-
 /** The targets of a page's links within the repository. */
 function links(page) {
   const text = read(page).replaceAll(/```.*?```|`[^`\n]*`/gs, '``')

@@ -23,6 +23,7 @@ const QUICK = [
   'clients/release-order-reconnect',
   'compat/clients',
   'compat/validation',
+  'docs/benchmarks',
   'docs/declarations',
   'docs/layers',
   'docs/stream-recipe',

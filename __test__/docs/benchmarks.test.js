@@ -1,10 +1,21 @@
 'use strict'
 
-// The statistics behind docs/benchmarks.md.
+// The figures in docs/benchmarks.md and README.md, and the statistics behind them.
 
 const assert = require('node:assert/strict')
+const fs = require('node:fs')
 const { test } = require('node:test')
 const { compare, verdictOf } = require('../../bench/comparison.js')
+const { PUBLISHED_RUNS, generatePages } = require('../../bench/pages.js')
+
+test('the tables and the chart show the saved runs', async () => {
+  const pages = await generatePages(PUBLISHED_RUNS.map((file) => require(file)))
+
+  assert.equal(pages.size, 3)
+  for (const [file, text] of pages) {
+    assert.deepEqual(fs.readFileSync(file, 'utf8').split('\n'), text.split('\n'))
+  }
+})
 
 test("a comparison has the median ratio of all rounds, and the range of the runs' medians", () => {
   const baseline = Array(3).fill([1, 10, 100])
