@@ -63,6 +63,8 @@ const EVENTS = [
       const replica = cluster.standby[cluster.primaries.indexOf(primary)]
       await replica.command('CLUSTER', 'FAILOVER')
       await eventually(() => isPrimary(replica), 'the promotion')
+      // The old primary holds back replies until it has saved its new role, which a busy disk delays by seconds.
+      await eventually(async () => !(await isPrimary(primary)), 'the demotion')
     },
   },
   {
