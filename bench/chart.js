@@ -14,7 +14,7 @@
  * @typedef {{ title: string, unit: string, bars: Bar[] }} Panel
  */
 
-const [MARGIN, CHARACTER_WIDTH, MAX_BAR_WIDTH, NUMBER_WIDTH] = [14, 6.6, 130, 62]
+const [MARGIN, CHARACTER_WIDTH, MAX_BAR_WIDTH, NUMBER_WIDTH] = [14, 7.2, 130, 62]
 const [TOP, ROW_HEIGHT, BAR_HEIGHT, LEGEND_HEIGHT] = [58, 26, 18, 28]
 const LEGEND =
   'Lines show the range of three runs, relative to the bar without one. ≥ marks waits that the timeout cut off.'
