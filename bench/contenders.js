@@ -151,7 +151,7 @@ const CONTENDERS = {
 
   // Shows what auto-pipelining does.
   'redis-semaphore-unpipelined': {
-    label: 'redis-semaphore, no pipelining',
+    label: 'redis-semaphore, default ioredis',
     library: 'redis-semaphore',
     connect: (source, usage) => withRefresh(source, { ...usage, isAutoPipelined: false }),
   },

@@ -22,7 +22,7 @@ const SITUATIONS = [
     unit: 'requests/s',
   },
   {
-    title: 'Such a server upgrades from version 2, unchanged',
+    title: 'Such a server upgrades from version 2, keeping `acquire`',
     workload: 'http-drop-in',
     key: 'rate',
     unit: 'requests/s',
@@ -40,13 +40,13 @@ const SITUATIONS = [
     unit: 'requests/s',
   },
   {
-    title: 'A process takes 1,000 free locks at a time',
+    title: '1,000 callers in a process each take a free lock',
     workload: 'request-1000',
     key: 'rate',
     unit: 'locks/s',
   },
   {
-    title: 'It takes them with `acquire`, without renewal',
+    title: 'They use `acquire`, without renewal',
     workload: 'acquire-1000',
     key: 'rate',
     unit: 'locks/s',

@@ -113,6 +113,7 @@ function cellOf({ figure, valuesOf }, id) {
 
 /**
  * Each bar and its range are the baseline's value times the published multiples, so that the chart agrees with the tables.
+ * A wait that the timeout has cut off does not scale with the baseline, so its bar is the measured median.
  *
  * @param {Run[]} runs
  * @returns {import('./chart.js').Panel[]}
@@ -125,11 +126,12 @@ function chartPanels(runs) {
       const baseline = median(valuesOf(peer).flat())
       const bars = workload.contenders.map((id) => {
         const { ratio, low, high } = compare(valuesOf(id), valuesOf(peer))
+        const isCutOff = runs.some((run) => run[name][id].some(({ gaveUp }) => gaveUp >= cutOffAt))
         return {
           label: labelOf(id).replaceAll('`', ''),
-          value: baseline * ratio,
-          range: id === peer ? undefined : [baseline * low, baseline * high],
-          isCutOff: runs.some((run) => run[name][id].some(({ gaveUp }) => gaveUp >= cutOffAt)),
+          value: isCutOff ? median(valuesOf(id).flat()) : baseline * ratio,
+          range: id === peer || isCutOff ? undefined : [baseline * low, baseline * high],
+          isCutOff,
           isOurs: OURS.includes(id),
         }
       })
