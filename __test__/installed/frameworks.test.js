@@ -10,6 +10,8 @@ const { startRedis } = require('../support/redis.js')
 const { CORRECT, MISTAKES } = require('./frameworks/stacks.js')
 const { SUCCESSFUL, runWorkload } = require('./frameworks/workload.js')
 
+const UNLOCKED_WORK = /^DIST_LOCK_(LAZY_RESULT|USED_AFTER_RELEASE)$/
+
 const skip = Number.parseInt(process.versions.node) < 20 && 'needs Node 20'
 
 describe('requests of which some disconnect, throw, time out or lose the lock', { skip }, () => {
@@ -21,23 +23,25 @@ describe('requests of which some disconnect, throw, time out or lose the lock', 
   async function run(t, createHandler) {
     warnings.length = 0
     const result = await runWorkload(t, (await startRedis(t)).url, createHandler)
-    return { ...result, hasWarned: warnings.includes('DIST_LOCK_LAZY_RESULT') }
+    return { ...result, warnings: warnings.filter((code) => UNLOCKED_WORK.test(code)) }
   }
 
   for (const [stack, createHandler] of Object.entries(CORRECT)) {
     test(`the form for ${stack} loses no update, and leaves the lock free`, async (t) => {
-      const expected = { lostUpdates: 0, succeeded: SUCCESSFUL, isFree: true, hasWarned: false }
+      const expected = { lostUpdates: 0, succeeded: SUCCESSFUL, isFree: true, warnings: [] }
 
       assert.deepEqual(await run(t, createHandler), expected)
     })
   }
 
-  for (const [mistake, createHandler] of Object.entries(MISTAKES)) {
+  for (const [at, [mistake, createHandler]] of Object.entries(MISTAKES).entries()) {
     test(`${mistake} loses updates`, async (t) => {
-      const { lostUpdates, hasWarned } = await run(t, createHandler)
+      const result = await run(t, createHandler)
 
-      assert.ok(lostUpdates > 0)
-      assert.equal(hasWarned, mistake.includes('NestJS'))
+      assert.ok(result.lostUpdates > 0)
+      assert.equal(result.warnings.includes('DIST_LOCK_LAZY_RESULT'), mistake.includes('NestJS'))
+      // It is emitted once per thread, so only the first mistake shows it.
+      assert.equal(result.warnings.includes('DIST_LOCK_USED_AFTER_RELEASE'), at === 0)
     })
   }
 })

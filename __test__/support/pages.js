@@ -59,6 +59,7 @@ function testExamples(page) {
         const { code: exitCode, stdout, stderr } = await run(code, index)
 
         assert.equal(exitCode, 0, stderr)
+        assert.doesNotMatch(stderr, /DIST_LOCK_USED_AFTER_RELEASE/)
         for (const text of expectedOutput(code)) {
           assert.ok(stdout.split('\n').includes(text), `${text}\nis not among\n${stdout}${stderr}`)
         }

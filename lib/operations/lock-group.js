@@ -14,6 +14,7 @@ const MAX_UNRANKED = 4
  * @typedef {object} LossSource   how a group learns that one of its locks is lost
  * @property {(controller: AbortController) => void} abortOnLoss
  * @property {() => void} refresh   detects a loss that a blocked event loop has not reported yet
+ * @property {() => void} [warnIfReleased]   called for a read of the group's signal, unless it has aborted
  */
 
 /**
@@ -67,8 +68,11 @@ class LockGroup {
       this.#controller = contextBoundController()
       for (const source of sources) source.abortOnLoss(this.#controller)
     }
-    for (const source of this.#weakest(sources)) source.refresh()
-    return this.#controller.signal
+    const weakest = this.#weakest(sources)
+    for (const source of weakest) source.refresh()
+    const { signal } = this.#controller
+    if (!signal.aborted) for (const source of weakest) source.warnIfReleased?.()
+    return signal
   }
 
   /**

@@ -59,8 +59,10 @@ class WebLock {
 
   get signal() {
     // Reading it checks for a loss, which also aborts the term.
-    const { signal } = this.#monitor
-    return this.#term?.signal?.() ?? signal
+    const lossSignal = this.#monitor.signal
+    const signal = this.#term?.signal?.() ?? lossSignal
+    if (!signal.aborted) this.#monitor.warnIfReleased()
+    return signal
   }
 
   /** @param {number} milliseconds */

@@ -2,11 +2,14 @@
 'use strict'
 
 const engine = require('../binding/engine.js')
-const { LockLostError } = require('../errors.js')
+const { warn } = require('../diagnostics/warnings.js')
+const { LockLostError, describeLock } = require('../errors.js')
 const { contextBoundController } = require('../operations/abort.js')
 const { Lock } = require('../operations/lock.js')
 
 /** @typedef {import('../binding/protocol.js').End} End */
+
+let hasWarned = false
 
 /**
  * Follows one lock of a Web Locks request until it ends. The lease record in Rust decides that, and
@@ -115,6 +118,21 @@ class LossMonitor {
     if (this.#how !== undefined || this.isReleasing) return
     const how = Lock.howEnded(this.lock)
     if (how !== undefined) this.#report(how)
+  }
+
+  /**
+   * Called when the program has read a signal that has not aborted. A release does not abort it, so
+   * work that outlives the callback would pass every check. Warns once per thread.
+   */
+  warnIfReleased() {
+    if (!this.isReleasing || hasWarned) return
+    hasWarned = true
+    warn(
+      'DIST_LOCK_USED_AFTER_RELEASE',
+      `the signal of ${describeLock(this.name)} was read after its release, so work may be running without the lock`,
+      'Await all work inside the callback. Promise.all and Promise.race can settle while their tasks still run: ' +
+        'await Promise.allSettled, and throw afterwards.',
+    )
   }
 
   /**
