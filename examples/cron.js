@@ -11,6 +11,7 @@ const distLock = require('../index.js') // in your project: require('dist-lock')
 function schedule(locks, expression, name, job) {
   // `minHold` must exceed `timeout` plus the difference between the hosts' start times, with a margin,
   // and end before the next run. A host that cannot reach Redis rejects, which node-cron logs.
+  // `minHold` also outlasts a failure, so any retry belongs inside `job`.
   const options = { ifAvailable: true, timeout: 1000, minHold: 2500 }
   const run = ({ date }) => locks.request(name, options, (lock) => lock && job(date, lock.signal))
   // The random delay spreads the runs over the hosts.

@@ -206,7 +206,8 @@ export interface WebLock {
   readonly state: index.Lock['state']
 
   /**
-   * As on {@link index.Lock}, but also aborts if anyone releases the lock while the callback runs.
+   * As on {@link index.Lock}, but also aborts if anyone releases the lock while the callback runs,
+   * except on exit.
    */
   readonly signal: index.LossSignal
 

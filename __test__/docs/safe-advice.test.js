@@ -40,13 +40,41 @@ test('the HTTP recipe returns 409 for a busy lock, and 503 for a loss or an outa
   assert.deepEqual({ lost, outage, busy }, { lost: 503, outage: 503, busy: 409 })
 })
 
+test('the HTTP recipe passes its token to the read and to the write', async (t) => {
+  const example = exampleWith('docs/recipes.md', 'handleSend').replace('console.log', 'return ')
+  const locks = managerFor(t, 'memory:http-token')
+  const [isSent, sendInvoice] = [t.mock.fn(), t.mock.fn()]
+
+  await run(example, { require: () => require('../..'), locks, isSent, sendInvoice })
+
+  const [atRead, atWrite] = [isSent, sendInvoice].map(({ mock }) => mock.calls[0].arguments[1])
+  assert.ok(atRead?.token > 0)
+  assert.equal(atWrite.token, atRead.token)
+})
+
+test('a failed task keeps the lock for its sibling, and then rejects the request', async (t) => {
+  const example = exampleWith('docs/frameworks.md', 'allSettled')
+  const locks = managerFor(t, 'memory:sibling')
+  let writesUnderLock = 0
+  const migrate = async (/** @type {string} */ table) => {
+    if (table === 'users') throw new Error('users failed')
+    for (let row = 0; row < 10; row++) {
+      if (await locks.getAcquiredLock('migration')) writesUnderLock += 1
+    }
+  }
+
+  await assert.rejects(run(example, { locks, migrate }), /users failed/)
+
+  assert.equal(writesUnderLock, 10)
+})
+
 test('the HTTP recipe compiles in strict TypeScript', () => {
   const file = path.join(__dirname, 'http-recipe.mts')
   const source = `
     import distLock from '../../index.js'
     const locks = distLock('memory:')
-    declare function isSent(id: number): Promise<boolean>
-    declare function sendInvoice(id: number, options: { signal: AbortSignal }): Promise<void>
+    declare function isSent(id: number, options: { token?: number }): Promise<boolean>
+    declare function sendInvoice(id: number, options: { token?: number, signal: AbortSignal }): Promise<void>
     ${exampleWith('docs/recipes.md', 'handleSend')}`
     .replace("require('dist-lock')", 'distLock')
     .replace('handleSend(id)', 'handleSend(id: number)')

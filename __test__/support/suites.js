@@ -24,6 +24,7 @@ const QUICK = [
   'compat/clients',
   'compat/validation',
   'docs/benchmarks',
+  'docs/child-process',
   'docs/declarations',
   'docs/layers',
   'docs/stream-recipe',
@@ -57,6 +58,7 @@ const QUICK = [
   'web-locks/request',
   'web-locks/semaphore',
   'web-locks/several-names',
+  'web-locks/used-after-release',
 ]
 
 /** Tests that depend on the server's version: scripts, Pub/Sub, ACLs, error replies, INFO and each topology. */
