@@ -206,7 +206,7 @@ jobs:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [check, servers, msrv, audit, released, test, test-musl, test-runtimes]
     runs-on: ubuntu-latest
-    timeout-minutes: 15
+    timeout-minutes: 135 # scripts/publish.js waits up to 120 for npm's scan of the addons
     permissions:
       contents: write # for the release on GitHub
       id-token: write # for trusted publishing and provenance

@@ -1,6 +1,6 @@
 'use strict'
 
-// scripts/publish.js, with a stub of npm whose registry is a text file.
+// scripts/publish.js, with a stub of npm whose registry is a text file, and a clock that only sleeping advances.
 
 const assert = require('node:assert/strict')
 const { execFileSync, spawnSync } = require('node:child_process')
@@ -16,15 +16,30 @@ const ROOT = path.join(__dirname, '../..')
 const MAIN = tarballName(manifest.name)
 const ADDONS = PREBUILT.map(addonName).map(tarballName)
 
+/** Until the minute `SCAN_ENDS`, a lookup of the uploaded tarball `SCANNED` fails with `SCAN_ERROR`. */
 const NPM = `#!/bin/sh
+refuse() { echo "npm error code $1" >&2; exit 1; }
 case $1 in
+  config)
+    PATH=\${PATH#*:} exec npm "$@" ;;
   view)
-    [ -z "$VIEW_ERROR" ] || { echo "npm error code $VIEW_ERROR" >&2; exit 1; }
-    grep -Fx "$(echo "$2" | sed 's/^@//' | tr @/ --).tgz" registry && exit
-    echo 'npm error code E404' >&2; exit 1 ;;
+    [ -z "$VIEW_ERROR" ] || refuse "$VIEW_ERROR"
+    file=$(echo "$2" | sed 's/^@//' | tr @/ --).tgz
+    grep -qFx "$file" registry || refuse E404
+    [ "$file" != "$SCANNED" ] || [ "$MINUTE" -ge "$SCAN_ENDS" ] || refuse "\${SCAN_ERROR:-E404}"
+    echo "$2" ;;
   publish)
-    [ "\${2##*/}" != "$REJECT" ] && echo "\${2##*/}" >> registry ;;
+    case "$* $npm_config_dry_run" in *--dry-run* | *true) exit ;; esac
+    [ "\${2##*/}" != "$REJECT" ] && echo "\${2##*/}" >> registry && echo "$MINUTE" > last-upload ;;
 esac
+`
+
+/** Each sleep takes ten minutes. */
+const CLOCK = `
+  process.env.MINUTE = 0
+  performance.now = () => process.env.MINUTE * 60_000
+  require('node:timers/promises').setTimeout = async () =>
+    (process.env.MINUTE = Number(process.env.MINUTE) + 10)
 `
 
 let clone
@@ -36,6 +51,7 @@ beforeEach(() => {
   }
   for (const name of ['dist', 'package', 'bin']) fs.mkdirSync(path.join(clone, name))
   fs.writeFileSync(path.join(clone, 'bin/npm'), NPM, { mode: 0o755 })
+  fs.writeFileSync(path.join(clone, 'clock.js'), CLOCK)
   fs.writeFileSync(path.join(clone, 'registry'), '')
   for (const file of ADDONS) fs.writeFileSync(path.join(clone, 'dist', file), '')
   packMain({ optionalDependencies: {} })
@@ -52,6 +68,36 @@ test('a failed run stops before the main package, and the next one publishes onl
 
   assert.equal(publish().status, 0)
   assert.deepEqual(published(), [...ADDONS, MAIN])
+})
+
+for (const error of ['E404', 'E503']) {
+  test(`the main package waits for an addon whose lookup fails with ${error} for 90 minutes`, () => {
+    const { status, stdout } = publish({ SCANNED: ADDONS[1], SCAN_ENDS: 90, SCAN_ERROR: error })
+
+    assert.equal(status, 0)
+    assert.deepEqual(published(), [...ADDONS, MAIN])
+    assert.equal(Number(fs.readFileSync(path.join(clone, 'last-upload'), 'utf8')), 90)
+    assert.deepEqual(addonsIn(stdout), [addonName(PREBUILT[1])])
+    assert.equal(stdout.includes('E503'), error === 'E503')
+  })
+}
+
+test('the wait ends without the main package if an addon never appears', () => {
+  const { status, stderr } = publish({ SCANNED: ADDONS[1], SCAN_ENDS: 1_000_000 })
+
+  assert.equal(status, 1)
+  assert.deepEqual(addonsIn(stderr), [addonName(PREBUILT[1])])
+  assert.deepEqual(published(), ADDONS)
+})
+
+test('a dry run does not wait for the addons that it has not uploaded', () => {
+  // Without `--`, `npm run` passes the option in the environment.
+  for (const args of [[{}, '--dry-run'], [{ npm_config_dry_run: 'true' }]]) {
+    const { status, stdout } = publish(...args)
+
+    assert.equal(status, 0)
+    assert.deepEqual([addonsIn(stdout), published()], [[], []])
+  }
 })
 
 test('nothing is published if the registry cannot be queried', () => {
@@ -89,9 +135,15 @@ function packMain(about) {
 }
 
 /** @param {Record<string, string>} [settings]   environment variables for the npm stub */
-function publish(settings) {
+function publish(settings, ...options) {
   const env = { ...settings, PATH: path.join(clone, 'bin') + path.delimiter + process.env.PATH }
-  return spawnSync(process.execPath, ['scripts/publish.js'], { cwd: clone, env, encoding: 'utf8' })
+  const args = ['--require', './clock.js', 'scripts/publish.js', ...options]
+  return spawnSync(process.execPath, args, { cwd: clone, env, encoding: 'utf8' })
+}
+
+/** @returns {string[]} the addon packages that the text names */
+function addonsIn(text) {
+  return PREBUILT.map(addonName).filter((name) => text.includes(name))
 }
 
 /** @returns {string[]} the tarballs in the order of publication */
