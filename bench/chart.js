@@ -1,7 +1,7 @@
 // @ts-check
 'use strict'
 
-// Draws the README's chart: bar charts side by side, as SVG.
+// Draws the chart in docs/benchmarks.md: bar charts side by side, as SVG.
 
 /**
  * @typedef {object} Bar

@@ -3,13 +3,14 @@
 
 // Generates the figures in docs/benchmarks.md, README.md and the chart from three saved runs.
 //
-// On those pages, `<!-- generated: NAME… -->` starts a generated part. The names are `summary`, `setup`, or the
-// workloads of one table.
+// On those pages, `<!-- generated: NAME… -->` starts a generated part. The names are `overview`, `summary`, `setup`,
+// or the workloads of one table.
 
 const fs = require('node:fs')
 const path = require('node:path')
 const prettier = require('prettier')
 const { drawChart } = require('./chart.js')
+const { overviewTable } = require('./overview.js')
 const { describeSteal } = require('./steal.js')
 const { chartPanels, summaryTable, workloadTable } = require('./tables.js')
 const { WORKLOADS } = require('./workloads.js')
@@ -32,6 +33,7 @@ async function generatePages(saved) {
 
   /** @param {string[]} names */
   const generate = (names) => {
+    if (names[0] === 'overview') return overviewTable(runs)
     if (names[0] === 'summary') return summaryTable(runs)
     if (names[0] === 'setup')
       return `${saved[0].setup} ${describeSteal(saved.map(({ steal }) => steal))}`

@@ -1,7 +1,7 @@
 // @ts-check
 'use strict'
 
-// The figures that open docs/benchmarks.md, and that the README repeats.
+// The figures that open docs/benchmarks.md.
 
 /**
  * @typedef {object} Situation

@@ -3,7 +3,7 @@
 
 // Turns the samples of several runs into the published tables and the chart's panels.
 
-const { compare, formatComparison, verdictOf } = require('./comparison.js')
+const { compare, formatComparison } = require('./comparison.js')
 const { CONTENDERS, OURS } = require('./contenders.js')
 const { formatValue } = require('./report.js')
 const { SITUATIONS } = require('./situations.js')
@@ -17,6 +17,7 @@ const { WORKLOADS } = require('./workloads.js')
  * @property {import('./workloads.js').Workload} workload
  * @property {import('./workloads.js').Figure} figure
  * @property {(id: string) => number[][]} valuesOf   a contender, by run and round
+ * @property {(id: string) => boolean} isCutOff   whether so many of a contender's calls gave up that its value is too low
  */
 
 /**
@@ -30,23 +31,37 @@ function resultsOf(runs, name) {
     workload,
     figure,
     valuesOf: (id) => runs.map((run) => run[name][id].map((sample) => sample[figure.key])),
+    isCutOff: (id) =>
+      runs.some((run) =>
+        run[name][id].some(({ gaveUp }) => gaveUp >= (figure.cutOffAt ?? Infinity)),
+      ),
   }))
+}
+
+/**
+ * @param {Run[]} runs
+ * @param {string} name   of a workload
+ * @param {string} key   of one of its figures
+ */
+function resultOf(runs, name, key) {
+  const result = resultsOf(runs, name).find(({ figure }) => figure.key === key)
+  if (!result) throw new Error(`${name} has no figure ${key}`)
+  return result
 }
 
 /** @param {Run[]} runs */
 function summaryTable(runs) {
   const rows = SITUATIONS.map(({ title, workload: name, key, ours, unit }) => {
-    const result = resultsOf(runs, name).find(({ figure }) => figure.key === key)
-    if (!result) throw new Error(`${name} has no figure ${key}`)
+    const result = resultOf(runs, name, key)
     const { workload, figure, valuesOf } = result
     const { peer, comparison } = bestPeer(result, ours ?? workload.contenders[0])
     const setting =
       workload.usage?.isAutoPipelined && CONTENDERS[peer].usesIoredis ? ', auto-pipelining' : ''
     const alternative = `${labelOf(peer)}${setting}: ${formatValue(valuesOf(peer).flat(), figure)} ${unit}`
     const multiple = `${figure.better === 'more' ? 'rate' : 'time'} ${formatComparison(comparison)}`
-    return [title, verdictOf(comparison, figure.better), multiple, alternative]
+    return [title, multiple, alternative]
   })
-  return markdownTable(['Situation', 'dist-lock is', 'Multiple (range)', 'Compared with'], rows, 4)
+  return markdownTable(['Situation', 'Multiple (range)', 'Compared with'], rows, 3)
 }
 
 /**
@@ -112,29 +127,36 @@ function cellOf({ figure, valuesOf }, id) {
 }
 
 /**
- * Each bar and its range are the baseline's value times the published multiples, so that the chart agrees with the tables.
- * A wait that the timeout has cut off does not scale with the baseline, so its bar is the measured median.
+ * A contender's value and range in the figure's unit. They are the baseline's value times the published multiples, so that
+ * they agree with the tables. A wait that the timeout has cut off does not scale with the baseline, so it is the measured median.
  *
+ * @param {Result} result
+ * @param {string} id
+ * @param {string} peer   the baseline
+ */
+function scaledValue({ valuesOf, isCutOff }, id, peer) {
+  if (isCutOff(id)) return { value: median(valuesOf(id).flat()), isCutOff: true }
+  const baseline = median(valuesOf(peer).flat())
+  const { ratio, low, high } = compare(valuesOf(id), valuesOf(peer))
+  const range = id === peer ? undefined : [baseline * low, baseline * high]
+  return { value: baseline * ratio, range, isCutOff: false }
+}
+
+/**
  * @param {Run[]} runs
  * @returns {import('./chart.js').Panel[]}
  */
 function chartPanels(runs) {
   const panelsOf = (/** @type {string} */ name) =>
-    resultsOf(runs, name).flatMap(({ workload, figure, valuesOf }) => {
-      const { chartTitle, peer, unit, better, cutOffAt = Infinity } = figure
+    resultsOf(runs, name).flatMap((result) => {
+      const { workload, figure } = result
+      const { chartTitle, peer, unit, better } = figure
       if (!chartTitle || !peer) return []
-      const baseline = median(valuesOf(peer).flat())
-      const bars = workload.contenders.map((id) => {
-        const { ratio, low, high } = compare(valuesOf(id), valuesOf(peer))
-        const isCutOff = runs.some((run) => run[name][id].some(({ gaveUp }) => gaveUp >= cutOffAt))
-        return {
-          label: labelOf(id).replaceAll('`', ''),
-          value: isCutOff ? median(valuesOf(id).flat()) : baseline * ratio,
-          range: id === peer || isCutOff ? undefined : [baseline * low, baseline * high],
-          isCutOff,
-          isOurs: OURS.includes(id),
-        }
-      })
+      const bars = workload.contenders.map((id) => ({
+        label: labelOf(id).replaceAll('`', ''),
+        ...scaledValue(result, id, peer),
+        isOurs: OURS.includes(id),
+      }))
       const setting = workload.usage?.isAutoPipelined ? '; ioredis with auto-pipelining' : ''
       return { title: chartTitle, unit: `${unit}; ${better} is better${setting}`, bars }
     })
@@ -156,4 +178,12 @@ function markdownTable(titles, rows, textColumns) {
   return [titles, rule, ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
 }
 
-module.exports = { chartPanels, summaryTable, workloadTable }
+module.exports = {
+  chartPanels,
+  labelOf,
+  markdownTable,
+  resultOf,
+  scaledValue,
+  summaryTable,
+  workloadTable,
+}

@@ -31,7 +31,7 @@ const { jainIndex } = require('./statistics.js')
  * @property {string} [peer] the baseline in its table: the results are multiples of this contender's
  * @property {boolean} [isMean] shown as the mean of the rounds, because a median would hide rare events
  * @property {number} [cutOffAt] the timeout cuts it off if this percentage of the calls gives up
- * @property {string} [chartTitle] the README's chart shows it under this title
+ * @property {string} [chartTitle] the chart shows it under this title
  */
 
 /** V8 is still compiling during the first 2,000 locks or so, with every library. */
