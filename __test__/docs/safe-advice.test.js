@@ -56,14 +56,18 @@ test('a failed task keeps the lock for its sibling, and then rejects the request
   const example = exampleWith('docs/frameworks.md', 'allSettled')
   const locks = managerFor(t, 'memory:sibling')
   let writesUnderLock = 0
-  const migrate = async (/** @type {string} */ table) => {
-    if (table === 'users') throw new Error('users failed')
+  const write = async () => {
     for (let row = 0; row < 10; row++) {
       if (await locks.getAcquiredLock('migration')) writesUnderLock += 1
     }
   }
+  // Even a synchronous error must not end the callback early.
+  const migrate = (/** @type {string} */ table) => {
+    if (table === 'orders') throw new Error('orders failed')
+    return write()
+  }
 
-  await assert.rejects(run(example, { locks, migrate }), /users failed/)
+  await assert.rejects(run(example, { locks, migrate }), /orders failed/)
 
   assert.equal(writesUnderLock, 10)
 })

@@ -21,9 +21,12 @@ describe('requests of which some disconnect, throw, time out or lose the lock', 
   process.on('warning', ({ code }) => warnings.push(code))
 
   async function run(t, createHandler) {
-    warnings.length = 0
+    const earlier = warnings.length
     const result = await runWorkload(t, (await startRedis(t)).url, createHandler)
-    return { ...result, warnings: warnings.filter((code) => UNLOCKED_WORK.test(code)) }
+    return {
+      ...result,
+      warnings: warnings.slice(earlier).filter((code) => UNLOCKED_WORK.test(code)),
+    }
   }
 
   for (const [stack, createHandler] of Object.entries(CORRECT)) {
@@ -34,14 +37,14 @@ describe('requests of which some disconnect, throw, time out or lose the lock', 
     })
   }
 
-  for (const [at, [mistake, createHandler]] of Object.entries(MISTAKES).entries()) {
+  for (const [mistake, createHandler] of Object.entries(MISTAKES)) {
     test(`${mistake} loses updates`, async (t) => {
       const result = await run(t, createHandler)
 
       assert.ok(result.lostUpdates > 0)
       assert.equal(result.warnings.includes('DIST_LOCK_LAZY_RESULT'), mistake.includes('NestJS'))
-      // It is emitted once per thread, so only the first mistake shows it.
-      assert.equal(result.warnings.includes('DIST_LOCK_USED_AFTER_RELEASE'), at === 0)
+      // It is emitted once per thread, so an earlier mistake may have caused it.
+      assert.ok(warnings.includes('DIST_LOCK_USED_AFTER_RELEASE'))
     })
   }
 })
