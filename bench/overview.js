@@ -28,7 +28,7 @@ const ROWS = [
     key: 'isKept',
     unmeasured: 'never renews',
   },
-  { title: '1,000 idle waiters: commands/s', workload: 'idle', key: 'commands' },
+  { title: '1,000 idle waiters on one lock: commands/s', workload: 'idle', key: 'commands' },
   { title: 'Busy lock: median wait, ms', workload: 'fleet', key: 'medianWait' },
   { title: 'Busy lock: 99th percentile, ms', workload: 'fleet', key: 'tailWait' },
   { title: 'Saturated web server: requests/s', workload: 'http', key: 'rate' },
