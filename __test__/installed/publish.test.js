@@ -37,7 +37,7 @@ esac
 /** Each sleep takes ten minutes. */
 const CLOCK = `
   process.env.MINUTE = 0
-  performance.now = () => process.env.MINUTE * 60_000
+  Object.defineProperty(performance, 'now', { value: () => process.env.MINUTE * 60_000 })
   require('node:timers/promises').setTimeout = async () =>
     (process.env.MINUTE = Number(process.env.MINUTE) + 10)
 `
