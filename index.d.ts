@@ -153,9 +153,14 @@ declare namespace distLock {
     releaseLock(resource: string, id: string, callback: ErrorCallback): void
 
     /**
-     * Sets the TTL of a lock by its `id`, from any process. Resolves with `false` if that lock was
-     * released, has expired or is known to be lost. A holder in another process is not notified, so
-     * never use this to shorten a lock.
+     * Sets the TTL of a lock by its `id`, from any process. Resolves with `false` if Redis no longer
+     * has that lock. It also does so if this process has begun to release the lock, or knows that it
+     * was revoked or that its `request` lost it. In the process that acquired the lock, the result
+     * is also `false` if the new TTL runs out before the result arrives.
+     *
+     * The lock object from `acquire` does not learn of other processes' extensions. It becomes `lost`
+     * when its own lease ends, although `extendLock` still succeeds. It does not notice a shorter TTL
+     * either, so never shorten another process's lock.
      */
     extendLock(resource: string, id: string, milliseconds: number): Promise<boolean>
     extendLock(

@@ -34,6 +34,9 @@ export interface LockDetails {
    * call `release()`. If it rejects, the lock may or may not have been extended: rely on
    * `remaining`. Await the result before you block the event loop.
    *
+   * A lock object that was reported lost stays lost, even if another process has extended the lock.
+   * The result of `getAcquiredLock` has no such state, and extends like `extendLock`.
+   *
    * @example
    * ```js
    * if (!(await lock.extend(30000))) throw new Error('lost the lock')

@@ -34,6 +34,7 @@ const QUICK = [
   'errors/redact',
   'locking/adopt',
   'locking/await-using',
+  'locking/by-id',
   'locking/defaults',
   'locking/drain',
   'locking/expiry',

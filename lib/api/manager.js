@@ -51,6 +51,8 @@ class Manager {
     this.#options = options
     this.options = new OptionResolver(options)
     this.locks = locksOf(this)
+    /** The built-in method. The program may replace the one in `locks`. */
+    this.extendLock = this.locks.extendLock
     closeWith(source)
   }
 

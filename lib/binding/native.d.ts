@@ -130,6 +130,11 @@ export declare class NativeEngine {
    * Also subscribes to revocations, which saves each read of a signal a second native call.
    */
   objectState(locker: number, id: string): number
+  /**
+   * Whether the loss of a lock has been observed. Unlike `state`, this does not make an expiry
+   * final.
+   */
+  isLossFinal(locker: number, id: string): boolean
   /** How a lost lock ended, as an index into [`Protocol::ends`]. */
   loss(locker: number, id: string): number
   /** The TTL that was last set, in milliseconds; −1 if the lease has ended or is unknown. */

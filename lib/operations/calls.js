@@ -492,12 +492,13 @@ class CleanupRelease extends Release {
 }
 
 class Extend extends Change {
-  operation = OPERATIONS.EXTEND
   startedAt = performance.now()
 
   constructor(manager, resource, id, milliseconds, lock) {
     super(manager, resource, id, lock)
     this.milliseconds = milliseconds
+    const isById = lock === undefined || Lock.isSnapshot(lock)
+    this.operation = isById ? OPERATIONS.EXTEND_BY_ID : OPERATIONS.EXTEND
   }
 
   get left() {
@@ -520,14 +521,6 @@ class Extend extends Change {
   /** An extension waits only for its own lock's release. Behind another, the lease could expire. */
   get orderedKeys() {
     return this.followsClient || engine.isLeaseRetained(this.id) ? super.orderedKeys : []
-  }
-
-  /**
-   * The event loop may have been blocked since the reply, for so long that the new lease has
-   * expired.
-   */
-  done(held, token) {
-    return super.done(held, token) && engine.state(this.locker.number, this.id) !== 'lost'
   }
 
   count() {

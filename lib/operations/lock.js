@@ -81,7 +81,7 @@ class Lock {
     /** @param {Function} [callback] */
     this.release = (callback) => {
       if (callback === undefined) return this.#release()
-      this.#callManager('releaseLock', callback)
+      this.#callManager(this.#manager.locks.releaseLock, callback)
     }
     /**
      * @param {number} milliseconds
@@ -91,7 +91,7 @@ class Lock {
       if (callback === undefined && typeof milliseconds !== 'function') {
         return this.#extend(milliseconds)
       }
-      this.#callManager('extendLock', milliseconds, callback)
+      this.#callManager(this.#extendMethod(), milliseconds, callback)
     }
   }
 
@@ -139,6 +139,11 @@ class Lock {
    */
   static setSnapshot(lock, remaining) {
     lock.#snapshot = { monotonic: performance.now() + remaining, wall: Date.now() + remaining }
+  }
+
+  /** @param {Lock} lock */
+  static isSnapshot(lock) {
+    return lock.#snapshot !== undefined
   }
 
   /**
@@ -279,25 +284,40 @@ class Lock {
   }
 
   async #release() {
-    return await this.#callManager('releaseLock')
+    return await this.#callManager(this.#manager.locks.releaseLock)
   }
 
   /** @param {number} milliseconds */
   async #extend(milliseconds) {
-    return await this.#callManager('extendLock', milliseconds)
+    const result = await this.#callManager(this.#extendMethod(), milliseconds)
+    return result === true && this.#bypassesWrapper() ? false : result
+  }
+
+  #extendMethod() {
+    return (this.#bypassesWrapper() ? this.#manager : this.#manager.locks).extendLock
   }
 
   /**
-   * Calls the current implementation of a method of the manager.
+   * Whether this lock is lost, and the program has replaced `extendLock`. An asynchronous wrapper
+   * would defeat `callerFor`, and so turn this object's extension into a call by id.
+   */
+  #bypassesWrapper() {
+    const { extendLock, locks } = this.#manager
+    if (locks.extendLock === extendLock || this.#snapshot) return false
+    return engine.native.isLossFinal(this.#locker.number, this.#id)
+  }
+
+  /**
+   * Calls a method of the manager for this lock.
    *
-   * @param {'releaseLock' | 'extendLock'} method
+   * @param {Function} method
    * @param {...unknown} args
    */
   #callManager(method, ...args) {
     const before = caller
     caller = this
     try {
-      return this.#manager.locks[method](this.#resource, this.#id, ...args)
+      return Reflect.apply(method, this.#manager.locks, [this.#resource, this.#id, ...args])
     } finally {
       caller = before
     }

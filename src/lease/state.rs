@@ -14,7 +14,9 @@
 //!    release without a reply continues in the background, so the lock counts as released.
 //! 6. **Revocation.** A "not held" reply ends the lease, unless our own release may have caused it.
 //! 7. **Renewals never shorten.** A renewal may run after a longer extension, so it only sets a
-//!    minimum TTL. A TTL is shortened again only if the holder has shortened it.
+//!    minimum TTL. A TTL is shortened again only if the holder has shortened it, and the lock is
+//!    being renewed or its holder was not given the id. Otherwise another process may have extended
+//!    it meanwhile.
 //! 8. **Minimum hold.** No TTL update and no release lets the key expire before the minimum hold
 //!    time has passed (`min_hold.rs`). So the lease lasts at least that long.
 //! 9. **Stall.** No renewal is sent while the holder's event loop has hung for longer than its
@@ -120,6 +122,15 @@ pub enum ReleaseAction {
     Skip,
 }
 
+/// What a finished release does to the lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum ReleaseEffect {
+    /// The lock is deleted, at once or in the background.
+    Deletes,
+    /// The lock is left to expire, and other processes may still extend it by its id.
+    LeavesToExpire,
+}
+
 /// A holder check in flight, which reads the lock from the backend.
 #[derive(Debug, Clone, Copy)]
 pub struct HolderCheck {
@@ -156,6 +167,9 @@ pub struct Lease {
     early_micros: u64,
     /// The number of releases in flight. During a release, the lock may already have a new holder.
     releases: u32,
+    /// Set by a release that was executed or continues in the background, also after the lease has
+    /// ended.
+    release: Option<ReleaseEffect>,
     /// How the lease ended. Set when the end is first observed, and never changed.
     ended: Option<End>,
     /// Set if the last renewal failed. Boxed like the next two fields, because few locks have one.
@@ -177,6 +191,7 @@ impl Lease {
             is_stopped: false,
             early_micros: 0,
             releases: 0,
+            release: None,
             ended: None,
             retry: None,
             min_hold: None,
@@ -237,6 +252,21 @@ impl Lease {
     /// the time.
     pub fn is_open(&self) -> bool {
         self.ended.is_none() && self.releases == 0
+    }
+
+    /// Whether a release is in flight, was executed or continues in the background.
+    pub fn has_release(&self) -> bool {
+        self.releases > 0 || self.release.is_some()
+    }
+
+    /// Whether anyone may rely on the lock, so that no cleanup may delete it: it is held or being
+    /// released, or another process may have extended it beyond an expiry or an early release.
+    pub fn is_in_use(&self) -> bool {
+        match self.ended {
+            None | Some(End::Expired(_)) => true,
+            Some(End::Released) => self.release == Some(ReleaseEffect::LeavesToExpire),
+            Some(End::Revoked) => false,
+        }
     }
 
     /// Whether overlapping updates have left the expiry uncertain, so that the TTL must be sent
@@ -326,11 +356,18 @@ impl Lease {
         self.releases = self.releases.saturating_sub(1);
         match outcome {
             UpdateOutcome::Executed | UpdateOutcome::ExecutedByQuorum | UpdateOutcome::Unknown => {
+                self.release.get_or_insert(ReleaseEffect::Deletes);
                 self.end(End::Released)
             }
             UpdateOutcome::NotHeld => self.not_held(now),
             UpdateOutcome::NotExecuted => {}
         }
+    }
+
+    /// Records that an early release has only set the TTL of a lock whose id may have been passed
+    /// on. Call this before [`released`](Self::released).
+    pub fn leave_to_expire(&mut self) {
+        self.release = Some(ReleaseEffect::LeavesToExpire);
     }
 
     /// Records an extension that is about to be sent.
@@ -388,14 +425,16 @@ impl Lease {
     }
 
     /// Records a renewal that is about to be sent. Returns `None` if no more renewals are needed.
-    pub fn renewing(&mut self, now: BootInstant) -> Option<TtlUpdate> {
+    /// `is_scoped`: the holder was not given the lock id.
+    pub fn renewing(&mut self, now: BootInstant, is_scoped: bool) -> Option<TtlUpdate> {
         let ttl = self.renewal_ends().map_or(self.ttl, |until| self.ttl.min(until - now));
         if ttl < Duration::from_millis(1) {
             self.renewed_until = None;
             return None;
         }
         let is_wanted = (self.is_expiry_uncertain() || self.is_renewed()) && !self.is_paused();
-        let corrects = self.expiry.may_exceed(self.ttl, self.extended);
+        let may_shorten = is_scoped || self.is_renewed();
+        let corrects = may_shorten && self.expiry.may_exceed(self.ttl, self.extended);
         let purpose = if corrects { Purpose::Corrects } else { Purpose::Renews };
         is_wanted.then(|| self.expiry.sending(ttl, now, purpose))
     }
@@ -406,8 +445,8 @@ impl Lease {
         renewal.ttl <= self.ttl / 2
     }
 
-    /// Applies the outcome of a TTL update, and returns whether the lock is still held. No error is
-    /// final, because a retry may succeed before the lease expires.
+    /// Applies the outcome of a TTL update, and returns whether it was executed and the lock is still
+    /// held. No error is final, because a retry may still succeed.
     pub fn update_finished(
         &mut self,
         update: TtlUpdate,
@@ -429,7 +468,7 @@ impl Lease {
                 ((self.valid_until() - now) / 3).max(RENEWAL_BACKOFF.initial).min(self.ttl / 8);
             self.retry = Some(Box::new(RenewalRetry { backoff, at: now + backoff.min(longest) }));
         }
-        self.is_held(now)
+        outcome.is_executed() && self.is_held(now)
     }
 
     /// Whether a quorum may write the lock, with the TTL of `update`, to nodes that lack it. Does

@@ -7,45 +7,112 @@ use super::Locker;
 use crate::backend::{Backend, RepairTerms, SharedStr, Ttl, UpdateReply, Waiter, is_valid_ttl};
 use crate::clock::BootInstant;
 use crate::error::Result;
-use crate::lease::MIN_TTL;
 use crate::lease::expiry::TtlUpdate;
-use crate::lease::state::{Lease, State, UpdateOutcome};
-use crate::lease::table::Leases;
+use crate::lease::state::{Lease, UpdateOutcome};
+use crate::lease::table::{Leases, Via};
+use crate::lease::{MIN_TTL, validity};
 use crate::waiters::Waiters;
 
 impl<B: Backend> Locker<B> {
-    /// Sets the TTL of a lock to `milliseconds` from now. A value below the minimum TTL
-    /// [releases](Self::release) the lock, because it would leave no lease. Returns `false` if `id`
-    /// does not hold the lock.
+    /// Sets the TTL of a lock to `milliseconds` from now, for its lock object. A value below the
+    /// minimum TTL [releases](Self::release) the lock, because it would leave no lease. Returns
+    /// `false` if `id` does not hold the lock, or its lease has ended.
     pub async fn extend(&self, key: &SharedStr, id: &SharedStr, milliseconds: f64) -> Result<bool> {
+        Ok(self.extend_via(Via::LockObject, key, id, milliseconds).await?.is_valid())
+    }
+
+    /// Like [`extend`](Self::extend), for a caller that has only the id. A lease that has merely
+    /// expired does not affect the result.
+    pub async fn extend_by_id(
+        &self,
+        key: &SharedStr,
+        id: &SharedStr,
+        milliseconds: f64,
+    ) -> Result<bool> {
+        Ok(self.extend_via(Via::Id, key, id, milliseconds).await?.is_valid())
+    }
+
+    /// Extends a lock, for a caller that may receive the result some time after the reply.
+    pub async fn extend_via(
+        &self,
+        via: Via,
+        key: &SharedStr,
+        id: &SharedStr,
+        milliseconds: f64,
+    ) -> Result<Extension> {
+        let leases = self.leases();
         // The backend will reject such a number, so the lease stays unchanged.
         let is_rejected = !is_valid_ttl(milliseconds);
         if milliseconds < MIN_TTL.as_millis() as f64 && !is_rejected {
-            return self.release(key, id).await;
+            let is_lost = via == Via::LockObject && leases.is_loss_final(id);
+            let is_released = self.release(key, id).await?;
+            return Ok(if is_released && !is_lost {
+                Extension::Released
+            } else {
+                Extension::Refused
+            });
         }
-        // The end of a lease is final.
-        if self.leases().with_lease(key, id, |lease, _| lease.ended()).flatten().is_some() {
-            return Ok(false);
+        if leases.refuses_extension(id, via) {
+            return Ok(Extension::Refused);
         }
         // The lock may come from an earlier connection, and needs the renewal task if a reply is
         // lost.
         self.start_renewal_task();
         let new_ttl = Ttl::Exactly(milliseconds);
         let ttl = new_ttl.duration().unwrap_or_default();
+        let is_acquirer = id.starts_with(&**self.backend().process());
         // Each attempt is recorded separately, so that the lease is renewed between attempts.
         let attempt = || async move {
-            if self.leases().with_lease(key, id, |lease, now| lease.state(now))
-                == Some(State::Released)
-            {
-                return Ok(false);
+            if leases.is_releasing(key, id) {
+                return Ok(Extension::Refused);
             }
+            let valid_until = is_acquirer.then(|| BootInstant::now() + validity(ttl));
             let start = |lease: &mut Lease, now| lease.extending(ttl, now);
-            let update = if is_rejected { None } else { self.leases().with_lease(key, id, start) };
-            let extending =
-                PendingExtend { waiters: &self.waiters, leases: self.leases(), key, id, update };
-            extending.execute(new_ttl).await
+            let update = if is_rejected { None } else { leases.with_lease(key, id, start) };
+            let extending = PendingExtend { waiters: &self.waiters, leases, key, id, update };
+            if !extending.execute(new_ttl).await? {
+                return Ok(Extension::Refused);
+            }
+            let (leases, key, id) = (leases.clone(), key.clone(), id.clone());
+            Ok(Extension::Executed { leases, key, id, via, valid_until })
         };
         self.retry_budget().retry(attempt).await
+    }
+}
+
+/// The result of an extension.
+pub enum Extension {
+    /// The id does not hold the lock, or this process refuses to extend it.
+    Refused,
+    /// The TTL was below the minimum, and the lock was released.
+    Released,
+    /// The backend has set the TTL.
+    Executed {
+        /// The leases of this process.
+        leases: Arc<Leases>,
+        /// The lock's key.
+        key: SharedStr,
+        /// The lock's id.
+        id: SharedStr,
+        /// How the caller named the lock.
+        via: Via,
+        /// When the new TTL runs out. `None` if another process has acquired the lock.
+        valid_until: Option<BootInstant>,
+    },
+}
+
+impl Extension {
+    /// Whether the call counts as successful if its caller receives the result now. A slow reply or a blocked event
+    /// loop can use up the new TTL.
+    pub fn is_valid(&self) -> bool {
+        match self {
+            Extension::Refused => false,
+            Extension::Released => true,
+            Extension::Executed { leases, key, id, via, valid_until } => {
+                let is_in_time = valid_until.is_none_or(|until| !until.has_passed());
+                leases.accepts_extension(key, id, *via, is_in_time)
+            }
+        }
     }
 }
 
@@ -60,7 +127,7 @@ pub struct PendingExtend<'a, B: Backend> {
 }
 
 impl<B: Backend> PendingExtend<'_, B> {
-    /// Sends the update. Returns whether it was executed and the lease is still valid.
+    /// Sends the update. Returns whether the backend executed it.
     pub async fn execute(mut self, new_ttl: Ttl) -> Result<bool> {
         let (sent, new_ttl) = match self.update {
             Some(TtlUpdate { sent_at, .. }) => {
@@ -85,7 +152,7 @@ impl<B: Backend> PendingExtend<'_, B> {
             let ttl = new_ttl.duration().unwrap_or_default();
             self.waiters.roll_back(self.key, Waiter::with_id(self.id.clone(), ttl), false);
         }
-        Ok(is_done && is_held)
+        Ok(is_done)
     }
 
     /// The terms on which a quorum may repair the lock after this update, which sets `ttl`.

@@ -73,23 +73,29 @@ impl<B: Backend> Locker<B> {
     ) -> Result<bool> {
         let mut budget = self.retry_budget();
         let mut pending = None;
-        // Later calls must wait for the next attempt, or they would find the lock busy.
+        // Later acquires must wait for the next attempt, or they would find the lock busy. Later
+        // extensions must fail, because that attempt would undo them.
         let block_later_calls = |failure: &Failure| {
-            let start = || self.waiters.callers.start_rollback(key, order);
-            pending.get_or_insert_with(start).failed(failure.clone());
+            let (rollback, _deletion) = pending.get_or_insert_with(|| {
+                let rollback = self.waiters.callers.start_rollback(key, order);
+                (rollback, self.leases().start_deletion(key, id))
+            });
+            rollback.failed(failure.clone());
         };
         let release = || match action {
             ReleaseAction::Expire(min_hold) if !min_hold.until.has_passed() => {
                 let now = BootInstant::now();
                 let ttl = Ttl::Exactly(min_hold.left(now).as_millis().max(1) as f64);
                 self.backend().abandon_repairs(key, id, min_hold.left(now));
-                // A replay deletes the lock even if another process has extended it, which is likely
-                // only if the holder could pass the id on. Without a replay, a failover would keep
-                // a scoped lock busy for its whole TTL.
-                let is_replayable = self.leases().is_scoped(id);
+                // A replay or a cleanup deletes the lock even if another process has extended it,
+                // which is likely only if the holder could pass the id on. Without a replay, a
+                // failover would keep a scoped lock busy for its whole TTL.
+                let is_scoped = self.leases().is_scoped(id);
                 Either::Left(self.waiters.extend(key, id, ttl, now).inspect_ok(move |was_held| {
-                    if *was_held && is_replayable {
+                    if *was_held && is_scoped {
                         self.waiters.recent_releases.record(key, id);
+                    } else if *was_held {
+                        self.leases().with_lease(key, id, |lease, _| lease.leave_to_expire());
                     }
                 }))
             }
@@ -141,15 +147,19 @@ impl<B: Backend> Locker<B> {
 
     /// Returns a watcher that rolls back an attempt without a reply once the lease has ended. The
     /// attempt may still be executed, and acquire the lock again or join the queue. Nothing is
-    /// rolled back if the lease merely expired: another process may have the id and have extended
-    /// the lock.
+    /// rolled back if the lease merely expired, or the lock was left to expire: another process may
+    /// have the id and have extended the lock.
     pub(crate) fn roll_back_at_end(&self, key: &SharedStr, waiter: Waiter) -> OnEnd {
         let (waiters, key) = (Arc::downgrade(&self.waiters), key.clone());
+        let leases = Arc::downgrade(self.leases());
         // Any thread may observe the end of the lease.
         let runtime = Handle::try_current();
         Box::new(move |end| {
             let _entered = runtime.as_ref().map(Handle::enter);
-            if let Some(waiters) = waiters.upgrade().filter(|_| !matches!(end, End::Expired(_))) {
+            if let Some(waiters) = waiters.upgrade()
+                && !matches!(end, End::Expired(_))
+                && !leases.upgrade().is_some_and(|leases| leases.is_in_use(&waiter.id))
+            {
                 waiters.roll_back(&key, waiter, true);
             }
         })

@@ -34,13 +34,9 @@ pub fn execute(
         NativeOperation::ReleaseUnused { key, id } => {
             complete(async move { locker.release_unused(&key, &id).await.map(yes_or_no) })
         }
-        NativeOperation::Extend { key, id, milliseconds } => complete(async move {
+        NativeOperation::Extend { via, key, id, milliseconds } => complete(async move {
             let token = locker.leases().token(&id);
-            Ok(if locker.extend(&key, &id, milliseconds).await? {
-                Outcome::Yes(LeaseSummary { token, held: None })
-            } else {
-                Outcome::No
-            })
+            Ok(Outcome::Extended(locker.extend_via(via, &key, &id, milliseconds).await?, token))
         }),
         NativeOperation::Read { key } => {
             complete(

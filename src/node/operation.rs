@@ -2,6 +2,7 @@
 
 use super::grant::Wanted;
 use crate::backend::{SharedStr, Token};
+use crate::lease::table::Via;
 
 /// A decoded call. Each variant names the method of `Locker` that executes it.
 pub enum NativeOperation {
@@ -21,8 +22,10 @@ pub enum NativeOperation {
         /// The lock's id.
         id: SharedStr,
     },
-    /// `Locker::extend`.
+    /// `Locker::extend_via`.
     Extend {
+        /// How the caller names the lock.
+        via: Via,
         /// The lock's key.
         key: SharedStr,
         /// The lock's id.

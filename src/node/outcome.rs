@@ -8,7 +8,7 @@ use crate::backend::{Holder, Mode, Token};
 use crate::diagnostics::{Event, Warning};
 use crate::error::Error;
 use crate::lease::table::{End, LeaseSummary};
-use crate::locker::Lock;
+use crate::locker::{Extension, Lock};
 
 /// One entry of the completion queue.
 pub struct Completion {
@@ -32,6 +32,9 @@ pub enum Outcome {
     Expired,
     /// The release or extension succeeded.
     Yes(LeaseSummary),
+    /// The result of an extension, with the lock's fencing token. It becomes `Yes` or `No` only when
+    /// it is drained, because the event loop may be blocked until the new TTL has run out.
+    Extended(Extension, Option<Token>),
     /// The current holder of the lock.
     Held(Holder),
     /// The lock has no holder.
@@ -128,7 +131,7 @@ impl Completion {
                 let waited = locks.first().map_or(0, |lock| lock.waited.as_millis());
                 (code::GRANTED, [0.0, waited as f64, 0.0, -1.0], [Some(&all), None, None, None])
             }
-            Outcome::No => (code::NO, [0.0; 4], [None; 4]),
+            Outcome::No | Outcome::Extended(..) => (code::NO, [0.0; 4], [None; 4]),
             Outcome::Expired => (code::EXPIRED, [0.0; 4], [None; 4]),
             Outcome::Yes(LeaseSummary { token, held }) => {
                 let held = held.map_or(-1.0, |held| held.as_millis() as f64);

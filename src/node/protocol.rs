@@ -105,6 +105,7 @@ codes! {
         LIST = 11,
         ACQUIRE_SEQUENTIALLY = 12,
         AWAIT_ROLLBACKS = 13,
+        EXTEND_BY_ID = 14,
         CLIENT_LIST = 20,
         REVOKE_HOLDER = 21,
     }

@@ -48,6 +48,7 @@ impl<B: Backend> Waiters<B> {
     ) -> RollbackDone {
         let (waiters, key) = (self.clone(), key.clone());
         let (done_sender, done) = oneshot::channel::<()>();
+        let deletion = self.leases.start_deletion(&key, &waiter.id);
         let min_ttl = self.leases.min_ttl(&waiter.id, BootInstant::now());
         if !min_ttl.is_zero() {
             let waiters = Arc::downgrade(self);
@@ -56,6 +57,7 @@ impl<B: Backend> Waiters<B> {
                 if let Some(waiters) = waiters.upgrade() {
                     waiters.roll_back_in_order(next_sequence(), &key, waiter, policy);
                 }
+                drop(deletion);
             });
             return done;
         }
@@ -92,6 +94,7 @@ impl<B: Backend> Waiters<B> {
                 }
             }
             waiters.forget(&key, &waiter.id);
+            drop(deletion);
         });
         done
     }

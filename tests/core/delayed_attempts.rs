@@ -6,7 +6,6 @@ use crate::support::flaky::Fault;
 use crate::support::holder::seconds;
 use crate::support::process::{KEY, Process, TTL, id_of, milliseconds, processes, request};
 use dist_lock::backend::{SharedStr, StealFrom};
-use dist_lock::lease::table::Renewal;
 use dist_lock::{Acquire, Backend};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
@@ -148,8 +147,7 @@ async fn extension_that_replies_too_late_does_not_undo_that_of_another_process()
 #[tokio::test(start_paused = true)]
 async fn scoped_lock_is_released_if_its_extension_replies_too_late() {
     let process = Process::new();
-    let renewal = process.renewal(Some(TTL)).map(|renewal| Renewal { is_scoped: true, ..renewal });
-    let id = process.acquire(TTL, renewal).await;
+    let id = process.acquire(TTL, process.scoped_renewal(Some(TTL))).await;
     process.watch(&id);
     sleep(TTL - seconds(1)).await;
     process.backend.inject_for("extend", [Fault::ReplyDelayed(seconds(2))]);

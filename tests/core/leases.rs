@@ -314,7 +314,7 @@ async fn renewal_is_the_last_one_if_max_hold_ends_before_the_next_is_due() {
     // `max_hold` counts from when the caller got the lock.
     let mut hold = Lease::new(&grant, Some(grant.since + TTL + milliseconds(10)));
 
-    let renewals = [1, 2].map(|third| hold.renewing(grant.since + TTL / 3 * third).unwrap());
+    let renewals = [1, 2].map(|third| hold.renewing(grant.since + TTL / 3 * third, false).unwrap());
 
     assert_eq!(renewals.map(|renewal| hold.is_last(renewal)), [false, true]);
 }

@@ -171,11 +171,30 @@ async fn cleanup_of_an_acquire_without_a_reply_waits_for_the_minimum_hold_time()
     for fault in [Fault::ReplyLost, Fault::ExecutedLate(seconds(5))] {
         let process = Process::new();
         process.backend.inject_for("acquire", [fault]);
-        let (id, granted) = (hold(&process, TTL).await, Instant::now());
+        let renewal = process.scoped_renewal(None);
+        let id = id_of(process.spawn_request(Acquire { renewal, ..with_min_hold(TTL) })).await;
+        let granted = Instant::now();
 
         process.release(&id).await;
 
         assert_busy_for_min_hold(&process, &id, granted).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lock_whose_id_may_be_passed_on_is_left_to_expire_after_an_acquire_without_a_reply() {
+    let late = seconds(5);
+    for (fault, expiry) in [(Fault::ReplyLost, MIN_HOLD), (Fault::ExecutedLate(late), late + TTL)] {
+        let process = Process::new();
+        process.backend.inject_for("acquire", [fault]);
+        let (id, granted) = (hold(&process, TTL).await, Instant::now());
+
+        process.release(&id).await;
+
+        sleep_until(granted + MIN_HOLD - milliseconds(5)).await;
+        assert!(process.is_holder(&id).await, "{fault:?}");
+        sleep_until(granted + expiry + milliseconds(5)).await;
+        assert!(!process.is_holder(&id).await, "{fault:?}");
     }
 }
 

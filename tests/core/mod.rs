@@ -17,6 +17,7 @@ mod multi_lock;
 mod outages;
 mod overload;
 mod parked_waiters;
+mod passed_ids;
 mod polling;
 mod promotion;
 mod queue;

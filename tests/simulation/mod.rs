@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 mod contended;
+mod passed_ids;
 mod progress;
 mod quorum;
 mod uncontended;

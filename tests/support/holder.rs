@@ -19,6 +19,10 @@ impl Process {
         Some(Renewal { max_hold, ..Renewal::new(Arc::downgrade(&self.holder)) })
     }
 
+    pub fn scoped_renewal(&self, max_hold: Option<Duration>) -> Option<Renewal> {
+        self.renewal(max_hold).map(|renewal| Renewal { is_scoped: true, ..renewal })
+    }
+
     pub async fn acquire(&self, ttl: Duration, renewal: Option<Renewal>) -> SharedStr {
         let request = Acquire { renewal, ..request(ttl, None) };
         self.locker
@@ -39,6 +43,10 @@ impl Process {
 
     pub async fn extend(&self, id: &SharedStr, ttl: Duration) -> Result<bool> {
         self.locker.extend(&KEY.into(), id, ttl.as_millis() as f64).await
+    }
+
+    pub async fn extend_by_id(&self, id: &SharedStr, ttl: Duration) -> Result<bool> {
+        self.locker.extend_by_id(&KEY.into(), id, ttl.as_millis() as f64).await
     }
 
     pub fn has_valid_lease(&self, id: &SharedStr) -> bool {

@@ -27,12 +27,14 @@ use crate::diagnostics;
 use crate::diagnostics::Warning;
 use crate::task::lock;
 
+mod extension;
 mod ranking;
 mod record;
 mod revocation;
 mod schedule;
 mod stats;
 
+pub use extension::Via;
 pub use ranking::Ranking;
 use record::notify_watchers;
 pub use record::{Due, Entry, LeaseSummary, OnEnd, Receiver, Renewal};
@@ -72,14 +74,25 @@ struct Table {
     /// The number of records at which obsolete ones are swept.
     sweep_above: usize,
     lost: Losses,
-    /// The ids of lost locks that were swept while their objects existed, each with its [`Entry::handle`].
-    tombstones: HashMap<SharedStr, Weak<()>, FxBuildHasher>,
+    /// The lost locks that were swept while their objects existed, by id.
+    tombstones: HashMap<SharedStr, Tombstone, FxBuildHasher>,
+    /// The number of pending deletions of each key and id; see [`Leases::start_deletion`].
+    deletions: HashMap<(SharedStr, SharedStr), usize>,
     /// Revocations of locks that are not in the table, or not yet.
     revocations: Revocations,
     /// The ids of the locks that need a holder check, by key.
     to_check: BTreeMap<SharedStr, Vec<SharedStr>>,
     /// Locks granted up to this time may have been lost unnoticed.
     check_until: Option<BootInstant>,
+}
+
+/// What remains of the record of a lost lock.
+#[derive(Debug)]
+struct Tombstone {
+    /// [`Entry::handle`].
+    handle: Weak<()>,
+    /// Whether the loss has been observed, before the sweep or since.
+    is_final: bool,
 }
 
 impl Leases {
@@ -119,11 +132,9 @@ impl Leases {
         self.change(id, change).flatten()
     }
 
-    /// Whether anyone may rely on the lock with this id: it is held, it is being released, or it
-    /// has only expired locally and another process may have extended it.
+    /// [`Lease::is_in_use`]; `false` without a record.
     pub fn is_in_use(&self, id: &SharedStr) -> bool {
-        let is_in_use = |entry: &Entry| matches!(entry.lease.ended(), None | Some(End::Expired(_)));
-        self.table().by_id.get(id).is_some_and(|entry| is_in_use(entry))
+        self.table().by_id.get(id).is_some_and(|entry| entry.lease.is_in_use())
     }
 
     /// Ends a lease and notifies its watchers. The record is kept while the backend may have the
@@ -151,6 +162,15 @@ impl Leases {
         }
     }
 
+    /// Whether the loss of a lock has been observed. Does not observe it.
+    pub fn is_loss_final(&self, id: &SharedStr) -> bool {
+        let table = self.table();
+        match table.by_id.get(id) {
+            Some(entry) => entry.lease.ended().is_some_and(|end| end != End::Released),
+            None => table.tombstones.get(id).is_some_and(|tombstone| tombstone.is_final),
+        }
+    }
+
     /// How a lease ended. Without a record, it counts as expired.
     pub fn loss(&self, id: &SharedStr) -> End {
         self.observe(id, |lease, _| lease.ended()).flatten().unwrap_or(End::Expired(Expiry::Ttl))
@@ -164,10 +184,16 @@ impl Leases {
     /// Reads a lease for its holder. An expiry that is observed here is final: a delayed extension
     /// does not revive the lease.
     fn observe<T>(&self, id: &SharedStr, read: impl FnOnce(&Lease, BootInstant) -> T) -> Option<T> {
-        self.change(id, |entry, now| {
+        let observed = self.change(id, |entry, now| {
             entry.lease.is_held(now);
             read(&entry.lease, now)
-        })
+        });
+        if observed.is_none()
+            && let Some(tombstone) = self.table().tombstones.get_mut(id)
+        {
+            tombstone.is_final = true;
+        }
+        observed
     }
 
     /// The remaining validity of a lease, even during its release; `None` if it has ended.
@@ -343,9 +369,10 @@ impl Leases {
     /// running.
     pub fn forget(&self, id: &SharedStr) {
         let dropped = self.change(id, |entry, now| {
-            // A scoped lock is only forgotten after its work has ended.
+            // A scoped lock is only forgotten after its work has ended. A collection must not make
+            // the expiry of a lock without renewal final, because a call by id can still revive it.
             let is_dropped =
-                entry.lease.is_held(now) && entry.lease.is_renewed() && !entry.is_scoped();
+                entry.lease.is_renewed() && entry.lease.is_held(now) && !entry.is_scoped();
             entry.deliver(None, now);
             entry.is_unreferenced = true;
             entry.handle = Weak::new();
@@ -466,13 +493,14 @@ impl Table {
     /// Removes the records that are past their retention and have nothing scheduled.
     fn sweep(&mut self, now: BootInstant) {
         let Table { lost, tombstones, .. } = self;
-        tombstones.retain(|_, handle| handle.strong_count() > 0);
+        tombstones.retain(|_, tombstone| tombstone.handle.strong_count() > 0);
         self.by_id.retain(|id, entry| {
             let stays = entry.position.is_some() || !entry.is_past_retention(now);
             if !stays {
                 lost.count(entry, now);
                 if entry.handle.strong_count() > 0 && entry.lease.state(now) == State::Lost {
-                    tombstones.insert(id.clone(), entry.handle.clone());
+                    let (handle, is_final) = (entry.handle.clone(), entry.lease.ended().is_some());
+                    tombstones.insert(id.clone(), Tombstone { handle, is_final });
                 }
             }
             stays

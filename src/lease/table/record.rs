@@ -222,7 +222,7 @@ impl Entry {
         if self.is_orphaned() {
             return None;
         }
-        let update = self.lease.renewing(now)?;
+        let update = self.lease.renewing(now, self.is_scoped())?;
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
         let ends_with = max_hold.filter(|_| self.lease.is_last(update));
         Some(Due { id: id.clone(), key: self.key.clone(), update, ends_with })

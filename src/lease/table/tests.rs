@@ -139,7 +139,7 @@ async fn ranking_finds_a_suspect_lease_that_is_not_the_first_to_expire() {
         .map(|(id, seconds)| add(&leases, id, Duration::from_secs(seconds)));
     (0..).zip(&ids).for_each(|(index, id)| ranking.add(index, &leases, id));
 
-    leases.with_lease(&"key".into(), &ids[2], Lease::renewing);
+    leases.with_lease(&"key".into(), &ids[2], |lease, now| lease.renewing(now, false));
     tokio::time::advance(Duration::from_secs(10)).await;
 
     assert_eq!(leases.state(&ids[2]), State::Suspect);

@@ -274,7 +274,7 @@ impl Process {
                 self.send(Request::Extend(call, ttl), min_ttl, now);
             }
             (Move::Renew(_), Some(hold)) => {
-                if let Some(call) = hold.renewing(now) {
+                if let Some(call) = hold.renewing(now, false) {
                     self.send(Request::Renew(call), min_ttl, now);
                 }
             }
