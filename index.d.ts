@@ -154,9 +154,12 @@ declare namespace distLock {
 
     /**
      * Sets the TTL of a lock by its `id`, from any process. Resolves with `false` if Redis no longer
-     * has that lock. It also does so if this process has begun to release the lock, or knows that it
-     * was revoked or that its `request` lost it. In the process that acquired the lock, the result
-     * is also `false` if the new TTL runs out before the result arrives.
+     * has that lock. It also resolves with `false` in these cases, where a manager with other
+     * connection options counts as another process:
+     *
+     * - This process has begun to release the lock, even if `minHold` still keeps it in Redis.
+     * - This process knows that the lock was revoked, or that its `request` lost it.
+     * - This process acquired the lock, and the new TTL runs out before the result arrives.
      *
      * The lock object from `acquire` does not learn of other processes' extensions. It becomes `lost`
      * when its own lease ends, although `extendLock` still succeeds. It does not notice a shorter TTL

@@ -35,7 +35,7 @@ export interface LockDetails {
    * `remaining`. Await the result before you block the event loop.
    *
    * A lock object that was reported lost stays lost, even if another process has extended the lock.
-   * The result of `getAcquiredLock` has no such state, and extends like `extendLock`.
+   * A lock from `getAcquiredLock` is never reported lost: its `extend` works like `extendLock`.
    *
    * @example
    * ```js

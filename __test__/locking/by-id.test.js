@@ -6,7 +6,9 @@
 // Known limits that do not affect safety:
 // - If `extendLock` is replaced with an asynchronous wrapper, and a lock is lost while its `extend` with a callback is
 //   pending, the callback gets Redis's result. The lock object stays lost.
-// - After a release within `minHold`, or a failed one, `extendLock` returns `false` only until the lease record is swept.
+// - While a lock object's `extend` is pending inside a replaced `extendLock`, calls by id count as that object's.
+// - After a release within `minHold`, or a failed one, extensions return `false` only until the lease record is swept.
+// - A lock object whose record was swept before anybody noticed its lapse can be extended, but its `state` is `lost`.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
@@ -50,10 +52,15 @@ async function setUp(t, options) {
   }
 }
 
-/** Replaces `extendLock` with a wrapper that calls it once `ready()` has resolved. */
+/** Replaces `extendLock` with a wrapper that calls it once `ready()` has resolved. Returns the wrapper's calls. */
 function wrap(locks, ready = turn) {
   const { extendLock } = locks
-  locks.extendLock = (...args) => ready().then(() => extendLock(...args))
+  const calls = []
+  locks.extendLock = (...args) => {
+    calls.push(args)
+    return ready().then(() => extendLock(...args))
+  }
+  return calls
 }
 
 async function assertStaysLost(lock, pttl) {
@@ -155,7 +162,8 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
       }
 
       test('can be extended through its object while nobody has noticed the lapse', async (t) => {
-        const { lock, pttl } = await setUpLapsed(t, { isReported: false })
+        const { locks, lock, pttl } = await setUpLapsed(t, { isReported: false })
+        assert.equal(await (await locks.getAcquiredLock('a')).extend(MINUTE), true)
 
         assert.equal(await lock.extend(HOUR), true)
 
@@ -168,8 +176,9 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
           if (when === 'after') assert.equal(lock.state, 'lost')
 
           await assertStaysLost(lock, pttl)
-          wrap(locks)
+          const calls = wrap(locks)
           await assertStaysLost(lock, pttl)
+          assert.equal(calls.length, 2)
 
           assert.equal(await locks.extendLock('a', lock.id, HOUR), true)
         })
@@ -194,11 +203,41 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
   }
 
   test('is not extended through an object that is lost while a wrapper delays the call', async (t) => {
-    const { locks, lapsed } = await setUp(t)
+    const { locks, lapsed, pttl } = await setUp(t)
     const lock = await lapsed()
     wrap(locks, () => turn().then(() => aborted(lock.signal)))
 
     assert.equal(await lock.extend(HOUR), false)
+
+    assert.ok((await pttl()) <= MINUTE)
+  })
+
+  test('is extended by id while the extension of its lost object is pending', async (t) => {
+    const { locks, lapsed } = await setUp(t)
+    const lock = await lapsed()
+    await aborted(lock.signal)
+
+    const results = await Promise.all([lock.extend(HOUR), locks.extendLock('a', lock.id, HOUR)])
+
+    assert.deepEqual(results, [false, true])
+  })
+
+  test('is extended before a release of the same tick, also if its acquire lost a reply', async (t) => {
+    const { locks, proxy } = await setUp(t)
+    await locks.getAcquiredLock('connects')
+    proxy.mode = 'swallow replies'
+    const acquiring = locks.acquire('a')
+    await once(proxy, 'reply')
+    proxy.mode = 'pass'
+    proxy.hangUp()
+    const lock = await acquiring
+
+    const results = Promise.all([lock.extend(HOUR), lock.release()])
+    // Both results are then delivered together.
+    await new Promise(process.nextTick)
+    block(100)
+
+    assert.deepEqual(await results, [true, true])
   })
 
   test('is not extended by id if it is the lost lock of a request', async (t) => {

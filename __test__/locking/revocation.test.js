@@ -48,10 +48,12 @@ test('garbage collection drops the record of a lock that has ended, and keeps on
     const [locks, other] = [9001, 9002].map((connectTimeout) =>
       distLock(url, { connectTimeout, ttl: 600_000 }),
     )
+    const recordState = (locker, id) =>
+      engine.native.hasRecord(locker, id) ? engine.objectState(locker, id) : 'unknown'
     const stateOf = async (name) => {
       const lock = await locks.acquire(name)
       const [{ locker }, { id }] = [Lock.locationOf(lock), lock]
-      return Object.assign(engine.state.bind(undefined, locker.number, id), { id })
+      return Object.assign(recordState.bind(undefined, locker.number, id), { id })
     }
     const [held, ended] = [await stateOf('held'), await stateOf('ended')]
 

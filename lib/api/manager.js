@@ -154,7 +154,7 @@ class Manager {
   lockerOf(id) {
     const now = this.locker()
     if (this.#lockers.size === 1) return now
-    const isHeldIn = ({ number }) => engine.state(number, id) !== 'unknown'
+    const isHeldIn = ({ number }) => engine.native.hasRecord(number, id)
     return [...this.#lockers].find(isHeldIn) ?? now
   }
 
@@ -198,7 +198,7 @@ class Manager {
   #holdsOnlyIn(locker) {
     if (engine.leaseStats([locker], this.number).held === 0) return false
     const [[, id] = ['', '']] = engine.held(locker.number, this.number)
-    const knowsIt = (other) => !other.isClosed && engine.state(other.number, id) !== 'unknown'
+    const knowsIt = (other) => !other.isClosed && engine.native.hasRecord(other.number, id)
     return !this.lockers.some((other) => other !== locker && knowsIt(other))
   }
 }

@@ -365,13 +365,6 @@ function end() {
 }
 
 /**
- * The state of a lease; `unknown` if Rust has no record of it.
- *
- * @type {(locker: number, id: string) => import('./protocol.js').State}
- */
-const state = (locker, id) => STATES[native.state(locker, id)]
-
-/**
  * The state that a lock object reports, which is never `unknown`.
  *
  * @type {(locker: number, id: string) => import('./protocol.js').State}
@@ -483,7 +476,6 @@ module.exports = {
   open,
   submissions,
   retainLease,
-  state,
   ttl,
   watch,
 }

@@ -123,17 +123,15 @@ export declare class NativeEngine {
   ): void
   /** The remaining validity of a lease, in milliseconds; 0 if there is no such lease. */
   remaining(locker: number, id: string): number
-  /** The state of a lease, as an index into [`Protocol::states`]. */
-  state(locker: number, id: string): number
+  /** Whether the lease table has a record of this lock. Does not make an expiry final. */
+  hasRecord(locker: number, id: string): boolean
   /**
-   * Like `state`, for a lock object: a lock without a record is lost or released, never unknown.
-   * Also subscribes to revocations, which saves each read of a signal a second native call.
+   * The state of a lock object, as an index into [`Protocol::states`]. A lock without a record is
+   * lost or released, never unknown. Also subscribes to revocations, which saves each read of a
+   * signal a second native call.
    */
   objectState(locker: number, id: string): number
-  /**
-   * Whether the loss of a lock has been observed. Unlike `state`, this does not make an expiry
-   * final.
-   */
+  /** Whether the loss of a lock has been observed. Does not make an expiry final. */
   isLossFinal(locker: number, id: string): boolean
   /** How a lost lock ended, as an index into [`Protocol::ends`]. */
   loss(locker: number, id: string): number

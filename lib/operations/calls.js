@@ -497,8 +497,7 @@ class Extend extends Change {
   constructor(manager, resource, id, milliseconds, lock) {
     super(manager, resource, id, lock)
     this.milliseconds = milliseconds
-    const isById = lock === undefined || Lock.isSnapshot(lock)
-    this.operation = isById ? OPERATIONS.EXTEND_BY_ID : OPERATIONS.EXTEND
+    this.operation = Lock.isExtendedById(id) ? OPERATIONS.EXTEND_BY_ID : OPERATIONS.EXTEND
   }
 
   get left() {

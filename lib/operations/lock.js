@@ -8,6 +8,7 @@ const engine = require('../binding/engine.js')
 const { LockLostError } = require('../errors.js')
 const { INSPECT, inspectAs } = require('../format/inspect.js')
 const { MIN_TTL } = require('../config/options.js')
+const { beginWrappedExtension, hasWrappedExtension } = require('./wrapped-extensions.js')
 
 /** @typedef {import('../binding/protocol.js').End} End */
 
@@ -81,7 +82,7 @@ class Lock {
     /** @param {Function} [callback] */
     this.release = (callback) => {
       if (callback === undefined) return this.#release()
-      this.#callManager(this.#manager.locks.releaseLock, callback)
+      this.#callManager('releaseLock', callback)
     }
     /**
      * @param {number} milliseconds
@@ -91,7 +92,7 @@ class Lock {
       if (callback === undefined && typeof milliseconds !== 'function') {
         return this.#extend(milliseconds)
       }
-      this.#callManager(this.#extendMethod(), milliseconds, callback)
+      this.#callManager('extendLock', milliseconds, this.#followIfLost(callback))
     }
   }
 
@@ -103,6 +104,17 @@ class Lock {
    */
   static callerFor(id) {
     return caller !== undefined && caller.#id === id ? caller : undefined
+  }
+
+  /**
+   * Whether the current call of `extendLock` is one by id, and not that of a lock object from an
+   * acquire.
+   *
+   * @param {string} id
+   */
+  static isExtendedById(id) {
+    const lock = Lock.callerFor(id)
+    return lock === undefined ? !hasWrappedExtension(id) : lock.#snapshot !== undefined
   }
 
   /**
@@ -126,7 +138,11 @@ class Lock {
       lock.#isReleased = true
       untrack(lock, lock.#slot)
     } else if (lock.#snapshot) {
-      const leased = engine.native.remaining(lock.#locker.number, lock.#id)
+      // Without a record, this read would make the loss of the first lock object final.
+      const { number } = lock.#locker
+      const leased = engine.native.hasRecord(number, lock.#id)
+        ? engine.native.remaining(number, lock.#id)
+        : 0
       Lock.setSnapshot(lock, leased > 0 ? leased : milliseconds - (performance.now() - startedAt))
     }
   }
@@ -139,11 +155,6 @@ class Lock {
    */
   static setSnapshot(lock, remaining) {
     lock.#snapshot = { monotonic: performance.now() + remaining, wall: Date.now() + remaining }
-  }
-
-  /** @param {Lock} lock */
-  static isSnapshot(lock) {
-    return lock.#snapshot !== undefined
   }
 
   /**
@@ -284,40 +295,51 @@ class Lock {
   }
 
   async #release() {
-    return await this.#callManager(this.#manager.locks.releaseLock)
+    return await this.#callManager('releaseLock')
   }
 
   /** @param {number} milliseconds */
   async #extend(milliseconds) {
-    const result = await this.#callManager(this.#extendMethod(), milliseconds)
-    return result === true && this.#bypassesWrapper() ? false : result
-  }
-
-  #extendMethod() {
-    return (this.#bypassesWrapper() ? this.#manager : this.#manager.locks).extendLock
-  }
-
-  /**
-   * Whether this lock is lost, and the program has replaced `extendLock`. An asynchronous wrapper
-   * would defeat `callerFor`, and so turn this object's extension into a call by id.
-   */
-  #bypassesWrapper() {
-    const { extendLock, locks } = this.#manager
-    if (locks.extendLock === extendLock || this.#snapshot) return false
-    return engine.native.isLossFinal(this.#locker.number, this.#id)
+    const end = this.#isWrapped() ? beginWrappedExtension(this.#id) : undefined
+    try {
+      return await this.#callManager('extendLock', milliseconds)
+    } finally {
+      end?.()
+    }
   }
 
   /**
-   * Calls a method of the manager for this lock.
+   * Follows the extension of a lost lock through a wrapper, until its callback is called. For any
+   * other lock, the wrapper receives the program's own callback, as in version 2.
    *
-   * @param {Function} method
+   * @param {Function | undefined} callback
+   */
+  #followIfLost(callback) {
+    if (typeof callback !== 'function' || !this.#isWrapped()) return callback
+    if (!engine.native.isLossFinal(this.#locker.number, this.#id)) return callback
+    const end = beginWrappedExtension(this.#id)
+    return (/** @type {unknown[]} */ ...outcome) => {
+      end()
+      return callback(...outcome)
+    }
+  }
+
+  /** Whether this lock comes from an acquire, and the program has replaced `extendLock`. */
+  #isWrapped() {
+    return !this.#snapshot && this.#manager.locks.extendLock !== this.#manager.extendLock
+  }
+
+  /**
+   * Calls the current implementation of a method of the manager.
+   *
+   * @param {'releaseLock' | 'extendLock'} method
    * @param {...unknown} args
    */
   #callManager(method, ...args) {
     const before = caller
     caller = this
     try {
-      return Reflect.apply(method, this.#manager.locks, [this.#resource, this.#id, ...args])
+      return this.#manager.locks[method](this.#resource, this.#id, ...args)
     } finally {
       caller = before
     }

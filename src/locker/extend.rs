@@ -21,18 +21,8 @@ impl<B: Backend> Locker<B> {
         Ok(self.extend_via(Via::LockObject, key, id, milliseconds).await?.is_valid())
     }
 
-    /// Like [`extend`](Self::extend), for a caller that has only the id. A lease that has merely
-    /// expired does not affect the result.
-    pub async fn extend_by_id(
-        &self,
-        key: &SharedStr,
-        id: &SharedStr,
-        milliseconds: f64,
-    ) -> Result<bool> {
-        Ok(self.extend_via(Via::Id, key, id, milliseconds).await?.is_valid())
-    }
-
-    /// Extends a lock, for a caller that may receive the result some time after the reply.
+    /// Like [`extend`](Self::extend), but also for a call by id, whose result does not depend on a
+    /// lease that has merely expired. The caller may receive the result some time after the reply.
     pub async fn extend_via(
         &self,
         via: Via,
@@ -63,18 +53,20 @@ impl<B: Backend> Locker<B> {
         let is_acquirer = id.starts_with(&**self.backend().process());
         // Each attempt is recorded separately, so that the lease is renewed between attempts.
         let attempt = || async move {
-            if leases.is_releasing(key, id) {
+            // Other processes send the request, so that an outage fails the call as in version 2.
+            if is_acquirer && leases.is_releasing(key, id) {
                 return Ok(Extension::Refused);
             }
             let valid_until = is_acquirer.then(|| BootInstant::now() + validity(ttl));
             let start = |lease: &mut Lease, now| lease.extending(ttl, now);
             let update = if is_rejected { None } else { leases.with_lease(key, id, start) };
             let extending = PendingExtend { waiters: &self.waiters, leases, key, id, update };
-            if !extending.execute(new_ttl).await? {
+            let is_executed = extending.execute(new_ttl).await?;
+            // Without a record, an earlier release shows only once its first attempt has failed.
+            if !is_executed || update.is_none() && leases.is_releasing(key, id) {
                 return Ok(Extension::Refused);
             }
-            let (leases, key, id) = (leases.clone(), key.clone(), id.clone());
-            Ok(Extension::Executed { leases, key, id, via, valid_until })
+            Ok(Extension::Executed { leases: leases.clone(), id: id.clone(), via, valid_until })
         };
         self.retry_budget().retry(attempt).await
     }
@@ -90,8 +82,6 @@ pub enum Extension {
     Executed {
         /// The leases of this process.
         leases: Arc<Leases>,
-        /// The lock's key.
-        key: SharedStr,
         /// The lock's id.
         id: SharedStr,
         /// How the caller named the lock.
@@ -108,9 +98,9 @@ impl Extension {
         match self {
             Extension::Refused => false,
             Extension::Released => true,
-            Extension::Executed { leases, key, id, via, valid_until } => {
+            Extension::Executed { leases, id, via, valid_until } => {
                 let is_in_time = valid_until.is_none_or(|until| !until.has_passed());
-                leases.accepts_extension(key, id, *via, is_in_time)
+                leases.accepts_extension(id, *via, is_in_time)
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dist_lock::Acquire;
 use dist_lock::backend::SharedStr;
-use dist_lock::lease::table::State;
+use dist_lock::lease::table::{State, Via};
 use tokio::time::sleep;
 
 use crate::support::flaky::Fault;
@@ -42,16 +42,20 @@ async fn extension_by_id_succeeds_although_the_lease_ends_during_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unnoticed_lapse_does_not_fail_a_retried_extension_of_the_lock_object() {
-    let [first, second] = processes();
-    let id = first.acquire(SHORT_TTL, None).await;
-    assert_eq!(second.extend_by_id(&id, TTL).await, Ok(true));
-    sleep(2 * SHORT_TTL).await;
-    first.backend.inject_for("extend", [Fault::NotSent]);
+async fn lock_object_whose_lapse_nobody_has_noticed_is_extended_despite_a_failed_request() {
+    let faults =
+        [("extend", Fault::NotSent), ("extend", Fault::ReplyLost), ("acquire", Fault::ReplyLost)];
+    for (operation, fault) in faults {
+        let [first, second] = processes();
+        first.backend.inject_for(operation, [fault]);
+        let id = first.acquire(SHORT_TTL, None).await;
+        assert_eq!(second.extend_by_id(&id, TTL).await, Ok(true));
+        sleep(2 * SHORT_TTL).await;
 
-    assert_eq!(first.extend(&id, TTL).await, Ok(true));
+        assert_eq!(first.extend(&id, TTL).await, Ok(true), "{operation}: {fault:?}");
 
-    assert_eq!(first.state(&id), State::Held);
+        assert_eq!(first.state(&id), State::Held);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,6 +98,19 @@ async fn extension_by_id_fails_while_the_release_of_an_expired_lease_is_retried(
 
         assert_eq!(extended, Ok(false), "after {after} s, swept: {is_swept}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn extension_by_another_process_fails_while_that_process_retries_a_release() {
+    let [first, second] = processes();
+    let id = first.acquire(TTL, None).await;
+    second.backend.inject_always(Fault::ReadOnly);
+    second.try_release(&id).await.unwrap_err();
+    second.extend_by_id(&id, TTL).await.unwrap_err();
+
+    second.backend.inject_for("extend", [Fault::None]);
+
+    assert_eq!(second.extend_by_id(&id, TTL).await, Ok(false));
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,7 +177,7 @@ async fn resend_on_a_quorum_does_not_shorten_the_lock() {
         assert_eq!(first.extend(&quorum::key(), &id, ttl).await, Ok(true));
     }
 
-    assert_eq!(second.extend_by_id(&quorum::key(), &id, 300_000.0).await, Ok(true));
+    assert!(second.extend_via(Via::Id, &quorum::key(), &id, 300_000.0).await.unwrap().is_valid());
 
     sleep(seconds(299)).await;
     assert_eq!(nodes.held().await, 3);

@@ -42,6 +42,7 @@ const LONG: Duration = Duration::from_secs(18);
 const HOLDS: Plan = Plan {
     steals: false,
     renews: false,
+    is_scoped: true,
     extensions: &[],
     releases: 0,
     min_hold: Duration::ZERO,
@@ -64,6 +65,8 @@ const EXTENDED: Scope = Scope {
     duration: SHORT_RUN,
     ..NO_FAULTS
 };
+const PASSED_ON: Scope =
+    Scope { plans: &[Plan { is_scoped: false, extensions: &[SHORT, LONG], ..HOLDS }], ..EXTENDED };
 const EXTENDED_WITH_FAULTS: Scope =
     Scope { plans: &[Plan { extensions: &[LONG], ..HOLDS }], faults: 1, ..NO_FAULTS };
 const SHORTENED_WITH_FAULTS: Scope =
@@ -123,8 +126,9 @@ const STALLED_WITH_MIN_HOLD: Scope = Scope {
     ..NO_FAULTS
 };
 
-const WORLDS: [Scope; 16] = [
+const WORLDS: [Scope; 17] = [
     EXTENDED,
+    PASSED_ON,
     EXTENDED_WITH_FAULTS,
     SHORTENED_WITH_FAULTS,
     RENEWED,
@@ -177,6 +181,7 @@ fn disabling_any_rule_violates_an_invariant() {
         (Without::EarlyRevocation, STOLEN, "has a valid lease without the lock"),
         (Without::LateCleanup, RELEASED_TWICE, "leaves a lock behind after its lease ended"),
         (Without::NeverShorter, RENEWED_LATE, "has a valid lease without the lock"),
+        (Without::PassedId, PASSED_ON, "may undo another process's extension"),
         (Without::MinHoldOnAcquire, MIN_HOLD_ABOVE_TTL, "frees the lock too early"),
         (Without::MinHoldOnUpdate, SHORTENED_BELOW_MIN_HOLD, "frees the lock too early"),
         (Without::MinHoldOnRelease, RELEASED_EARLY, "frees the lock too early"),

@@ -5,7 +5,8 @@
 //!
 //! - A call by id returns what the backend decides. The only exception here is an extension after
 //!   the same process has released the lock within its minimum hold time.
-//! - A lock object that was reported lost stays lost, and its extension sends nothing.
+//! - A lock object that was reported lost stays lost, and its extension sends nothing. The backend
+//!   decides the extension of one that nobody has observed.
 //! - No lock ends earlier than the last call asked for.
 
 use std::collections::HashSet;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use dist_lock::backend::SharedStr;
 use dist_lock::backend::memory::Memory;
-use dist_lock::lease::table::{Receiver, State};
+use dist_lock::lease::table::{Receiver, State, Via};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Locker};
 use tokio::time::{Instant, sleep};
@@ -49,6 +50,7 @@ struct PassedLock {
     until: Instant,
     min_hold_until: Instant,
     has_object: bool,
+    is_watched: bool,
     is_reported_lost: bool,
     is_released_by_acquirer: bool,
 }
@@ -77,12 +79,13 @@ impl<B: Backend> World<B> {
         count > self.nodes.len() / 2
     }
 
-    /// Chooses the process for the next call, whose first reply may be lost.
-    fn next_caller(&mut self, operation: &'static str) -> usize {
-        let party = self.rng.below(PROCESSES as u64) as usize;
+    fn any_party(&mut self) -> usize {
+        self.rng.below(PROCESSES as u64) as usize
+    }
+
+    fn maybe_lose_reply(&mut self, party: usize, operation: &'static str) {
         let fault = self.rng.per_mille(200).then_some(Fault::ReplyLost);
         self.parties[party].links.iter().for_each(|link| link.inject_for(operation, fault));
-        party
     }
 
     async fn try_acquire(
@@ -98,7 +101,8 @@ impl<B: Backend> World<B> {
     }
 
     async fn acquire(&mut self, key: &str) -> Option<PassedLock> {
-        let (acquirer, called) = (self.next_caller("acquire"), Instant::now());
+        let (acquirer, called) = (self.any_party(), Instant::now());
+        self.maybe_lose_reply(acquirer, "acquire");
         let min_hold = self.rng.one_of(&[Duration::ZERO, MIN_HOLD]);
         Some(PassedLock {
             id: self.try_acquire(acquirer, key.into(), min_hold).await?,
@@ -107,23 +111,25 @@ impl<B: Backend> World<B> {
             until: called + TTL.max(min_hold),
             min_hold_until: called + min_hold,
             has_object: true,
+            is_watched: false,
             is_reported_lost: false,
             is_released_by_acquirer: false,
         })
     }
 
-    async fn extend_by_id(&mut self, lock: &mut PassedLock) {
-        let (party, called) = (self.next_caller("extend"), Instant::now());
-        let ttl = self.rng.one_of(&[700, 700, 3000, 20_000]);
+    async fn extend(&mut self, party: usize, via: Via, lock: &mut PassedLock) {
+        self.maybe_lose_reply(party, "extend");
+        let (ttl, called) = (self.rng.one_of(&[700, 700, 3000, 20_000]), Instant::now());
 
         let locker = &self.parties[party].locker;
-        let is_extended = locker.extend_by_id(&lock.key, &lock.id, ttl as f64).await.unwrap();
+        let is_extended =
+            locker.extend_via(via, &lock.key, &lock.id, ttl as f64).await.unwrap().is_valid();
 
         let is_acquirer = party == lock.acquirer;
         if is_acquirer && lock.is_released_by_acquirer && !is_extended {
             return;
         }
-        assert_eq!(is_extended, self.is_stored(lock).await, "SEED={}: extension", self.seed);
+        assert_eq!(is_extended, self.is_stored(lock).await, "SEED={}: via {via:?}", self.seed);
         if is_extended {
             lock.until = called + milliseconds(ttl);
             if is_acquirer && lock.is_reported_lost {
@@ -132,8 +138,7 @@ impl<B: Backend> World<B> {
         }
     }
 
-    async fn release_by_id(&mut self, lock: &mut PassedLock) {
-        let party = self.rng.below(PROCESSES as u64) as usize;
+    async fn release(&self, party: usize, lock: &mut PassedLock) {
         let (was_stored, called) = (self.is_stored(lock).await, Instant::now());
 
         let is_released = self.parties[party].locker.release(&lock.key, &lock.id).await.unwrap();
@@ -153,7 +158,10 @@ impl<B: Backend> World<B> {
                 locker.leases().forget(&lock.id);
                 lock.has_object = false;
             }
-            1 => locker.watch(&lock.id, Box::new(|_| {})),
+            1 => {
+                locker.watch(&lock.id, Box::new(|_| {}));
+                lock.is_watched = true;
+            }
             _ if lock.is_released_by_acquirer => {}
             _ if lock.is_reported_lost => {
                 let sent = links[0].count("extend");
@@ -162,6 +170,7 @@ impl<B: Backend> World<B> {
                     (result, locker.leases().object_state(&lock.id), links[0].count("extend"));
                 assert_eq!(seen, (Ok(false), State::Lost, sent), "SEED={}: lost object", self.seed);
             }
+            2 if !lock.is_watched => self.extend(lock.acquirer, Via::LockObject, lock).await,
             _ => lock.is_reported_lost = locker.leases().object_state(&lock.id) == State::Lost,
         }
     }
@@ -181,10 +190,11 @@ impl<B: Backend> World<B> {
         let mut world = World { seed, rng, nodes, parties, thread, fillers: 0, outlived };
         let mut locks = KEYS.map(|_| None::<PassedLock>);
         for _ in 0..STEPS {
+            let party = world.any_party();
             let index = world.rng.below(KEYS.len() as u64) as usize;
             match (world.rng.below(100), &mut locks[index]) {
-                (0..50, Some(lock)) => world.extend_by_id(lock).await,
-                (50..55, Some(lock)) => world.release_by_id(lock).await,
+                (0..50, Some(lock)) => world.extend(party, Via::Id, lock).await,
+                (50..55, Some(lock)) => world.release(party, lock).await,
                 (55..57, Some(lock)) => world.sweep(lock.acquirer).await,
                 (57..80, Some(lock)) if lock.has_object => world.use_object(lock).await,
                 (_, latest) => {

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dist_lock::backend::SharedStr;
-use dist_lock::lease::table::{End, Renewal, State};
+use dist_lock::lease::table::{End, Renewal, State, Via};
 use dist_lock::{Acquire, Backend, Result};
 use tokio::time::{Instant, sleep};
 
@@ -46,7 +46,11 @@ impl Process {
     }
 
     pub async fn extend_by_id(&self, id: &SharedStr, ttl: Duration) -> Result<bool> {
-        self.locker.extend_by_id(&KEY.into(), id, ttl.as_millis() as f64).await
+        Ok(self
+            .locker
+            .extend_via(Via::Id, &KEY.into(), id, ttl.as_millis() as f64)
+            .await?
+            .is_valid())
     }
 
     pub fn has_valid_lease(&self, id: &SharedStr) -> bool {

@@ -35,13 +35,7 @@ impl Leases {
 
     /// Whether an extension that the backend has executed still counts. `is_in_time`: its own TTL
     /// has not run out. A release that followed it does not matter.
-    pub fn accepts_extension(
-        &self,
-        key: &SharedStr,
-        id: &SharedStr,
-        via: Via,
-        is_in_time: bool,
-    ) -> bool {
+    pub fn accepts_extension(&self, id: &SharedStr, via: Via, is_in_time: bool) -> bool {
         let accepts = |entry: &mut Entry, now| {
             entry.lease.is_held(now);
             match entry.lease.ended() {
@@ -49,10 +43,7 @@ impl Leases {
                 Some(end) => is_in_time && survives(entry, end, via),
             }
         };
-        // Without a record, a release is only known once it has failed, perhaps just before.
-        self.change(id, accepts).unwrap_or_else(|| {
-            is_in_time && !self.refuses_extension(id, via) && !self.is_releasing(key, id)
-        })
+        self.change(id, accepts).unwrap_or_else(|| is_in_time && !self.refuses_extension(id, via))
     }
 
     /// Whether this process has begun a release that the backend has not rejected.

@@ -132,6 +132,11 @@ impl Leases {
         self.change(id, change).flatten()
     }
 
+    /// Whether the table has a record of this lock.
+    pub fn has_record(&self, id: &str) -> bool {
+        self.table().by_id.contains_key(id)
+    }
+
     /// [`Lease::is_in_use`]; `false` without a record.
     pub fn is_in_use(&self, id: &SharedStr) -> bool {
         self.table().by_id.get(id).is_some_and(|entry| entry.lease.is_in_use())

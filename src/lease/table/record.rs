@@ -110,6 +110,8 @@ pub struct Entry {
     pub position: Option<Position>,
     /// The watchers to call when the lease ends.
     pub on_end: Vec<OnEnd>,
+    /// Whether one of these is a [cleanup](Self::add_cleanup).
+    has_cleanup: bool,
     /// The rankings of the multi-locks that include this lock. Boxed, because few locks have any.
     pub(super) memberships: Option<Box<Memberships>>,
     /// Whether the connection on which the lock was acquired has closed.
@@ -144,6 +146,7 @@ impl Entry {
             waiter: None,
             position: None,
             on_end: Vec::new(),
+            has_cleanup: false,
             memberships: None,
             is_detached: false,
             is_unreferenced: false,
@@ -156,9 +159,26 @@ impl Entry {
         entry
     }
 
-    /// Whether the lease has any watchers.
+    /// Adds the one watcher that ignores an expiry, and so must not make it final.
+    pub fn add_cleanup(&mut self, on_end: OnEnd) {
+        self.on_end.push(on_end);
+        self.has_cleanup = true;
+    }
+
+    /// Whether a watcher waits for the expiry of the lease.
     pub fn is_watched(&self) -> bool {
-        !self.on_end.is_empty()
+        self.on_end.len() > usize::from(self.has_cleanup)
+    }
+
+    /// Whether the renewal task ends the lease when it expires.
+    fn reports_expiry(&self) -> bool {
+        self.is_watched() || self.lease.is_renewed()
+    }
+
+    /// Whether the lease has run out, and the renewal task must neither end it nor resend its TTL.
+    /// Another process may have extended the lock, so that its holder can still extend it.
+    fn has_lapsed_unwatched(&self, now: impl FnOnce() -> BootInstant) -> bool {
+        !self.reports_expiry() && self.lease.valid_until() <= now()
     }
 
     /// [`Renewal::is_scoped`].
@@ -190,7 +210,7 @@ impl Entry {
 
     /// Brings the lease up to date: ends it if it has expired, and pauses or resumes its renewal.
     pub fn refresh(&mut self, now: BootInstant) {
-        if self.lease.is_held(now) {
+        if !self.has_lapsed_unwatched(|| now) && self.lease.is_held(now) {
             self.check_stall(|| now);
         }
     }
@@ -210,16 +230,17 @@ impl Entry {
 
     /// When the renewal task must next check this record, if ever.
     pub fn next_check(&self) -> Option<BootInstant> {
-        let reports_expiry = self.is_watched() || self.lease.is_renewed();
-        let end =
-            (reports_expiry && self.lease.ended().is_none()).then(|| self.lease.valid_until());
+        let end = (self.reports_expiry() && self.lease.ended().is_none())
+            .then(|| self.lease.valid_until());
         let work = [self.lease.next(), self.lease.next_stall_check()].into_iter().flatten();
-        work.filter(|_| !self.is_orphaned()).chain(end).min()
+        work.filter(|_| !self.is_orphaned() && !self.has_lapsed_unwatched(BootInstant::now))
+            .chain(end)
+            .min()
     }
 
     /// Starts a renewal, if one is needed.
     pub fn take_due(&mut self, id: &SharedStr, now: BootInstant) -> Option<Due> {
-        if self.is_orphaned() {
+        if self.is_orphaned() || self.has_lapsed_unwatched(|| now) {
             return None;
         }
         let update = self.lease.renewing(now, self.is_scoped())?;
@@ -241,7 +262,7 @@ impl Entry {
             let key = self.key.clone();
             self.on_end.insert(0, Box::new(move |end| log_loss(&key, end)));
         }
-        self.is_watched().then(|| (end, std::mem::take(&mut self.on_end)))
+        (!self.on_end.is_empty()).then(|| (end, std::mem::take(&mut self.on_end)))
     }
 
     /// The time since the lock was granted.

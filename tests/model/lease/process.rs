@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dist_lock::clock::BootInstant;
-use dist_lock::lease::expiry::TtlUpdate;
+use dist_lock::lease::expiry::{Purpose, TtlUpdate};
 use dist_lock::lease::min_hold::MinHold;
 use dist_lock::lease::state::{End, Lease, ReleaseAction, State, UpdateOutcome};
 use dist_lock::lease::{Grant, validity};
@@ -73,7 +73,7 @@ pub struct Process {
     /// A request that could have kept the lock got no reply in time.
     is_late: bool,
     /// The lock is left to expire by its TTL, because a request that may have kept it lost its
-    /// reply, or an extension's reply came too late.
+    /// reply, an extension's reply came too late, or a resend was not allowed to shorten it.
     is_left: bool,
     extensions: Vec<Duration>,
     releases: u8,
@@ -274,7 +274,9 @@ impl Process {
                 self.send(Request::Extend(call, ttl), min_ttl, now);
             }
             (Move::Renew(_), Some(hold)) => {
-                if let Some(call) = hold.renewing(now, false) {
+                let is_scoped = self.plan.is_scoped || without == Without::PassedId;
+                if let Some(call) = hold.renewing(now, is_scoped) {
+                    self.is_left |= !is_scoped && !self.plan.renews;
                     self.send(Request::Renew(call), min_ttl, now);
                 }
             }
@@ -432,6 +434,12 @@ impl Process {
         }
         let valid_until = hold.valid_until();
         let renewal = self.in_flight.iter().find(|call| matches!(call.request, Request::Renew(_)));
+        let corrects = |call: &Sent| {
+            matches!(call.request, Request::Renew(TtlUpdate { purpose: Purpose::Corrects, .. }))
+        };
+        if !self.plan.is_scoped && !self.plan.renews && renewal.is_some_and(corrects) {
+            return Err("may undo another process's extension");
+        }
         if self.event_loop.is_exceeded(now) {
             if renewal.is_some_and(|call| call.at == now) {
                 return Err("renews the lock during a stall");

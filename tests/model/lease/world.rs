@@ -38,6 +38,8 @@ pub enum Without {
     LateCleanup,
     /// A renewal sets the TTL even if that shortens the lock.
     NeverShorter,
+    /// A resend shortens a lock without renewal, although its id may have been passed on.
+    PassedId,
     /// A lock is acquired with a TTL below its minimum hold time.
     MinHoldOnAcquire,
     /// A TTL update can go below what is left of the minimum hold time.
@@ -79,6 +81,8 @@ pub struct Plan {
     pub steals: bool,
     /// Whether the lock is renewed.
     pub renews: bool,
+    /// Whether the holder is not given the lock id.
+    pub is_scoped: bool,
     /// The TTLs of the extensions that the process may make, in any order.
     pub extensions: &'static [Duration],
     /// The number of additional releases while one is already in flight.
