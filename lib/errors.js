@@ -36,7 +36,7 @@ Object.defineProperty(LockError.prototype, 'name', {
   writable: true,
 })
 
-/** Why a lock was lost, by the way its lease ended. */
+/** The stable reasons of a loss other than `over`, with their explanations. */
 const LOSSES = new Map([
   ['gone', 'it was released by someone else, or its key was deleted'],
   [
@@ -57,6 +57,7 @@ class LockLostError extends LockError {
   constructor(resource, reason) {
     const why = LOSSES.get(reason) ?? 'its lease expired'
     super(`${describeLock(resource)} was lost: ${why}`, { code: 'ERR_LOCK_LOST', resource })
+    this.reason = LOSSES.has(reason) ? reason : 'over'
   }
 }
 

@@ -73,6 +73,17 @@ export interface LockLostError extends index.LockError {
   name: 'LockLostError'
   code: 'ERR_LOCK_LOST'
   resource: string
+
+  /**
+   * Why the lock was lost. Unlike the message, it is stable.
+   *
+   * - `gone`: the lock was revoked, or Redis lost it.
+   * - `maxHold`: the work outlasted `maxHold`.
+   * - `maxStall`: the event loop was blocked beyond `maxStall`, and the lease expired.
+   * - `over`: the lease expired for any other reason.
+   * - `notAdopted`: the id in `adopt` does not hold the lock.
+   */
+  reason: 'gone' | 'over' | 'maxHold' | 'maxStall' | 'notAdopted'
 }
 
 /** The `DOMException` with which `request` rejects when it times out or loses its lock. */
@@ -105,6 +116,6 @@ export interface LockErrorClass {
 }
 
 export interface LockLostErrorClass {
-  new (resource: string, reason: 'gone' | 'over'): index.LockLostError
+  new (resource: string, reason: LockLostError['reason']): index.LockLostError
   readonly prototype: index.LockLostError
 }

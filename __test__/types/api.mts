@@ -218,6 +218,9 @@ expectType<typeof LockError>()(distLock.LockError, true)
 if (lock && lock.signal.reason instanceof LockLostError) {
   expectType<'ERR_LOCK_LOST'>()(lock.signal.reason.code, true)
   expectType<'LockLostError'>()(lock.signal.reason.name, true)
+  type Reason = 'gone' | 'over' | 'maxHold' | 'maxStall' | 'notAdopted'
+  expectType<Reason>()(lock.signal.reason.reason, true)
+  expectType<Reason>()(new LockLostError('a', 'maxHold').reason, true)
 }
 expectType<typeof LockLostError>()(distLock.LockLostError, true)
 

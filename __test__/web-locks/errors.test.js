@@ -5,7 +5,7 @@
 const assert = require('node:assert/strict')
 const channels = require('node:diagnostics_channel')
 const { describe, test } = require('node:test')
-const { LockError } = require('../..')
+const { LockError, LockLostError } = require('../..')
 const { block, never, twoManagers } = require('../support/holders.js')
 const { EXPIRED_MESSAGE, REVOKED_MESSAGE, assertLost, failure } = require('../support/outcome.js')
 const { managerFor } = require('../support/manager.js')
@@ -15,15 +15,16 @@ const { hold, isAbort } = require('../support/web-locks.js')
 
 const redis = sharedRedis()
 
-/** Asserts that a request for `report` rejects as lost, with this reason in its messages. */
-async function assertLoss(request, reason) {
+/** Asserts that a request for `report` rejects as lost, for this reason, which `pattern` finds in its messages. */
+async function assertLoss(request, reason, pattern) {
   const error = await failure(request, 3000)
   isAbort(error)
   assert.equal(error.resource, 'report')
   assertLost(error.cause, 'report')
+  assert.equal(error.cause.reason, reason)
   for (const { message } of [error, error.cause]) {
     assert.match(message, /'report'/)
-    assert.match(message, reason)
+    assert.match(message, pattern)
   }
 }
 
@@ -55,7 +56,7 @@ describe('a loss is an AbortError whose cause is the LockLostError', () => {
     const reasons = lossReasons(t)
     const { done } = await hold(locks, 'report')
     await other.forceRelease('report')
-    await assertLoss(done, REVOKED_MESSAGE)
+    await assertLoss(done, 'gone', REVOKED_MESSAGE)
     assert.deepEqual(reasons, ['gone'])
   })
 
@@ -64,13 +65,13 @@ describe('a loss is an AbortError whose cause is the LockLostError', () => {
     const locks = managerFor(t, proxy.url, { ttl: 1000, maxHold: 60_000, maxStall: 60_000 })
     const { done } = await hold(locks, 'report')
     proxy.close()
-    await assertLoss(done, EXPIRED_MESSAGE)
+    await assertLoss(done, 'over', EXPIRED_MESSAGE)
   })
 
   test('at maxHold, which the message names', async (t) => {
     const { locks } = twoManagers(t, redis, { ttl: 1000, maxHold: 1000 })
     const reasons = lossReasons(t)
-    await assertLoss((await hold(locks, 'report')).done, /maxHold/)
+    await assertLoss((await hold(locks, 'report')).done, 'maxHold', /maxHold/)
     assert.deepEqual(reasons, ['over'])
   })
 
@@ -79,10 +80,22 @@ describe('a loss is an AbortError whose cause is the LockLostError', () => {
     const reasons = lossReasons(t)
     await assertLoss(
       locks.request('report', () => block(2000)),
+      'maxStall',
       /maxStall/,
     )
     assert.deepEqual(reasons, ['over'])
   })
+
+  test('if the id in adopt does not hold the lock', async (t) => {
+    const { locks } = twoManagers(t, redis)
+    await assertLoss(locks.request('report', { adopt: 'id' }, never), 'notAdopted', /adopt/)
+  })
+})
+
+test("a LockLostError reports any other reason as 'over'", () => {
+  for (const reason of [undefined, 'duringRelease', 'toString', 7]) {
+    assert.equal(new LockLostError('report', reason).reason, 'over')
+  }
 })
 
 test('a copy of an error has its name and message, and both can be assigned', async (t) => {
