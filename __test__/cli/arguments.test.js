@@ -90,12 +90,23 @@ test('the last value of a repeated option wins', async () => {
   assert.deepEqual([code, stderr], [0, ''])
 })
 
+const MISSING_DASHES = /^Expected -- before the command: dist-lock run RESOURCE -- COMMAND…$/
+
 for (const [args, expected] of [
   [['--url', 'ls'], /run, ls, show, watch, release, doctor$/],
   [['redis://:hunter2@a', 'ls'], /^Expected a command; [^:]* --url$/],
   [['--nope', 'ls'], /^unknown option `--nope` for ls; /],
   [['ls', '--wait', '0'], /^unknown option `--wait` for ls; .* dist-lock ls -- -NAME$/],
   [['run', '-name', '--', 'true'], /^unknown option `-n` for run; .* run -- -NAME -- COMMAND…$/],
+  [['run', 'a', 'tar', '-czf', 'a.tgz'], MISSING_DASHES],
+  [['run', 'a', 'true'], MISSING_DASHES],
+  [['run', 'a', 'curl', '--url'], MISSING_DASHES],
+  [['run', 'a', 'git', 'log', '-p', '--', 'file'], MISSING_DASHES],
+  [['run', '--wiat', '5s', 'a', '--', 'true'], 'unknown option `--wiat` for run'],
+  [['run', 'a', '--wiat', '5s', '--', 'true'], 'unknown option `--wiat` for run'],
+  [['run', '-x', '--', '-a', '--', 'true'], 'unknown option `-x` for run'],
+  [['show', 'a', '-x'], 'unknown option `-x` for show'],
+  [['doctor', '-x'], 'unknown option `-x` for doctor'],
   [['ls', '--json=yes'], '--json takes no value'],
   [['ls', '--url'], /^Expected a value after --url; /],
   [['ls', '--url', '--prefix', 'a'], /^Expected a value after --url; /],
@@ -182,5 +193,5 @@ test('the -h of a child command does not print help if -- was forgotten', async 
   const { code, stderr } = await cliInProcess(['run', ...URL, 'job', 'df', '-h'])
 
   assert.equal(code, 64)
-  assert.match(stderr, /Expected a command after --/)
+  assert.match(stderr, /Expected -- before the command/)
 })

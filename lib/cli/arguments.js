@@ -13,7 +13,7 @@ const COMMON_OPTIONS = { help: { type: 'boolean', short: 'h' }, json: { type: 'b
  * after `--`. This happens before the command is known, so an option must take a value either in
  * all commands that accept it or in none.
  *
- * @typedef {{ written: string, name?: string, value?: string }} Given   an option; `name` is absent if it is unknown
+ * @typedef {{ written: string, name?: string, value?: string, wordsBefore: number }} Given   an option; `name` is absent if it is unknown
  *
  * @param {string[]} argv
  * @param {Record<string, import('./main.js').Command>} commands
@@ -32,7 +32,7 @@ function readLine(argv, commands) {
     const option = readOption(argv[at], options)
     const needsValue = options[option.name]?.type === 'string' && option.value === undefined
     if (needsValue && at + 1 < end && !isOption(argv[at + 1])) option.value = argv[++at]
-    given.push(option)
+    given.push({ ...option, wordsBefore: words.length })
   }
   return { words, given, rest: end < argv.length ? argv.slice(end + 1) : undefined }
 }
@@ -62,9 +62,18 @@ function readOption(word, options) {
  */
 function readArguments({ words: [command, ...positionals], given, rest }, definition) {
   const options = { ...COMMON_OPTIONS, ...definition.options }
+  const { takesCommand, takesName = true } = definition
+  const words = takesCommand
+    ? split(positionals, rest)
+    : { positionals: [...positionals, ...(rest ?? [])] }
+  if (takesCommand && positionals.length > 1 && rest === undefined) throw missingDashes(command)
   const values = {}
-  for (const { written, name, value } of given) {
-    if (!Object.hasOwn(options, name ?? '')) throw unknownOption(written, command)
+  for (const { written, name, value, wordsBefore } of given) {
+    if (!Object.hasOwn(options, name ?? '')) {
+      // After `run NAME COMMAND`, the option and any later `--` belong to that command.
+      if (takesCommand && wordsBefore > 2) throw missingDashes(command)
+      throw unknownOption(written, command, takesName && words.positionals.length === 0)
+    }
     const { type, multiple } = options[name]
     if (type === 'boolean' && value !== undefined) {
       throw new UsageError(`${written} takes no value`)
@@ -73,8 +82,7 @@ function readArguments({ words: [command, ...positionals], given, rest }, defini
     if (multiple) (values[name] ??= []).push(value)
     else values[name] = value ?? true
   }
-  if (definition.takesCommand) return { values, ...split(positionals, rest) }
-  return { values, positionals: [...positionals, ...(rest ?? [])] }
+  return { values, ...words }
 }
 
 /**
@@ -92,13 +100,16 @@ function split(positionals, rest) {
   return { positionals: [name], command: rest.slice(next === '--' ? 2 : 1) }
 }
 
-function unknownOption(written, command) {
+function unknownOption(written, command, isNameMissing) {
   // getopt(3) reads -psecret as the option -p, so show only that part.
   const option = describeName(written.startsWith('--') ? written : written.slice(0, 2))
   const rest = command === 'run' ? ' -- COMMAND…' : ''
-  return new UsageError(
-    `unknown option ${option} for ${command}; put a name that starts with a dash after --: dist-lock ${command} -- -NAME${rest}`,
-  )
+  const advice = `; put a name that starts with a dash after --: dist-lock ${command} -- -NAME${rest}`
+  return new UsageError(`unknown option ${option} for ${command}${isNameMissing ? advice : ''}`)
+}
+
+function missingDashes(command) {
+  return new UsageError(`Expected -- before the command: dist-lock ${command} RESOURCE -- COMMAND…`)
 }
 
 function missingValue(written) {

@@ -20,6 +20,7 @@ const { stderr, stdout } = require('./output.js')
  * @property {string} help   what it does, with examples and exit codes
  * @property {Record<string, Option>} options
  * @property {boolean} [takesCommand]   whether another program's command line follows `--`
+ * @property {boolean} [takesName]   `false` if it takes neither a lock's name nor a pattern
  * @property {(given: { values: any, positionals: string[], command?: string[] }) => Promise<End>} execute
  *
  * @typedef {{ type: 'string' | 'boolean', short?: string, multiple?: boolean }} Option

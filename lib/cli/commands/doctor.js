@@ -113,4 +113,4 @@ function report({ url, findings, healthy }) {
   return [bold(sanitize(url)), '', ...lines, '', last]
 }
 
-module.exports = { summary, help, options, execute }
+module.exports = { summary, help, options, takesName: false, execute }
