@@ -44,7 +44,8 @@ async function main(options) {
 }
 
 /**
- * npm offers an upload only after a scan. That takes minutes, or longer if it holds the upload for review.
+ * npm offers an upload only after a scan. That takes minutes, or longer if it holds the upload for review. The
+ * tarball can follow the version's metadata by some more minutes.
  *
  * @param {string[]} names
  * @param {string[]} options
@@ -52,7 +53,7 @@ async function main(options) {
 async function waitUntilPublished(names, options) {
   const isPending = (/** @type {string} */ name) => {
     try {
-      return !isPublished(name, options)
+      return !isPublished(name, options) || !isDownloadable(name, options)
     } catch (error) {
       // Keep waiting, because a rerun would fail until the scan has ended.
       log(/** @type {Error} */ (error).message)
@@ -66,7 +67,7 @@ async function waitUntilPublished(names, options) {
     if (performance.now() >= deadline) {
       fail(
         `${MAIN} was not published: after ${MAX_WAIT_MINUTES} minutes, the registry still lacks ${addons}. ` +
-          'Run this again when `npm view` shows them.',
+          'Run this again when `npm view` shows them, and `npm pack` can download them.',
       )
     }
     log(`waiting for the registry to offer ${addons}…`)
@@ -102,19 +103,35 @@ function packedManifest(name) {
  * @returns {boolean} whether the registry offers this version of the package
  */
 function isPublished(name, options) {
-  // The error code is read from the log, which `npm run --silent` would switch off.
-  const args = [
-    'view',
-    `${name}@${version}`,
-    'version',
-    '--prefer-online',
-    ...options,
-    '--loglevel=error',
-  ]
-  const { status, stdout, stderr, error } = spawnSync('npm', args, { encoding: 'utf8' })
   // For a missing version of a known package, older npm releases print nothing and succeed.
-  if (status === 0) return stdout.trim() !== ''
-  if (/\bE404\b/.test(stderr)) return false
+  return Boolean(query(name, ['view', 'version'], options)?.trim())
+}
+
+/**
+ * Throws if the registry cannot be queried.
+ *
+ * @param {string} name   of a package whose version the registry shows
+ * @param {string[]} options
+ */
+function isDownloadable(name, options) {
+  return query(name, ['pack', '--dry-run'], options) !== undefined
+}
+
+/**
+ * Runs an npm command on this version of a package, without trusting npm's cache.
+ *
+ * @param {string} name
+ * @param {string[]} command   with the arguments that follow the package
+ * @param {string[]} options
+ * @returns {string | undefined} its output; `undefined` if the registry replies with 404
+ */
+function query(name, [command, ...args], options) {
+  // The error code is read from the log, which `npm run --silent` would switch off.
+  const flags = ['--prefer-online', ...options, '--loglevel=error']
+  const all = [command, `${name}@${version}`, ...args, ...flags]
+  const { status, stdout, stderr, error } = spawnSync('npm', all, { encoding: 'utf8' })
+  if (status === 0) return stdout
+  if (/\bE404\b/.test(stderr)) return undefined
   throw new Error(`could not look up ${name}@${version}:\n${error?.message ?? stderr}`)
 }
 

@@ -16,18 +16,24 @@ const ROOT = path.join(__dirname, '../..')
 const MAIN = tarballName(manifest.name)
 const ADDONS = PREBUILT.map(addonName).map(tarballName)
 
-/** Until the minute `SCAN_ENDS`, a lookup of the uploaded tarball `SCANNED` fails with `SCAN_ERROR`. */
+/**
+ * Until the minute `SCAN_ENDS`, a lookup of the uploaded tarball `SCANNED` fails with `SCAN_ERROR`. Its download fails
+ * until the minute `TARBALL_APPEARS`.
+ */
 const NPM = `#!/bin/sh
 refuse() { echo "npm error code $1" >&2; exit 1; }
+file=$(echo "$2" | sed 's/^@//' | tr @/ --).tgz
 case $1 in
   config)
     PATH=\${PATH#*:} exec npm "$@" ;;
   view)
     [ -z "$VIEW_ERROR" ] || refuse "$VIEW_ERROR"
-    file=$(echo "$2" | sed 's/^@//' | tr @/ --).tgz
     grep -qFx "$file" registry || refuse E404
     [ "$file" != "$SCANNED" ] || [ "$MINUTE" -ge "$SCAN_ENDS" ] || refuse "\${SCAN_ERROR:-E404}"
     echo "$2" ;;
+  pack)
+    case "$*" in *--dry-run*--prefer-online*) ;; *) refuse EUSAGE ;; esac
+    [ "$file" != "$SCANNED" ] || [ "$MINUTE" -ge "\${TARBALL_APPEARS:-0}" ] || refuse E404 ;;
   publish)
     case "$* $npm_config_dry_run" in *--dry-run* | *true) exit ;; esac
     [ "\${2##*/}" != "$REJECT" ] && echo "\${2##*/}" >> registry && echo "$MINUTE" > last-upload ;;
@@ -81,6 +87,15 @@ for (const error of ['E404', 'E503']) {
     assert.equal(stdout.includes('E503'), error === 'E503')
   })
 }
+
+test('the main package waits for the tarball of an addon that a lookup already shows', () => {
+  const { status, stdout } = publish({ SCANNED: ADDONS[1], SCAN_ENDS: 10, TARBALL_APPEARS: 30 })
+
+  assert.equal(status, 0)
+  assert.deepEqual(published(), [...ADDONS, MAIN])
+  assert.equal(Number(fs.readFileSync(path.join(clone, 'last-upload'), 'utf8')), 30)
+  assert.deepEqual(addonsIn(stdout), [addonName(PREBUILT[1])])
+})
 
 test('the wait ends without the main package if an addon never appears', () => {
   const { status, stderr } = publish({ SCANNED: ADDONS[1], SCAN_ENDS: 1_000_000 })
