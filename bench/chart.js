@@ -7,7 +7,7 @@
  * @typedef {object} Bar
  * @property {string} label
  * @property {number} value
- * @property {number[]} [range]   its lowest and highest value; none for a baseline or a cut-off value
+ * @property {number[]} [range]   its lowest and highest value; none for a cut-off value
  * @property {boolean} isCutOff   calls gave up, so the true value is at least this
  * @property {boolean} isOurs
  *
@@ -17,7 +17,7 @@
 const [MARGIN, CHARACTER_WIDTH, MAX_BAR_WIDTH, NUMBER_WIDTH] = [14, 7.2, 130, 62]
 const [TOP, ROW_HEIGHT, BAR_HEIGHT, LEGEND_HEIGHT] = [58, 26, 18, 28]
 const LEGEND =
-  'Lines show the range of three runs, relative to redis-semaphore. ≥ marks waits that the timeout cut off.'
+  'Bars are medians, and lines show the range of three runs. ≥ marks waits that the timeout cut off.'
 
 /** @param {Panel[]} panels */
 function drawChart(panels) {

@@ -4,7 +4,7 @@
 // The README's comparison of dist-lock with three alternatives.
 
 const { formatValue } = require('./report.js')
-const { labelOf, markdownTable, resultOf, scaledValue } = require('./tables.js')
+const { labelOf, markdownTable, resultOf } = require('./tables.js')
 
 const PEERS = ['version 2', 'redlock', 'redis-semaphore']
 /** The first of these that a workload measures stands for dist-lock. */
@@ -28,7 +28,11 @@ const ROWS = [
     key: 'isKept',
     unmeasured: 'never renews',
   },
-  { title: '1,000 idle waiters on one lock: commands/s', workload: 'idle', key: 'commands' },
+  {
+    title: 'One process, 1,000 idle waiters on one lock: commands/s',
+    workload: 'idle',
+    key: 'commands',
+  },
   { title: 'Busy lock: median wait, ms', workload: 'fleet', key: 'medianWait' },
   { title: 'Busy lock: 99th percentile, ms', workload: 'fleet', key: 'tailWait' },
   { title: 'Saturated web server: requests/s', workload: 'http', key: 'rate' },
@@ -55,10 +59,8 @@ function cellsOf(runs, { workload, key, unmeasured = '' }) {
   ]
   return ids.map((id) => {
     if (id === undefined) return unmeasured
-    const { figure } = result
-    if (!figure.peer) return formatValue(result.valuesOf(id).flat(), figure)
-    const { value, isCutOff } = scaledValue(result, id, figure.peer)
-    return `${isCutOff ? '≥' : ''}${formatValue([value], figure)}`
+    const value = formatValue(result.valuesOf(id).flat(), result.figure)
+    return `${result.isCutOff(id) ? '≥' : ''}${value}`
   })
 }
 

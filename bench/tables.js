@@ -127,22 +127,6 @@ function cellOf({ figure, valuesOf }, id) {
 }
 
 /**
- * A contender's value and range in the figure's unit. They are the baseline's value times the published multiples, so that
- * they agree with the tables. A wait that the timeout has cut off does not scale with the baseline, so it is the measured median.
- *
- * @param {Result} result
- * @param {string} id
- * @param {string} peer   the baseline
- */
-function scaledValue({ valuesOf, isCutOff }, id, peer) {
-  if (isCutOff(id)) return { value: median(valuesOf(id).flat()), isCutOff: true }
-  const baseline = median(valuesOf(peer).flat())
-  const { ratio, low, high } = compare(valuesOf(id), valuesOf(peer))
-  const range = id === peer ? undefined : [baseline * low, baseline * high]
-  return { value: baseline * ratio, range, isCutOff: false }
-}
-
-/**
  * @param {Run[]} runs
  * @returns {import('./chart.js').Panel[]}
  */
@@ -150,17 +134,29 @@ function chartPanels(runs) {
   const panelsOf = (/** @type {string} */ name) =>
     resultsOf(runs, name).flatMap((result) => {
       const { workload, figure } = result
-      const { chartTitle, peer, unit, better } = figure
-      if (!chartTitle || !peer) return []
-      const bars = workload.contenders.map((id) => ({
-        label: labelOf(id).replaceAll('`', ''),
-        ...scaledValue(result, id, peer),
-        isOurs: OURS.includes(id),
-      }))
+      const { chartTitle, unit, better } = figure
+      if (!chartTitle) return []
+      const bars = workload.contenders.map((id) => barOf(result, id))
       const setting = workload.usage?.isAutoPipelined ? '; ioredis with auto-pipelining' : ''
       return { title: chartTitle, unit: `${unit}; ${better} is better${setting}`, bars }
     })
   return Object.keys(WORKLOADS).flatMap(panelsOf)
+}
+
+/**
+ * @param {Result} result
+ * @param {string} id
+ * @returns {import('./chart.js').Bar} the median of all rounds, and the range of the runs' medians
+ */
+function barOf({ valuesOf, isCutOff }, id) {
+  const medians = valuesOf(id).map(median)
+  return {
+    label: labelOf(id).replaceAll('`', ''),
+    value: median(valuesOf(id).flat()),
+    range: isCutOff(id) ? undefined : [Math.min(...medians), Math.max(...medians)],
+    isCutOff: isCutOff(id),
+    isOurs: OURS.includes(id),
+  }
 }
 
 /** @param {string} id */
@@ -183,7 +179,6 @@ module.exports = {
   labelOf,
   markdownTable,
   resultOf,
-  scaledValue,
   summaryTable,
   workloadTable,
 }

@@ -7,6 +7,8 @@ const fs = require('node:fs')
 const { test } = require('node:test')
 const { compare } = require('../../bench/comparison.js')
 const { PUBLISHED_RUNS, generatePages } = require('../../bench/pages.js')
+const { median } = require('../../bench/statistics.js')
+const { WORKLOADS } = require('../../bench/workloads.js')
 
 test('the tables and the chart show the saved runs', async () => {
   const pages = await generatePages(PUBLISHED_RUNS.map((file) => require(file)))
@@ -15,6 +17,18 @@ test('the tables and the chart show the saved runs', async () => {
   for (const [file, text] of pages) {
     assert.deepEqual(fs.readFileSync(file, 'utf8').split('\n'), text.split('\n'))
   }
+})
+
+test('the README and the chart show measured medians, not multiples of the baseline', async () => {
+  const saved = PUBLISHED_RUNS.map((file) => require(file))
+  const [id] = WORKLOADS.fleet.contenders
+  const waits = saved.flatMap(({ samples }) => samples.fleet[id].map(({ tailWait }) => tailWait))
+  const measured = median(waits).toLocaleString('en', { maximumSignificantDigits: 3 })
+
+  const [chart, , readme] = (await generatePages(saved)).values()
+
+  assert.equal(readme.match(/99th percentile, ms *\| *(\S+)/)[1], measured)
+  assert.ok(chart.includes(`>${measured}</text>`))
 })
 
 test("a comparison has the median ratio of all rounds, and the range of the runs' medians", () => {
