@@ -92,7 +92,8 @@ impl Warning {
             }
             Warning::ShortTtl { .. } => {
                 "The lease may expire before the work is done. Use a ttl of at least ten times the \
-                 acquire latency, and check whether the event loop is sometimes blocked."
+                 acquire latency, and check whether the event loop is sometimes blocked. With \
+                 renewal, maxHold also caps the ttl, so it may be the option to raise."
             }
             Warning::ClockStep { .. } => {
                 "Locks expire by that clock. A forward jump expires them while their holders are still \

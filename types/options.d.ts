@@ -79,7 +79,8 @@ export interface Options {
   autoExtend?: boolean
 
   /**
-   * Limits the total time for which renewal keeps a lock. The lock is lost afterwards.
+   * Limits the total time for which renewal keeps a lock. The lock is lost afterwards. With
+   * renewal, it also caps the TTL, so it may be the option to raise instead of `ttl`.
    * @default Infinity
    */
   maxHold?: number

@@ -165,7 +165,10 @@ export interface RequestOptions {
    */
   timeout?: number
 
-  /** Milliseconds for which renewal keeps the lock at most. Defaults to the manager's `maxHold`. */
+  /**
+   * Milliseconds for which renewal keeps the lock at most. It also caps the TTL. Defaults to the
+   * manager's `maxHold`.
+   */
   maxHold?: number
 
   /**

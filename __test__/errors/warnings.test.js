@@ -68,7 +68,7 @@ test('a grant that arrives after much of its ttl causes one warning', async () =
   const { name, message, detail } = await warned('DIST_LOCK_SHORT_TTL')
   assert.equal(name, 'DistLockWarning')
   assert.match(message, /ttl.* 2000 ms.* \d+ ms/)
-  assert.match(detail, /ttl/)
+  assert.match(detail, /ttl.*maxHold/)
   assert.equal(warningsOf('DIST_LOCK_SHORT_TTL').length, 1)
 })
 
