@@ -104,6 +104,8 @@ for (const [args, expected] of [
   [['run', 'a', 'git', 'log', '-p', '--', 'file'], MISSING_DASHES],
   [['run', '--wiat', '5s', 'a', '--', 'true'], 'unknown option `--wiat` for run'],
   [['run', 'a', '--wiat', '5s', '--', 'true'], 'unknown option `--wiat` for run'],
+  [['run', '--wiat', '5s', 'a'], 'unknown option `--wiat` for run'],
+  [['run', '-n', 'a', 'tar'], 'unknown option `-n` for run'],
   [['run', '-x', '--', '-a', '--', 'true'], 'unknown option `-x` for run'],
   [['show', 'a', '-x'], 'unknown option `-x` for show'],
   [['doctor', '-x'], 'unknown option `-x` for doctor'],

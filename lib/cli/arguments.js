@@ -66,14 +66,13 @@ function readArguments({ words: [command, ...positionals], given, rest }, defini
   const words = takesCommand
     ? split(positionals, rest)
     : { positionals: [...positionals, ...(rest ?? [])] }
-  if (takesCommand && positionals.length > 1 && rest === undefined) throw missingDashes(command)
   const values = {}
   for (const { written, name, value, wordsBefore } of given) {
-    if (!Object.hasOwn(options, name ?? '')) {
-      // After `run NAME COMMAND`, the option and any later `--` belong to that command.
-      if (takesCommand && wordsBefore > 2) throw missingDashes(command)
-      throw unknownOption(written, command, takesName && words.positionals.length === 0)
-    }
+    const isKnown = Object.hasOwn(options, name ?? '')
+    // After `run NAME COMMAND`, such an option belongs to that command, and so does a later `--`.
+    const followsCommand = takesCommand && wordsBefore > 2
+    if (followsCommand && (!isKnown || rest === undefined)) throw missingDashes(command)
+    if (!isKnown) throw unknownOption(written, command, takesName && words.positionals.length === 0)
     const { type, multiple } = options[name]
     if (type === 'boolean' && value !== undefined) {
       throw new UsageError(`${written} takes no value`)
@@ -82,6 +81,7 @@ function readArguments({ words: [command, ...positionals], given, rest }, defini
     if (multiple) (values[name] ??= []).push(value)
     else values[name] = value ?? true
   }
+  if (takesCommand && positionals.length > 1 && rest === undefined) throw missingDashes(command)
   return { values, ...words }
 }
 
