@@ -21,7 +21,7 @@ const { startRedis } = require('../support/redis.js')
 const WORK = `(touch started; ${LOOP.replace('do', 'do [ -e finish ] && break;')}; echo finished) & wait`
 
 /** Starts the example in its own process group. `output` resolves once all descendants have ended. */
-async function start(t, script) {
+async function start(t, script, keyPrefix = 'lock:') {
   const { url } = await startRedis(t)
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-child-'))
   t.after(() => fs.rmSync(folder, { recursive: true }))
@@ -30,9 +30,11 @@ async function start(t, script) {
   fs.symlinkSync(path.join(__dirname, '../..'), at('node_modules/dist-lock'))
   fs.writeFileSync(at('backup.sh'), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
   const example = exampleWith('docs/limitations.md', './backup.sh')
+    .replace('redis://localhost:6379', url)
+    .replace("'lock:'", `'${keyPrefix}'`)
   const program = `
     process.on('SIGUSR2', () => { throw new Error('uncaught') })
-    async function main() { ${example.replace('redis://localhost:6379', url)} }
+    async function main() { ${example} }
     main().then(() => console.log('resolved'), (error) => console.log(error.message))`
   fs.writeFileSync(at('app.js'), program)
 
@@ -40,7 +42,7 @@ async function start(t, script) {
   const app = spawn(process.execPath, ['app.js'], options)
   return {
     app,
-    locks: managerFor(t, url),
+    locks: managerFor(t, url, { keyPrefix }),
     output: text(app.stdout),
     started: () => eventually(() => fs.existsSync(at('started')), 'the script starts'),
     finish: () => fs.writeFileSync(at('finish'), ''),
@@ -84,6 +86,16 @@ describe('a child that holds its own lock', { concurrency: 2 }, () => {
     await locks.forceRelease('backup')
 
     assert.equal(await output, 'backup failed\n')
+  })
+
+  test('excludes an application whose key prefix is empty', async (t) => {
+    const { locks, output, started, finish } = await start(t, WORK, '')
+    await started()
+
+    const lock = await locks.acquire('backup', { timeout: 0 })
+    finish()
+
+    assert.deepEqual([lock, await output], [false, 'finished\nresolved\n'])
   })
 
   test('reports the result of its script', async (t) => {
