@@ -6,7 +6,7 @@
 //!   extended it. So it does not affect a call by id.
 //! - A lock object whose loss is final is never extended. Neither is a revoked lock, a lost scoped
 //!   lock, or a lock that this process has begun to release.
-//! - A sweep changes neither rule while the lock object exists or the release is retried.
+//! - A final loss outlives a sweep while the lock object exists, and a release while it is retried.
 
 use std::collections::hash_map;
 use std::sync::Arc;
