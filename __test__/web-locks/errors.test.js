@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const channels = require('node:diagnostics_channel')
 const { describe, test } = require('node:test')
 const { LockError, LockLostError } = require('../..')
-const { block, never, twoManagers } = require('../support/holders.js')
+const { aborted, block, never, twoManagers } = require('../support/holders.js')
 const { EXPIRED_MESSAGE, REVOKED_MESSAGE, assertLost, failure } = require('../support/outcome.js')
 const { managerFor } = require('../support/manager.js')
 const { startProxy } = require('../support/proxy.js')
@@ -75,6 +75,16 @@ describe('a loss is an AbortError whose cause is the LockLostError', () => {
     assert.deepEqual(reasons, ['over'])
   })
 
+  test('after an extension that outlasts maxHold', async (t) => {
+    const { locks } = twoManagers(t, redis, { maxHold: 2000 })
+    const reasons = lossReasons(t)
+    const { lock, done } = await hold(locks, 'report')
+    const lost = assertLoss(done, 'maxHold', /maxHold/)
+    assert.equal(await lock.extend(2100), true)
+    await lost
+    assert.deepEqual(reasons, ['over'])
+  })
+
   test('after maxStall, which the message names', async (t) => {
     const { locks } = twoManagers(t, redis, { ttl: 1000, maxStall: 1 })
     const reasons = lossReasons(t)
@@ -90,6 +100,17 @@ describe('a loss is an AbortError whose cause is the LockLostError', () => {
     const { locks } = twoManagers(t, redis)
     await assertLoss(locks.request('report', { adopt: 'id' }, never), 'notAdopted', /adopt/)
   })
+})
+
+test("a closed manager's lock is not blamed on maxHold, although its extension outlasts that", async (t) => {
+  const { locks } = twoManagers(t, redis, { maxHold: 2000, autoExtend: true })
+  const [watched, unwatched] = await Promise.all([locks.acquire('a'), locks.acquire('b')])
+  assert.deepEqual(await Promise.all([unwatched.extend(2100), watched.extend(2200)]), [true, true])
+  await locks.close()
+
+  await aborted(watched.signal)
+
+  assert.deepEqual([watched.signal.reason.reason, unwatched.signal.reason.reason], ['over', 'over'])
 })
 
 test("a LockLostError reports any other reason as 'over'", () => {

@@ -103,7 +103,7 @@ pub enum End {
 pub enum Expiry {
     /// It was not renewed or extended in time.
     Ttl,
-    /// Renewal reached its deadline.
+    /// Renewal reached its deadline, or an extension outlasted that.
     MaxHold,
     /// Renewal was paused, because the holder's event loop hung.
     MaxStall,
@@ -292,11 +292,13 @@ impl Lease {
     fn expiry_reason(&self) -> Expiry {
         // TTLs are rounded down to whole milliseconds.
         let key_expiry = self.expiry.earliest(|update| update.ttl) + Duration::from_millis(1);
+        // Once renewal has been stopped, an extension would have run out without a deadline too.
+        let deadline = if self.is_stopped { self.renewal_ends() } else { self.renewed_until };
         if self.releases > 0 {
             Expiry::DuringRelease
         } else if self.is_paused() {
             Expiry::MaxStall
-        } else if self.renewal_ends().is_some_and(|deadline| deadline <= key_expiry) {
+        } else if deadline.is_some_and(|deadline| deadline <= key_expiry) {
             Expiry::MaxHold
         } else {
             Expiry::Ttl
@@ -456,7 +458,13 @@ impl Lease {
         match outcome {
             UpdateOutcome::Executed => self.confirm(update, None),
             UpdateOutcome::ExecutedByQuorum => self.confirm(update, Some(now)),
-            UpdateOutcome::NotHeld => self.not_held(now),
+            UpdateOutcome::NotHeld => {
+                self.not_held(now);
+                // Calls by id outlast the lease, and their refusals must not accumulate.
+                if self.ended.is_some() {
+                    self.expiry.not_executed(update);
+                }
+            }
             UpdateOutcome::NotExecuted => self.expiry.not_executed(update),
             UpdateOutcome::Unknown => self.expiry.maybe_executed(update, now),
         }

@@ -154,6 +154,20 @@ async fn expiry_names_max_hold_only_if_renewal_reached_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn expiry_after_an_extension_names_max_hold_only_if_the_extension_outlasts_it() {
+    for (extension, expected) in [(3 * TTL, Expiry::MaxHold), (TTL, Expiry::Ttl)] {
+        let process = Process::new();
+        let id = process.acquire(TTL, process.renewal(Some(2 * TTL))).await;
+        assert_eq!(process.extend_by_id(&id, extension).await, Ok(true));
+        process.backend.inject_always(Fault::NotSent);
+
+        sleep(4 * TTL).await;
+
+        assert_eq!(process.locker.leases().loss(&id), End::Expired(expected));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn expiry_while_a_release_awaits_its_reply_says_so() {
     let process = Process::new();
     let id = process.acquire(seconds(1), None).await;

@@ -31,6 +31,23 @@ async fn expiry_is_reported_on_time_while_the_renewal_is_throttled() {
     assert_eq!(receiver.try_recv(), Ok(End::Expired(Expiry::Ttl)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn refused_extensions_do_not_accumulate_in_the_record() {
+    let (leases, ttl) = (Leases::default(), Duration::from_secs(30));
+    let id = add(&leases, "id", ttl);
+    tokio::time::advance(2 * ttl).await;
+    let refuse = |lease: &mut Lease, now| {
+        let update = lease.extending(ttl, now);
+        lease.update_finished(update, UpdateOutcome::NotHeld, now);
+        // The debug output lists every update that the record keeps.
+        format!("{lease:?}").matches("SentUpdate").count()
+    };
+
+    let kept = [(); 3].map(|()| leases.with_lease(&"key".into(), &id, refuse));
+
+    assert_eq!(kept, [Some(1); 3], "only the grant");
+}
+
 #[tokio::test]
 async fn a_revocation_with_an_older_token_is_ignored() {
     let leases = Leases::default();
