@@ -114,7 +114,8 @@ function isPublished(name, options) {
  * @param {string[]} options
  */
 function isDownloadable(name, options) {
-  return query(name, ['pack', '--dry-run'], options) !== undefined
+  // A maintainer's `min-release-age` would hide the new version.
+  return query(name, ['pack', '--dry-run', '--min-release-age=0'], options) !== undefined
 }
 
 /**

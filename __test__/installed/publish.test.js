@@ -18,7 +18,7 @@ const ADDONS = PREBUILT.map(addonName).map(tarballName)
 
 /**
  * Until the minute `SCAN_ENDS`, a lookup of the uploaded tarball `SCANNED` fails with `SCAN_ERROR`. Its download fails
- * until the minute `TARBALL_APPEARS`.
+ * until the minute `TARBALL_APPEARS`. With a `min-release-age`, no download succeeds.
  */
 const NPM = `#!/bin/sh
 refuse() { echo "npm error code $1" >&2; exit 1; }
@@ -33,6 +33,7 @@ case $1 in
     echo "$2" ;;
   pack)
     case "$*" in *--dry-run*--prefer-online*) ;; *) refuse EUSAGE ;; esac
+    case "$*" in *--min-release-age=0*) ;; *) [ -z "$npm_config_min_release_age" ] || refuse ETARGET ;; esac
     [ "$file" != "$SCANNED" ] || [ "$MINUTE" -ge "\${TARBALL_APPEARS:-0}" ] || refuse E404 ;;
   publish)
     case "$* $npm_config_dry_run" in *--dry-run* | *true) exit ;; esac
@@ -95,6 +96,11 @@ test('the main package waits for the tarball of an addon that a lookup already s
   assert.deepEqual(published(), [...ADDONS, MAIN])
   assert.equal(Number(fs.readFileSync(path.join(clone, 'last-upload'), 'utf8')), 30)
   assert.deepEqual(addonsIn(stdout), [addonName(PREBUILT[1])])
+})
+
+test("the main package is published despite the maintainer's min-release-age", () => {
+  assert.equal(publish({ npm_config_min_release_age: 7 }).status, 0)
+  assert.deepEqual(published(), [...ADDONS, MAIN])
 })
 
 test('the wait ends without the main package if an addon never appears', () => {
