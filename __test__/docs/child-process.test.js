@@ -20,9 +20,17 @@ const { startRedis } = require('../support/redis.js')
 /** A child of the shell does the work, until the file `finish` exists. */
 const WORK = `(touch started; ${LOOP.replace('do', 'do [ -e finish ] && break;')}; echo finished) & wait`
 
-/** Starts the example in its own process group. `output` resolves once all descendants have ended. */
-async function start(t, script, keyPrefix = 'lock:') {
+/** Lets a test end the application with an uncaught error. */
+const PRELOAD = `process.on('SIGUSR2', () => { throw new Error('uncaught') })`
+
+/**
+ * Starts the example as printed, except for its URL and prefix, in its own process group. `output` and `error`
+ * resolve once all descendants have ended.
+ */
+async function start(t, script, { keyPrefix = 'lock:', isBusy = false } = {}) {
   const { url } = await startRedis(t)
+  const locks = managerFor(t, url, { keyPrefix })
+  if (isBusy) await locks.acquire('backup', { ttl: 600_000 })
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-child-'))
   t.after(() => fs.rmSync(folder, { recursive: true }))
   const at = (name) => path.join(folder, name)
@@ -32,18 +40,16 @@ async function start(t, script, keyPrefix = 'lock:') {
   const example = exampleWith('docs/limitations.md', './backup.sh')
     .replace('redis://localhost:6379', url)
     .replace("'lock:'", `'${keyPrefix}'`)
-  const program = `
-    process.on('SIGUSR2', () => { throw new Error('uncaught') })
-    async function main() { ${example} }
-    main().then(() => console.log('resolved'), (error) => console.log(error.message))`
-  fs.writeFileSync(at('app.js'), program)
+  fs.writeFileSync(at('app.mjs'), example)
+  fs.writeFileSync(at('preload.cjs'), PRELOAD)
 
-  const options = { cwd: folder, detached: true, stdio: ['ignore', 'pipe', 'ignore'] }
-  const app = spawn(process.execPath, ['app.js'], options)
+  const options = { cwd: folder, detached: true, stdio: ['ignore', 'pipe', 'pipe'] }
+  const app = spawn(process.execPath, ['--require', './preload.cjs', 'app.mjs'], options)
   return {
     app,
-    locks: managerFor(t, url, { keyPrefix }),
+    locks,
     output: text(app.stdout),
+    error: text(app.stderr).then((log) => /^\w*Error\b.*/m.exec(log)?.[0]),
     started: () => eventually(() => fs.existsSync(at('started')), 'the script starts'),
     finish: () => fs.writeFileSync(at('finish'), ''),
   }
@@ -80,26 +86,41 @@ describe('a child that holds its own lock', { concurrency: 2 }, () => {
   })
 
   test('stops after a loss', async (t) => {
-    const { locks, output, started } = await start(t, WORK)
+    const { locks, output, error, started } = await start(t, WORK)
     await started()
 
     await locks.forceRelease('backup')
 
-    assert.equal(await output, 'backup failed\n')
+    assert.equal(await output, '')
+    assert.match(await error, /backup failed.* 79$/)
+  })
+
+  test('does not wait for a busy lock', async (t) => {
+    const { locks, output, error } = await start(t, 'echo started', { isBusy: true })
+    let hasEnded = false
+    error.then(() => (hasEnded = true))
+    const waiters = async () => (await locks.query({ name: 'backup' })).pending.length
+
+    await eventually(async () => hasEnded || (await waiters()), 'the child ends or queues')
+
+    assert.equal(await waiters(), 0)
+    assert.equal(await output, '')
+    assert.match(await error, /backup failed.* 75$/)
   })
 
   test('excludes an application whose key prefix is empty', async (t) => {
-    const { locks, output, started, finish } = await start(t, WORK, '')
+    const { locks, output, started, finish } = await start(t, WORK, { keyPrefix: '' })
     await started()
 
     const lock = await locks.acquire('backup', { timeout: 0 })
     finish()
 
-    assert.deepEqual([lock, await output], [false, 'finished\nresolved\n'])
+    assert.deepEqual([lock, await output], [false, 'finished\n'])
   })
 
   test('reports the result of its script', async (t) => {
-    assert.equal(await (await start(t, 'exit 0')).output, 'resolved\n')
-    assert.equal(await (await start(t, 'exit 3')).output, 'backup failed\n')
+    const { output, error } = await start(t, 'echo finished')
+    assert.deepEqual([await output, await error], ['finished\n', undefined])
+    assert.match(await (await start(t, 'exit 3')).error, /backup failed.* 3$/)
   })
 })

@@ -4,6 +4,7 @@ const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const path = require('node:path')
 const { describe, test } = require('node:test')
+const { compileFunction } = require('node:vm')
 const distLock = require('../..')
 const { version } = require('../../package.json')
 const { anchors } = require('../../scripts/anchor.js')
@@ -35,6 +36,16 @@ describe('every link points to an existing file and heading', () => {
       ),
     )
   }
+})
+
+test('no example mixes `require` with `import` or top-level `await`, which no module system runs', () => {
+  const mixed = PAGES.flatMap((page) =>
+    [...read(page).matchAll(/```js[^\n]*\n(.*?)```/gs)]
+      .filter(([, code]) => usesRequire(code) && !isCommonJs(code))
+      .map(([, code]) => `${page}: ${code.trim().split('\n')[0]}`),
+  )
+
+  assert.deepEqual(mixed, [])
 })
 
 test('installation commands mean the same in bash, zsh and PowerShell', () => {
@@ -76,6 +87,18 @@ test('docs/errors.md lists every error code and every warning code', () => {
     [],
   )
 })
+
+function usesRequire(code) {
+  return /\brequire[(.]/.test(code.replaceAll(/(^| )\/\/ .*/gm, ''))
+}
+
+function isCommonJs(code) {
+  try {
+    return Boolean(compileFunction(code))
+  } catch {
+    return false
+  }
+}
 
 /** The targets of a page's links within the repository. */
 function links(page) {

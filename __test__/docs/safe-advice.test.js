@@ -4,21 +4,24 @@
 // Runs examples from the manual in the situations that they are meant to be safe in.
 
 const assert = require('node:assert/strict')
+const { AsyncResource } = require('node:async_hooks')
 const path = require('node:path')
 const { test } = require('node:test')
 const ts = require('typescript')
+const { LockError } = require('../..')
 const { evaluate, exampleWith } = require('../support/blocks.js')
+const { aborted } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
 const { read, runnable } = require('../support/pages.js')
 const { freePort, startRedis } = require('../support/redis.js')
 
 /**
- * @param {string} code   the body of an async function
+ * @param {string} code   the body of an async function; `variables` must provide what it imports
  * @param {Record<string, unknown>} variables
  */
 function run(code, variables) {
-  const main = runnable(`async function main() {\n${code}\n}`)
+  const main = runnable(`async function main() {\n${code.replace(/^import .*/gm, '')}\n}`)
   return evaluate(`${main}\nreturn main()`, variables)
 }
 
@@ -27,7 +30,7 @@ test('the HTTP recipe returns 409 for a busy lock, and 503 for a loss or an outa
   const locks = managerFor(t, 'memory:http-recipe')
   const down = managerFor(t, `redis://127.0.0.1:${await freePort()}`, { connectTimeout: 100 })
   const variables = {
-    require: () => require('../..'),
+    LockError,
     isSent: () => false,
     sendInvoice: () => locks.forceRelease('invoice:42'),
   }
@@ -45,11 +48,37 @@ test('the HTTP recipe passes its token to the read and to the write', async (t) 
   const locks = managerFor(t, 'memory:http-token')
   const [isSent, sendInvoice] = [t.mock.fn(), t.mock.fn()]
 
-  await run(example, { require: () => require('../..'), locks, isSent, sendInvoice })
+  await run(example, { locks, isSent, sendInvoice })
 
   const [atRead, atWrite] = [isSent, sendInvoice].map(({ mock }) => mock.calls[0].arguments[1])
   assert.ok(atRead?.token > 0)
   assert.equal(atWrite.token, atRead.token)
+})
+
+test('the advice to wait for a callback waits after a loss, and keeps the error of a timeout', async (t) => {
+  const page = read('docs/errors.md')
+  const [callback, wait] = [/\(lock\) => \(running[^`]*/, /await running[^`]*/].map(
+    (code) => code.exec(page)?.[0],
+  )
+  const example = `
+    let running
+    try {
+      await locks.request('report', { timeout: 0 }, ${callback})
+    } catch (error) {
+      ${wait}
+      return error.name
+    }`
+  const locks = managerFor(t, 'memory:wait-for-callback')
+  let hasStopped = false
+  const work = async (/** @type {import('../..').WebLock} */ lock) => {
+    await Promise.all([aborted(lock.signal), locks.forceRelease('report')])
+    await locks.acquire('report')
+    hasStopped = true
+    throw lock.signal.reason
+  }
+
+  assert.deepEqual([await run(example, { locks, work }), hasStopped], ['AbortError', true])
+  assert.equal(await run(example, { locks, work }), 'TimeoutError')
 })
 
 test('a failed task keeps the lock for its sibling, and then rejects the request', async (t) => {
@@ -80,7 +109,7 @@ test('the HTTP recipe compiles in strict TypeScript', () => {
     declare function isSent(id: number, options: { token?: number }): Promise<boolean>
     declare function sendInvoice(id: number, options: { token?: number, signal: AbortSignal }): Promise<void>
     ${exampleWith('docs/recipes.md', 'handleSend')}`
-    .replace("require('dist-lock')", 'distLock')
+    .replace("'dist-lock'", "'../../index.js'")
     .replace('handleSend(id)', 'handleSend(id: number)')
   const options = {
     strict: true,
@@ -147,7 +176,7 @@ test("a queued task enters another caller's reentrant lock unless it is bound", 
   const locks = managerFor(t, 'memory:leaked-context', { reentrant: true })
   /** @type {Set<() => Promise<boolean>>} */
   const queue = new Set()
-  const enqueue = await run(`${example}\nreturn enqueue`, { require, queue })
+  const enqueue = await run(`${example}\nreturn enqueue`, { AsyncResource, queue })
   const enters = () => locks.request('account', { ifAvailable: true }, (lock) => lock !== null)
 
   queue.add(enters)
@@ -227,7 +256,7 @@ for (const [library, prefix] of [
 ]) {
   test(`the example that replaces ${library} does no work while the old example holds the lock`, async (t) => {
     const { url } = await startRedis(t)
-    const [before, after] = [`require('${library}')`, `'${prefix}' })\n\n`].map((text) =>
+    const [before, after] = [`from '${library}'`, `'${prefix}' })\n\n`].map((text) =>
       exampleWith('docs/migration.md', text)
         .replace('redis://localhost:6379', url)
         .replace(/timeout: \d+/, 'timeout: 0'),
@@ -237,7 +266,9 @@ for (const [library, prefix] of [
     let outcome = ''
 
     await run(before, {
-      require: (/** @type {string} */ name) => require(name === 'ioredis' ? 'ioredis-5' : name),
+      Redis: require('ioredis-5'),
+      Redlock: require('redlock').default,
+      Mutex: require('redis-semaphore').Mutex,
       sendInvoice: async () => (outcome = await runNew().catch(String)),
     })
 

@@ -72,9 +72,8 @@ function testExamples(page) {
   }
 
   async function run(code, index) {
-    const isModule = /^import /m.test(code)
-    const file = path.join(dir, `example-${index}.${isModule ? 'mjs' : 'js'}`)
-    const program = isModule
+    const file = path.join(dir, `example-${index}.${isModule(code) ? 'mjs' : 'js'}`)
+    const program = isModule(code)
       ? `${preamble(code)}\n${code}`
       : `${preamble(code)}\nasync function main() {\n${code}\n}\nmain()`
     const server = `127.0.0.1:${redis.port}/${index}`
@@ -97,6 +96,8 @@ function read(page) {
   return fs.readFileSync(path.join(ROOT, page), 'utf8')
 }
 
+const isModule = (code) => /^ *import /m.test(code)
+
 /** Defines what an example uses but does not define. */
 function preamble(code) {
   const uses = (name) => new RegExp(`\\b${name}\\b`).test(code)
@@ -105,9 +106,10 @@ function preamble(code) {
   const lines = Object.entries(STUBS)
     .filter(([name]) => uses(name) && !defines(name))
     .map(([name, value]) => `const ${name} = ${value}`)
-  if (uses('distLock') && !defines('distLock')) lines.push(`const distLock = require('dist-lock')`)
+  const load = isModule(code) ? `(await import('dist-lock')).default` : `require('dist-lock')`
+  if (uses('distLock') && !defines('distLock')) lines.push(`const distLock = ${load}`)
   if (uses('locks') && !defines('locks')) {
-    lines.push(`const locks = require('dist-lock')('redis://localhost:6379')`)
+    lines.push(`const locks = ${load}('redis://localhost:6379')`)
   }
   return lines.join('\n')
 }
@@ -120,7 +122,8 @@ function runnable(program) {
 }
 
 function syntaxErrors(code) {
-  const { diagnostics } = ts.transpileModule(`async function main() {\n${code}\n}`, {
+  const program = isModule(code) ? code : `async function main() {\n${code}\n}`
+  const { diagnostics } = ts.transpileModule(program, {
     reportDiagnostics: true,
     fileName: 'example.js',
   })
