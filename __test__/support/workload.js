@@ -13,6 +13,7 @@ const [ROUND_INTERVAL, HOLD, MIN_HOLD] = [100, 3, 200]
  * @property {number} manager   the index of its manager
  * @property {string | string[]} names
  * @property {object} options
+ * @property {string} owner   identifies the call in Redis
  * @property {number} calledAt
  * @property {number} [startedAt]   when its callback started
  * @property {number} [settledAt]
@@ -46,10 +47,13 @@ class Workload {
 
   /** Starts and records one more request. */
   request(manager, names, options = {}, work = () => sleep(HOLD)) {
-    const call = { manager, names, options, calledAt: performance.now() }
+    const owner = String(this.calls.length)
+    const call = { manager, names, options, owner, calledAt: performance.now() }
     this.calls.push(call)
     this.#managers[manager]
-      .request(names, options, (lock) => (lock ? this.#hold(call, lock, work) : 'busy'))
+      .request(names, { ...options, owner }, (lock) =>
+        lock ? this.#hold(call, lock, work) : 'busy',
+      )
       .catch((error) => (error.name === 'TimeoutError' ? 'busy' : `${error.code}: ${error}`))
       .then((result) => Object.assign(call, { result, settledAt: performance.now() }))
     return call

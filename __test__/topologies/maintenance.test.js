@@ -7,6 +7,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { open } = require('../support/backends.js')
 const { startCluster } = require('../support/cluster.js')
+const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
 const { range } = require('../support/queue.js')
 const { prepareFailover, refusePromotion } = require('../support/sentinel-failover.js')
@@ -27,6 +28,7 @@ const isPrimary = async (server) => (await server.command('ROLE').catch(() => []
  * The workload runs for `duration` ms between `begin` and `end`. These are the exceptions:
  *
  * - `reconnects`: the connections move to another server during `end`.
+ * - `findInFlight`: resolves with the calls that were in flight during `begin`, and so may lose their order.
  * - `reorders`: waiting calls may lose their order.
  * - In every event, lists may be reordered, and so may shares that can hold a lock together.
  */
@@ -41,6 +43,12 @@ const EVENTS = [
       await replica.command('ACL', 'SETUSER', 'default', '-info')
       await beginFailover()
       await eventually(() => isPrimary(replica), 'the promotion')
+    },
+    // A paused call sends nothing. A call that was sent before the pause can reach the old primary too late to be
+    // replicated, and then queues again on the new one, behind the paused calls.
+    async findInFlight({ primary, replica, ownersOn }, calls) {
+      const [received, replicated] = await Promise.all([primary, replica].map(ownersOn))
+      return calls.filter(({ owner }) => received.has(owner) && !replicated.has(owner))
     },
     async end({ group, primary, replica }) {
       await replica.command('ACL', 'SETUSER', 'default', '+info')
@@ -88,7 +96,12 @@ async function connect(t, source) {
 async function deploySentinel(t) {
   const group = await startSentinels(t, { downAfter: 60_000 })
   const clients = await connect(t, group.url)
-  return { ...clients, ...(await prepareFailover(group, { processes: 2 })), servers: group.servers }
+  const failover = await prepareFailover(group, { processes: 2 })
+  const ownersOn = async ({ url }) => {
+    const { held, pending } = await managerFor(t, url, { keyPrefix: clients.keyPrefix }).query()
+    return new Set([...held, ...pending].map(({ owner }) => owner))
+  }
+  return { ...clients, ...failover, ownersOn, servers: group.servers }
 }
 
 async function deployCluster(t, options) {
@@ -147,7 +160,10 @@ async function runThrough(event, deployment, workload) {
 
   const state = await event.begin?.(deployment)
   begun.open()
-  await keepCalling(event.duration)
+  const [inFlight = []] = await Promise.all([
+    event.findInFlight?.(deployment, [...workload.calls]),
+    keepCalling(event.duration),
+  ])
   const from = performance.now()
   await event.end(deployment, state)
   const until = performance.now() + AFTER_RECONNECT
@@ -155,7 +171,8 @@ async function runThrough(event, deployment, workload) {
   await keepCalling(2 * AFTER_RECONNECT)
   await eventually(() => waiters.every(({ result }) => result), 'the last timeout')
   workload.stop()
-  return { waiters, isExempt: (time) => event.reconnects && time >= from && time <= until }
+  const isExempt = (time) => event.reconnects && time >= from && time <= until
+  return { waiters, inFlight, isExempt }
 }
 
 /** The single-name calls that started before an earlier call of their manager for that name. */
@@ -184,7 +201,7 @@ for (const event of EVENTS) {
     const workload = new Workload(deployment.managers)
     t.after(() => workload.stop())
 
-    const { waiters, isExempt } = await runThrough(event, deployment, workload)
+    const { waiters, inFlight, isExempt } = await runThrough(event, deployment, workload)
 
     const { calls } = workload
     await t.test('every name is granted again long before its TTL', async () => {
@@ -200,7 +217,8 @@ for (const event of EVENTS) {
     })
     if (!event.reorders) {
       await t.test("a process's calls for one name start in call order", () => {
-        assertNone(overtaking(calls.filter(({ calledAt }) => !isExempt(calledAt))))
+        const ordered = calls.filter((call) => !inFlight.includes(call) && !isExempt(call.calledAt))
+        assertNone(overtaking(ordered))
       })
     }
     await t.test('a queued call whose wait ends on a held lock reports "busy"', () => {
