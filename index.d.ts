@@ -179,6 +179,9 @@ declare namespace distLock {
      * `key`, `id`, `owner`, `resource`, `fencingToken` and `remaining`, plus `release()` and
      * `extend()`.
      *
+     * For a shared lock or a semaphore, it returns one of the holders. `query({ name })` lists them
+     * all, without their ids.
+     *
      * @example
      * ```js
      * const details = await locks.getAcquiredLock('invoice:42')

@@ -34,6 +34,10 @@ export interface LockDetails {
    * call `release()`. If it rejects, the lock may or may not have been extended: rely on
    * `remaining`. Await the result before you block the event loop.
    *
+   * On a renewed lock, later renewals use this TTL too, until the next `extend`. A long TTL therefore
+   * delays recovery from a crash, and a short one survives only short outages. `extendLock` in the
+   * acquiring process has the same effect. Renewal stops while an extension outlasts `maxHold`.
+   *
    * A lock object that was reported lost stays lost, even if another process has extended the lock.
    * A lock from `getAcquiredLock` is never reported lost: its `extend` works like `extendLock`.
    *
