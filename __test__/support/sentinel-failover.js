@@ -19,6 +19,9 @@ async function prepareFailover(group, { processes = 1, channels = 3 }) {
   await until(async () =>
     /link-status,ok/.test(await leader.command('SENTINEL', 'REPLICAS', group.name)),
   )
+  // The leader aborts if the replica's last INFO is three periods old. With the short period of `startSentinels`, a
+  // stall is enough for that. During a failover, it sends INFO every second anyway.
+  await leader.command('SENTINEL', 'DEBUG', 'INFO-PERIOD', 10_000).catch(() => {})
 
   const events = new Set()
   await group.watch(({ event }) => events.add(event))
