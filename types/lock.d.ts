@@ -36,7 +36,8 @@ export interface LockDetails {
    *
    * On a renewed lock, later renewals use this TTL too, until the next `extend`. A long TTL therefore
    * delays recovery from a crash, and a short one survives only short outages. `extendLock` in the
-   * acquiring process has the same effect. Renewal stops while an extension outlasts `maxHold`.
+   * acquiring process has the same effect, if its manager has the same connection options. Renewal
+   * stops while an extension outlasts `maxHold`, so the lock is lost when that extension ends.
    *
    * A lock object that was reported lost stays lost, even if another process has extended the lock.
    * A lock from `getAcquiredLock` is never reported lost: its `extend` works like `extendLock`.
