@@ -109,13 +109,13 @@ describe('a child that holds its own lock', { concurrency: 2 }, () => {
   })
 
   test('excludes an application whose key prefix is empty', async (t) => {
-    const { locks, output, started, finish } = await start(t, WORK, { keyPrefix: '' })
+    const { locks, output, error, started, finish } = await start(t, WORK, { keyPrefix: '' })
     await started()
 
     const lock = await locks.acquire('backup', { timeout: 0 })
     finish()
 
-    assert.deepEqual([lock, await output], [false, 'finished\n'])
+    assert.deepEqual([lock, await output, await error], [false, 'finished\n', undefined])
   })
 
   test('reports the result of its script', async (t) => {
