@@ -28,7 +28,7 @@ before(() => {
 after(() => fs.rmSync(folder, { recursive: true, force: true }))
 
 test('the first example passes its token to the read and to the write, as fencing requires', async (t) => {
-  const code = exampleWith('README.md', 'isSent(42').replace(/^import .*/, '')
+  const code = exampleWith('README.md', 'isSent(42')
   const tokens = []
   const record = (id, options) => void tokens.push(options?.token)
   const distLock = () => managerFor(t, 'memory:')

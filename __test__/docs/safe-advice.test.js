@@ -17,11 +17,11 @@ const { read, runnable } = require('../support/pages.js')
 const { freePort, startRedis } = require('../support/redis.js')
 
 /**
- * @param {string} code   the body of an async function; `variables` must provide what it imports
+ * @param {string} code   the body of an async function
  * @param {Record<string, unknown>} variables
  */
 function run(code, variables) {
-  const main = runnable(`async function main() {\n${code.replace(/^import .*/gm, '')}\n}`)
+  const main = runnable(`async function main() {\n${code}\n}`)
   return evaluate(`${main}\nreturn main()`, variables)
 }
 

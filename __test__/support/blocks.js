@@ -15,9 +15,10 @@ function exampleWith(page, text) {
   return examples.find((code) => code.includes(text)) ?? assert.fail(`${page} has no ${text}`)
 }
 
-/** Runs the body of an async function. */
+/** Runs the body of an async function. `variables` must provide what it imports. */
 function evaluate(code, variables) {
-  return new AsyncFunction(...Object.keys(variables), code)(...Object.values(variables))
+  const body = code.replace(/^import .*/gm, '')
+  return new AsyncFunction(...Object.keys(variables), body)(...Object.values(variables))
 }
 
 /** Wraps a manager so that a block's `timeout` cannot end on a machine that is short of CPU. */
