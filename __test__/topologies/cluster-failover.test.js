@@ -93,36 +93,40 @@ test('calls fail by their deadline while the Cluster is down, and work once it r
   assert.equal(await held.release(), true)
 })
 
+/** Longer than any test, so a call that waits for a hung node fails the test on any machine. */
+const LONG_TIMEOUT = 3_600_000
+
+/**
+ * Starts a Cluster that stays up while a primary hangs. The shared one goes down after its short
+ * node timeout, unless a replica takes over.
+ */
+const startTolerantCluster = (t) => startCluster(t, { nodeTimeout: LONG_TIMEOUT })
+
 test('`run` starts its command immediately even if another node hangs', async (t) => {
-  const [locks] = cluster.twoManagers()
-  // The third primary has no replica left by now.
-  const [node] = cluster.primaries
+  const cluster = await startTolerantCluster(t)
+  const [node, , other] = cluster.primaries
   const [name] = await cluster.namesOn([node])
-  const other = cluster.primaries[2]
+  const url = `redis+cluster://127.0.0.1:${node.port}`
+  const options = ['--url', url, '--connect-timeout', `${LONG_TIMEOUT}ms`, '--wait', '0']
   await other.pause()
 
-  const url = `redis+cluster://127.0.0.1:${node.port}`
-  const run = cli(t, ['run', '--url', url, '--wait', '0', name, '--', 'echo', 'runs'])
-  // info() queries every node.
-  const info = locks.info().catch(() => undefined)
+  const { code, stdout, stderr } = await cli(t, ['run', ...options, name, '--', 'echo', 'runs'])
 
-  const first = await Promise.race([run, info])
-  other.resume()
-
-  assert.equal(first?.stdout, 'runs\n')
+  assert.deepEqual({ code, stdout, stderr }, { code: 0, stdout: 'runs\n', stderr: '' })
 })
 
-test('a multi-lock queued behind an earlier call is granted even if another node hangs', async () => {
-  // Use new connections, which have not yet detected the mode.
-  const [locks] = cluster.twoManagers({ commandTimeout: 4999 })
-  const tag = `{${await cluster.namesOn([cluster.primaries[0]], '')}}`
-  const other = cluster.primaries[2]
+test('a multi-lock queued behind an earlier call is granted even if another node hangs', async (t) => {
+  const cluster = await startTolerantCluster(t)
+  const [node, , other] = cluster.primaries
+  // Its connections to the other nodes have not yet detected the mode.
+  const timeouts = { connectTimeout: LONG_TIMEOUT, commandTimeout: LONG_TIMEOUT }
+  const locks = managerFor(t, cluster.source, timeouts)
+  const tag = `{${await cluster.namesOn([node], '')}}`
   await (await locks.acquire(tag)).release()
   await other.pause()
 
   const earlier = locks.acquire(`${tag}a`).then((lock) => lock.release())
-  const acquiring = locks.acquire([`${tag}a`, `${tag}b`], { timeout: 1200 })
-  const both = await acquiring.finally(() => other.resume())
+  const both = await locks.acquire([`${tag}a`, `${tag}b`], { timeout: 30_000 })
 
   assert.deepEqual([await earlier, await both.release()], [true, true])
 })
