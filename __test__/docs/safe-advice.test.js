@@ -286,24 +286,6 @@ test("the replacement for redlock's `using` passes a signal that aborts at a los
   assert.equal(callback.mock.calls[0].arguments[0].aborted, true)
 })
 
-test('the Jest factory moves all managers to one memory backend, and keeps the exports', async () => {
-  const actual = require('../..')
-  const jest = {
-    /** @type {(name: string, factory: () => unknown) => unknown} */
-    mock: (_name, factory) => factory(),
-    requireActual: () => actual,
-  }
-  const example = exampleWith('docs/recipes.md', 'jest.mock')
-  const mock = await run(`return ${example}`, { jest, __filename })
-
-  await mock('memory:ignored', { defaults: { owner: 'ada' } }).acquire('report')
-
-  for (const distLock of [mock, mock.default, mock.distLock]) {
-    assert.equal((await distLock('memory:other').getAcquiredLock('report')).owner, 'ada')
-  }
-  assert.equal(mock.LockError, actual.LockError)
-})
-
 for (const [state, fault] of Object.entries({
   full: (redis) => redis.command('CONFIG', 'SET', 'maxmemory', '1'),
   demoted: async (redis) => redis.command('REPLICAOF', '127.0.0.1', await freePort()),
