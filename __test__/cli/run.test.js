@@ -4,8 +4,8 @@
 //
 // Known limits that do not affect safety:
 // - Without a terminal, the command leads its own session: `setpgid` fails, and `setsid` needs --wait.
-// - Arguments and variables that are not UTF-8 are altered, the soft limit on open files is raised to the
-//   hard one, and inherited descriptors 3 to 15 are closed.
+// - Arguments and variables that are not UTF-8 are altered, and the soft limit on open files is raised to
+//   the hard one.
 // - `nohup` and `trap ''` work only inside the command, not in front of `dist-lock`.
 // - Node 20.12 to 20.17 consumes the command's --env-file, and Node 22 its --experimental-config-file. Wrap
 //   the command in `sh -c`.
@@ -13,6 +13,7 @@
 // - The `acquired` line may appear after the command's first output.
 
 const assert = require('node:assert/strict')
+const { spawnSync } = require('node:child_process')
 const fs = require('node:fs')
 const os = require('node:os')
 const path = require('node:path')
@@ -20,8 +21,11 @@ const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
 const { cli, cliInProcess } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
+const { read } = require('../support/pages.js')
 const { startProxy } = require('../support/proxy.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
+
+const PROGRAM = require.resolve('../../bin/dist-lock.js')
 
 let locks
 const redis = sharedRedis()
@@ -45,6 +49,20 @@ test('the command runs while the lock is held, and its exit code is passed on', 
   const { code, stdout, stderr } = await running
   assert.deepEqual({ code, stdout, stderr }, { code: 3, stdout: 'runs\n', stderr: '' })
   assert.ok(await isFree('a'))
+})
+
+test('an inherited descriptor is closed, and the redirection in the manual works', (t) => {
+  const cwd = fs.mkdtempSync(path.join(os.tmpdir(), 'dist-lock-cli-'))
+  t.after(() => fs.rmSync(cwd, { recursive: true }))
+  fs.writeFileSync(path.join(cwd, 'file'), 'rows')
+  fs.writeFileSync(path.join(cwd, 'load.sh'), '#!/bin/sh\ncat <&3 || echo closed', { mode: 0o755 })
+  const [printed] = read('docs/limitations.md').match(/sh -c '\.\/load\.sh[^`]*/)
+  const start = [process.execPath, PROGRAM, 'run', '--url', redis.url, 'a', '--']
+  const outputOf = (command) =>
+    spawnSync('sh', ['-c', `"$@" ${command}`, 'sh', ...start], { cwd, encoding: 'utf8' }).stdout
+
+  assert.equal(outputOf('./load.sh 3< file'), 'closed\n')
+  assert.equal(outputOf(printed), 'rows')
 })
 
 test('the command receives the resource, key, owner and an increasing fencing token', async (t) => {
