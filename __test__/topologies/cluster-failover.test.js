@@ -15,7 +15,10 @@ const starting = startCluster({ after }, { replicas: 1, nodeTimeout: 1500 })
 before(async () => (cluster = await starting))
 
 afterEach(async () => {
-  for (const node of await cluster.owners()) {
+  const owners = await cluster.owners()
+  // Some nodes may still consider the Cluster down after the test's own node has recovered.
+  await cluster.settled('cluster_state:ok', owners)
+  for (const node of owners) {
     assert.deepEqual(await node.lockKeys(), []) // Also asserts that all other keys expire.
   }
 })
