@@ -54,7 +54,7 @@ test('with the hooks, neither a leader nor a waiter keeps the runner alive', () 
     }))
     it('waits', async () => {
       await locks.acquire('report', { ttl: 600_000 })
-      locks.acquire('report').catch(() => {})
+      assert.rejects(locks.acquire('report'), { code: 'ERR_LOCK_CLOSED' })
     })`
 
   assert.equal(passedWithHooks(tests), 2)
