@@ -18,7 +18,7 @@ const { hintFor } = require('../../lib/cli/hints.js')
 const { connect } = require('../../lib/cli/connection.js')
 const { address } = require('../../lib/config/address.js')
 const { certificates } = require('../support/certificates.js')
-const { cli, cliInProcess } = require('../support/cli.js')
+const { PROGRAM, cli, cliInProcess } = require('../support/cli.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -260,7 +260,7 @@ test('a key read from a pipe is reused for several servers and for the error hin
   const DIST_LOCK_URL = servers.map(({ tlsPort }) => `rediss://127.0.0.1:${tlsPort}`).join(' ')
   const env = { ...process.env, NODE_EXTRA_CA_CERTS: ca.certFile, DIST_LOCK_URL }
   const script = 'cat "$0" | "$@" --key /dev/stdin'
-  const ls = [process.execPath, require.resolve('../../bin/dist-lock.js'), 'ls']
+  const ls = [process.execPath, PROGRAM, 'ls']
   const args = ['-c', script, client.keyFile, ...ls, '--cert', client.certFile]
 
   const { code, message } = await new Promise((resolve) => execFile('sh', args, { env }, resolve))

@@ -6,14 +6,13 @@ const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
 const { once } = require('node:events')
 const net = require('node:net')
-const path = require('node:path')
 const { before, beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { promisify } = require('node:util')
 const distLock = require('../..')
 const { diffSnapshots } = require('../../lib/cli/diff.js')
 const { matches } = require('../../lib/cli/pattern.js')
-const { cli, cliOnTerminal, hasTerminals } = require('../support/cli.js')
+const { PROGRAM, cli, cliOnTerminal, hasTerminals } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
@@ -63,8 +62,7 @@ test('ls filters by pattern, and --json has the fields of locks.query()', async 
 test('a slow reader receives a long list in full', async () => {
   const names = Array.from({ length: 600 }, (_, index) => `${index}`.padStart(100, '-'))
   await Promise.all(names.map((name) => locks.acquire(name)))
-  const program = path.join(__dirname, '../../bin/dist-lock.js')
-  const command = `'${process.execPath}' '${program}' ls --json | { sleep 1; cat; }`
+  const command = `'${process.execPath}' '${PROGRAM}' ls --json | { sleep 1; cat; }`
 
   const { stdout } = await promisify(execFile)('sh', ['-c', command], {
     env: { ...process.env, DIST_LOCK_URL: redis.url },

@@ -5,13 +5,11 @@
 const assert = require('node:assert/strict')
 const { execFile } = require('node:child_process')
 const fs = require('node:fs')
-const path = require('node:path')
 const { test } = require('node:test')
 const distLock = require('../..')
+const { PROGRAM } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
-
-const PROGRAM = path.join(__dirname, '../../bin/dist-lock.js')
 
 /** Runs a pipeline in which `$RUN` is `dist-lock run`. */
 function shell(redis, script) {

@@ -19,13 +19,11 @@ const os = require('node:os')
 const path = require('node:path')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
-const { cli, cliInProcess } = require('../support/cli.js')
+const { PROGRAM, cli, cliInProcess } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { read } = require('../support/pages.js')
 const { startProxy } = require('../support/proxy.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
-
-const PROGRAM = require.resolve('../../bin/dist-lock.js')
 
 let locks
 const redis = sharedRedis()
@@ -134,8 +132,7 @@ test('run reports that it is waiting for a key of another program', async (t) =>
 })
 
 test('a nested run reports that it is waiting for its parent', async (t) => {
-  const program = path.join(__dirname, '../../bin/dist-lock.js')
-  const inner = [process.execPath, program, 'run', '--wait', '3s', 'a', '--', 'true']
+  const inner = [process.execPath, PROGRAM, 'run', '--wait', '3s', 'a', '--', 'true']
 
   const { code, stderr } = await run(t, ['--owner', 'ada', 'a', '--', ...inner])
 

@@ -9,10 +9,9 @@ const { execFileSync, spawn } = require('node:child_process')
 const { once } = require('node:events')
 const { before, test } = require('node:test')
 const distLock = require('../..')
-const { cli, hasTerminals, shellOnTerminal } = require('../support/cli.js')
+const { PROGRAM, cli, hasTerminals, shellOnTerminal } = require('../support/cli.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
-const PROGRAM = require.resolve('../../bin/dist-lock.js')
 const [HIDE_CURSOR, SHOW_CURSOR] = ['\x1b[?25l', '\x1b[?25h']
 const COUNT = 30
 

@@ -113,4 +113,13 @@ async function cliInProcess(args, env = {}) {
   }
 }
 
-module.exports = { LOOP, STUBBORN, cliInProcess, cli, cliOnTerminal, shellOnTerminal, hasTerminals }
+module.exports = {
+  LOOP,
+  PROGRAM,
+  STUBBORN,
+  cliInProcess,
+  cli,
+  cliOnTerminal,
+  shellOnTerminal,
+  hasTerminals,
+}
