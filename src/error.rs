@@ -14,7 +14,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// Why a call failed. [`Error::code`] is stable; the message is not.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Error {
-    /// Nothing was sent, because there is no connection. Retrying is safe.
+    /// Nothing was sent, because there is no connection or the server is overloaded. Retrying is safe.
     #[error("{}", .0.describe("cannot reach Redis"))]
     Unreachable(Cause),
 
@@ -179,6 +179,22 @@ impl Error {
         }
     }
 
+    /// Whether the operation was not sent because the server is behind with earlier ones.
+    pub fn is_overload(&self) -> bool {
+        matches!(self, Error::Unreachable(Cause { kind: CauseKind::Overload, .. }))
+    }
+
+    /// How long the failed operation had waited in the process while the server was replying to
+    /// others. That time was no outage.
+    pub fn queued_for(&self) -> Duration {
+        match self {
+            Error::Unreachable(cause) | Error::Unknown(cause) => {
+                Duration::from_millis(cause.queued_millis.into())
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Whether the failed operation did or may have executed.
     pub fn may_have_executed(&self) -> bool {
         matches!(self, Error::Unknown(_) | Error::NotReplicated { .. })
@@ -257,15 +273,27 @@ pub struct Cause {
     pub code: Option<&'static str>,
     /// A description for people.
     pub message: String,
-    /// Whether the cause is the failover grace period. Its errors have the codes of an outage,
-    /// although Redis may be healthy.
-    pub is_grace_period: bool,
+    /// Whether it is an outage.
+    pub kind: CauseKind,
+    /// See [`Error::queued_for`]. A `Duration` would enlarge every result.
+    pub queued_millis: u32,
+}
+
+/// The kinds of [`Cause`]. All have the error codes of an outage, although Redis may be healthy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum CauseKind {
+    /// Redis or the network has failed.
+    Outage,
+    /// The failover grace period.
+    GracePeriod,
+    /// Redis is behind with earlier requests.
+    Overload,
 }
 
 impl Cause {
     /// A cause without a code.
     pub fn new(message: impl Into<String>) -> Self {
-        Cause { code: None, message: message.into(), is_grace_period: false }
+        Cause { code: None, message: message.into(), kind: CauseKind::Outage, queued_millis: 0 }
     }
 
     /// The other side closed the connection.
@@ -279,6 +307,16 @@ impl Cause {
         Cause { code: Some("ETIMEDOUT"), ..Cause::new(message) }
     }
 
+    /// The overload of a server, for a call that has `waited` this long without being sent.
+    pub fn overload(waited: Duration) -> Self {
+        let message = format!(
+            "Redis is overloaded: the call waited {} ms behind earlier requests of this process, and \
+             was not sent; lower the load, or raise the timeout",
+            waited.as_millis()
+        );
+        Cause { code: Some("ETIMEDOUT"), kind: CauseKind::Overload, ..Cause::new(message) }
+    }
+
     /// The failover grace period, of which `left` remains.
     pub fn grace_period(left: Duration) -> Self {
         let message = format!(
@@ -286,19 +324,24 @@ impl Cause {
              period of failoverSettleTime has not ended",
             left.as_millis()
         );
-        Cause { is_grace_period: true, ..Cause::new(message) }
+        Cause { kind: CauseKind::GracePeriod, ..Cause::new(message) }
     }
 
     /// The grace period in which Sentinel promotes a replica.
     pub fn promotion() -> Self {
         let message =
             "no lock is granted while Sentinel promotes a replica, for two seconds at most";
-        Cause { is_grace_period: true, ..Cause::new(message) }
+        Cause { kind: CauseKind::GracePeriod, ..Cause::new(message) }
+    }
+
+    /// Sets [`Error::queued_for`].
+    pub fn set_queued_for(&mut self, time: Duration) {
+        self.queued_millis = time.as_millis().try_into().unwrap_or(u32::MAX);
     }
 
     /// The message of an error with this cause. It starts with `outage`, unless there is none.
     fn describe(&self, outage: &str) -> String {
-        if self.is_grace_period { self.to_string() } else { format!("{outage}: {self}") }
+        if self.kind == CauseKind::Outage { format!("{outage}: {self}") } else { self.to_string() }
     }
 }
 

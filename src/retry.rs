@@ -136,6 +136,7 @@ impl RetryBudget {
         let failure = self
             .failure
             .get_or_insert_with(|| Box::new(Failure { since: sent_at, error: error.clone() }));
+        failure.since = now.min(failure.since + error.queued_for());
         if !matches!(failure.error, Error::Unknown(_)) {
             failure.error = error;
         }
@@ -219,6 +220,17 @@ impl SplitVoteBackoff {
     }
 }
 
+/// What has become of the requests of an attempt that is rolled back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requests {
+    /// All have a reply.
+    Answered,
+    /// One may be in flight. The rollback follows it, unless the connection breaks.
+    InFlight,
+    /// One has lost its connection, so it may still execute after a successful rollback.
+    Lost,
+}
+
 /// The retry policy for rolling back one acquire attempt.
 #[derive(Debug)]
 pub struct Rollback {
@@ -228,8 +240,7 @@ pub struct Rollback {
     retry_limit: Duration,
     /// The upper limit of the delay after a retryable error.
     max_retry_delay: Duration,
-    /// Whether an attempt got no reply, so that it may still execute after a successful rollback.
-    may_arrive_late: bool,
+    requests: Requests,
     recheck_delay: Duration,
     retry_delay: Duration,
 }
@@ -244,43 +255,46 @@ impl Rollback {
     /// Longer, because the other nodes of a quorum can decide without this one.
     const MAX_QUORUM_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-    /// Rolls back a lock that expires within `ttl`. Pass `may_arrive_late` if an attempt got no reply.
-    pub fn new(ttl: Duration, may_arrive_late: bool) -> Self {
+    /// Rolls back a lock that expires within `ttl`.
+    pub fn new(ttl: Duration, requests: Requests) -> Self {
         Rollback {
             started: Instant::now(),
             ttl,
             retry_limit: ttl,
             max_retry_delay: Self::MAX_RETRY_DELAY,
-            may_arrive_late,
+            requests,
             recheck_delay: Duration::ZERO,
             retry_delay: Duration::ZERO,
         }
     }
 
     /// Rolls back an attempt that may have left a queue entry, which does not expire with the TTL.
-    pub fn for_queue_entry(ttl: Duration, may_arrive_late: bool) -> Self {
-        Rollback { retry_limit: ttl.max(MAX_ROLLBACK_TIME), ..Rollback::new(ttl, may_arrive_late) }
+    pub fn for_queue_entry(ttl: Duration, requests: Requests) -> Self {
+        Rollback { retry_limit: ttl.max(MAX_ROLLBACK_TIME), ..Rollback::new(ttl, requests) }
     }
 
-    /// Rolls back an attempt on one node of a quorum.
+    /// Rolls back an attempt on one node of a quorum. Pass `may_arrive_late` if it got no reply.
     pub fn for_quorum_node(ttl: Duration, may_arrive_late: bool) -> Self {
         let max_retry_delay = Self::MAX_QUORUM_RETRY_DELAY;
-        Rollback { max_retry_delay, ..Rollback::new(ttl, may_arrive_late) }
+        let requests = if may_arrive_late { Requests::Lost } else { Requests::InFlight };
+        Rollback { max_retry_delay, ..Rollback::new(ttl, requests) }
     }
 
     /// Sends one operation and never retries.
     pub fn once() -> Self {
-        Rollback::new(Duration::ZERO, false)
+        Rollback::new(Duration::ZERO, Requests::Answered)
     }
 
     /// Takes the result of a rollback operation. If another one is needed, sleeps and returns `true`.
     pub async fn should_retry(&mut self, result: Result<bool>) -> bool {
         let limit = if result.is_ok() { self.ttl } else { self.retry_limit };
         let (delay, max) = match result {
-            Ok(_) if !self.may_arrive_late => return false,
+            Ok(_) if self.requests != Requests::Lost => return false,
             Err(error) if error.is_retryable() => {
                 // If the connection broke, the attempt may have been on it too, and may execute later.
-                self.may_arrive_late = true;
+                if self.requests == Requests::InFlight {
+                    self.requests = Requests::Lost;
+                }
                 (&mut self.retry_delay, self.max_retry_delay.min(limit))
             }
             // A permanent error only deserves an occasional check, like a successful rollback.

@@ -41,7 +41,7 @@ export interface Options {
   connectTimeout?: number
 
   /**
-   * How long a command waits for its reply before it counts as lost.
+   * How long Redis may be silent before the commands in flight count as lost.
    * @default 5000
    */
   commandTimeout?: number

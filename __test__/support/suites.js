@@ -33,6 +33,7 @@ const QUICK = [
   'errors/abort',
   'errors/options',
   'errors/outcomes',
+  'errors/overload',
   'errors/redact',
   'locking/adopt',
   'locking/await-using',

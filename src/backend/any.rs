@@ -1,12 +1,13 @@
 //! [`AnyBackend`]: the backend that is selected at run time by its [`Settings`].
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
     AcquireAllReply, AcquireReply, Backend, GracePeriod, Heartbeat, Holder, Listing, Memory,
     Messages, Mode, Quorum, Redis, RepairTerms, SharedStr, StealFrom, Ttl, UpdateReply, Wait,
-    Waiter, memory, quorum, redis,
+    Waiter, Window, memory, quorum, redis,
 };
 use crate::error::Result;
 
@@ -136,6 +137,18 @@ impl Backend for AnyBackend {
 
     fn slot_of(&self, key: &SharedStr) -> u16 {
         forward!(self.slot_of(key))
+    }
+
+    fn window(&self, key: &SharedStr) -> Option<Arc<Window>> {
+        forward!(self.window(key))
+    }
+
+    fn windows(&self) -> Vec<Arc<Window>> {
+        forward!(self.windows())
+    }
+
+    async fn locate(&self, key: &SharedStr) -> Result<()> {
+        forward!(self.locate(key).await)
     }
 
     fn process(&self) -> &SharedStr {

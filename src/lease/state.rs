@@ -441,6 +441,11 @@ impl Lease {
         is_wanted.then(|| self.expiry.sending(ttl, now, purpose))
     }
 
+    /// Forgets an update that was never sent. Unlike a failure, this delays no renewal.
+    pub fn withdraw(&mut self, update: TtlUpdate) {
+        self.expiry.not_executed(update);
+    }
+
     /// Whether this renewal may be the last: its TTL is so short that the next one may come too
     /// late.
     pub fn is_last(&self, renewal: TtlUpdate) -> bool {

@@ -1,9 +1,11 @@
 //! Extending locks: `Locker::extend`, and the TTL update that extensions and renewals share.
 
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Locker;
+use crate::backend::window::{Permit, Priority};
 use crate::backend::{Backend, RepairTerms, SharedStr, Ttl, UpdateReply, Waiter, is_valid_ttl};
 use crate::clock::BootInstant;
 use crate::error::Result;
@@ -61,7 +63,8 @@ impl<B: Backend> Locker<B> {
             let start = |lease: &mut Lease, now| lease.extending(ttl, now);
             let update = if is_rejected { None } else { leases.with_lease(key, id, start) };
             let extending = PendingExtend { waiters: &self.waiters, leases, key, id, update };
-            let is_executed = extending.execute(new_ttl).await?;
+            let permit = self.waiters.admit(slice::from_ref(key), Priority::Extension).await;
+            let is_executed = extending.execute(new_ttl, permit).await?;
             // Without a record, an earlier release shows only once its first attempt has failed.
             if !is_executed || update.is_none() && leases.is_releasing(key, id) {
                 return Ok(Extension::Refused);
@@ -117,8 +120,9 @@ pub struct PendingExtend<'a, B: Backend> {
 }
 
 impl<B: Backend> PendingExtend<'_, B> {
-    /// Sends the update. Returns whether the backend executed it.
-    pub async fn execute(mut self, new_ttl: Ttl) -> Result<bool> {
+    /// Sends the update, if it has a `permit`. Returns whether the backend executed it.
+    pub async fn execute(mut self, new_ttl: Ttl, permit: Result<Permit>) -> Result<bool> {
+        let permit = permit.inspect_err(|_| _ = self.record(UpdateOutcome::NotExecuted))?;
         let (sent, new_ttl) = match self.update {
             Some(TtlUpdate { sent_at, .. }) => {
                 (sent_at, new_ttl.at_least(self.leases.min_ttl(self.id, sent_at)))
@@ -135,6 +139,7 @@ impl<B: Backend> PendingExtend<'_, B> {
             }
             None => self.waiters.extend(self.key, self.id, new_ttl, sent).await,
         };
+        let result = permit.finish(result);
         let is_held = self.record(self.waiters.outcome_of(&result));
         let is_done = result?;
         if is_done && !is_held && rolls_back {

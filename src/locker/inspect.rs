@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use super::Locker;
 use super::chunks::chunks;
+use crate::backend::window::Priority;
 use crate::backend::{Backend, Holder, Listing, Mode, SharedStr, Token};
 use crate::diagnostics;
 use crate::error::{Error, Result};
@@ -19,14 +20,22 @@ const CHUNKS_IN_FLIGHT: usize = 3;
 impl<B: Backend> Locker<B> {
     /// The current holder of `key`, if any.
     pub async fn read(&self, key: &SharedStr) -> Result<Option<Holder>> {
-        self.retry_budget().retry(|| self.backend().read(key)).await
+        let read = || self.waiters.send(key, Priority::call(), || self.backend().read(key));
+        self.retry_budget().retry(read).await
     }
 
     /// Lists the holders and waiters of all keys that begin with `prefix`, and passes them to
     /// `emit` in chunks.
     pub async fn query(&self, prefix: &str, mut emit: impl FnMut(Vec<Listing>)) -> Result<()> {
         self.yield_to_earlier_calls().await;
-        let mut keys = self.retry_budget().retry(|| self.backend().names(prefix)).await?;
+        let scan = || async {
+            // Waits for the earlier calls in each backlog.
+            for window in self.backend().windows() {
+                window.admit(&[], Priority::call()).await?.return_unused();
+            }
+            self.backend().names(prefix).await
+        };
+        let mut keys = self.retry_budget().retry(scan).await?;
         // Keys in the same hash slot can share a script call.
         keys.sort_by_cached_key(|key| (self.backend().slot_of(key), key.clone()));
         keys.dedup();
@@ -48,7 +57,9 @@ impl<B: Backend> Locker<B> {
     /// Like [`query`](Self::query), for one key and without a scan.
     pub async fn query_key(&self, key: SharedStr) -> Result<Vec<Listing>> {
         self.yield_to_earlier_calls().await;
-        self.list(&[key]).await
+        let keys = [key];
+        let list = || self.waiters.send(&keys[0], Priority::call(), || self.backend().list(&keys));
+        Ok(in_use(self.retry_budget().retry(list).await?))
     }
 
     /// Lets earlier acquires of this process send their requests, and aborted ones leave the queue.
@@ -68,8 +79,7 @@ impl<B: Backend> Locker<B> {
         // A quorum may be split while a lock changes hands, so each key is retried separately.
         let chunk_size = if self.backend().is_quorum() { 1 } else { usize::MAX };
         let list = async |chunk| self.retry_budget().retry(|| self.backend().list(chunk)).await;
-        let listings = try_join_all(keys.chunks(chunk_size).map(list)).await?.into_iter().flatten();
-        Ok(listings.filter(|one| !(one.holders.is_empty() && one.waiters.is_empty())).collect())
+        Ok(in_use(try_join_all(keys.chunks(chunk_size).map(list)).await?.into_iter().flatten()))
     }
 
     /// Releases a key regardless of who holds it, and notifies the holders. Returns `false` if it
@@ -79,7 +89,8 @@ impl<B: Backend> Locker<B> {
         let released = self
             .retry_budget()
             .retry(|| async move {
-                match self.waiters.force_release(key).await {
+                let release = || self.waiters.force_release(key);
+                match self.waiters.send(key, Priority::call(), release).await {
                     // A retry might revoke the lock of the waiter that got it through the first
                     // attempt.
                     Err(error @ Error::Unknown(_)) => Ok(Err(error)),
@@ -137,4 +148,9 @@ impl<B: Backend> Locker<B> {
     pub async fn client_list(&self) -> String {
         self.backend().client_list().await
     }
+}
+
+/// The `listings` of the keys that have holders or waiters.
+fn in_use(listings: impl IntoIterator<Item = Listing>) -> Vec<Listing> {
+    listings.into_iter().filter(|one| !(one.holders.is_empty() && one.waiters.is_empty())).collect()
 }

@@ -12,17 +12,23 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::{Either, join_all};
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 use super::{Lock, Locker};
+use crate::backend::window::Priority;
 use crate::backend::{Backend, SharedStr, Ttl, Waiter};
 use crate::clock::BootInstant;
 use crate::error::{Error, Result};
 use crate::lease::state::{Lease, ReleaseAction, UpdateOutcome};
 use crate::lease::table::{End, LeaseSummary, OnEnd};
 use crate::retry::Failure;
-use crate::retry::{MAX_ROLLBACK_TIME, Rollback};
+use crate::retry::{MAX_ROLLBACK_TIME, Requests, Rollback};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
+
+/// On a slow server, a release waits in call order, so that it does not make earlier acquires miss their
+/// timeouts. It overtakes them after this long, or after a third of the remaining lease.
+const MAX_RELEASE_DELAY: Duration = Duration::from_secs(5);
 
 impl<B: Backend> Locker<B> {
     /// Releases a lock. Returns `false` if `id` does not hold it. After a
@@ -38,13 +44,20 @@ impl<B: Backend> Locker<B> {
         key: &SharedStr,
         id: &SharedStr,
     ) -> Result<Option<LeaseSummary>> {
-        let action = self.leases().with_lease(key, id, Lease::releasing);
-        let action = action.unwrap_or(ReleaseAction::Delete);
+        let begin = |lease: &mut Lease, now| (lease.remaining(now), lease.releasing(now));
+        let (remaining, action) = self
+            .leases()
+            .with_lease(key, id, begin)
+            .unwrap_or((Duration::ZERO, ReleaseAction::Delete));
         if action == ReleaseAction::Skip {
             return Ok(None);
         }
         let pending = PendingRelease { locker: self, key, id, order: next_sequence() };
-        let result = match self.release_with_retries(key, id, action, pending.order).await {
+        let is_awaited = self.callers().with_existing(key, |_| ()).is_some();
+        let delay = if is_awaited { Duration::ZERO } else { MAX_RELEASE_DELAY.min(remaining / 3) };
+        let priority = Priority::Release(Instant::now() + delay);
+        let result = match self.release_with_retries(key, id, action, pending.order, priority).await
+        {
             Err(error) if error.is_retryable() => return Err(error),
             result => result,
         };
@@ -70,6 +83,7 @@ impl<B: Backend> Locker<B> {
         id: &SharedStr,
         action: ReleaseAction,
         order: Sequence,
+        priority: Priority,
     ) -> Result<bool> {
         let mut budget = self.retry_budget();
         let mut pending = None;
@@ -101,7 +115,8 @@ impl<B: Backend> Locker<B> {
             }
             _ => Either::Right(self.waiters.release(key, id)),
         };
-        let result = budget.retry_with(release, block_later_calls).await;
+        let send = || self.waiters.send(key, priority, release);
+        let result = budget.retry_with(send, block_later_calls).await;
         match budget.error() {
             // An earlier attempt got no reply, and may have released the lock.
             Some(error @ Error::Unknown(_)) if result != Ok(true) => Err(error),
@@ -141,7 +156,7 @@ impl<B: Backend> Locker<B> {
             order,
             &key,
             Waiter::with_id(id, ttl),
-            Rollback::new(ttl, false),
+            Rollback::new(ttl, Requests::Answered),
         );
     }
 
@@ -163,6 +178,11 @@ impl<B: Backend> Locker<B> {
                 waiters.roll_back(&key, waiter, true);
             }
         })
+    }
+
+    /// Sends releases and rollbacks without a limit for `duration`, after which the process may exit.
+    pub fn flush(&self, duration: Duration) {
+        self.backend().windows().iter().for_each(|window| window.flush(duration));
     }
 
     /// Releases the scoped locks of `holder`.
@@ -194,7 +214,7 @@ impl<B: Backend> Drop for PendingRelease<'_, B> {
             *order,
             key,
             Waiter::with_id((*id).clone(), ttl),
-            Rollback::new(ttl, false),
+            Rollback::new(ttl, Requests::Answered),
         );
         locker.leases().released(key, id, UpdateOutcome::Unknown);
     }

@@ -10,19 +10,19 @@
 //!   lease clock does not.
 
 use std::collections::{HashMap, VecDeque};
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
+use std::slice;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
 use super::extend::PendingExtend;
-use super::throttle::Throttle;
+use crate::backend::window::Priority;
 use crate::backend::{Backend, LockMode, SharedStr, Ttl};
 use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
 use crate::diagnostics;
@@ -43,7 +43,6 @@ const SUBSCRIBE_AFTER: Duration = Duration::from_millis(100);
 
 /// Renews and checks `leases`. Never returns.
 pub async fn run<B: Backend>(leases: Arc<Leases>, waiters: Arc<Waiters<B>>) {
-    let mut throttle = Throttle::default();
     let mut batches = FuturesUnordered::new();
     let mut checks = FuturesUnordered::new();
     // Retries come last, so that checks for a node that is down do not delay the others.
@@ -51,13 +50,11 @@ pub async fn run<B: Backend>(leases: Arc<Leases>, waiters: Arc<Waiters<B>>) {
     let mut subscribing = pin!(subscribe_to_revocations(&leases, &waiters));
     loop {
         loop {
-            let due = leases.take_due(throttle.room().min(RENEWAL_BATCH));
+            let due = leases.take_due(RENEWAL_BATCH);
             if due.is_empty() {
                 break;
             }
-            let number = throttle.send(due.len());
-            let renewals = due.into_iter().map(|due| Box::pin(renew(&leases, &waiters, due)));
-            batches.push(Batch { number, renewals: renewals.collect() }.any_completed());
+            batches.push(join_all(due.into_iter().map(|due| renew(&leases, &waiters, due))));
         }
         while checks.len() < MAX_CHECKS_IN_FLIGHT
             && let Some((to_check, is_retry)) = leases
@@ -71,7 +68,7 @@ pub async fn run<B: Backend>(leases: Arc<Leases>, waiters: Arc<Waiters<B>>) {
             .next_due()
             .map(|next| Instant::now() + next.remaining().min(CLOCK_CHECK_INTERVAL));
         select! {
-            () = sleep_until_some([wake_at, throttle.next_room()].into_iter().flatten().min()) => {}
+            () = sleep_until_some(wake_at) => {}
             () = leases.changed() => {}
             () = &mut subscribing => {}
             () = waiters.backend().failed_over() => {
@@ -80,12 +77,7 @@ pub async fn run<B: Backend>(leases: Arc<Leases>, waiters: Arc<Waiters<B>>) {
             }
             until = waiters.subscription.missed() => leases.check_granted_before(until),
             Some(failed) = checks.next() => failed_checks.extend(failed),
-            Some(batch) = batches.next() => {
-                throttle.completed(batch.number, batch.renewals.len());
-                if !batch.renewals.is_empty() {
-                    batches.push(batch.any_completed());
-                }
-            }
+            Some(_) = batches.next() => {}
         }
     }
 }
@@ -113,26 +105,15 @@ pub async fn expire_detached(leases: Arc<Leases>, id: SharedStr) {
     }
 }
 
-/// The renewals of one batch that are still in flight.
-struct Batch<F> {
-    number: u64,
-    renewals: Vec<Pin<Box<F>>>,
-}
-
-impl<F: Future<Output = ()>> Batch<F> {
-    /// Waits until at least one renewal completes. Usually a single reply completes them all.
-    async fn any_completed(mut self) -> Self {
-        let before = self.renewals.len();
-        poll_fn(|context| {
-            self.renewals.retain_mut(|renewal| renewal.as_mut().poll(context).is_pending());
-            if self.renewals.len() < before { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-        self
-    }
-}
-
 async fn renew<B: Backend>(leases: &Arc<Leases>, waiters: &Arc<Waiters<B>>, due: Due) {
+    let priority = Priority::Renewal(Instant::now() + due.valid_until.remaining());
+    let (due, permit) = match waiters.admit(slice::from_ref(&due.key), priority).await {
+        Ok(permit) if permit.has_waited() => match leases.restart_renewal(&due) {
+            Some(due) => (due, Ok(permit)),
+            None => return permit.return_unused(),
+        },
+        permit => (due, permit),
+    };
     if let Some(max_hold) = due.ends_with {
         diagnostics::warn(Warning::MaxHold { key: due.key.clone(), max_hold });
     }
@@ -143,7 +124,8 @@ async fn renew<B: Backend>(leases: &Arc<Leases>, waiters: &Arc<Waiters<B>>, due:
     };
     let extending = PendingExtend { waiters, leases, key, id, update: Some(*update) };
     // `execute` records the outcome in the lease.
-    if let Err(error) = extending.execute(ttl).await {
+    // Boxed, so that a waiting renewal does not reserve memory for this future.
+    if let Err(error) = Box::pin(extending.execute(ttl, permit)).await {
         // The text of an error reply may quote the command, with its lock ids.
         diagnostics::debug(|| match error.redis_code() {
             Some(code) => format!("failed to renew '{key}': {code}"),

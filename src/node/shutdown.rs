@@ -60,6 +60,7 @@ async fn clean_up(
     completions: &CompletionQueue,
     holder: Arc<()>,
 ) {
+    lockers.iter().for_each(|locker| locker.flush(SHUTDOWN_TIMEOUT));
     join_all(lockers.iter().map(|locker| locker.release_scoped(&holder))).await;
     // Stop renewal before the wait below, which may never end if other threads keep rolling back.
     drop(holder);

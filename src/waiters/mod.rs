@@ -10,12 +10,14 @@
 //!   waiter confirms it with an acquire, and has its full TTL before its caller starts to work.
 //! - A grant that no local waiter expects is rolled back.
 
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use crate::backend::window::{Permit, Priority};
 use crate::backend::{
     AcquireReply, Backend, Handoff, Held, SharedStr, Ticket, Ttl, UpdateReply, View, Wait, Waiter,
 };
@@ -46,7 +48,7 @@ use subscription::Subscription;
 use table::Callers;
 
 /// The waiters of this process for one backend. Operations that can hand a lock off go through this
-/// type, so that the new holder is notified.
+/// type, so that the new holder is notified. Their callers need a permit from [`admit`](Self::admit).
 #[derive(Debug)]
 pub struct Waiters<B: Backend> {
     backend: B,
@@ -79,6 +81,34 @@ impl<B: Backend> Waiters<B> {
     /// The backend.
     pub fn backend(&self) -> &B {
         &self.backend
+    }
+
+    /// Waits until the congestion window admits a request for `keys`, which are on one server.
+    pub async fn admit(&self, keys: &[SharedStr], priority: Priority) -> Result<Permit> {
+        let Some(key) = keys.first() else { return Ok(Permit::UNLIMITED) };
+        let mut window = self.backend.window(key);
+        if window.is_none() {
+            self.backend.locate(key).await?;
+            window = self.backend.window(key);
+        }
+        let Some(window) = window else { return Ok(Permit::UNLIMITED) };
+        window.admit(keys, priority).await
+    }
+
+    /// Starts a `request` for `key` once it is [admitted](Self::admit).
+    pub async fn send<T, F: Future<Output = Result<T>>>(
+        &self,
+        key: &SharedStr,
+        priority: Priority,
+        request: impl FnOnce() -> F,
+    ) -> Result<T> {
+        let permit = self.admit(slice::from_ref(key), priority).await?;
+        permit.finish(request().await)
+    }
+
+    /// Whether the server of `key` is slow, but has replied within [`MIN_REPLY_TIMEOUT`].
+    pub fn is_slow(&self, key: &SharedStr) -> bool {
+        self.backend.window(key).is_some_and(|window| window.is_progressing(MIN_REPLY_TIMEOUT))
     }
 
     /// [`Backend::acquire`]. If the reply names a local waiter as the holder, that waiter is
@@ -191,10 +221,18 @@ impl<B: Backend> Waiters<B> {
         timeout(self.retry_limit.max(MIN_REPLY_TIMEOUT), known).await.unwrap_or(false)
     }
 
-    /// The error for a call that has `waited` this long without a reply. `was_sent`: an operation
-    /// of the call may have executed.
-    pub fn timeout_error(&self, was_sent: bool, waited: Duration) -> Error {
-        self.failure(was_sent, Cause::timeout("no reply", waited))
+    /// The error for a call for `key` that has `waited` this long without a reply. `was_sent`: an
+    /// operation of the call may have executed.
+    pub fn timeout_error(&self, key: &SharedStr, was_sent: bool, waited: Duration) -> Error {
+        let was_held_back = !was_sent
+            && self.backend.is_connected()
+            && self.backend.window(key).is_some_and(|window| window.had_backlog_within(waited));
+        let cause = if was_held_back {
+            Cause::overload(waited)
+        } else {
+            Cause::timeout("no reply", waited)
+        };
+        self.failure(was_sent, cause)
     }
 
     /// The error for a call without a reply: an unknown outcome if something `was_sent` on a live

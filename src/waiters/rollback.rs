@@ -10,9 +10,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Waiters;
 use super::local_queue::Sequence;
 use super::table::next_sequence;
+use crate::backend::window::Priority;
 use crate::backend::{Backend, SharedStr, Waiter};
 use crate::clock::BootInstant;
-use crate::retry::{Failure, MIN_REPLY_TIMEOUT, Rollback};
+use crate::retry::{Failure, MIN_REPLY_TIMEOUT, Requests, Rollback};
 use crate::task::in_background;
 
 /// Resolves once the abandoned attempt can no longer make the lock appear busy to later calls.
@@ -30,7 +31,8 @@ impl<B: Backend> Waiters<B> {
         waiter: Waiter,
         may_arrive_late: bool,
     ) -> RollbackDone {
-        let policy = Rollback::new(waiter.ttl, may_arrive_late);
+        let requests = if may_arrive_late { Requests::Lost } else { Requests::InFlight };
+        let policy = Rollback::new(waiter.ttl, requests);
         self.roll_back_in_order(next_sequence(), key, waiter, policy)
     }
 
@@ -64,21 +66,25 @@ impl<B: Backend> Waiters<B> {
         let mut unsent = Some(self.callers.unsent_rollbacks().subscribe());
         let mut guard = Some((self.callers.start_rollback(&key, sequence), done_sender));
         in_background(async move {
-            let since = Instant::now();
+            let mut since = Instant::now();
             loop {
-                let mut cancel = pin!(waiters.cancel(&key, &waiter));
-                let in_time = timeout(MIN_REPLY_TIMEOUT, &mut cancel).await;
-                drop(unsent.take());
-                let cancel = match in_time {
-                    Ok(cancel) => cancel,
-                    Err(_) => {
-                        if let Some((guard, _)) = &guard {
-                            guard.failed(Failure {
-                                since,
-                                error: waiters.timeout_error(false, MIN_REPLY_TIMEOUT),
-                            });
+                // Only a check for a delayed attempt has no guard, and nothing waits for that.
+                let priority = if guard.is_some() { Priority::FollowUp } else { Priority::call() };
+                let mut cancel =
+                    pin!(waiters.send(&key, priority, || waiters.cancel(&key, &waiter)));
+                let cancel = loop {
+                    let in_time = timeout(MIN_REPLY_TIMEOUT, &mut cancel).await;
+                    drop(unsent.take());
+                    match in_time {
+                        Ok(cancel) => break cancel,
+                        Err(_) if waiters.is_slow(&key) => since = Instant::now(),
+                        Err(_) => {
+                            if let Some((guard, _)) = &guard {
+                                let error = waiters.timeout_error(&key, false, MIN_REPLY_TIMEOUT);
+                                guard.failed(Failure { since, error });
+                            }
+                            break cancel.await;
                         }
-                        cancel.await
                     }
                 };
                 // Later calls wait during a transient failure, but not after a rejection: Redis

@@ -15,10 +15,11 @@ use tokio::time::{Instant, sleep};
 use super::Waiters;
 use super::entries::{GrantSource, WaiterEvent};
 use super::subscription::Progress;
+use crate::backend::window::Priority;
 use crate::backend::{Backend, Handoff, Heartbeat, Held, Message, Messages, SharedStr, Waiter};
-use crate::error::{Error, Result};
-use crate::retry::Backoff;
-use crate::task::sleep_until_some;
+use crate::error::{Cause, Error, Result};
+use crate::retry::{Backoff, MIN_REPLY_TIMEOUT};
+use crate::task::{report_overdue, sleep_until_some};
 
 impl<B: Backend> Waiters<B> {
     /// Runs the worker until it is dropped.
@@ -90,7 +91,13 @@ impl<B: Backend> Waiters<B> {
 
     async fn subscribe_after(&self, backoff: Duration) -> Result<Messages> {
         sleep(backoff).await;
-        self.backend.subscribe().await
+        let limit = self.retry_limit.max(MIN_REPLY_TIMEOUT);
+        // A slow handshake may continue, but calls must not wait for it.
+        let overdue = || {
+            let error = Error::Unreachable(Cause::timeout("no Pub/Sub connection", limit));
+            self.subscription.set(Progress::Requested(Some(error)));
+        };
+        report_overdue(self.backend.subscribe(), limit, overdue).await
     }
 
     async fn send_heartbeat(
@@ -99,7 +106,9 @@ impl<B: Backend> Waiters<B> {
         first: Waiter,
         delay: Duration,
     ) -> (SharedStr, Waiter, Result<Heartbeat>) {
-        let result = self.backend.heartbeat(&key, &first, delay).await;
+        let result = self
+            .send(&key, Priority::FollowUp, || self.backend.heartbeat(&key, &first, delay))
+            .await;
         (key, first, result)
     }
 

@@ -7,6 +7,7 @@ mod delayed_attempts;
 mod extend;
 mod faults;
 mod first_request;
+mod flow_control;
 mod grants;
 mod leases;
 mod many_locks;

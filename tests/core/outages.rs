@@ -35,6 +35,8 @@ async fn all_callers_retry_as_soon_as_one_gets_a_reply_after_a_failure() {
     second.backend.inject_always(Fault::ReplyDelayed(milliseconds(1)));
 
     let waiters: Vec<_> = (0..1000).map(|_| second.spawn_acquire(TTL, Some(2 * DELAY))).collect();
+    sleep(milliseconds(5)).await;
+    second.backend.inject_for("acquire", []);
 
     for waiter in waiters {
         assert_eq!(waiter.await.unwrap(), Ok(None), "the backend recovered long ago");

@@ -298,7 +298,12 @@ async fn votes_of_thousands_of_timed_out_attempts_are_all_rolled_back() {
     let acquire =
         |key: SharedStr| process.acquire(Acquire { key, ..request(None, Some(RETRY_BUDGET)) });
 
-    let locks = join_all(keys.into_iter().map(acquire)).await;
+    let recover = async {
+        sleep(NODE_TIMEOUT).await;
+        links.iter().for_each(|link| link.inject_for("acquire", []));
+    };
+
+    let (locks, ()) = tokio::join!(join_all(keys.into_iter().map(acquire)), recover);
 
     assert!(locks.iter().all(|lock| matches!(lock, Ok(Some(_)))));
 }

@@ -6,6 +6,7 @@ mod contended;
 mod passed_ids;
 mod progress;
 mod quorum;
+mod slow_server;
 mod uncontended;
 
 /// The seeds that the environment selects, or else the first `count`.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
+use dist_lock::backend::window::{TARGET_DELAY, Window};
 use dist_lock::backend::{
     AcquireAllReply, AcquireReply, GracePeriod, Heartbeat, Listing, Messages, Mode, SharedStr,
     StealFrom, Ttl, UpdateReply, Wait, Waiter,
@@ -70,6 +71,7 @@ pub struct Flaky {
     failover: Arc<Notify>,
     memory: Arc<Memory>,
     cut_off: Arc<Mutex<Option<SharedStr>>>,
+    window: Arc<Window>,
 }
 
 /// The simulated load of the server.
@@ -108,6 +110,7 @@ impl Flaky {
             failover: Arc::default(),
             memory: memory.clone(),
             cut_off: Arc::default(),
+            window: Window::new(TARGET_DELAY),
         }
     }
 
@@ -367,7 +370,16 @@ impl Backend for Flaky {
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
+        self.turn().await;
         self.client.list(keys).await
+    }
+
+    fn window(&self, _key: &SharedStr) -> Option<Arc<Window>> {
+        Some(self.window.clone())
+    }
+
+    fn windows(&self) -> Vec<Arc<Window>> {
+        vec![self.window.clone()]
     }
 
     fn process(&self) -> &SharedStr {

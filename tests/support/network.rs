@@ -49,6 +49,8 @@ pub struct Network {
     denies_pubsub: AtomicBool,
     /// The end of the current outage.
     down_until: Mutex<Option<Instant>>,
+    /// The time that the server needs per byte of Redis protocol, and when it has worked off its backlog.
+    speed: Mutex<(Duration, Instant)>,
     /// The number of restarts with data loss.
     restarts: AtomicU64,
     /// The directory of the Unix sockets, if processes connect over the Redis protocol.
@@ -76,6 +78,7 @@ impl Network {
             delays_extensions: AtomicBool::new(false),
             denies_pubsub: AtomicBool::new(false),
             down_until: Mutex::default(),
+            speed: Mutex::new((Duration::ZERO, Instant::now())),
             restarts: AtomicU64::default(),
             sockets: OnceLock::new(),
             scripts: Mutex::default(),
@@ -118,6 +121,33 @@ impl Network {
     /// Allows extensions to be reordered behind later requests too.
     pub fn delay_extensions(&self) {
         self.delays_extensions.store(true, Ordering::Relaxed);
+    }
+
+    /// Limits the speed at which the server reads the Redis protocol, from all connections together.
+    pub fn limit_speed(&self, bytes_per_second: u32) {
+        lock(&self.speed).0 = Duration::from_secs(1) / bytes_per_second;
+    }
+
+    /// Makes the server read nothing for a while.
+    pub fn stall(&self, duration: Duration) {
+        let done = &mut lock(&self.speed).1;
+        *done = Instant::now().max(*done) + duration;
+    }
+
+    /// How long the server needs for what it has received so far.
+    pub fn backlog(&self) -> Duration {
+        lock(&self.speed).1.saturating_duration_since(Instant::now())
+    }
+
+    /// Splits `bytes` into the parts that the server reads at once, each with the time when it has.
+    fn schedule(&self, bytes: &[u8]) -> Vec<(Instant, Vec<u8>)> {
+        let (per_byte, done) = &mut *lock(&self.speed);
+        let size = if per_byte.is_zero() { usize::MAX } else { 512 };
+        let read = |part: &[u8]| {
+            *done = Instant::now().max(*done) + *per_byte * part.len() as u32;
+            (*done, part.to_vec())
+        };
+        bytes.chunks(size).map(read).collect()
     }
 
     /// Breaks all connections and makes the backend unreachable for a while.

@@ -10,6 +10,9 @@
 //! - Each attempt has its own id, because its rollback may execute after the next attempt.
 //! - After a majority was won, a node with an unknown outcome is not rolled back: that could remove
 //!   a vote that an extension has counted.
+//! - One congestion window follows the speed of the majority. With a window for each node, the nodes
+//!   would receive different attempts under overload, and few would win. A slower minority is left to
+//!   its circuit breakers.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -22,6 +25,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
+use super::window::{TARGET_DELAY, Window};
 use super::{
     AcquireAllReply, AcquireReply, AnyBackend, Backend, GracePeriod, Heartbeat, Holder, Listing,
     LockMode, Messages, Mode, RepairTerms, Settings as NodeSettings, SharedStr, StealFrom, Ttl,
@@ -80,6 +84,7 @@ pub struct Quorum<B: Backend> {
     process: SharedStr,
     /// The longest TTL that this quorum has set, in milliseconds.
     longest_ttl: AtomicU64,
+    window: Arc<Window>,
 }
 
 impl Quorum<AnyBackend> {
@@ -98,8 +103,7 @@ impl Quorum<AnyBackend> {
             Ok(node)
         };
         let nodes = settings.nodes.iter().enumerate().map(open).collect::<Result<_>>()?;
-        let node_timeout = settings.node_timeout;
-        Ok(Quorum { nodes, node_timeout, process, longest_ttl: AtomicU64::new(0) })
+        Ok(Quorum::of(nodes, settings.node_timeout, process))
     }
 }
 
@@ -108,8 +112,13 @@ impl<B: Backend> Quorum<B> {
     pub fn new(nodes: Vec<(SharedStr, B)>, node_timeout: Duration) -> Self {
         let nodes =
             nodes.into_iter().map(|(name, backend)| Arc::new(QuorumNode::new(name, backend)));
-        let (nodes, process) = (nodes.collect(), id::process());
-        Quorum { nodes, node_timeout, process, longest_ttl: AtomicU64::new(0) }
+        Quorum::of(nodes.collect(), node_timeout, id::process())
+    }
+
+    fn of(nodes: Arc<[Arc<QuorumNode<B>>]>, node_timeout: Duration, process: SharedStr) -> Self {
+        // A full window must not make a node time out.
+        let window = Window::new(TARGET_DELAY.min(node_timeout / 4));
+        Quorum { nodes, node_timeout, process, longest_ttl: AtomicU64::new(0), window }
     }
 
     /// Records that a lock may live this long.
@@ -279,6 +288,14 @@ impl<B: Backend> Backend for Quorum<B> {
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         read_each(self, keys).await
+    }
+
+    fn window(&self, _key: &SharedStr) -> Option<Arc<Window>> {
+        Some(self.window.clone())
+    }
+
+    fn windows(&self) -> Vec<Arc<Window>> {
+        vec![self.window.clone()]
     }
 
     fn process(&self) -> &SharedStr {

@@ -1,7 +1,7 @@
 //! Counts the votes of a quorum's nodes, and chooses the error when there is no majority.
 
 use crate::backend::SharedStr;
-use crate::error::{Cause, Error, Result};
+use crate::error::{Cause, CauseKind, Error, Result};
 
 /// The results of one operation so far.
 #[derive(Debug)]
@@ -92,10 +92,11 @@ impl Tally {
             return self.explained(error);
         }
         let code = errors().cloned().find_map(|mut error| cause(&mut error)?.code);
-        let is_grace_period = errors()
-            .cloned()
-            .all(|mut error| cause(&mut error).is_some_and(|cause| cause.is_grace_period));
-        let cause = Cause { code, message: self.listed(), is_grace_period };
+        let is_grace_period = errors().cloned().all(|mut error| {
+            cause(&mut error).is_some_and(|cause| cause.kind == CauseKind::GracePeriod)
+        });
+        let kind = if is_grace_period { CauseKind::GracePeriod } else { CauseKind::Outage };
+        let cause = Cause { code, kind, ..Cause::new(self.listed()) };
         let maybe_executed = self.yes + errors().filter(may_have_executed).count();
         match errors().find(is_transient_reply) {
             _ if maybe_executed >= enough => Error::Unknown(cause),

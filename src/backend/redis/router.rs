@@ -1,5 +1,7 @@
 //! The [`Router`] trait, which sends operations to a single server or to the nodes of a Cluster.
 
+use std::sync::Arc;
+
 use futures_util::TryFutureExt;
 use futures_util::future::try_join_all;
 use redis::Value;
@@ -12,7 +14,7 @@ use super::command::script::ScriptOptions;
 use super::connection::Connection;
 use super::connector::Connector;
 use super::pubsub;
-use crate::backend::{Messages, Mode, SharedStr};
+use crate::backend::{Messages, Mode, SharedStr, Window};
 use crate::clock::BootInstant;
 use crate::error::{Cause, Error, Result};
 use crate::key;
@@ -35,6 +37,17 @@ pub trait Router: Send + Sync + 'static {
     /// See [`crate::Backend::slot_of`].
     fn slot_of(&self, _key: &SharedStr) -> Slot {
         0
+    }
+
+    /// See [`crate::Backend::window`].
+    fn window(&self, key: &SharedStr) -> Option<Arc<Window>>;
+
+    /// See [`crate::Backend::windows`].
+    fn windows(&self) -> Vec<Arc<Window>>;
+
+    /// See [`crate::Backend::locate`].
+    fn locate(&self, _key: &SharedStr) -> impl Future<Output = Result<()>> + Send {
+        std::future::ready(Ok(()))
     }
 
     /// The replies to [`Action::list`] for `keys`. They are an atomic snapshot if one script can
@@ -98,6 +111,14 @@ impl Router for Connection {
 
     fn slot_of(&self, key: &SharedStr) -> Slot {
         if self.connector().server().is_sharded { key::slot(key) } else { 0 }
+    }
+
+    fn window(&self, _key: &SharedStr) -> Option<Arc<Window>> {
+        Some(self.window.clone())
+    }
+
+    fn windows(&self) -> Vec<Arc<Window>> {
+        vec![self.window.clone()]
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Value>> {

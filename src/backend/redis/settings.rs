@@ -22,7 +22,7 @@ pub struct Settings {
     pub tls: Option<TlsSettings>,
     /// How long a call waits for a connection.
     pub connect_timeout: Duration,
-    /// How long one command may wait for its reply.
+    /// How long a connection may be silent while commands await their replies.
     pub command_timeout: Duration,
     /// How long no lock is granted after a failover, because the new primary may be missing held
     /// locks.

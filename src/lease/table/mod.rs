@@ -285,6 +285,16 @@ impl Leases {
         taken
     }
 
+    /// Replaces a renewal that has waited without being sent, so that its lease starts now. Returns
+    /// `None` if it is no longer needed.
+    pub fn restart_renewal(&self, due: &Due) -> Option<Due> {
+        self.change(&due.id, |entry, now| {
+            entry.lease.withdraw(due.update);
+            entry.refresh(now);
+            entry.take_due(&due.id, now)
+        })?
+    }
+
     /// When [`take_due`](Self::take_due) next has work: a renewal is due, or a lease expires while
     /// it waits for its renewal. The caller must poll again by then, or when
     /// [`changed`](Self::changed) completes.

@@ -78,6 +78,8 @@ pub struct Due {
     pub key: SharedStr,
     /// The TTL update to send.
     pub update: TtlUpdate,
+    /// When the lease expires without this renewal.
+    pub valid_until: BootInstant,
     /// The `max_hold` limit, if this is the last renewal before it is reached.
     pub ends_with: Option<Duration>,
 }
@@ -246,7 +248,8 @@ impl Entry {
         let update = self.lease.renewing(now, self.is_scoped())?;
         let max_hold = self.renewal.as_ref().and_then(|renewal| renewal.max_hold);
         let ends_with = max_hold.filter(|_| self.lease.is_last(update));
-        Some(Due { id: id.clone(), key: self.key.clone(), update, ends_with })
+        let valid_until = self.lease.valid_until();
+        Some(Due { id: id.clone(), key: self.key.clone(), update, valid_until, ends_with })
     }
 
     /// Must follow each change of the lease. Updates its rankings, and takes the watchers to notify

@@ -4,9 +4,7 @@
 //! Invariants:
 //!
 //! - Of the leases that are due, the one that expires first is renewed first.
-//! - Renewals are sent in batches of 64, filled up with those due in the next 20 ms, and at most
-//!   2048 are in flight. So other calls wait only a few milliseconds, and we keep control of the
-//!   order when the server is slow.
+//! - Renewals are sent in batches of 64, filled up with those due in the next 20 ms.
 //! - Locks granted in a burst have their first renewal staggered by up to a sixth of the TTL.
 //!   Otherwise they would always be due together.
 

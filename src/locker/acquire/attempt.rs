@@ -12,16 +12,22 @@
 //! releases the id in the background, with the retry policy of [`Rollback`]. So the only way to
 //! stop waiting is to drop the future.
 //!
+//! **A request counts as sent only once the congestion window admits it.** Until then it has no
+//! lease, and needs no rollback.
+//!
 //! **A grant that is expired on arrival counts as no reply.** The attempt sends one more request
 //! with the same id, which renews the lock. The lease is the TTL minus 1 % and 2 ms, counted from
 //! before the request was sent. A grant can also expire in the completion queue while the event
 //! loop is blocked. The lock is then released, and the call tries again at least once.
 
 use std::mem::{replace, take};
+use std::slice;
 use std::sync::Arc;
 
 use tokio::time::sleep;
 
+use super::schedule::Schedule;
+use crate::backend::window::{Permit, Priority};
 use crate::backend::{
     AcquireAllReply, AcquireReply, Backend, GracePeriod, SharedStr, StealFrom, Ticket, View, Wait,
     Waiter,
@@ -31,7 +37,7 @@ use crate::diagnostics::{self, Warning};
 use crate::error::{Cause, Error, Result};
 use crate::id;
 use crate::lease::Grant;
-use crate::retry::{MIN_REPLY_TIMEOUT, Rollback, SplitVoteBackoff};
+use crate::retry::{MIN_REPLY_TIMEOUT, Requests, Rollback, SplitVoteBackoff};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 use crate::waiters::{RollbackDone, Waiters};
@@ -53,7 +59,7 @@ pub struct Attempt<B: Backend> {
     last_reply: LastReply,
     history: History,
     replies: u64,
-    /// When the oldest request since the last reply was sent.
+    /// When the oldest request since the last reply was due.
     awaiting_reply_since: Option<BootInstant>,
 }
 
@@ -257,12 +263,13 @@ impl<B: Backend> Attempt<B> {
     /// During the failover grace period, it sends nothing and ignores every reply except "queued".
     /// The lock may have a holder that the new primary does not know, and the holder that the new
     /// primary reports may never have learned of its grant.
-    pub async fn acquire(&mut self, wait: Wait) -> Result<Outcome> {
+    pub async fn acquire(&mut self, wait: Wait, priority: Priority) -> Result<Outcome> {
         let mut backoff = SplitVoteBackoff::default();
         loop {
             self.wait_out_grace_period().await?;
+            let permit = self.admit(priority).await?;
             let sent_at = BootInstant::now();
-            match self.send(wait, sent_at).await? {
+            match self.send(wait, permit, sent_at).await? {
                 Reply::Decided(Outcome::Granted(_) | Outcome::Busy | Outcome::NoQueue)
                     if self.waiters.grace_period_error().is_some() => {}
                 Reply::Decided(outcome) => {
@@ -282,7 +289,7 @@ impl<B: Backend> Attempt<B> {
         }
     }
 
-    async fn send(&mut self, wait: Wait, sent_at: BootInstant) -> Result<Reply> {
+    async fn send(&mut self, wait: Wait, permit: Permit, sent_at: BootInstant) -> Result<Reply> {
         if self.rollback_by == RollbackBy::Backend {
             self.rotate_id();
         }
@@ -290,8 +297,8 @@ impl<B: Backend> Attempt<B> {
             self.rollback_by = RollbackBy::Backend;
         }
         self.history.has_queued |= wait.joins_queue();
-        let mut before = self.record_request(sent_at);
-        let result = self.waiters.acquire(&self.key, &self.waiter, wait).await;
+        let mut before = self.record_request();
+        let result = permit.finish(self.waiters.acquire(&self.key, &self.waiter, wait).await);
         // Any reply confirms that the queue entry is gone.
         if wait == Wait::LeaveQueue && before == RollbackState::Needed && result.is_ok() {
             before = RollbackState::NotNeeded;
@@ -301,12 +308,14 @@ impl<B: Backend> Attempt<B> {
 
     /// Takes the lock from its current holder. Handles expired grants and the failover grace period
     /// like [`acquire`](Self::acquire). Returns `None` if `from` does not hold the lock.
-    pub async fn steal(&mut self, from: &StealFrom) -> Result<Option<Grant>> {
+    pub async fn steal(&mut self, from: &StealFrom, priority: Priority) -> Result<Option<Grant>> {
         loop {
             self.wait_out_grace_period().await?;
+            let permit = self.admit(priority).await?;
             let sent_at = BootInstant::now();
-            let before = self.record_request(sent_at);
-            let result = self.waiters.backend().steal(&self.key, &self.waiter, from).await;
+            let before = self.record_request();
+            let result =
+                permit.finish(self.waiters.backend().steal(&self.key, &self.waiter, from).await);
             if let Reply::Decided(outcome) = self.handle_result(result, before, sent_at)?
                 && self.waiters.grace_period_error().is_none()
             {
@@ -320,12 +329,12 @@ impl<B: Backend> Attempt<B> {
 
     /// Acquires the locks of all `attempts` atomically. Handles expired grants and the failover
     /// grace period like [`acquire`](Self::acquire).
-    pub async fn acquire_all(attempts: &mut [Self]) -> Result<MultiOutcome> {
+    pub async fn acquire_all(attempts: &mut [Self], schedule: &Schedule) -> Result<MultiOutcome> {
         loop {
             let Some(first) = attempts.first() else { return Ok(MultiOutcome::Busy(0)) };
             first.wait_out_grace_period().await?;
             let waiters = first.waiters.clone();
-            if let Some(outcome) = Self::send_all(attempts, &waiters).await? {
+            if let Some(outcome) = Self::send_all(attempts, &waiters, schedule).await? {
                 return Ok(outcome);
             }
         }
@@ -336,13 +345,19 @@ impl<B: Backend> Attempt<B> {
     pub async fn send_all(
         attempts: &mut [Self],
         waiters: &Waiters<B>,
+        schedule: &Schedule,
     ) -> Result<Option<MultiOutcome>> {
+        let keys: Vec<_> = attempts.iter().map(|attempt| attempt.key.clone()).collect();
+        // The attempt that has got furthest speaks for the call.
+        let furthest = attempts.iter().max_by_key(|one| (one.needs_rollback(), one.replies));
+        let priority = furthest.map_or_else(Priority::call, |one| one.priority(schedule));
+        attempts.iter_mut().for_each(Self::await_reply);
+        let permit = waiters.admit(&keys, priority).await?;
         let locks: Vec<_> =
             attempts.iter().map(|attempt| (attempt.key.clone(), attempt.waiter.clone())).collect();
         let sent_at = BootInstant::now();
-        let before: Vec<_> =
-            attempts.iter_mut().map(|attempt| attempt.record_request(sent_at)).collect();
-        let result = waiters.backend().acquire_all(&locks).await;
+        let before: Vec<_> = attempts.iter_mut().map(|attempt| attempt.record_request()).collect();
+        let result = permit.finish(waiters.backend().acquire_all(&locks).await);
         if let Ok(reply) = &result {
             let is_busy = !matches!(reply, AcquireAllReply::Held(_));
             attempts.iter_mut().for_each(|attempt| attempt.record_reply(is_busy));
@@ -382,10 +397,28 @@ impl<B: Backend> Attempt<B> {
         Ok(())
     }
 
-    /// Records that a request is being sent. Returns the previous rollback state.
-    fn record_request(&mut self, sent_at: BootInstant) -> RollbackState {
+    /// The priority of the next request of a call with this `schedule`.
+    pub fn priority(&self, schedule: &Schedule) -> Priority {
+        if self.needs_rollback() {
+            Priority::FollowUp
+        } else {
+            schedule.priority(self.replies == 0)
+        }
+    }
+
+    async fn admit(&mut self, priority: Priority) -> Result<Permit> {
+        self.await_reply();
+        self.waiters.admit(slice::from_ref(&self.key), priority).await
+    }
+
+    /// Records that a request is due, although it may have to wait for the congestion window.
+    fn await_reply(&mut self) {
         self.history.was_retried = self.replies > 0 || self.awaiting_reply_since.is_some();
-        self.awaiting_reply_since.get_or_insert(sent_at);
+        self.awaiting_reply_since.get_or_insert_with(BootInstant::now);
+    }
+
+    /// Records that a request is being sent. Returns the previous rollback state.
+    fn record_request(&mut self) -> RollbackState {
         let before = self.rollback;
         if before == RollbackState::NotNeeded {
             self.rollback = RollbackState::Needed;
@@ -544,15 +577,19 @@ impl<B: Backend> Attempt<B> {
     /// Rolls back in the background, and continues under a new id. The returned future completes
     /// when the rollback is done.
     pub fn roll_back(&mut self) -> RollbackDone {
-        let (ttl, may_arrive_late) =
-            (self.waiter.ttl, self.rollback == RollbackState::MayArriveLate);
+        let ttl = self.waiter.ttl;
+        let requests = match (self.rollback, self.awaiting_reply_since) {
+            (RollbackState::MayArriveLate, _) => Requests::Lost,
+            (_, Some(_)) => Requests::InFlight,
+            (_, None) => Requests::Answered,
+        };
         let policy = match self.rollback_by {
             // This only makes later calls wait for one operation that follows the backend's rollback.
             RollbackBy::Backend => Rollback::once(),
             RollbackBy::Attempt if self.history.has_queued => {
-                Rollback::for_queue_entry(ttl, may_arrive_late)
+                Rollback::for_queue_entry(ttl, requests)
             }
-            RollbackBy::Attempt => Rollback::new(ttl, may_arrive_late),
+            RollbackBy::Attempt => Rollback::new(ttl, requests),
         };
         self.rollback = RollbackState::NotNeeded;
         // With a new id, this rollback cannot affect a later request.

@@ -9,7 +9,7 @@
 //! and its [`Attempt`] is rolled back.
 
 use std::convert::Infallible;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::ops::Deref;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, Weak};
@@ -21,7 +21,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::attempt::{Attempt, Outcome};
-use super::schedule::within;
+use super::schedule::{Schedule, within};
 use super::state::{AcquireState, Action, BackendStatus, GiveUpReason};
 use super::{Acquire, Lock};
 use crate::backend::{Backend, GracePeriod, SharedStr, Wait};
@@ -320,19 +320,28 @@ impl<'a, B: Backend> Driver<'a, B> {
             let id = &self.attempt.waiter().id;
             waiters.callers.with(&key, |queues| queues.entries.leave(id));
         }
-        let deadline = state.schedule().deadline();
-        // The next call may send as soon as this request is in flight.
+        let schedule = state.schedule().clone();
+        // The next call may send as soon as this request is in flight or in the backlog.
         let on_sent = || {
             if state.is_in_local_queue() {
                 waiters.callers.with(&key, |queues| state.on_sent(&mut queues.local));
             }
         };
         let reply = {
-            let request = pin!(self.attempt.acquire(wait));
-            within(deadline, after_first_poll(request, on_sent)).await
+            let priority = self.attempt.priority(&schedule);
+            let request = pin!(self.attempt.acquire(wait, priority));
+            let request = pin!(after_first_poll(request, on_sent));
+            self.locker.within_deadline(&key, &schedule, request).await
         };
         match reply {
             Some(Ok(outcome)) => self.on_reply(outcome),
+            // The calls behind this one may still be in time, so it leaves before its deadline.
+            Some(Err(error)) if error.is_overload() => {
+                let result = self.on_deadline_in_flight();
+                self.leave_queues();
+                within(schedule.deadline(), pending::<()>()).await;
+                Some(result)
+            }
             Some(Err(error)) => self.on_error(error),
             None => Some(self.on_deadline_in_flight()),
         }
@@ -407,10 +416,8 @@ impl<'a, B: Backend> Driver<'a, B> {
     ) -> T {
         self.locker.waiters.callers.with(self.attempt.key(), |queues| update(self.state, queues))
     }
-}
 
-impl<B: Backend> Drop for Driver<'_, B> {
-    fn drop(&mut self) {
+    fn leave_queues(&mut self) {
         if self.state.is_in_any_queue() {
             let id = self.attempt.waiter().id.clone();
             self.with_queues(|state, queues| {
@@ -419,6 +426,12 @@ impl<B: Backend> Drop for Driver<'_, B> {
                 queues.wakers.remove(&state.sequence());
             });
         }
+    }
+}
+
+impl<B: Backend> Drop for Driver<'_, B> {
+    fn drop(&mut self) {
+        self.leave_queues();
     }
 }
 
@@ -460,6 +473,10 @@ impl<B: Backend> BackendStatus for LiveStatus<'_, B> {
         }
     }
 
+    fn is_slow(&self) -> bool {
+        self.waiters.is_slow(self.attempt.key())
+    }
+
     fn is_promoting(&self) -> bool {
         matches!(self.waiters.backend().grace_period(), Some(GracePeriod::Promotion(_)))
     }
@@ -470,6 +487,22 @@ impl<B: Backend> Locker<B> {
     pub(super) fn new_attempt(&self, key: SharedStr, request: &Acquire) -> Attempt<B> {
         let waiter = request.waiter(id::unique(self.backend().process(), request.manager_id));
         Attempt::new(self.waiters.clone(), key, waiter, request.schedule.waits())
+    }
+
+    /// Awaits a `request` for `key` until the deadline of `schedule`. Returns `None` if that comes first.
+    pub(super) async fn within_deadline<F: Future>(
+        &self,
+        key: &SharedStr,
+        schedule: &Schedule,
+        mut request: Pin<&mut F>,
+    ) -> Option<F::Output> {
+        if let Some(reply) = within(schedule.deadline(), &mut request).await {
+            return Some(reply);
+        }
+        let end = schedule
+            .extended_deadline()
+            .filter(|end| *end > Instant::now() && self.waiters.is_slow(key))?;
+        within(Some(end), request).await
     }
 
     /// Converts `reason` into the caller's result. `Ok` means that the lock is busy.
@@ -483,7 +516,7 @@ impl<B: Backend> Locker<B> {
             GiveUpReason::Failed(error) => error,
             GiveUpReason::TimedOut(_) if self.is_held_in_memory(attempt) => return Ok(()),
             GiveUpReason::TimedOut(waited) => {
-                self.waiters.timeout_error(attempt.needs_rollback(), waited)
+                self.waiters.timeout_error(attempt.key(), attempt.needs_rollback(), waited)
             }
         };
         Err(self.waiters.blame_grace_period(error))

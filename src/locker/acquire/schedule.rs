@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::Either;
 use tokio::time::{Instant, timeout_at};
 
+use crate::backend::window::{Call, Priority};
 use crate::clock::FAR_FUTURE;
 
 /// How long to wait for a reply that is in flight after the last try was due.
@@ -26,6 +27,8 @@ pub struct Schedule {
     max_retries: Option<u32>,
     timeout: Option<Duration>,
     tries: u32,
+    /// Whether this is for a later lock of a sequential multi-lock call, which holds others meanwhile.
+    holds_others: bool,
 }
 
 impl Schedule {
@@ -53,6 +56,7 @@ impl Schedule {
             max_retries: if once { Some(0) } else { max_retries },
             timeout: timeout.filter(|_| !once),
             tries: 0,
+            holds_others: false,
         }
     }
 
@@ -64,7 +68,7 @@ impl Schedule {
 
     /// The schedule for the next lock of a sequential multi-lock call, with the remaining time and
     /// tries. It starts now or, if retries are limited, when the most recent try was due.
-    pub fn remaining(&self) -> Self {
+    pub fn remaining(&self, holds_others: bool) -> Self {
         let now = Instant::now();
         let (started, max_retries) = match self.max_retries {
             None => (now, None),
@@ -75,7 +79,7 @@ impl Schedule {
         };
         // Keep the deadline as a timeout, because a schedule with no retries left would have none.
         let timeout = self.deadline().map(|end| end.saturating_duration_since(started));
-        Schedule { started, timeout, max_retries, tries: 0, ..*self }
+        Schedule { started, timeout, max_retries, tries: 0, holds_others, ..*self }
     }
 
     /// The schedule for a call that must try again. If its wait has nearly ended, it gets a single
@@ -90,6 +94,11 @@ impl Schedule {
         Schedule { max_retries: Some(0), timeout, tries: 0, ..self }
     }
 
+    /// The same schedule with a single try.
+    pub fn without_retries(&self) -> Self {
+        Schedule { max_retries: Some(0), ..*self }
+    }
+
     /// Whether the call waits for a busy lock.
     pub fn waits(&self) -> bool {
         self.max_retries != Some(0)
@@ -100,10 +109,24 @@ impl Schedule {
         self.retry_delay
     }
 
+    /// The priority of a request that the server knows nothing of yet. Only a call's first request
+    /// has its position in call order: the polls of old calls must not starve new ones.
+    pub fn priority(&self, is_first: bool) -> Priority {
+        if self.holds_others {
+            return Priority::FollowUp;
+        }
+        let started = if is_first { self.started } else { Instant::now() };
+        let timeout = self.timeout.map(|timeout| timeout.saturating_sub(started - self.started));
+        Priority::Call(Call { started, timeout, waits: self.waits() })
+    }
+
+    fn timeout_at(&self) -> Option<Instant> {
+        self.started.checked_add(self.timeout?)
+    }
+
     /// When the call stops waiting for a busy lock, if ever.
     pub fn wait_end(&self) -> Option<Instant> {
-        let timeout = self.timeout.and_then(|timeout| self.started.checked_add(timeout));
-        [timeout, self.last_try()].into_iter().flatten().min()
+        [self.timeout_at(), self.last_try()].into_iter().flatten().min()
     }
 
     /// When the call began.
@@ -123,10 +146,19 @@ impl Schedule {
 
     /// When the call ends even if Redis hangs, if the caller set a limit.
     pub fn deadline(&self) -> Option<Instant> {
-        let timeout = self.timeout.and_then(|timeout| self.started.checked_add(timeout));
+        self.deadline_with(FINAL_REPLY_TIMEOUT)
+    }
+
+    /// The deadline if the server is slow but replies. The last try may have had to wait in the process,
+    /// so its reply gets twice the time.
+    pub fn extended_deadline(&self) -> Option<Instant> {
+        self.deadline_with(2 * FINAL_REPLY_TIMEOUT)
+    }
+
+    fn deadline_with(&self, reply_timeout: Duration) -> Option<Instant> {
         let tries = self.last_try().filter(|last| *last > self.started);
-        let tries = tries.and_then(|last| last.checked_add(FINAL_REPLY_TIMEOUT));
-        [timeout, tries].into_iter().flatten().min()
+        let tries = tries.and_then(|last| last.checked_add(reply_timeout));
+        [self.timeout_at(), tries].into_iter().flatten().min()
     }
 
     /// When the last try is due. `None` if retries are unlimited.
@@ -226,7 +258,7 @@ mod tests {
             let schedule = Schedule::new(DELAY, retries, timeout);
             sleep(DELAY * 5 / 2).await;
 
-            let next = schedule.remaining();
+            let next = schedule.remaining(true);
 
             assert_eq!(next.wait_end(), schedule.wait_end());
             assert_eq!(next.deadline(), schedule.deadline());
@@ -238,7 +270,7 @@ mod tests {
         let schedule = Schedule::new(DELAY, Some(1), None);
         sleep(DELAY * 2).await;
 
-        assert_eq!(schedule.remaining().deadline(), schedule.deadline());
+        assert_eq!(schedule.remaining(true).deadline(), schedule.deadline());
     }
 
     #[tokio::test(start_paused = true)]

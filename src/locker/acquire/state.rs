@@ -60,8 +60,9 @@ use crate::waiters::local_queue::{LocalQueue, RequestKind, Rule, Sequence};
 const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A call withdraws at most this long before its deadline. A longer measured round trip may have
-/// been caused by a blocked event loop.
+/// been caused by a blocked event loop, unless the backend is known to be slow.
 const MAX_WITHDRAWAL_MARGIN: Duration = Duration::from_millis(100);
+const MAX_SLOW_WITHDRAWAL_MARGIN: Duration = Duration::from_secs(1);
 
 /// How long a local queue polls before its head joins the backend's queue. A handoff to a poller
 /// leaves the lock idle until its next poll, so joining at once would cost throughput.
@@ -95,6 +96,9 @@ pub trait BackendStatus {
     /// The error that keeps the backend from granting the lock or from notifying us, if any. A
     /// promotion is not an error.
     fn error(&self) -> Option<Error>;
+
+    /// Whether requests wait in the process for a backend that keeps replying.
+    fn is_slow(&self) -> bool;
 
     /// Whether a replica is being promoted; see [`GracePeriod::Promotion`].
     fn is_promoting(&self) -> bool;
@@ -321,7 +325,7 @@ impl AcquireState {
         // During a promotion, it could not send the request that removes the entry.
         let must_stay = status.error().is_some() || status.is_promoting();
         let end = self.schedule.wait_end();
-        let leave_at = if must_stay { end } else { self.withdrawal_time(end, local) };
+        let leave_at = if must_stay { end } else { self.withdrawal_time(end, local, status) };
         if leave_at.is_some_and(|at| at <= now) && end > Some(now) {
             self.remove_entry(local);
             self.withdrawal = Withdrawal::Started;
@@ -383,7 +387,7 @@ impl AcquireState {
         // A call with an entry keeps polling. It keeps the entry, so others would overtake it.
         let may_stop =
             matches!(kind, RequestKind::TryOnce | RequestKind::PollAhead) && !self.has_entry();
-        let stop_at = self.withdrawal_time(self.schedule.deadline(), local);
+        let stop_at = self.withdrawal_time(self.schedule.deadline(), local, status);
         if may_stop && stop_at.is_some_and(|at| at <= now) {
             return self.stop_polling(local, status, now);
         }
@@ -454,6 +458,8 @@ impl AcquireState {
             now
         } else if has_reply {
             until.min(now + MIN_REPLY_TIMEOUT)
+        } else if status.is_slow() {
+            now + self.budget.limit()
         } else {
             until
         };
@@ -578,10 +584,22 @@ impl AcquireState {
     }
 
     /// When to withdraw from a wait that lasts until `end`.
-    fn withdrawal_time(&self, end: Option<Instant>, local: &LocalQueue) -> Option<Instant> {
+    fn withdrawal_time(
+        &self,
+        end: Option<Instant>,
+        local: &LocalQueue,
+        status: &impl BackendStatus,
+    ) -> Option<Instant> {
         let end = end?;
-        let wait = end - self.schedule.started();
-        Some(end - (2 * local.round_trip()).min(wait / 4).min(MAX_WITHDRAWAL_MARGIN))
+        let margin = (2 * local.round_trip()).min((end - self.schedule.started()) / 4);
+        let is_slow = margin > MAX_WITHDRAWAL_MARGIN && status.is_slow();
+        Some(
+            end - margin.min(if is_slow {
+                MAX_SLOW_WITHDRAWAL_MARGIN
+            } else {
+                MAX_WITHDRAWAL_MARGIN
+            }),
+        )
     }
 }
 

@@ -24,6 +24,8 @@ impl<B: Backend> Locker<B> {
         waits_for_subscription: bool,
     ) -> Result<Option<Grant>> {
         let mut budget = self.retry_budget();
+        // A steal never waits for the lock, so a later release must not overtake it.
+        let once = schedule.without_retries();
         let stolen = async {
             if self.awaits_subscription(waits_for_subscription) {
                 self.subscription_ready().await;
@@ -31,8 +33,8 @@ impl<B: Backend> Locker<B> {
             // `RetryBudget::retry` does not fit, because its closure cannot lend out `attempt`
             // mutably.
             let grant = loop {
-                let sent_at = Instant::now();
-                match attempt.steal(from).await {
+                let (sent_at, priority) = (Instant::now(), attempt.priority(&once));
+                match attempt.steal(from, priority).await {
                     Ok(Some(grant)) => break grant,
                     Ok(None) => return Ok(None),
                     Err(error) => budget.back_off(error, sent_at).await?,
@@ -51,7 +53,7 @@ impl<B: Backend> Locker<B> {
                 let error = budget.error().or_else(|| self.waiters.grace_period_error());
                 let waited = schedule.elapsed();
                 self.busy_or_error(attempt, GiveUpReason::at_deadline(error, false, waited))?;
-                Err(self.waiters.timeout_error(attempt.needs_rollback(), waited))
+                Err(self.waiters.timeout_error(attempt.key(), attempt.needs_rollback(), waited))
             }
         }
     }

@@ -240,17 +240,13 @@ async fn a_busy_reply_to_the_atomic_request_counts_at_the_deadline() {
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_long_lists_puts_a_limited_number_of_locks_ahead_of_renewals() {
     let process = subscribed().await;
-    process.backend.inject_always(Fault::Slow(milliseconds(1)));
-    for burst in 1..=2 {
-        let lists = (0..30).map(|list| {
-            let keys: Vec<_> = (0..101).map(|key| format!("{burst}:{list}:{key}")).collect();
-            spawn_list(&process, &keys, renewed(&process, None))
-        });
+    process.backend.inject_for("all", [Fault::NoReply; 30]);
 
-        for list in lists.collect::<Vec<_>>() {
-            assert!(list.await.unwrap().unwrap().is_some());
-        }
-
-        assert_eq!(process.backend.count("all"), 20 * burst);
+    for list in 0..30 {
+        let keys: Vec<_> = (0..101).map(|key| format!("{list}:{key}")).collect();
+        spawn_list(&process, &keys, renewed(&process, None));
     }
+    sleep(milliseconds(100)).await;
+
+    assert_eq!(process.backend.count("all"), 6);
 }

@@ -37,6 +37,10 @@ impl BackendStatus for FakeStatus {
         None
     }
 
+    fn is_slow(&self) -> bool {
+        false
+    }
+
     fn is_promoting(&self) -> bool {
         false
     }

@@ -1,10 +1,11 @@
 //! The `Backend` implementation of a simulated process, which sends each request over the network.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dist_lock::backend::{
     AcquireAllReply, AcquireReply, GracePeriod, Heartbeat, Listing, LockMode, Messages, Mode,
-    SharedStr, StealFrom, Ttl, UpdateReply, Wait, Waiter,
+    SharedStr, StealFrom, Ttl, UpdateReply, Wait, Waiter, Window,
 };
 use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Holder, Result};
@@ -166,6 +167,14 @@ impl Backend for Process {
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         delegate_to_redis!(self.list(keys));
         self.client.list(keys).await
+    }
+
+    fn window(&self, _key: &SharedStr) -> Option<Arc<Window>> {
+        Some(self.window.clone())
+    }
+
+    fn windows(&self) -> Vec<Arc<Window>> {
+        vec![self.window.clone()]
     }
 
     fn process(&self) -> &SharedStr {

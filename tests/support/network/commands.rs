@@ -68,7 +68,10 @@ pub fn execute(process: &Process, args: &[String]) -> String {
     let word = |at: usize| args.get(at).map_or("", |word| &**word);
     match (word(0), word(1)) {
         ("SCRIPT", "LOAD") => replies::bulk(&scripts().load(word(2))),
-        ("SCRIPT", _) => replies::list([replies::number(0)]),
+        ("SCRIPT", _) => {
+            let exists = |name| replies::number(i64::from(scripts().known.contains(name)));
+            replies::list(args[2..].iter().map(exists))
+        }
         ("PUBLISH", _) => replies::number(i64::from(process.is_subscribed())),
         ("EVALSHA", name) if !scripts().known.contains(name) => "-NOSCRIPT No script.\r\n".into(),
         ("EVALSHA", _) => batch(process, &args[2..]),

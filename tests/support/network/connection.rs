@@ -102,8 +102,9 @@ impl Connection {
                 _ = cut.changed() => return,
                 read = self.stream.read(&mut room) => match read {
                     Ok(count @ 1..) => {
-                        let at = no_earlier(self.after_a_while(), &mut self.outbound.back().map(at));
-                        self.outbound.push_back((at, room[..count].to_vec()));
+                        let earliest = no_earlier(self.after_a_while(), &mut self.outbound.back().map(at));
+                        let parts = self.process.network.schedule(&room[..count]).into_iter();
+                        self.outbound.extend(parts.map(|(at, part)| (at.max(earliest), part)));
                     }
                     _ => return,
                 },

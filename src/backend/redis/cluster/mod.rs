@@ -31,7 +31,7 @@ mod topology;
 use super::command::operation::{Operation, Route};
 use super::connector::Connector;
 use super::router::{Router, list_by_slot, mode_after};
-use crate::backend::{Messages, Mode, SharedStr};
+use crate::backend::{Messages, Mode, SharedStr, Window};
 use crate::clock::BootInstant;
 use crate::diagnostics;
 use crate::error::{Cause, Error, Result};
@@ -189,6 +189,18 @@ impl Router for Cluster {
 
     fn slot_of(&self, key: &SharedStr) -> key::Slot {
         key::slot(key)
+    }
+
+    fn window(&self, key: &SharedStr) -> Option<Arc<Window>> {
+        Some(self.topology.known_owner(key::slot(key))?.window())
+    }
+
+    fn windows(&self) -> Vec<Arc<Window>> {
+        self.topology.last_known_owners().iter().map(|node| node.window()).collect()
+    }
+
+    async fn locate(&self, key: &SharedStr) -> Result<()> {
+        self.topology.owner(key::slot(key)).await.map(drop)
     }
 
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Value>> {

@@ -24,8 +24,7 @@ use crate::backend::redis::pubsub;
 use crate::backend::{Handoff, Message};
 use crate::error::{Cause, Error, Result};
 use crate::retry::Backoff;
-use crate::task::Task;
-use crate::task::lock;
+use crate::task::{Task, lock, report_overdue};
 
 /// The backoff after a failure to subscribe.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
@@ -142,7 +141,10 @@ async fn listen(
 ) {
     let mut delay = BACKOFF.initial;
     loop {
-        match pubsub::subscribe(connector.clone()).await {
+        // A slow handshake may continue, but calls must not wait for it.
+        let overdue = || drop(state_sender.send_replace(State::Failed(connector.timeout_error())));
+        let limit = connector.settings.connect_timeout;
+        match report_overdue(pubsub::subscribe(connector.clone()), limit, overdue).await {
             Ok(mut messages) => {
                 let opened = Instant::now();
                 state_sender.send_replace(State::Open);

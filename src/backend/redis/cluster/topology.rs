@@ -72,15 +72,20 @@ impl Topology {
         })
     }
 
+    /// The node that owns `slot` in the cached slot map.
+    pub fn known_owner(&self, slot: Slot) -> Option<Arc<Node>> {
+        self.map().owner(slot)
+    }
+
     /// The node that owns `slot`. Refreshes the slot map if the owner is unknown.
     pub async fn owner(&self, slot: Slot) -> Result<Arc<Node>> {
-        if let Some(node) = self.map().owner(slot) {
+        if let Some(node) = self.known_owner(slot) {
             return Ok(node);
         }
         self.discover().await?;
         let unassigned =
             || Error::Redis { code: "CLUSTERDOWN".into(), message: "Hash slot not served".into() };
-        self.map().owner(slot).ok_or_else(unassigned)
+        self.known_owner(slot).ok_or_else(unassigned)
     }
 
     /// All nodes that own slots. Fetches the slot map if it is empty.

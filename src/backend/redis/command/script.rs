@@ -141,6 +141,13 @@ pub fn load() -> [Cmd; 2] {
     })
 }
 
+/// The command that checks whether the server has cached the scripts of [`load`].
+pub fn are_loaded() -> Cmd {
+    let mut command = redis::cmd("SCRIPT");
+    command.arg("EXISTS").arg(&FULL.sha).arg(&CLASSIC.sha);
+    command
+}
+
 /// The capability probe, which uses a queue private to `process`. In a Cluster, `slot` must belong
 /// to the probed node.
 pub fn probe(process: &str, slot: Option<Slot>) -> Cmd {

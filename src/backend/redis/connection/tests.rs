@@ -21,9 +21,9 @@ use crate::backend::redis::settings::Endpoint;
 use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
 use crate::backend::{Messages, Waiter};
 
-/// The commands of a handshake: `CLIENT SETNAME`, two `SCRIPT LOAD`, `SCRIPT EXISTS`, the capability probe
-/// and the query for the run id.
-const HANDSHAKE: usize = 6;
+/// The commands of a handshake: `CLIENT SETNAME`, two `SCRIPT EXISTS`, the capability probe, the query for
+/// the run id, and two `SCRIPT LOAD`.
+const HANDSHAKE: usize = 7;
 
 /// A listener, and a connector for its address.
 async fn listen() -> (TcpListener, Arc<Connector>) {
@@ -120,7 +120,7 @@ async fn a_dropped_connection_closes_after_the_last_reply() {
 
 #[tokio::test]
 async fn operations_reach_the_server_in_order_under_load() {
-    const COUNT: usize = 3 * MAX_PER_WRITE;
+    const COUNT: usize = 3000;
     let (listener, connector) = listen().await;
     let connection = Connection::new(connector);
     // Each of these is a command of its own.

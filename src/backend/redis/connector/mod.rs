@@ -8,18 +8,20 @@
 //!   operations fail sooner, so that each call meets its own deadline.
 //! - Attempts are hedged against packet loss. If one is slow, another starts in parallel and the
 //!   first to finish is used.
-//! - A server that has accepted the TCP connection gets more time, up to `connectTimeout`. With
-//!   TLS, hedging is also delayed. When all processes reconnect after a failover, each needs a key
-//!   exchange, and extra attempts would overload the server until none succeeds.
+//! - A server that has accepted the TCP connection may be working on its handshake. When all
+//!   processes reconnect at once, each needs a key exchange, and repeating those would overload the
+//!   server until none succeeds. So an accepted attempt continues for [`MAX_HANDSHAKE_TIME`], while
+//!   operations fail on time. With TLS, hedging also backs off further.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Value};
 use tokio::select;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::client::Client;
 use super::command::pending::Pending;
@@ -56,6 +58,9 @@ const MIN_RECONNECT_INTERVAL: Duration = Duration::from_millis(50);
 /// How long an attempt runs before a parallel one starts. The network may have dropped the packets
 /// of the first attempt and then recovered.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
+
+/// How long the handshake of a command or Pub/Sub connection may take, if `connectTimeout` is shorter.
+const MAX_HANDSHAKE_TIME: Duration = Duration::from_secs(120);
 
 /// If a server rejected a write within this time, a rejection on a new connection to it is final.
 const REJECTION_WINDOW: Duration = Duration::from_secs(10);
@@ -99,6 +104,15 @@ enum Progress {
     Connection,
     /// The server's reply on an accepted connection.
     Reply,
+}
+
+/// What a connection attempt and its hedges have achieved.
+#[derive(Debug, Default)]
+struct Attempt {
+    /// Whether the server has accepted one of their connections.
+    is_accepted: AtomicBool,
+    /// Whether one of them is uploading the scripts.
+    is_loading: AtomicBool,
 }
 
 /// A command connection that has completed its handshake.
@@ -211,14 +225,16 @@ impl Connector {
     /// Opens a command connection, which is valid until its server is no longer the primary.
     ///
     /// While there is no connection, `fail(error, age)` is called repeatedly. It must fail the
-    /// operations that have waited for at least `age`.
-    pub async fn open(&self, mut fail: impl FnMut(&Error, Duration)) -> Result<OpenConnection> {
-        let mut opening = pin!(self.rate_limited(self.attempt(|login| self.open_as(login))));
-        let limit = match &*lock(&self.last_failure) {
-            // Callers have already waited through one timeout, and may be close to their deadline.
-            Some((_, error)) if error.is_timeout() => self.settings.connect_timeout / 20,
-            _ => self.settings.attempt_timeout(),
-        };
+    /// operations that have waited for at least `age`, and return whether the connection is still needed.
+    pub async fn open(
+        &self,
+        mut fail: impl FnMut(&Error, Duration) -> bool,
+    ) -> Result<OpenConnection> {
+        let attempt = &Attempt::default();
+        let open = |login| self.open_as(login, attempt);
+        let mut opening = pin!(self.rate_limited(self.attempt(MAX_HANDSHAKE_TIME, attempt, open)));
+        let mut limit = self.max_wait();
+        let mut overdue_at = Instant::now() + self.settings.connect_timeout;
         loop {
             match timeout(MIN_RECONNECT_INTERVAL, &mut opening).await {
                 Ok(Ok(opened)) => return Ok(opened),
@@ -227,16 +243,32 @@ impl Connector {
                     fail(&error, if error.is_timeout() { limit } else { Duration::ZERO });
                     return Err(error);
                 }
-                Err(_) => fail(&self.current_error(), limit),
+                Err(_) if !fail(&self.current_error(), limit) => return Err(self.current_error()),
+                Err(_) if overdue_at <= Instant::now() => {
+                    self.record_attempt(&Err::<(), _>(self.timeout_error()));
+                    (limit, overdue_at) = (self.max_wait(), overdue_at + MAX_HANDSHAKE_TIME);
+                }
+                Err(_) => {}
             }
         }
     }
 
-    async fn open_as(&self, login: Option<Login>) -> Result<OpenConnection> {
+    /// How long an operation may wait for a connection.
+    fn max_wait(&self) -> Duration {
+        match &*lock(&self.last_failure) {
+            // Callers have already waited through one timeout, and may be close to their deadline.
+            Some((_, error)) if error.is_timeout() => self.settings.connect_timeout / 20,
+            _ => self.settings.attempt_timeout(),
+        }
+    }
+
+    async fn open_as(&self, login: Option<Login>, attempt: &Attempt) -> Result<OpenConnection> {
         loop {
             let mut candidate = self.primary.find().await?;
-            let connect = || self.connect_and_handshake(&candidate, login.as_ref());
-            let Some(connected) = self.unless_replaced(&candidate, connect).await else { continue };
+            let connect = || self.connect_and_handshake(&candidate, login.as_ref(), attempt);
+            let Some(connected) = self.unless_replaced(&candidate, attempt, connect).await else {
+                continue;
+            };
             let (client, HandshakeInfo { is_replica, is_new_server }) = connected?;
             if let Some(is_new_server) = is_new_server {
                 self.primary.record_handshake(&mut candidate, is_new_server);
@@ -264,10 +296,18 @@ impl Connector {
     async fn unless_replaced<F: Future>(
         &self,
         candidate: &Candidate,
-        attempt: impl FnMut() -> F,
+        attempt: &Attempt,
+        connect: impl FnMut() -> F,
     ) -> Option<F::Output> {
+        let Attempt { is_accepted, is_loading } = attempt;
+        [is_accepted, is_loading].iter().for_each(|flag| flag.store(false, Ordering::Relaxed));
+        // A hedge would repeat the expensive parts of a handshake.
+        let is_busy = || {
+            self.settings.tls.is_some() && is_accepted.load(Ordering::Relaxed)
+                || is_loading.load(Ordering::Relaxed)
+        };
         select! {
-            outcome = race::hedged(attempt, HEDGE_DELAY, || self.is_busy()) => Some(outcome),
+            outcome = race::hedged(connect, HEDGE_DELAY, is_busy) => Some(outcome),
             () = candidate.replaced() => None,
         }
     }
@@ -290,10 +330,12 @@ impl Connector {
         &self,
         candidate: &Candidate,
         login: Option<&Login>,
+        attempt: &Attempt,
     ) -> Result<(Client, HandshakeInfo)> {
-        let mut client = self.connect(&candidate.endpoint).await?;
+        let mut client = self.connect(&candidate.endpoint, attempt).await?;
         let handshake = Handshake {
             login,
+            is_loading: &attempt.is_loading,
             database: self.settings.database,
             process: &self.process,
             server: &self.server,
@@ -306,8 +348,9 @@ impl Connector {
     }
 
     /// Connects to the server at `endpoint`.
-    async fn connect(&self, endpoint: &Endpoint) -> Result<Client> {
+    async fn connect(&self, endpoint: &Endpoint, attempt: &Attempt) -> Result<Client> {
         let socket = Socket::open(endpoint).await?;
+        attempt.is_accepted.store(true, Ordering::Relaxed);
         *lock(&self.progress) = Progress::Reply;
         Client::new(self.transport.encrypt(endpoint, socket).await?).await
     }
@@ -321,17 +364,8 @@ impl Connector {
         }
     }
 
-    /// Whether the server may be busy with the TLS handshake of a connection that it has accepted.
-    fn is_busy(&self) -> bool {
-        self.settings.tls.is_some() && self.has_accepted()
-    }
-
-    fn has_accepted(&self) -> bool {
-        *lock(&self.progress) == Progress::Reply
-    }
-
     /// The error for an attempt that timed out.
-    fn timeout_error(&self) -> Error {
+    pub fn timeout_error(&self) -> Error {
         Error::Unreachable(Cause {
             code: Some("ETIMEDOUT"),
             ..Cause::new(self.describe_progress())
@@ -368,10 +402,15 @@ impl Connector {
             sleep_until(at + MIN_RECONNECT_INTERVAL).await;
         }
         let opened = open.await;
-        self.record_reachability(&opened);
+        self.record_attempt(&opened);
+        opened
+    }
+
+    /// Records the result of an attempt to open the command connection.
+    fn record_attempt<T>(&self, opened: &Result<T>) {
+        self.record_reachability(opened);
         let failure = opened.as_ref().err();
         *lock(&self.last_failure) = failure.map(|error| (Instant::now(), error.clone()));
-        opened
     }
 
     /// Updates the reachability after an attempt. An error reply does not make the server
@@ -389,9 +428,12 @@ impl Connector {
     }
 
     /// Fetches the credentials and runs `open` with the attempt timeout. `connectTimeout` bounds
-    /// the total, because a credentials provider may never return.
+    /// the total, because a credentials provider may never return. Once the server has accepted a connection, the
+    /// total may reach `handshake_limit` instead.
     async fn attempt<T, F: Future<Output = Result<T>>>(
         &self,
+        handshake_limit: Duration,
+        attempt: &Attempt,
         open: impl Fn(Option<Login>) -> F,
     ) -> Result<T> {
         *lock(&self.progress) = Progress::Credentials;
@@ -403,13 +445,17 @@ impl Connector {
             loop {
                 match timeout(self.settings.attempt_timeout(), &mut opens).await {
                     Ok(opened) => return opened,
-                    Err(_) if self.has_accepted() => {}
+                    Err(_) if attempt.is_accepted.load(Ordering::Relaxed) => {}
                     Err(_) => return Err(self.timeout_error()),
                 }
             }
         });
-        let opened = timeout(self.settings.connect_timeout, opened).await;
-        opened.unwrap_or_else(|_| Err(self.timeout_error()))
+        let (mut opened, started) = (pin!(opened), Instant::now());
+        let mut result = timeout(self.settings.connect_timeout, &mut opened).await;
+        if result.is_err() && attempt.is_accepted.load(Ordering::Relaxed) {
+            result = timeout_at(started + handshake_limit, opened).await;
+        }
+        result.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 }
 
@@ -417,14 +463,15 @@ impl Connector {
 impl Connector {
     /// Opens a connection and subscribes to the channel of this process.
     pub async fn open_subscriber(&self) -> Result<(Subscriber, FailoverSignal)> {
+        let attempt = &Attempt::default();
         let subscribe = |login| async move {
-            let (client, failover, _) = self.query_as(login, None).await?;
+            let (client, failover, _) = self.query_as(login, attempt, None).await?;
             let mut subscriber = Subscriber::new(client, self.settings.command_timeout).await?;
             let channel = script::channel(&self.process);
             subscriber.subscribe(&channel).await?;
             Ok((subscriber, failover))
         };
-        let opened = self.attempt(subscribe).await;
+        let opened = self.attempt(MAX_HANDSHAKE_TIME, attempt, subscribe).await;
         // A server that refuses only this connection (`maxclients`) is not down.
         if !self.server().is_connected {
             self.record_reachability(&opened);
@@ -464,9 +511,9 @@ impl Connector {
     /// Sends `command` on a dedicated connection and returns the reply. The command connection may
     /// be stuck, or its handshake may be rejected.
     pub async fn query(&self, command: Cmd) -> Result<Value> {
-        self.attempt(|login| self.query_as(login, Some(command.clone())))
-            .await
-            .map(|(_, _, reply)| reply)
+        let attempt = &Attempt::default();
+        let send = |login| self.query_as(login, attempt, Some(command.clone()));
+        self.attempt(Duration::ZERO, attempt, send).await.map(|(_, _, reply)| reply)
     }
 
     /// Whether the server replies on a new connection. Probes run one at a time, so that they do
@@ -496,6 +543,7 @@ impl Connector {
     async fn query_as(
         &self,
         login: Option<Login>,
+        attempt: &Attempt,
         command: Option<Cmd>,
     ) -> Result<(Client, FailoverSignal, Value)> {
         let mut commands = Pipeline::new();
@@ -507,7 +555,7 @@ impl Connector {
         }
         let name = name::of(&self.process);
         let send = async |candidate: &Candidate| {
-            let mut client = self.connect(&candidate.endpoint).await?;
+            let mut client = self.connect(&candidate.endpoint, attempt).await?;
             let handshake =
                 auth::authenticate(&mut client, login.as_ref(), &name, commands.clone());
             let replies = self.transport.handshake(&candidate.endpoint, handshake).await?;
@@ -515,7 +563,9 @@ impl Connector {
         };
         let (candidate, (client, mut replies)) = loop {
             let candidate = self.primary.find().await?;
-            if let Some(result) = self.unless_replaced(&candidate, || send(&candidate)).await {
+            if let Some(result) =
+                self.unless_replaced(&candidate, attempt, || send(&candidate)).await
+            {
                 break (candidate, result?);
             }
         };

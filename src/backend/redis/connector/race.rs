@@ -7,10 +7,13 @@ use futures_util::StreamExt;
 use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::select;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The maximum number of parallel attempts to one server.
 const MAX_CONCURRENT_ATTEMPTS: usize = 4;
+
+/// The bounds of the interval between hedges to a busy server, as multiples of the first delay.
+const BUSY_INTERVALS: (u32, u32) = (8, 32);
 
 /// The delay between the attempts to `count` servers, so that all of them start within `limit`.
 pub fn head_start(limit: Duration, count: usize) -> Duration {
@@ -43,14 +46,15 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
 /// The second attempt starts after `delay`, and the interval then doubles twice. The network may
 /// have dropped packets and since recovered. The first and the most recent attempts keep running.
 ///
-/// While the server `is_busy`, the second attempt starts after seven times `delay`, and the maximum
-/// interval is twice as long.
+/// While the server `is_busy`, the second attempt starts after seven times `delay`. The interval is then
+/// a third of the time that has passed, within [`BUSY_INTERVALS`]. So the load on a slow server falls,
+/// and a handshake that is really stuck prolongs an outage by a third at most.
 pub async fn hedged<F: Future>(
     mut attempt: impl FnMut() -> F,
     delay: Duration,
     is_busy: impl Fn() -> bool,
 ) -> F::Output {
-    let mut interval = delay;
+    let (mut interval, started) = (delay, Instant::now());
     let mut running = Vec::new();
     loop {
         if running.is_empty() || interval > 4 * delay || !is_busy() {
@@ -63,7 +67,9 @@ pub async fn hedged<F: Future>(
             (outcome, ..) = select_all(&mut running) => return outcome,
             () = sleep(interval) => interval *= 2,
         }
-        interval = interval.min(if is_busy() { 8 } else { 4 } * delay);
+        let (min, max) = (BUSY_INTERVALS.0 * delay, BUSY_INTERVALS.1 * delay);
+        let longest = if is_busy() { (started.elapsed() / 3).clamp(min, max) } else { 4 * delay };
+        interval = interval.min(longest);
     }
 }
 
@@ -72,7 +78,7 @@ mod tests {
     use std::future::pending;
     use std::sync::Arc;
 
-    use tokio::time::{Instant, timeout};
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -92,6 +98,20 @@ mod tests {
 
             assert_eq!(times, expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hedges_to_a_busy_server_become_rarer_up_to_a_limit() {
+        let (delay, mut times) = (Duration::from_secs(1), Vec::new());
+        let attempt = || {
+            times.push(Instant::now());
+            pending::<()>()
+        };
+
+        assert!(timeout(200 * delay, hedged(attempt, delay, || true)).await.is_err());
+
+        let intervals: Vec<_> = times.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
+        assert_eq!(intervals, [7, 8, 8, 8, 10, 13, 18, 24, 32, 32, 32]);
     }
 
     #[tokio::test(start_paused = true)]

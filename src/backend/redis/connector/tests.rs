@@ -58,8 +58,10 @@ async fn a_slow_attempt_does_not_report_the_error_of_the_previous_connection() {
     let (connector, mut failures) = (connector(dynamic_credentials()), Vec::new());
     connector.record_failure(&Cause::closed_by_server());
 
-    let opened =
-        connector.open(|error, age| failures.push((error.to_string(), age, Instant::now())));
+    let opened = connector.open(|error, age| {
+        failures.push((error.to_string(), age, Instant::now()));
+        true
+    });
     let started = Instant::now();
     assert!(opened.await.is_err());
 

@@ -2,8 +2,9 @@
 //! and detects the server's role, identity and capabilities.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use redis::Pipeline;
+use redis::{Pipeline, Value};
 
 use super::client::Client;
 use super::command::{error_reply, proxy, reply, script};
@@ -41,6 +42,8 @@ pub struct Handshake<'g> {
     pub candidate: &'g Candidate,
     /// Whether the handshake fails on a replica.
     pub must_be_primary: bool,
+    /// Set when the upload of the scripts begins.
+    pub is_loading: &'g AtomicBool,
 }
 
 /// What a handshake found out about the server.
@@ -65,9 +68,7 @@ impl Handshake<'_> {
         if self.database != 0 {
             commands.cmd("SELECT").arg(self.database);
         }
-        for load in script::load() {
-            commands.add_command(load);
-        }
+        commands.add_command(script::are_loaded());
         if slot.is_some() {
             commands.cmd("CLUSTER").arg("SLOTS");
         }
@@ -99,6 +100,7 @@ impl Handshake<'_> {
         {
             error_reply::into_result(selected)?;
         }
+        self.load_scripts(client, replies.next()).await?;
         if slot.is_none() {
             let refusal = probed.clone().map(error_reply::into_result).and_then(Result::err);
             let is_sharded = match refusal {
@@ -125,8 +127,7 @@ impl Handshake<'_> {
             // In a Cluster, a replica redirects operations to its primary.
             is_replica = !is_in_cluster && info.contains("slave_read_only:1");
             // Without a slot, connections may reach different nodes, so the run id is meaningless.
-            server_id =
-                (!is_in_cluster || slot.is_some()).then(|| redis::Value::BulkString(info.into()));
+            server_id = (!is_in_cluster || slot.is_some()).then(|| Value::BulkString(info.into()));
         }
         // The ACL may have denied `ROLE`, so the check above is not enough.
         if is_replica && self.must_be_primary {
@@ -148,15 +149,30 @@ impl Handshake<'_> {
         Ok(HandshakeInfo { is_replica, is_new_server })
     }
 
+    /// Loads the scripts unless the reply to [`script::are_loaded`] shows that the server has them. They
+    /// are 85 kB, which would delay the recovery of a slow server that many processes reconnect to.
+    async fn load_scripts(&self, client: &mut Client, are_loaded: Option<Value>) -> Result<()> {
+        if are_loaded != Some(Value::Array(vec![Value::Int(1); 2])) {
+            self.is_loading.store(true, Ordering::Relaxed);
+            let mut commands = Pipeline::new();
+            for load in script::load() {
+                commands.add_command(load);
+            }
+            // A server that refuses `SCRIPT` gets them with `EVAL`.
+            exchange(client, &commands).await?;
+        }
+        Ok(())
+    }
+
     /// Probes whether the queue works in all hash slots. A single Cluster node, unlike a proxy for
     /// the whole Cluster, usually rejects the first or the last slot.
-    async fn probe_slots(&self, client: &mut Client) -> Result<redis::Value> {
+    async fn probe_slots(&self, client: &mut Client) -> Result<Value> {
         let mut probes = Pipeline::new();
         for slot in [0, LAST_SLOT] {
             probes.add_command(script::probe(self.process, Some(slot)));
         }
         let replies = exchange(client, &probes).await?;
-        Ok(replies.into_iter().reduce(capabilities::worse).unwrap_or(redis::Value::Nil))
+        Ok(replies.into_iter().reduce(capabilities::worse).unwrap_or(Value::Nil))
     }
 }
 

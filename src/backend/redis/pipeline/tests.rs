@@ -12,6 +12,7 @@ use super::*;
 use crate::backend::redis::command::operation::{Action, Operation};
 use crate::backend::redis::settings::{Endpoint, Settings};
 use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
+use crate::backend::redis::tls::TlsSettings;
 
 const TWO_REPLICAS: Replication = Replication { replicas: 2, timeout: Duration::from_secs(1) };
 const NOSCRIPT: &str = "-NOSCRIPT No matching script.\r\n";
@@ -281,11 +282,49 @@ async fn a_silent_connection_fails_after_a_successful_probe_unless_bytes_arrive(
     );
     fixture.pipeline.probe_succeeded();
     assert!(fixture.pipeline.check_timeout(BootInstant::now()).is_ok());
-    advance(LIMIT - MIN_SILENCE).await;
+    advance(LIMIT).await;
     assert_eq!(
         fixture.pipeline.check_timeout(BootInstant::now()).unwrap_err().code,
         Some("ETIMEDOUT")
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_command_timeout_counts_from_the_last_reply() {
+    let mut fixture = Fixture::new();
+    let _replies = ["a", "b", "c"].map(|key| fixture.send(release(key)));
+
+    for _ in 0..2 {
+        advance(LIMIT * 3 / 4).await;
+        assert_eq!(fixture.pipeline.check_timeout(BootInstant::now()), Ok(()));
+        fixture.reply(":1\r\n").unwrap();
+    }
+    advance(LIMIT).await;
+
+    assert!(fixture.pipeline.check_timeout(BootInstant::now()).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn needless_probes_back_off_only_with_tls() {
+    for (tls, expected) in [(None, 30), (Some(TlsSettings::default()), 6)] {
+        let mut fixture = Fixture::new();
+        let settings = Settings { tls, ..fixture.pipeline.connector.settings.clone() };
+        fixture.pipeline.connector = Arc::new(Connector::new(settings).unwrap());
+        fixture.pipeline.connector.due_checks(&[]);
+        let mut probes = 0;
+
+        for _ in 0..30 {
+            let _reply = fixture.send(release("k"));
+            advance(MAX_SILENCE).await;
+            if fixture.pipeline.needs_probe() {
+                probes += 1;
+                fixture.pipeline.probe_was_needless();
+            }
+            fixture.reply(":1\r\n").unwrap();
+        }
+
+        assert_eq!(probes, expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

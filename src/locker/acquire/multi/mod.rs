@@ -2,6 +2,7 @@
 //! none. `sequential` acquires them one after another instead.
 
 use std::collections::HashMap;
+use std::pin::pin;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -9,7 +10,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempt::{Attempt, MultiOutcome};
 use super::driver::Driver;
-use super::schedule::within;
 use super::state::{AcquireState, GiveUpReason};
 use crate::backend::{Backend, Mode, SharedStr};
 use crate::error::{Error, Result};
@@ -21,7 +21,7 @@ use crate::waiters::local_queue::{RequestKind, Sequence};
 use crate::waiters::table::KeyWaiters;
 use state::{Action, LockStatus, MultiAcquireState};
 
-pub(in crate::locker) mod remainder;
+mod remainder;
 mod sequential;
 pub mod state;
 
@@ -41,8 +41,12 @@ impl<B: Backend> Locker<B> {
         sorted_keys.sort();
         let mut attempts: Vec<Attempt<B>> = sorted_keys.into_iter().map(attempt).collect();
         let mut state = MultiAcquireState::new(request.schedule.clone(), self.retry_limit);
-        let deadline = state.schedule().deadline();
-        let granted = match within(deadline, self.run_multi(&mut attempts, &mut state)).await {
+        let Some(first) = keys.first() else { return Ok(None) };
+        let in_time = {
+            let running = pin!(self.run_multi(&mut attempts, &mut state));
+            self.within_deadline(first, &request.schedule, running).await
+        };
+        let granted = match in_time {
             Some(granted) => granted?,
             None => {
                 state.on_deadline(self.waiters.grace_period_error(), Instant::now());
@@ -75,7 +79,7 @@ impl<B: Backend> Locker<B> {
             match state.next(&locks, Instant::now()) {
                 Action::Send => {
                     await_rollbacks(&mut rollbacks).await;
-                    match Attempt::acquire_all(attempts).await {
+                    match Attempt::acquire_all(attempts, state.schedule()).await {
                         Ok(MultiOutcome::Granted(grant)) => return Ok(Some((grant, requests))),
                         Ok(MultiOutcome::Busy(index)) => {
                             requests += 1;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::backend::{Backend, LockMode, SharedStr};
 use crate::error::{Error, Result};
 use crate::locker::acquire::attempt::{Attempt, MultiOutcome};
-use crate::locker::acquire::schedule::within;
+use crate::locker::acquire::schedule::{Schedule, within};
 use crate::locker::acquire::state::GiveUpReason;
 use crate::locker::{Acquire, Lock, Locker};
 use crate::retry::RetryBudget;
@@ -20,10 +20,6 @@ use crate::retry::RetryBudget;
 /// The number of locks in the request. A single request can also join the queue, and a larger
 /// script would block the server for too long.
 const SIZES: RangeInclusive<usize> = 2..=100;
-
-/// The most locks that a locker has in such requests at a time. Renewals wait behind them, so a burst
-/// of long lists could otherwise make a held lock expire.
-pub const MAX_REMAINDER_LOCKS: usize = 2000;
 
 /// The result of [`Locker::try_remainder`].
 pub enum Remainder {
@@ -56,13 +52,10 @@ impl<B: Backend> Locker<B> {
         keys: &[SharedStr],
         request: &Acquire,
     ) -> Result<Remainder> {
-        let Ok(_permits) = self.remainder_locks.try_acquire_many(keys.len() as u32) else {
-            return Ok(Remainder::Undecided(self.retry_budget()));
-        };
         let mut attempts: Vec<_> =
             keys.iter().map(|key| self.new_attempt(key.clone(), request)).collect();
         let (mut budget, deadline) = (self.retry_budget(), request.schedule.deadline());
-        let sending = self.send_until_known(&mut attempts, &mut budget, deadline);
+        let sending = self.send_until_known(&mut attempts, &mut budget, &request.schedule);
         let reason = match within(deadline, sending).await {
             Some(Ok(Some(MultiOutcome::Granted(grant)))) => {
                 let keep = |attempt| self.keep(attempt, request, grant, 1);
@@ -82,11 +75,11 @@ impl<B: Backend> Locker<B> {
         &self,
         attempts: &mut [Attempt<B>],
         budget: &mut RetryBudget,
-        deadline: Option<Instant>,
+        schedule: &Schedule,
     ) -> Result<Option<MultiOutcome>> {
         while attempts.iter().all(|one| self.may_send_at_once(one.key(), one.sequence())) {
             let sent_at = Instant::now();
-            match Attempt::send_all(attempts, &self.waiters).await {
+            match Attempt::send_all(attempts, &self.waiters, schedule).await {
                 Ok(outcome) => {
                     *budget = self.retry_budget();
                     return Ok(outcome);
@@ -101,7 +94,7 @@ impl<B: Backend> Locker<B> {
             if !attempts.iter().any(Attempt::needs_rollback) {
                 break;
             }
-            sleep(budget.next_delay(Instant::now(), deadline, rand::random())).await;
+            sleep(budget.next_delay(Instant::now(), schedule.deadline(), rand::random())).await;
         }
         Ok(None)
     }

@@ -60,7 +60,8 @@ impl<B: Backend> Locker<B> {
             let Some(mut acquired) = acquired else { return Ok(None) };
             let (deadline, ttl, sent_at) =
                 (request.schedule.deadline(), request.lease_ttl(), BootInstant::now());
-            if acquired.was_delayed || needs_new_ttl(&request) {
+            let is_slow = keys.first().is_some_and(|key| self.waiters.is_slow(key));
+            if acquired.was_delayed || needs_new_ttl(&request, is_slow) {
                 acquired.prolong_min_hold(request.min_hold);
                 // The locks are still held if the deadline passes before the reply.
                 let extended = within(deadline, acquired.extend(ttl)).await.transpose()?;
@@ -96,16 +97,16 @@ impl<B: Backend> Locker<B> {
         request: &Acquire,
         replies: &mut Replies,
     ) -> Result<Option<PartialLocks<'_, B>>> {
-        let request_for = |key: &SharedStr| Acquire {
+        let request_for = |key: &SharedStr, holds_others| Acquire {
             key: key.clone(),
-            schedule: request.schedule.remaining(),
+            schedule: request.schedule.remaining(holds_others),
             ..request.clone()
         };
         let ttl = request.initial_ttl();
         let mut acquired =
             PartialLocks { locker: self, ttl, locks: HashMap::new(), was_delayed: false };
         let Some((first, rest)) = keys.split_first() else { return Ok(Some(acquired)) };
-        let Some(lock) = self.acquire(request_for(first)).await? else { return Ok(None) };
+        let Some(lock) = self.acquire(request_for(first, false)).await? else { return Ok(None) };
         replies.record(lock.was_contended);
         let fits_one_request = self.fits_one_request(&lock, rest, request.mode);
         acquired.add(first, lock);
@@ -113,7 +114,7 @@ impl<B: Backend> Locker<B> {
         let mut used_budget = None;
         if fits_one_request {
             // Boxed, so that a waiting call does not reserve memory for this future.
-            match Box::pin(self.try_remainder(rest, &request_for(first))).await? {
+            match Box::pin(self.try_remainder(rest, &request_for(first, true))).await? {
                 Remainder::Granted(locks) => {
                     replies.record(false);
                     rest.iter().zip(locks).for_each(|(key, lock)| acquired.add(key, lock));
@@ -128,7 +129,8 @@ impl<B: Backend> Locker<B> {
             acquired.was_delayed |= !self.may_send_at_once(key, Sequence::MAX)
                 || self.awaits_subscription(request.waits_for_subscription);
             let budget = used_budget.take().unwrap_or_else(|| self.retry_budget());
-            let acquiring = AcquireFuture::with_budget(self, Box::new(request_for(key)), budget);
+            let acquiring =
+                AcquireFuture::with_budget(self, Box::new(request_for(key, true)), budget);
             let Some((lock, _)) = acquiring.await? else { return Ok(None) };
             replies.record(lock.was_contended);
             acquired.add(key, lock);
@@ -138,10 +140,11 @@ impl<B: Backend> Locker<B> {
 }
 
 /// Whether the TTLs must restart at the last grant: no renewal will reset them, the call has used 1 %
-/// of them, or `min_hold` or `max_hold` determines them.
-fn needs_new_ttl(request: &Acquire) -> bool {
+/// of them, or `min_hold` or `max_hold` determines them. On a server that `is_slow`, every call uses
+/// 1 %, and the extensions would keep it overloaded.
+fn needs_new_ttl(request: &Acquire, is_slow: bool) -> bool {
     request.renewal.is_none()
-        || request.schedule.elapsed() >= request.ttl / 100
+        || request.schedule.elapsed() >= request.ttl / 100 && !is_slow
         || !request.min_hold.is_zero()
         || request.lease_ttl() < request.ttl
 }

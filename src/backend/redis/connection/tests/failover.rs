@@ -4,7 +4,7 @@ use super::*;
 
 /// Opens a connection, which reaches a server with a new run id.
 async fn open(connector: &Connector, listener: &TcpListener) -> (FailoverSignal, TcpStream) {
-    let (opened, server) = tokio::join!(connector.open(|_, _| {}), accept(listener, HANDSHAKE));
+    let (opened, server) = tokio::join!(connector.open(|_, _| true), accept(listener, HANDSHAKE));
     (opened.unwrap().failover, server)
 }
 
@@ -32,7 +32,7 @@ async fn a_restarted_node_is_detected_even_if_it_does_not_serve_the_probed_slot(
                 server
             };
             let both =
-                timeout(LIMIT, async { tokio::join!(connector.open(|_, _| {}), server) }).await;
+                timeout(LIMIT, async { tokio::join!(connector.open(|_, _| true), server) }).await;
             assert!(both.is_ok_and(|(opened, _server)| opened.is_ok()), "{error}");
         }
 
@@ -64,7 +64,7 @@ async fn a_connection_whose_handshake_finishes_after_a_failover_is_opened_again(
         serve(&mut former, HANDSHAKE).await;
         [new, accept(&listener, HANDSHAKE).await]
     };
-    let open = || async { Box::pin(connector.open(|_, _| {})).await.unwrap() };
+    let open = || async { Box::pin(connector.open(|_, _| true)).await.unwrap() };
 
     let all = timeout(LIMIT, async { tokio::join!(biased; open(), open(), server) }).await;
     let (mut opened, _, _servers) = all.expect("it did not reconnect");
@@ -85,7 +85,7 @@ async fn of_two_first_connections_to_different_servers_only_one_stays_open() {
             both
         };
         let open = || async {
-            let opened = Box::pin(connector.open(|_, _| {})).await.unwrap();
+            let opened = Box::pin(connector.open(|_, _| true)).await.unwrap();
             is_open.notify_one();
             opened.failover
         };

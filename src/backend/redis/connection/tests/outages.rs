@@ -7,7 +7,7 @@ async fn a_second_connection_attempt_starts_while_the_first_is_silent() {
     let (listener, connector) = listen().await;
     let server = async { (accept(&listener, 0).await, accept(&listener, HANDSHAKE).await) };
 
-    let both = async { tokio::join!(connector.open(|_, _| {}), server) };
+    let both = async { tokio::join!(connector.open(|_, _| true), server) };
     let (opened, _streams) = timeout(LIMIT, both).await.unwrap();
 
     assert!(opened.is_ok(), "{:?}", opened.err());
@@ -23,7 +23,7 @@ async fn a_server_that_has_accepted_a_connection_may_exceed_the_attempt_timeout(
         server
     };
 
-    let (opened, _server) = tokio::join!(connector.open(|_, _| {}), server);
+    let (opened, _server) = tokio::join!(connector.open(|_, _| true), server);
 
     assert!(opened.is_ok(), "{:?}", opened.err());
 }
@@ -81,4 +81,39 @@ async fn an_acquire_fails_with_the_release_before_it_so_that_it_cannot_overtake_
 
     let reply = timeout(Duration::ZERO, acquired).await;
     assert!(matches!(reply, Ok(Err(Error::Unreachable(_)))), "{reply:?}");
+}
+
+#[tokio::test]
+async fn a_slow_handshake_outlasts_the_connect_timeout_while_operations_fail_on_time() {
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
+    let (first, mut server) = (connection.send(release("k")), accept(&listener, 0).await);
+    receive(&mut server, 1).await;
+    pause();
+
+    assert!(matches!(first.await, Err(Error::Unreachable(_))));
+    sleep(2 * LIMIT).await;
+    let during = timeout(LIMIT / 10, connection.send(release("k"))).await;
+    resume();
+    server.write_all(b":1\r\n").await.unwrap();
+    serve(&mut server, HANDSHAKE - 1).await;
+    while !connection.is_open() {
+        tokio::task::yield_now().await;
+    }
+    let (after, ()) = tokio::join!(connection.send(release("k")), serve(&mut server, 1));
+
+    assert!(matches!(during, Ok(Err(Error::Unreachable(_)))), "{during:?}");
+    assert_eq!(after, Ok(Value::Int(1)));
+}
+
+#[tokio::test]
+async fn a_slow_handshake_ends_with_its_connection() {
+    let (listener, connector) = listen().await;
+    let connection = Connection::new(connector);
+    let (reply, mut server) = (connection.send(release("k")), accept(&listener, 0).await);
+    assert!(reply.await.is_err());
+
+    drop(connection);
+
+    assert!(timeout(4 * LIMIT, server.read_to_end(&mut Vec::new())).await.is_ok());
 }

@@ -1,0 +1,263 @@
+//! Flow control: a congestion window limits the requests in flight to one server.
+//!
+//! A request needs a [`Permit`]. Without room, it waits in the [`backlog`], where it costs the server
+//! nothing: an acquire that gives up there needs no rollback. [`limit`] adapts the window's size to
+//! the server's speed.
+//!
+//! Invariants:
+//!
+//! - Only a reply makes room. A request that was abandoned or has failed keeps its place until a
+//!   later one has a reply. So a stall or an outage of any length leaves about one window of attempts
+//!   to roll back.
+//! - Every wait ends. A full window still admits a request if no other awaits a reply, and a
+//!   connection failure fails the whole backlog.
+//! - A renewal, an extension, a release or a follow-up is admitted if no other of its kind awaits a
+//!   reply, so requests of another kind cannot block it.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::SharedStr;
+use crate::error::{Error, Result};
+use crate::task::lock;
+
+mod backlog;
+mod limit;
+
+use backlog::{Backlog, Lane, Number};
+pub use backlog::{Call, Priority};
+use limit::{Limit, Sent};
+
+/// How long requests should queue at a server. Below this, ordinary jitter would shrink the window.
+pub const TARGET_DELAY: Duration = Duration::from_millis(150);
+
+/// A key of this many bytes counts as one more request.
+const BYTES_PER_REQUEST: usize = 256;
+
+/// The congestion window of one server.
+#[derive(Debug)]
+pub struct Window(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    limit: Limit,
+    backlog: Backlog,
+    /// By lane: the admitted requests whose callers still await a reply.
+    awaited: [usize; Lane::COUNT],
+    /// The weight of the requests that were admitted from the backlog, and are about to be sent.
+    reserved: u64,
+    /// When a request last left the backlog.
+    backlogged_at: Option<Instant>,
+    /// Until when only calls are limited; see [`Window::flush`].
+    flush_end: Option<Instant>,
+}
+
+impl Window {
+    /// A window that keeps the queueing delay at its server near `target`.
+    pub fn new(target: Duration) -> Arc<Self> {
+        Arc::new(Window(Mutex::new(State {
+            limit: Limit::new(target),
+            backlog: Backlog::default(),
+            awaited: [0; Lane::COUNT],
+            reserved: 0,
+            backlogged_at: None,
+            flush_end: None,
+        })))
+    }
+
+    /// Waits until a request for `keys` may be sent. The caller must send it without awaiting
+    /// anything else, so that it keeps its order.
+    ///
+    /// Fails if the connection fails meanwhile, or with an [overload](Error::is_overload) if the
+    /// reply would come after the timeout of the [`Call`].
+    pub async fn admit(self: Arc<Self>, keys: &[SharedStr], priority: Priority) -> Result<Permit> {
+        let (ticket, admitted) = {
+            let (mut state, now, lane) = (self.state(), Instant::now(), priority.lane());
+            if state.backlog.is_empty() && state.is_open(lane, now) {
+                state.awaited[lane as usize] += 1;
+                let sent = state.limit.send(weigh(keys), now);
+                drop(state);
+                return Ok(Permit(Some(InFlight { window: self, lane, sent, submitted: now })));
+            }
+            let (sender, admitted) = oneshot::channel();
+            let number = state.backlog.push(keys, priority, now, sender);
+            state.fill(now);
+            drop(state);
+            (Ticket { window: self, number: Some(number), submitted: now }, admitted)
+        };
+        match admitted.await {
+            Ok(Err(error)) => Err(ticket.window.state().excuse(error, ticket.submitted, None)),
+            _ => Ok(ticket.redeem()),
+        }
+    }
+
+    /// Whether a request has waited for room within the last `period`.
+    pub fn had_backlog_within(&self, period: Duration) -> bool {
+        let state = self.state();
+        !state.backlog.is_empty() || state.backlogged_at.is_some_and(|at| at.elapsed() <= period)
+    }
+
+    /// Whether the server has replied within the last `period`, while requests had to wait for room.
+    pub fn is_progressing(&self, period: Duration) -> bool {
+        let last_reply = self.state().limit.last_reply();
+        last_reply.is_some_and(|at| at.elapsed() <= period) && self.had_backlog_within(period)
+    }
+
+    /// Lifts the limit from releases and rollbacks for `duration`, because the process may then exit.
+    pub fn flush(&self, duration: Duration) {
+        let (mut state, now) = (self.state(), Instant::now());
+        state.flush_end = Some(now + duration);
+        state.fill(now);
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0)
+    }
+}
+
+impl State {
+    /// Whether a request of `lane` may be sent now.
+    fn is_open(&self, lane: Lane, now: Instant) -> bool {
+        self.limit.room(now) > self.reserved
+            || match lane {
+                Lane::Call => self.awaited == [0; Lane::COUNT],
+                _ => self.awaited[lane as usize] == 0 || Some(now) < self.flush_end,
+            }
+    }
+
+    /// Admits waiting requests for as long as there is room.
+    fn fill(&mut self, now: Instant) {
+        while !self.backlog.is_empty() {
+            self.backlogged_at = Some(now);
+            let open = Lane::ALL.map(|lane| self.is_open(lane, now));
+            let round_trip = self.limit.round_trip();
+            let Some((lane, keys)) = self.backlog.admit_next(open, round_trip, now) else { return };
+            self.reserved += weigh(keys);
+            self.awaited[lane as usize] += 1;
+        }
+    }
+
+    /// Adds to `error` how long the server kept replying while the request was in the backlog.
+    fn excuse(&self, mut error: Error, submitted: Instant, sent_at: Option<Instant>) -> Error {
+        if let Error::Unreachable(cause) | Error::Unknown(cause) = &mut error {
+            let last_reply = self.limit.last_reply().unwrap_or(submitted);
+            let end = sent_at.map_or(last_reply, |sent_at| sent_at.min(last_reply));
+            cause.set_queued_for(end.saturating_duration_since(submitted));
+        }
+        error
+    }
+}
+
+/// The number of ordinary requests that one for `keys` is worth.
+fn weigh(keys: &[SharedStr]) -> u64 {
+    keys.iter().map(|key| 1 + (key.len() / BYTES_PER_REQUEST) as u64).sum()
+}
+
+/// A request's entry in the backlog. Dropping it removes the entry.
+struct Ticket {
+    window: Arc<Window>,
+    /// `None` once it is redeemed.
+    number: Option<Number>,
+    submitted: Instant,
+}
+
+impl Ticket {
+    /// Turns an admitted entry into a request in flight.
+    fn redeem(mut self) -> Permit {
+        let (mut state, now) = (self.window.state(), Instant::now());
+        let admitted = self.number.take().and_then(|number| state.backlog.remove(number));
+        let Some((Some(lane), keys)) = admitted else { return Permit::UNLIMITED };
+        state.reserved -= weigh(&keys);
+        let sent = state.limit.send(weigh(&keys), now);
+        state.fill(now);
+        let window = self.window.clone();
+        Permit(Some(InFlight { window, lane, sent, submitted: self.submitted }))
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let Some(number) = self.number else { return };
+        let (mut state, now) = (self.window.state(), Instant::now());
+        state.backlog.record_give_up(number, now);
+        if let Some((Some(lane), keys)) = state.backlog.remove(number) {
+            state.reserved -= weigh(&keys);
+            state.awaited[lane as usize] -= 1;
+        }
+        state.backlogged_at = Some(now);
+        state.fill(now);
+    }
+}
+
+/// The permission to send one request. Dropping it abandons the request.
+#[derive(Debug)]
+pub struct Permit(Option<InFlight>);
+
+#[derive(Debug)]
+struct InFlight {
+    window: Arc<Window>,
+    lane: Lane,
+    sent: Sent,
+    submitted: Instant,
+}
+
+impl Permit {
+    /// A permit for a backend without a window.
+    pub const UNLIMITED: Permit = Permit(None);
+
+    /// Whether the request has waited in the backlog.
+    pub fn has_waited(&self) -> bool {
+        self.0.as_ref().is_some_and(|request| request.submitted < request.sent.at)
+    }
+
+    /// Records the `result` of the request, and returns it.
+    pub fn finish<T>(mut self, result: Result<T>) -> Result<T> {
+        let Some(request) = self.0.take() else { return result };
+        request.end(|state, now| match result {
+            Err(error) if is_connection_lost(&error) => {
+                let is_timeout = matches!(error, Error::Unknown(_)) && error.is_timeout();
+                state.limit.failed(&request.sent, is_timeout, now);
+                state.backlog.fail(&error.clone().for_unsent());
+                Err(state.excuse(error, request.submitted, Some(request.sent.at)))
+            }
+            result => {
+                state.limit.replied(&request.sent, now);
+                result
+            }
+        })
+    }
+
+    /// Returns the permit of a request that is not sent after all.
+    pub fn return_unused(mut self) {
+        if let Some(request) = self.0.take() {
+            request.end(|state, _| state.limit.unsend(&request.sent));
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Some(request) = self.0.take() {
+            request.end(|state, _| state.limit.abandoned(&request.sent));
+        }
+    }
+}
+
+impl InFlight {
+    /// Stops awaiting the reply, applies `record`, and admits the requests that have room then.
+    fn end<T>(&self, record: impl FnOnce(&mut State, Instant) -> T) -> T {
+        let (mut state, now) = (self.window.state(), Instant::now());
+        state.awaited[self.lane as usize] -= 1;
+        let recorded = record(&mut state, now);
+        state.fill(now);
+        recorded
+    }
+}
+
+/// Whether `error` concerns the connection, so that the waiting requests would fail in the same way.
+fn is_connection_lost(error: &Error) -> bool {
+    error.is_unreachable() || error.is_auth_failure() || matches!(error, Error::Unknown(_))
+}

@@ -1,0 +1,249 @@
+//! The congestion window: the order of waiting requests, and what it costs on servers that are not
+//! overloaded. `simulation/slow_server.rs` tests overload and recovery.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dist_lock::backend::{SharedStr, StealFrom};
+use dist_lock::lease::table::{Renewal, State};
+use dist_lock::locker::acquire::schedule::Schedule;
+use dist_lock::{Acquire, Error};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::support::flaky::Fault;
+use crate::support::lock_modes::permits;
+use crate::support::process::{
+    DELAY, KEY, PendingAcquire, Process, TTL, id_of, milliseconds, request, time_to_acquire_all,
+};
+
+const SERVICE_TIME: Duration = Duration::from_millis(1);
+const ONCE: Option<Duration> = Some(Duration::ZERO);
+
+/// Starts `count` calls like `request`, for different names.
+fn burst(process: &Process, count: usize, request: &Acquire) -> Vec<PendingAcquire> {
+    let key = |number| format!("{:?} {number}", Instant::now()).into();
+    let call = |number| process.spawn_request(Acquire { key: key(number), ..request.clone() });
+    (0..count).map(call).collect()
+}
+
+/// Gives the process a backlog of `seconds`, and waits until its window has adapted.
+async fn overload(process: &Process, seconds: usize) {
+    process.backend.set_service_time(SERVICE_TIME);
+    burst(process, 1000 * (seconds + 1), &request(TTL, None));
+    sleep(milliseconds(1000)).await;
+}
+
+async fn subscribed() -> Process {
+    let process = Process::new();
+    process.subscribe().await;
+    // Locks that are granted at the instant of the subscription would be checked.
+    sleep(milliseconds(1)).await;
+    process
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_starts_when_its_acquire_is_sent() {
+    let process = subscribed().await;
+    overload(&process, 3).await;
+
+    let id = process.hold(milliseconds(2000)).await;
+
+    assert!(process.locker.leases().remaining(&id) > milliseconds(1500));
+    assert_eq!(process.backend.count(&format!("acquire {id}")), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_times_out_in_the_backlog_reports_overload_and_sends_nothing() {
+    let process = subscribed().await;
+    overload(&process, 3).await;
+    let began = Instant::now();
+
+    let error = process.spawn_acquire(TTL, Some(milliseconds(500))).await.unwrap().unwrap_err();
+
+    assert_eq!((error.code(), began.elapsed()), ("ERR_LOCK_UNREACHABLE", milliseconds(500)));
+    assert!(error.to_string().starts_with("Redis is overloaded"), "{error}");
+    sleep(milliseconds(5000)).await;
+    assert_eq!((process.backend.count("acquire"), process.backend.count("cancel")), (4000, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_for_one_name_keep_their_order_in_the_backlog() {
+    let process = subscribed().await;
+    let (id, key, locker) = (process.hold(TTL).await, SharedStr::from(KEY), &process.locker);
+    overload(&process, 3).await;
+    let steal = Acquire { steal: Some(StealFrom::Anyone), ..request(TTL, None) };
+
+    let (before, holder, released, extended, after, stolen, last) = tokio::join!(
+        biased;
+        locker.acquire(request(TTL, ONCE)),
+        locker.read(&key),
+        locker.release(&key, &id),
+        locker.extend(&key, &id, 1000.0),
+        locker.acquire(request(TTL, ONCE)),
+        locker.acquire(steal),
+        locker.query_key(key.clone()),
+    );
+
+    assert_eq!((before, released, extended), (Ok(None), Ok(true), Ok(false)));
+    assert_eq!(*holder.unwrap().unwrap().id, *id);
+    assert!(after.unwrap().is_some());
+    assert_eq!(*last.unwrap()[0].holders[0].id, *stolen.unwrap().unwrap().id);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_includes_the_calls_that_were_in_the_backlog() {
+    let process = subscribed().await;
+    overload(&process, 2).await;
+    let mut count = 0;
+
+    process.locker.query("", |listings| count += listings.len()).await.unwrap();
+
+    assert_eq!(count, 3000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_extension_and_a_release_overtake_the_waiters_of_their_lock() {
+    let process = subscribed().await;
+    let permit = Acquire { mode: permits(2), ..request(TTL, None) };
+    let id = id_of(process.spawn_request(permit.clone())).await;
+    process.backend.set_service_time(SERVICE_TIME);
+    (0..5000).for_each(|_| drop(process.spawn_request(permit.clone())));
+    sleep(milliseconds(1000)).await;
+    let began = Instant::now();
+
+    assert_eq!(process.locker.extend(&KEY.into(), &id, 5000.0).await, Ok(true));
+    assert!(process.release(&id).await);
+
+    assert!(began.elapsed() < milliseconds(600), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_overtakes_the_backlog_before_its_lock_expires() {
+    let process = subscribed().await;
+    let id = process.hold(milliseconds(4000)).await;
+    overload(&process, 6).await;
+
+    assert!(process.release(&id).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn releases_do_not_make_a_burst_miss_its_timeout() {
+    let process = subscribed().await;
+    process.backend.set_service_time(SERVICE_TIME);
+    let call = async |number: usize| {
+        let key: SharedStr = number.to_string().into();
+        let request = Acquire { key: key.clone(), ..request(TTL, Some(milliseconds(2000))) };
+        let lock = process.locker.acquire(request).await?.expect("the lock is uncontended");
+        process.locker.release(&key, &lock.id).await
+    };
+
+    let results = join_all((0..1600).map(call)).await;
+
+    assert!(results.iter().all(|released| *released == Ok(true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_urgent_renewal_overtakes_the_renewals_of_longer_leases() {
+    let process = subscribed().await;
+    let renewal = Some(Renewal::new(Arc::downgrade(&process.holder)));
+    let renewed = |ttl| Acquire { renewal: renewal.clone(), ..request(ttl, None) };
+    let long = join_all(burst(&process, 6000, &renewed(TTL)).into_iter().map(id_of)).await;
+    let short = id_of(process.spawn_request(renewed(milliseconds(3000)))).await;
+    // Too slow to renew each lock on time, but fast enough to keep all.
+    process.backend.set_service_time(2 * SERVICE_TIME);
+
+    sleep(2 * TTL).await;
+
+    assert!(long.iter().chain([&short]).all(|id| process.state(id) != State::Lost));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_once_behind_a_slow_poller_waits_longer_than_its_retry_budget() {
+    let process = Process::new();
+    overload(&process, 12).await;
+
+    let (first, second) = (process.spawn_waiter(), process.spawn_acquire(TTL, ONCE));
+
+    id_of(first).await;
+    assert_eq!(second.await.unwrap(), Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flush_sends_all_releases_at_once() {
+    let process = subscribed().await;
+    process.backend.inject_always(Fault::ReplyDelayed(TTL));
+    for number in 0..3000 {
+        let locker = process.locker.clone();
+        tokio::spawn(async move { locker.release(&number.to_string().into(), &"id".into()).await });
+    }
+    sleep(milliseconds(1)).await;
+    assert_eq!(process.backend.count("release"), 512);
+
+    process.locker.flush(milliseconds(100));
+    sleep(milliseconds(1)).await;
+
+    assert_eq!(process.backend.count("release"), 3000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_to_a_distant_server_takes_two_round_trips() {
+    let process = subscribed().await;
+    process.backend.inject_always(Fault::ReplyDelayed(milliseconds(200)));
+
+    let took = time_to_acquire_all(burst(&process, 10_000, &request(TTL, None))).await;
+
+    assert!(took < milliseconds(450), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_with_max_retries_has_time_for_its_second_round_trip() {
+    let process = subscribed().await;
+    process.backend.inject_always(Fault::ReplyDelayed(milliseconds(600)));
+    let request = Acquire { schedule: Schedule::new(DELAY, Some(1), None), ..request(TTL, None) };
+
+    let results = join_all(burst(&process, 3000, &request)).await;
+
+    assert!(results.into_iter().all(|result| matches!(result, Ok(Ok(Some(_))))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_replies_that_arrive_together_do_not_shrink_the_window() {
+    let process = subscribed().await;
+    process.hold(TTL).await;
+    // As a process sees them that runs only every 300 ms.
+    process.backend.inject_always(Fault::ReplyDelayed(milliseconds(300)));
+
+    let took = time_to_acquire_all(burst(&process, 10_000, &request(TTL, None))).await;
+
+    assert!(took < milliseconds(2000), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backlog_fails_with_the_requests_in_flight() {
+    let process = subscribed().await;
+    process.backend.inject_always(Fault::ResetBeforeExecutionAfter(milliseconds(5000)));
+    let began = Instant::now();
+
+    let results = join_all(burst(&process, 3000, &request(TTL, None))).await;
+
+    assert!(began.elapsed() <= milliseconds(10_100), "{:?}", began.elapsed());
+    let is_unsent = |result: &&_| matches!(result, Ok(Err(Error::Unreachable(_))));
+    assert!(results.iter().all(|result| matches!(result, Ok(Err(_)))));
+    assert!(results.iter().filter(is_unsent).count() >= 2400);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_failed_in_an_outage_is_repeated_only_until_it_has_a_reply() {
+    let process = subscribed().await;
+    let id = process.hold(TTL).await;
+    process.backend.inject_always(Fault::NotSent);
+    process.try_release(&id).await.unwrap_err();
+    sleep(milliseconds(1000)).await;
+    let before = process.backend.count("cancel");
+
+    process.backend.inject_always(Fault::None);
+    sleep(TTL).await;
+
+    assert_eq!(process.backend.count("cancel"), before + 1);
+}
