@@ -1,13 +1,15 @@
 //! Slot discovery: sends `CLUSTER SLOTS` to one node after another until one of them replies.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use redis::Value;
 use tokio::select;
 use tokio::time::{Instant, sleep};
 
+use super::node::Node;
 use super::settings::Address;
 use super::slots;
 use super::slots::Range;
@@ -54,6 +56,26 @@ pub async fn discover_slots(endpoints: Vec<Endpoint>, connector: &Connector) -> 
     }
 }
 
+/// Like [`discover_slots`], over the command connections of known `nodes`. While handshakes are slow,
+/// the dedicated connections of many processes would keep the nodes overloaded.
+pub async fn discover_slots_in_band(nodes: Vec<Arc<Node>>, limit: Duration) -> Result<Vec<Range>> {
+    let query =
+        async |node: &Arc<Node>| ranges_of(node.query(slots::command()).await, node.endpoint());
+    let queries = Vec::from_iter(nodes.iter().map(query));
+    race::first_success(queries, race::head_start(limit, nodes.len())).await.map_err(most_relevant)
+}
+
+/// The slot ranges in the `reply` of the node at `endpoint`.
+fn ranges_of(reply: Result<Value>, endpoint: &Endpoint) -> Result<Vec<Range>> {
+    match slots::read(&reply.map_err(explain)?, &Address::from(endpoint)) {
+        ranges if ranges.is_empty() => Err(Error::Redis {
+            code: "CLUSTERDOWN".into(),
+            message: format!("{endpoint} reports no hash slots"),
+        }),
+        ranges => Ok(ranges),
+    }
+}
+
 /// The error for an empty list of nodes.
 pub fn no_node() -> Error {
     Error::Unreachable(Cause::new("no Cluster node is known"))
@@ -88,15 +110,7 @@ impl NodeQuery {
     }
 
     async fn run(&self) -> Result<Vec<Range>> {
-        let reply = self.connector.query(slots::command()).await.map_err(explain);
-        let ranges =
-            reply.and_then(|reply| match slots::read(&reply, &Address::from(&self.endpoint)) {
-                ranges if ranges.is_empty() => Err(Error::Redis {
-                    code: "CLUSTERDOWN".into(),
-                    message: format!("{} reports no hash slots", self.endpoint),
-                }),
-                ranges => Ok(ranges),
-            });
+        let ranges = ranges_of(self.connector.query(slots::command()).await, &self.endpoint);
         ranges.inspect_err(|error| *lock(&self.failure) = Some(error.clone()))
     }
 

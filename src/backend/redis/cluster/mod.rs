@@ -6,8 +6,8 @@
 //! - `MOVED` updates its slot immediately and the rest of the slot map in the background. `ASK` is
 //!   followed immediately. After five nodes, the call backs off as it does after any failure.
 //! - The slot map is fetched over dedicated connections, because the command connections may be
-//!   stuck. It is fetched at most five times a second, and the next node is queried after 250 ms at
-//!   most.
+//!   stuck, unless TLS handshakes are slow. It is fetched at most five times a second, and the next
+//!   node is queried after 250 ms at most.
 
 use std::sync::{Arc, OnceLock};
 

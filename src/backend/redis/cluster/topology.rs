@@ -10,7 +10,7 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::discovery::discover_slots;
+use super::discovery::{discover_slots, discover_slots_in_band};
 use super::node::Node;
 use super::settings::{Address, Settings};
 use super::slot_map::SlotMap;
@@ -226,13 +226,27 @@ impl Topology {
             return Err(refusal.clone());
         }
         sleep_until(last_refresh.not_before).await;
-        let result = discover_slots(self.candidates(), &self.connector).await;
+        let result = self.fetch().await;
         // Jitter keeps many processes from refreshing at the same time.
         last_refresh.not_before =
             Instant::now() + REFRESH_INTERVAL.mul_f64(rand::random_range(1.0..1.5));
         last_refresh.outcome = result.map(|ranges| self.apply(ranges));
         self.refreshes.send_modify(|refreshes| *refreshes += 1);
         last_refresh.outcome.clone()
+    }
+
+    async fn fetch(&self) -> Result<Vec<Range>> {
+        let candidates = self.candidates();
+        if self.connector.has_slow_handshakes() {
+            let known =
+                |endpoint| self.map().nodes().find(|node| node.endpoint() == endpoint).cloned();
+            let nodes = candidates.iter().filter_map(known).collect();
+            match discover_slots_in_band(nodes, self.settings.node.connect_timeout).await {
+                Err(error) if !error.is_timeout() => {}
+                result => return result,
+            }
+        }
+        discover_slots(candidates, &self.connector).await
     }
 
     /// The nodes to query, in this order:

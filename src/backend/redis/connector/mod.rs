@@ -38,6 +38,7 @@ use crate::diagnostics;
 use crate::error::{Cause, Error, Result};
 use crate::key::Slot;
 use crate::task::lock;
+use race::Activity;
 use reachability::Reachability;
 use socket::Socket;
 use transport::Transport;
@@ -111,8 +112,8 @@ enum Progress {
 struct Attempt {
     /// Whether the server has accepted one of their connections.
     is_accepted: AtomicBool,
-    /// Whether one of them is uploading the scripts.
-    is_loading: AtomicBool,
+    /// Whether the server has taken long over one of their TLS handshakes, or is receiving the scripts.
+    is_busy: AtomicBool,
 }
 
 /// A command connection that has completed its handshake.
@@ -299,15 +300,17 @@ impl Connector {
         attempt: &Attempt,
         connect: impl FnMut() -> F,
     ) -> Option<F::Output> {
-        let Attempt { is_accepted, is_loading } = attempt;
-        [is_accepted, is_loading].iter().for_each(|flag| flag.store(false, Ordering::Relaxed));
-        // A hedge would repeat the expensive parts of a handshake.
-        let is_busy = || {
-            self.settings.tls.is_some() && is_accepted.load(Ordering::Relaxed)
-                || is_loading.load(Ordering::Relaxed)
+        let Attempt { is_accepted, is_busy } = attempt;
+        [is_accepted, is_busy].iter().for_each(|flag| flag.store(false, Ordering::Relaxed));
+        let activity = || match () {
+            () if is_busy.load(Ordering::Relaxed) => Activity::Busy,
+            () if is_accepted.load(Ordering::Relaxed) && self.settings.tls.is_some() => {
+                Activity::MaybeBusy
+            }
+            () => Activity::Unknown,
         };
         select! {
-            outcome = race::hedged(connect, HEDGE_DELAY, is_busy) => Some(outcome),
+            outcome = race::hedged(connect, HEDGE_DELAY, activity) => Some(outcome),
             () = candidate.replaced() => None,
         }
     }
@@ -335,7 +338,7 @@ impl Connector {
         let mut client = self.connect(&candidate.endpoint, attempt).await?;
         let handshake = Handshake {
             login,
-            is_loading: &attempt.is_loading,
+            is_loading: &attempt.is_busy,
             database: self.settings.database,
             process: &self.process,
             server: &self.server,
@@ -352,7 +355,14 @@ impl Connector {
         let socket = Socket::open(endpoint).await?;
         attempt.is_accepted.store(true, Ordering::Relaxed);
         *lock(&self.progress) = Progress::Reply;
-        Client::new(self.transport.encrypt(endpoint, socket).await?).await
+        let stream = self.transport.encrypt(endpoint, socket).await?;
+        attempt.is_busy.fetch_or(self.has_slow_handshakes(), Ordering::Relaxed);
+        Client::new(stream).await
+    }
+
+    /// See [`Transport::has_slow_handshakes`].
+    pub fn has_slow_handshakes(&self) -> bool {
+        self.transport.has_slow_handshakes()
     }
 
     /// The best known reason why there is no connection, while an attempt is in progress.

@@ -15,6 +15,17 @@ const MAX_CONCURRENT_ATTEMPTS: usize = 4;
 /// The bounds of the interval between hedges to a busy server, as multiples of the first delay.
 const BUSY_INTERVALS: (u32, u32) = (8, 32);
 
+/// What is known about a server that has not completed an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Activity {
+    /// Another attempt would cost it little.
+    Unknown,
+    /// It may be busy with an expensive part of an attempt.
+    MaybeBusy,
+    /// It is slow, and has begun an expensive part of an attempt.
+    Busy,
+}
+
 /// The delay between the attempts to `count` servers, so that all of them start within `limit`.
 pub fn head_start(limit: Duration, count: usize) -> Duration {
     Duration::from_millis(250).min(limit.div_f64(count.max(3) as f64 + 1.0))
@@ -46,19 +57,27 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
 /// The second attempt starts after `delay`, and the interval then doubles twice. The network may
 /// have dropped packets and since recovered. The first and the most recent attempts keep running.
 ///
-/// While the server `is_busy`, the second attempt starts after seven times `delay`. The interval is then
+/// If the server may be busy, the second attempt starts after seven times `delay`. The interval is then
 /// a third of the time that has passed, within [`BUSY_INTERVALS`]. So the load on a slow server falls,
-/// and a handshake that is really stuck prolongs an outage by a third at most.
+/// and a handshake that is really stuck prolongs an outage by a third at most. A server that is known to be
+/// busy gets the longest interval.
 pub async fn hedged<F: Future>(
     mut attempt: impl FnMut() -> F,
     delay: Duration,
-    is_busy: impl Fn() -> bool,
+    activity: impl Fn() -> Activity,
 ) -> F::Output {
+    let (min, max) = (BUSY_INTERVALS.0 * delay, BUSY_INTERVALS.1 * delay);
     let (mut interval, started) = (delay, Instant::now());
-    let mut running = Vec::new();
+    let (mut running, mut hedged_at) = (Vec::new(), started);
     loop {
-        if running.is_empty() || interval > 4 * delay || !is_busy() {
+        let is_due = match activity() {
+            Activity::Unknown => true,
+            Activity::MaybeBusy => interval > 4 * delay,
+            Activity::Busy => hedged_at.elapsed() >= max,
+        };
+        if is_due || running.is_empty() {
             running.push(Box::pin(attempt()));
+            hedged_at = Instant::now();
         }
         if running.len() > MAX_CONCURRENT_ATTEMPTS {
             running.remove(1);
@@ -67,9 +86,10 @@ pub async fn hedged<F: Future>(
             (outcome, ..) = select_all(&mut running) => return outcome,
             () = sleep(interval) => interval *= 2,
         }
-        let (min, max) = (BUSY_INTERVALS.0 * delay, BUSY_INTERVALS.1 * delay);
-        let longest = if is_busy() { (started.elapsed() / 3).clamp(min, max) } else { 4 * delay };
-        interval = interval.min(longest);
+        interval = interval.min(match activity() {
+            Activity::MaybeBusy => (started.elapsed() / 3).clamp(min, max),
+            Activity::Unknown | Activity::Busy => 4 * delay,
+        });
     }
 }
 
@@ -85,16 +105,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn hedged_attempts_back_off_and_are_rarer_for_a_busy_server() {
         let delay = Duration::from_secs(1);
-        for (is_busy, expected) in
-            [(false, &[0, 1, 3, 7, 11, 15, 19, 23][..]), (true, &[0, 7, 15, 23])]
-        {
+        for (activity, expected) in [
+            (Activity::Unknown, &[0, 1, 3, 7, 11, 15, 19, 23, 27, 31, 35][..]),
+            (Activity::MaybeBusy, &[0, 7, 15, 23, 31]),
+            (Activity::Busy, &[0, 35]),
+        ] {
             let (started, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
                 times.push(started.elapsed().as_secs());
                 pending::<()>()
             };
 
-            assert!(timeout(24 * delay, hedged(attempt, delay, || is_busy)).await.is_err());
+            assert!(timeout(36 * delay, hedged(attempt, delay, || activity)).await.is_err());
 
             assert_eq!(times, expected);
         }
@@ -108,7 +130,9 @@ mod tests {
             pending::<()>()
         };
 
-        assert!(timeout(200 * delay, hedged(attempt, delay, || true)).await.is_err());
+        assert!(
+            timeout(200 * delay, hedged(attempt, delay, || Activity::MaybeBusy)).await.is_err()
+        );
 
         let intervals: Vec<_> = times.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
         assert_eq!(intervals, [7, 8, 8, 8, 10, 13, 18, 24, 32, 32, 32]);
@@ -136,7 +160,7 @@ mod tests {
             }
         };
 
-        let concurrent = timeout(101 * delay, hedged(attempt, delay, || false)).await;
+        let concurrent = timeout(101 * delay, hedged(attempt, delay, || Activity::Unknown)).await;
 
         assert_eq!(concurrent, Ok(MAX_CONCURRENT_ATTEMPTS));
     }

@@ -28,6 +28,12 @@ use crate::task::lock;
 /// The minimum time between two probes for a TLS mismatch on one server.
 const TLS_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A TLS handshake that succeeds after this long shows that the server is slow rather than stuck.
+const SLOW_HANDSHAKE: Duration = Duration::from_secs(1);
+
+/// How long a slow handshake is remembered.
+const SLOW_HANDSHAKE_MEMORY: Duration = Duration::from_secs(30);
+
 /// Opens plaintext or TLS streams, and diagnoses a mismatch between the two.
 #[derive(Debug, Clone)]
 pub struct Transport {
@@ -36,6 +42,8 @@ pub struct Transport {
     option: &'static str,
     /// The protocol state of each server. Until it is confirmed, the TLS setting may be wrong.
     protocols: Arc<Mutex<HashMap<Endpoint, ProtocolState>>>,
+    /// When the latest TLS handshake ended, if it was slow.
+    slow_handshake_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Whether a server is known to use the configured protocol, TLS or plaintext.
@@ -66,7 +74,14 @@ impl Transport {
             let identity_check = settings.verify_identity.clone();
             Ok(TlsContext { config: Arc::new(config), identity, servername, identity_check })
         });
-        Ok(Transport { encryption: encryption.transpose()?, option, protocols: Arc::default() })
+        let (protocols, slow_handshake_at) = Default::default();
+        Ok(Transport { encryption: encryption.transpose()?, option, protocols, slow_handshake_at })
+    }
+
+    /// Whether the latest TLS handshake of this transport or a clone was recent and slow, so that further
+    /// ones should be avoided.
+    pub fn has_slow_handshakes(&self) -> bool {
+        lock(&self.slow_handshake_at).is_some_and(|at| at.elapsed() < SLOW_HANDSHAKE_MEMORY)
     }
 
     /// Opens a stream to `endpoint`.
@@ -82,7 +97,7 @@ impl Transport {
             #[cfg(unix)]
             (Socket::Unix(stream), _) => return Ok(Box::new(stream)),
         };
-        let handshake = encryption.connect(endpoint, stream)?;
+        let (handshake, started) = (encryption.connect(endpoint, stream)?, Instant::now());
         let is_confirmed = self.is_protocol_confirmed(endpoint);
         let opened = select! {
             opened = handshake => opened,
@@ -93,6 +108,8 @@ impl Transport {
         };
         let error = match opened {
             Ok(stream) => {
+                *lock(&self.slow_handshake_at) =
+                    (started.elapsed() >= SLOW_HANDSHAKE).then(Instant::now);
                 encryption.check_server_identity(endpoint, &stream).await?;
                 return Ok(Box::new(stream));
             }
