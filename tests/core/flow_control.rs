@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dist_lock::backend::window::{Priority, TARGET_DELAY, Window};
 use dist_lock::backend::{SharedStr, StealFrom};
 use dist_lock::lease::table::{Renewal, State};
 use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Error};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
@@ -89,6 +91,21 @@ async fn calls_for_one_name_keep_their_order_in_the_backlog() {
     assert_eq!(*holder.unwrap().unwrap().id, *id);
     assert!(after.unwrap().is_some());
     assert_eq!(*last.unwrap()[0].holders[0].id, *stolen.unwrap().unwrap().id);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_lock_of_a_list_does_not_overtake_an_earlier_request_for_its_name() {
+    let (window, key) = (Window::new(TARGET_DELAY), [SharedStr::from(KEY)]);
+    let admit = |priority| Box::pin(window.clone().admit(&key, priority));
+    let full = join_all((0..512).map(|_| admit(Priority::call()))).await;
+    let (mut earlier, mut later) = (admit(Priority::call()), admit(Priority::LaterLock));
+
+    assert!((&mut earlier).now_or_never().is_none());
+    assert!((&mut later).now_or_never().is_none());
+
+    assert!(earlier.now_or_never().is_some());
+    drop(full);
+    assert!(later.now_or_never().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,13 +204,20 @@ async fn a_flush_sends_all_releases_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_to_a_distant_server_takes_two_round_trips() {
-    let process = subscribed().await;
-    process.backend.inject_always(Fault::ReplyDelayed(milliseconds(200)));
+async fn a_burst_to_a_distant_server_takes_one_more_round_trip_only_if_the_distance_is_unknown() {
+    for (latency, earlier_calls, round_trips) in
+        [(200, 0, 2), (200, 2, 1), (800, 0, 2), (800, 2, 1)]
+    {
+        let process = subscribed().await;
+        process.backend.inject_always(Fault::ReplyDelayed(milliseconds(latency)));
+        for _ in 0..earlier_calls {
+            process.locker.read(&KEY.into()).await.unwrap();
+        }
 
-    let took = time_to_acquire_all(burst(&process, 10_000, &request(TTL, None))).await;
+        let took = time_to_acquire_all(burst(&process, 10_000, &request(TTL, None))).await;
 
-    assert!(took < milliseconds(450), "{took:?}");
+        assert_eq!(took, milliseconds(latency * round_trips));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -217,6 +241,26 @@ async fn late_replies_that_arrive_together_do_not_shrink_the_window() {
     let took = time_to_acquire_all(burst(&process, 10_000, &request(TTL, None))).await;
 
     assert!(took < milliseconds(2000), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_replies_shrink_the_window_once_callers_give_up_on_them() {
+    for (timeout, expected) in [(TTL, 512..usize::MAX), (milliseconds(1200), 1..100)] {
+        let process = subscribed().await;
+        process.hold(TTL).await;
+        // As a server replies that serves many processes in turn.
+        process.backend.inject_always(Fault::ReplyDelayed(milliseconds(1500)));
+        burst(&process, 100, &request(TTL, Some(timeout)));
+        sleep(milliseconds(1)).await;
+        burst(&process, 20_000, &request(TTL, None));
+        sleep(milliseconds(9100)).await;
+        let before = process.backend.count("acquire");
+
+        sleep(milliseconds(1500)).await;
+
+        let sent = process.backend.count("acquire") - before;
+        assert!(expected.contains(&sent), "{sent} with a timeout of {timeout:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

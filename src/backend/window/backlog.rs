@@ -34,9 +34,11 @@ pub enum Priority {
     Extension,
     /// A release. It is urgent from this time on, or at once if other requests wait for its key.
     Release(Instant),
-    /// A request that continues or ends what the server has begun: a heartbeat, the confirmation of a
-    /// handoff, a later lock of a list, or a rollback.
+    /// A request about an attempt that the server already knows: a heartbeat, the confirmation of a
+    /// handoff, or a rollback.
     FollowUp,
+    /// A later lock of a list. It is as urgent as a follow-up, but keeps its order like a call.
+    LaterLock,
     /// Any other request.
     Call(Call),
 }
@@ -63,7 +65,7 @@ impl Priority {
             Priority::Renewal(_) => Lane::Renewal,
             Priority::Extension => Lane::Extension,
             Priority::Release(_) => Lane::Release,
-            Priority::FollowUp => Lane::FollowUp,
+            Priority::FollowUp | Priority::LaterLock => Lane::FollowUp,
             Priority::Call(_) => Lane::Call,
         }
     }
@@ -111,7 +113,9 @@ impl Entry {
         match self.priority {
             Priority::Renewal(at) | Priority::Release(at) => (at, number),
             Priority::Call(call) => (call.started, number),
-            Priority::Extension | Priority::FollowUp => (self.submitted, number),
+            Priority::Extension | Priority::FollowUp | Priority::LaterLock => {
+                (self.submitted, number)
+            }
         }
     }
 
@@ -280,7 +284,8 @@ impl Backlog {
         let Priority::Call(call) = self.entries[&number].priority else { return None };
         let (age, timeout) = (now - call.started, call.timeout?);
         let needed = round_trip.max(self.give_ups.timeout.min(timeout) / 2);
-        (age + needed > timeout).then_some((age, timeout))
+        // However slow the server is, the newest calls are worth sending.
+        (age + needed.min(timeout / 4 * 3) > timeout).then_some((age, timeout))
     }
 
     /// The `first` call, or a later one if calls of its age are being aborted. It keeps its position,
@@ -298,10 +303,10 @@ impl Backlog {
     /// An earlier entry that must be sent before this one.
     fn blocker_of(&self, number: Number) -> Option<Number> {
         let Entry { keys, priority, .. } = &self.entries[&number];
-        let first = match priority.lane() {
-            Lane::Renewal | Lane::FollowUp => None,
-            Lane::Extension | Lane::Release => self.first_for(keys, false),
-            Lane::Call => {
+        let first = match priority {
+            Priority::Renewal(_) | Priority::FollowUp => None,
+            Priority::Extension | Priority::Release(_) => self.first_for(keys, false),
+            Priority::LaterLock | Priority::Call(_) => {
                 self.first_for(keys, false).into_iter().chain(self.first_for(keys, true)).min()
             }
         };

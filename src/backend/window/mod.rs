@@ -241,7 +241,7 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         if let Some(request) = self.0.take() {
-            request.end(|state, _| state.limit.abandoned(&request.sent));
+            request.end(|state, now| state.limit.abandoned(&request.sent, now));
         }
     }
 }

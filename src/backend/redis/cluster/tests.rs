@@ -471,3 +471,36 @@ async fn with_a_grace_period_the_slot_map_is_refreshed_before_moved_is_followed(
 
     assert!(cluster.grace_period_end().is_some());
 }
+
+#[tokio::test]
+async fn after_a_slow_handshake_a_refresh_queries_a_seed_only_if_the_known_nodes_hang() {
+    let [seed, node] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0"));
+    let (seed, node) = (seed.await.unwrap(), node.await.unwrap());
+    let [seed_port, port] = [&seed, &node].map(|one| one.local_addr().unwrap().port());
+    let fake = |owner: u16| FakeNode {
+        canned_reply: ":1\r\n",
+        owner: OwnerPort::new(owner.into()),
+        last: 0,
+        successor: None,
+    };
+    let (of_seed, of_node) = (fake(port), fake(port));
+    let seed_view = of_seed.owner.clone();
+    tokio::spawn(of_seed.serve(seed));
+    let cluster = Cluster::new(id::process(), settings(seed_port)).unwrap();
+    let owner_port = async || {
+        cluster.topology.discover().await.unwrap();
+        Address::from(cluster.topology.known_owner(0).unwrap().endpoint()).port
+    };
+    assert_eq!(owner_port().await, port);
+    seed_view.store(seed_port, Ordering::SeqCst);
+    cluster.connector().transport.record_handshake(LIMIT);
+
+    // The node serves one connection, and then hangs.
+    let mut serving = pin!(async { of_node.handle(node.accept().await.unwrap().0).await });
+    tokio::select! {
+        owners = async { [owner_port().await, owner_port().await] } => assert_eq!(owners, [port; 2]),
+        () = &mut serving => panic!("the refresh has closed its connection"),
+    }
+
+    assert_eq!(owner_port().await, seed_port);
+}

@@ -236,14 +236,21 @@ impl Topology {
     }
 
     async fn fetch(&self) -> Result<Vec<Range>> {
-        let candidates = self.candidates();
-        if self.connector.has_slow_handshakes() {
+        let mut candidates = self.candidates();
+        if self.connector.transport.has_slow_handshakes() {
             let known =
-                |endpoint| self.map().nodes().find(|node| node.endpoint() == endpoint).cloned();
+                |endpoint: &_| self.map().nodes().find(|node| node.endpoint() == endpoint).cloned();
             let nodes = candidates.iter().filter_map(known).collect();
             match discover_slots_in_band(nodes, self.settings.node.connect_timeout).await {
-                Err(error) if !error.is_timeout() => {}
-                result => return result,
+                Ok(ranges) => return Ok(ranges),
+                // The known nodes are slow or hang. Only a seed may know more.
+                Err(error) if error.is_timeout() => {
+                    candidates.retain(|endpoint| known(endpoint).is_none());
+                    if candidates.is_empty() {
+                        return Err(error);
+                    }
+                }
+                Err(_) => {}
             }
         }
         discover_slots(candidates, &self.connector).await

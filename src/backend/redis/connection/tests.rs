@@ -21,8 +21,8 @@ use crate::backend::redis::settings::Endpoint;
 use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
 use crate::backend::{Messages, Waiter};
 
-/// The commands of a handshake: `CLIENT SETNAME`, two `SCRIPT EXISTS`, the capability probe, the query for
-/// the run id, and two `SCRIPT LOAD`.
+/// The commands of a handshake: `CLIENT SETNAME`, two `SCRIPT EXISTS`, two `SCRIPT LOAD`, the capability
+/// probe and the query for the run id.
 const HANDSHAKE: usize = 7;
 
 /// A listener, and a connector for its address.

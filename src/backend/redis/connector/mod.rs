@@ -18,31 +18,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use redis::{Cmd, Pipeline, Value};
+use redis::{Cmd, Value};
 use tokio::select;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::client::Client;
 use super::command::pending::Pending;
 use super::command::script::ScriptOptions;
-use super::command::{error_reply, reply, script};
 use super::handshake::server::{Server, Topic};
-use super::handshake::{Handshake, HandshakeInfo, auth, eviction, name};
+use super::handshake::{Handshake, HandshakeInfo, eviction};
 use super::sentinel::primary::{Candidate, FailoverSignal, Primary};
 use super::settings::{Endpoint, Login, Settings, Target};
-use super::subscriber::Subscriber;
 use crate::backend::SharedStr;
 use crate::clock::BootInstant;
 use crate::diagnostics;
 use crate::error::{Cause, Error, Result};
-use crate::key::Slot;
 use crate::task::lock;
 use race::Activity;
 use reachability::Reachability;
 use socket::Socket;
 use transport::Transport;
 
+mod dedicated;
 pub mod dns;
 mod io_error;
 pub mod race;
@@ -85,7 +83,8 @@ pub struct Connector {
     pub process: SharedStr,
     /// Publishes diagnostics events when the server becomes reachable or unreachable.
     pub reachability: Reachability,
-    transport: Transport,
+    /// Opens the streams. All connectors of a Cluster share its state.
+    pub transport: Transport,
     server: Mutex<Server>,
     /// The time and error of the last failed connection or attempt. It is shared, because other
     /// callers would fail in the same way.
@@ -112,7 +111,7 @@ enum Progress {
 struct Attempt {
     /// Whether the server has accepted one of their connections.
     is_accepted: AtomicBool,
-    /// Whether the server has taken long over one of their TLS handshakes, or is receiving the scripts.
+    /// Whether the server has taken long over one of their TLS handshakes.
     is_busy: AtomicBool,
 }
 
@@ -310,7 +309,7 @@ impl Connector {
             () => Activity::Unknown,
         };
         select! {
-            outcome = race::hedged(connect, HEDGE_DELAY, activity) => Some(outcome),
+            outcome = race::hedged(connect, HEDGE_DELAY, self.settings.connect_timeout, activity) => Some(outcome),
             () = candidate.replaced() => None,
         }
     }
@@ -338,7 +337,6 @@ impl Connector {
         let mut client = self.connect(&candidate.endpoint, attempt).await?;
         let handshake = Handshake {
             login,
-            is_loading: &attempt.is_busy,
             database: self.settings.database,
             process: &self.process,
             server: &self.server,
@@ -356,13 +354,8 @@ impl Connector {
         attempt.is_accepted.store(true, Ordering::Relaxed);
         *lock(&self.progress) = Progress::Reply;
         let stream = self.transport.encrypt(endpoint, socket).await?;
-        attempt.is_busy.fetch_or(self.has_slow_handshakes(), Ordering::Relaxed);
+        attempt.is_busy.fetch_or(self.transport.has_slow_handshakes(), Ordering::Relaxed);
         Client::new(stream).await
-    }
-
-    /// See [`Transport::has_slow_handshakes`].
-    pub fn has_slow_handshakes(&self) -> bool {
-        self.transport.has_slow_handshakes()
     }
 
     /// The best known reason why there is no connection, while an attempt is in progress.
@@ -466,124 +459,6 @@ impl Connector {
             result = timeout_at(started + handshake_limit, opened).await;
         }
         result.unwrap_or_else(|_| Err(self.timeout_error()))
-    }
-}
-
-// Subscriptions and queries, each on a dedicated connection.
-impl Connector {
-    /// Opens a connection and subscribes to the channel of this process.
-    pub async fn open_subscriber(&self) -> Result<(Subscriber, FailoverSignal)> {
-        let attempt = &Attempt::default();
-        let subscribe = |login| async move {
-            let (client, failover, _) = self.query_as(login, attempt, None).await?;
-            let mut subscriber = Subscriber::new(client, self.settings.command_timeout).await?;
-            let channel = script::channel(&self.process);
-            subscriber.subscribe(&channel).await?;
-            Ok((subscriber, failover))
-        };
-        let opened = self.attempt(MAX_HANDSHAKE_TIME, attempt, subscribe).await;
-        // A server that refuses only this connection (`maxclients`) is not down.
-        if !self.server().is_connected {
-            self.record_reachability(&opened);
-        }
-        opened
-    }
-
-    /// The server's `INFO`. It uses a dedicated connection, so that it also works on a server that
-    /// rejects our scripts.
-    pub async fn describe(&self) -> Result<String> {
-        let Some(mut text) = reply::info(self.query(redis::cmd("INFO")).await?) else {
-            return Err(Error::Unknown(Cause::new("the reply to INFO was not a string")));
-        };
-        // An Active-Active database may identify itself only in this section.
-        let mut command = redis::cmd("INFO");
-        command.arg("crdt");
-        text.extend(self.query(command).await.ok().and_then(reply::info));
-        // `INFO` lacks this setting, and managed services often refuse `CONFIG`.
-        let query = redis::cmd("CONFIG").arg("GET").arg("appendfsync").clone();
-        if text.contains("aof_enabled:1")
-            && let Ok(Value::Array(mut pair)) = self.query(query).await
-            && let Some(value) = pair.pop().and_then(reply::info)
-        {
-            text += &format!("\r\nappendfsync:{value}\r\n");
-        }
-        Ok(text)
-    }
-
-    /// The server's `CLIENT LIST`, or an empty string if one attempt does not get it. It uses a
-    /// dedicated connection, because a proxy may disconnect on this command.
-    pub async fn client_list(&self) -> String {
-        let query = self.query(redis::cmd("CLIENT").arg("LIST").clone());
-        let reply = timeout(self.settings.attempt_timeout(), query).await;
-        reply.ok().and_then(Result::ok).and_then(reply::info).unwrap_or_default()
-    }
-
-    /// Sends `command` on a dedicated connection and returns the reply. The command connection may
-    /// be stuck, or its handshake may be rejected.
-    pub async fn query(&self, command: Cmd) -> Result<Value> {
-        let attempt = &Attempt::default();
-        let send = |login| self.query_as(login, attempt, Some(command.clone()));
-        self.attempt(Duration::ZERO, attempt, send).await.map(|(_, _, reply)| reply)
-    }
-
-    /// Whether the server replies on a new connection. Probes run one at a time, so that they do
-    /// not add load to a slow server. For a Cluster behind one address, the node that owns `slot`
-    /// is probed.
-    pub async fn is_alive(&self, slot: Option<Slot>) -> bool {
-        let _turn = self.probing.lock().await;
-        // A server that has paused writes for a failover replies to `PING` but not to a script. A
-        // proxy may reply to a keyless script itself, so the probe uses a key. In polling mode it
-        // does not, because the ACL may reject that key immediately.
-        let command = match &*self.server() {
-            server if server.capabilities.has_full_script() => {
-                script::server_id(&self.process, server.slot.or(slot))
-            }
-            _ => script::no_op(),
-        };
-        let Err(error) = self.query(command).await else { return true };
-        if error.redis_code().is_none() {
-            // Rate-limit the probes: the server may close every new connection immediately.
-            sleep(HEDGE_DELAY).await;
-        }
-        error.redis_code().is_some()
-    }
-
-    /// Opens a connection, sends `command` if there is one, and returns the connection and the
-    /// reply.
-    async fn query_as(
-        &self,
-        login: Option<Login>,
-        attempt: &Attempt,
-        command: Option<Cmd>,
-    ) -> Result<(Client, FailoverSignal, Value)> {
-        let mut commands = Pipeline::new();
-        if self.primary.uses_sentinel() {
-            commands.cmd("ROLE");
-        }
-        if let Some(command) = command {
-            commands.add_command(command);
-        }
-        let name = name::of(&self.process);
-        let send = async |candidate: &Candidate| {
-            let mut client = self.connect(&candidate.endpoint, attempt).await?;
-            let handshake =
-                auth::authenticate(&mut client, login.as_ref(), &name, commands.clone());
-            let replies = self.transport.handshake(&candidate.endpoint, handshake).await?;
-            Ok::<_, Error>((client, replies.into_iter()))
-        };
-        let (candidate, (client, mut replies)) = loop {
-            let candidate = self.primary.find().await?;
-            if let Some(result) =
-                self.unless_replaced(&candidate, attempt, || send(&candidate)).await
-            {
-                break (candidate, result?);
-            }
-        };
-        if self.primary.uses_sentinel() {
-            auth::check_primary(&candidate.endpoint, replies.next())?;
-        }
-        let reply = replies.next().map(error_reply::or_unknown);
-        Ok((client, self.confirm_primary(candidate), reply.unwrap_or(Ok(Value::Nil))?))
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 const MAX_CONCURRENT_ATTEMPTS: usize = 4;
 
 /// The bounds of the interval between hedges to a busy server, as multiples of the first delay.
-const BUSY_INTERVALS: (u32, u32) = (8, 32);
+const BUSY_INTERVALS: (u32, u32) = (7, 32);
 
 /// What is known about a server that has not completed an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,39 +57,36 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
 /// The second attempt starts after `delay`, and the interval then doubles twice. The network may
 /// have dropped packets and since recovered. The first and the most recent attempts keep running.
 ///
-/// If the server may be busy, the second attempt starts after seven times `delay`. The interval is then
-/// a third of the time that has passed, within [`BUSY_INTERVALS`]. So the load on a slow server falls,
-/// and a handshake that is really stuck prolongs an outage by a third at most. A server that is known to be
-/// busy gets the longest interval.
+/// If the server may be busy, the interval is a third of the time that has passed, within
+/// [`BUSY_INTERVALS`]. So the load on a slow server falls, and a handshake that is really stuck prolongs an
+/// outage by a third at most. `connect_timeout` lowers the shortest interval. A server that is known to be
+/// busy gets the longest.
 pub async fn hedged<F: Future>(
     mut attempt: impl FnMut() -> F,
     delay: Duration,
+    connect_timeout: Duration,
     activity: impl Fn() -> Activity,
 ) -> F::Output {
-    let (min, max) = (BUSY_INTERVALS.0 * delay, BUSY_INTERVALS.1 * delay);
-    let (mut interval, started) = (delay, Instant::now());
-    let (mut running, mut hedged_at) = (Vec::new(), started);
+    let (min, max) = (connect_timeout.min(BUSY_INTERVALS.0 * delay), BUSY_INTERVALS.1 * delay);
+    let (mut backoff, started, mut running) = (delay, Instant::now(), Vec::new());
     loop {
-        let is_due = match activity() {
-            Activity::Unknown => true,
-            Activity::MaybeBusy => interval > 4 * delay,
-            Activity::Busy => hedged_at.elapsed() >= max,
-        };
-        if is_due || running.is_empty() {
-            running.push(Box::pin(attempt()));
-            hedged_at = Instant::now();
-        }
+        running.push(Box::pin(attempt()));
         if running.len() > MAX_CONCURRENT_ATTEMPTS {
             running.remove(1);
         }
-        select! {
-            (outcome, ..) = select_all(&mut running) => return outcome,
-            () = sleep(interval) => interval *= 2,
+        let hedged_at = Instant::now();
+        let interval = || match activity() {
+            Activity::Unknown => backoff,
+            Activity::MaybeBusy => ((hedged_at - started) / 3).clamp(min, max),
+            Activity::Busy => max,
+        };
+        while hedged_at.elapsed() < interval() {
+            select! {
+                (outcome, ..) = select_all(&mut running) => return outcome,
+                () = sleep(delay) => {}
+            }
         }
-        interval = interval.min(match activity() {
-            Activity::MaybeBusy => (started.elapsed() / 3).clamp(min, max),
-            Activity::Unknown | Activity::Busy => 4 * delay,
-        });
+        backoff = (2 * backoff).min(4 * delay);
     }
 }
 
@@ -106,9 +103,9 @@ mod tests {
     async fn hedged_attempts_back_off_and_are_rarer_for_a_busy_server() {
         let delay = Duration::from_secs(1);
         for (activity, expected) in [
-            (Activity::Unknown, &[0, 1, 3, 7, 11, 15, 19, 23, 27, 31, 35][..]),
-            (Activity::MaybeBusy, &[0, 7, 15, 23, 31]),
-            (Activity::Busy, &[0, 35]),
+            (Activity::Unknown, &[0, 1, 3, 7, 11, 15, 19, 23, 27, 31][..]),
+            (Activity::MaybeBusy, &[0, 7, 14, 21, 28]),
+            (Activity::Busy, &[0, 32]),
         ] {
             let (started, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
@@ -116,7 +113,11 @@ mod tests {
                 pending::<()>()
             };
 
-            assert!(timeout(36 * delay, hedged(attempt, delay, || activity)).await.is_err());
+            assert!(
+                timeout(34 * delay, hedged(attempt, delay, Duration::MAX, || activity))
+                    .await
+                    .is_err()
+            );
 
             assert_eq!(times, expected);
         }
@@ -131,11 +132,13 @@ mod tests {
         };
 
         assert!(
-            timeout(200 * delay, hedged(attempt, delay, || Activity::MaybeBusy)).await.is_err()
+            timeout(200 * delay, hedged(attempt, delay, Duration::MAX, || Activity::MaybeBusy))
+                .await
+                .is_err()
         );
 
         let intervals: Vec<_> = times.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();
-        assert_eq!(intervals, [7, 8, 8, 8, 10, 13, 18, 24, 32, 32, 32]);
+        assert_eq!(intervals, [7, 7, 7, 7, 10, 13, 17, 23, 31, 32, 32]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -160,7 +163,8 @@ mod tests {
             }
         };
 
-        let concurrent = timeout(101 * delay, hedged(attempt, delay, || Activity::Unknown)).await;
+        let concurrent =
+            timeout(101 * delay, hedged(attempt, delay, Duration::MAX, || Activity::Unknown)).await;
 
         assert_eq!(concurrent, Ok(MAX_CONCURRENT_ATTEMPTS));
     }

@@ -84,6 +84,11 @@ impl Transport {
         lock(&self.slow_handshake_at).is_some_and(|at| at.elapsed() < SLOW_HANDSHAKE_MEMORY)
     }
 
+    /// Records a successful TLS handshake that `took` this long.
+    pub fn record_handshake(&self, took: Duration) {
+        *lock(&self.slow_handshake_at) = (took >= SLOW_HANDSHAKE).then(Instant::now);
+    }
+
     /// Opens a stream to `endpoint`.
     pub async fn open(&self, endpoint: &Endpoint) -> Result<Box<dyn Stream>> {
         self.encrypt(endpoint, Socket::open(endpoint).await?).await
@@ -108,8 +113,7 @@ impl Transport {
         };
         let error = match opened {
             Ok(stream) => {
-                *lock(&self.slow_handshake_at) =
-                    (started.elapsed() >= SLOW_HANDSHAKE).then(Instant::now);
+                self.record_handshake(started.elapsed());
                 encryption.check_server_identity(endpoint, &stream).await?;
                 return Ok(Box::new(stream));
             }

@@ -1,7 +1,7 @@
 //! Authentication: the first commands on every connection, and the errors with which a server
 //! rejects it.
 
-use redis::Pipeline;
+use redis::{Cmd, Pipeline};
 
 use crate::backend::redis::client::Client;
 use crate::backend::redis::command::error_reply;
@@ -15,21 +15,34 @@ const NO_PASSWORD_SET: [&str; 2] = ["without any password configured", "no passw
 /// The error that a server at its `maxclients` limit sends before it closes a new connection.
 const MAX_CLIENTS: &str = "max number of clients";
 
-/// Authenticates and sets the connection's `name`, then sends `commands` and returns their replies.
-/// The commands wait for `AUTH`, because Redis disconnects an unauthenticated client that sends a
-/// long command.
+/// [Logs in](log_in), then sends `commands` and returns their replies.
 pub async fn authenticate(
     client: &mut Client,
     login: Option<&Login>,
     name: &str,
-    commands: Pipeline,
+    commands: &Pipeline,
 ) -> Result<Vec<redis::Value>> {
+    log_in(client, login, name, None).await?;
+    exchange_with_access(client, commands).await
+}
+
+/// Authenticates and sets the connection's `name`. Returns the reply to `query`, which is sent along.
+/// Other commands must wait, because Redis disconnects an unauthenticated client that sends a long one.
+pub async fn log_in(
+    client: &mut Client,
+    login: Option<&Login>,
+    name: &str,
+    query: Option<Cmd>,
+) -> Result<Option<redis::Value>> {
     let mut handshake = Pipeline::new();
     if let Some(Login { username, password }) = login {
         handshake.cmd("AUTH").arg(username).arg(password);
     }
     // The name is only a debugging aid, so it does not matter if the command is denied.
     handshake.cmd("CLIENT").arg("SETNAME").arg(name);
+    if let Some(query) = query {
+        handshake.add_command(query);
+    }
 
     let mut replies = exchange(client, &handshake).await?.into_iter();
     if let Some(login) = login
@@ -40,7 +53,15 @@ pub async fn authenticate(
     if let Some(reply) = replies.next() {
         check_access(&reply)?;
     }
-    let replies = exchange(client, &commands).await?;
+    Ok(replies.next())
+}
+
+/// Like [`exchange`], but fails if the server rejects all commands.
+pub async fn exchange_with_access(
+    client: &mut Client,
+    commands: &Pipeline,
+) -> Result<Vec<redis::Value>> {
+    let replies = exchange(client, commands).await?;
     replies.iter().try_for_each(check_access)?;
     Ok(replies)
 }

@@ -2,7 +2,6 @@
 //! and detects the server's role, identity and capabilities.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use redis::{Pipeline, Value};
 
@@ -13,7 +12,7 @@ use super::settings::Login;
 use crate::error::{Cause, Error, Result};
 use crate::key::LAST_SLOT;
 use crate::task::lock;
-use auth::{authenticate, check_primary, exchange, not_primary};
+use auth::{check_primary, exchange, exchange_with_access, log_in, not_primary};
 use server::Server;
 
 pub mod auth;
@@ -42,8 +41,6 @@ pub struct Handshake<'g> {
     pub candidate: &'g Candidate,
     /// Whether the handshake fails on a replica.
     pub must_be_primary: bool,
-    /// Set when the upload of the scripts begins.
-    pub is_loading: &'g AtomicBool,
 }
 
 /// What a handshake found out about the server.
@@ -60,6 +57,8 @@ impl Handshake<'_> {
     /// Authenticates, selects the database, loads the scripts, and detects the server's role and
     /// capabilities.
     pub async fn perform(&self, client: &mut Client) -> Result<HandshakeInfo> {
+        let name = name::of(self.process);
+        let are_loaded = log_in(client, self.login, &name, Some(script::are_loaded())).await?;
         let slot = lock(self.server).slot;
         let mut commands = Pipeline::new();
         if self.must_be_primary {
@@ -68,7 +67,12 @@ impl Handshake<'_> {
         if self.database != 0 {
             commands.cmd("SELECT").arg(self.database);
         }
-        commands.add_command(script::are_loaded());
+        // The scripts are 85 kB, which would delay a slow server that many processes reconnect to.
+        if are_loaded != Some(Value::Array(vec![Value::Int(1); 2])) {
+            for load in script::load() {
+                commands.add_command(load);
+            }
+        }
         if slot.is_some() {
             commands.cmd("CLUSTER").arg("SLOTS");
         }
@@ -77,8 +81,7 @@ impl Handshake<'_> {
             .add_command(script::probe(self.process, slot))
             .add_command(script::server_id(self.process, slot));
 
-        let mut replies =
-            authenticate(client, self.login, &name::of(self.process), commands).await?;
+        let mut replies = exchange_with_access(client, &commands).await?;
         let (mut server_id, mut probed, version_2) = (replies.pop(), replies.pop(), replies.pop());
         if let Some(cause) = probed.iter().chain(&server_id).find_map(proxy::failure) {
             return Err(Error::Unreachable(cause));
@@ -100,7 +103,6 @@ impl Handshake<'_> {
         {
             error_reply::into_result(selected)?;
         }
-        self.load_scripts(client, replies.next()).await?;
         if slot.is_none() {
             let refusal = probed.clone().map(error_reply::into_result).and_then(Result::err);
             let is_sharded = match refusal {
@@ -147,21 +149,6 @@ impl Handshake<'_> {
         let is_new_server = server_id
             .and_then(|server_id| server.identity.record(endpoint, &server_id, is_suspected));
         Ok(HandshakeInfo { is_replica, is_new_server })
-    }
-
-    /// Loads the scripts unless the reply to [`script::are_loaded`] shows that the server has them. They
-    /// are 85 kB, which would delay the recovery of a slow server that many processes reconnect to.
-    async fn load_scripts(&self, client: &mut Client, are_loaded: Option<Value>) -> Result<()> {
-        if are_loaded != Some(Value::Array(vec![Value::Int(1); 2])) {
-            self.is_loading.store(true, Ordering::Relaxed);
-            let mut commands = Pipeline::new();
-            for load in script::load() {
-                commands.add_command(load);
-            }
-            // A server that refuses `SCRIPT` gets them with `EVAL`.
-            exchange(client, &commands).await?;
-        }
-        Ok(())
     }
 
     /// Probes whether the queue works in all hash slots. A single Cluster node, unlike a proxy for

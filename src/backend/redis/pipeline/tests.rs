@@ -12,7 +12,6 @@ use super::*;
 use crate::backend::redis::command::operation::{Action, Operation};
 use crate::backend::redis::settings::{Endpoint, Settings};
 use crate::backend::redis::testing::{Commands, LIMIT, acquire, release, settings};
-use crate::backend::redis::tls::TlsSettings;
 
 const TWO_REPLICAS: Replication = Replication { replicas: 2, timeout: Duration::from_secs(1) };
 const NOSCRIPT: &str = "-NOSCRIPT No matching script.\r\n";
@@ -305,26 +304,20 @@ async fn the_command_timeout_counts_from_the_last_reply() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn needless_probes_back_off_only_with_tls() {
-    for (tls, expected) in [(None, 30), (Some(TlsSettings::default()), 6)] {
-        let mut fixture = Fixture::new();
-        let settings = Settings { tls, ..fixture.pipeline.connector.settings.clone() };
-        fixture.pipeline.connector = Arc::new(Connector::new(settings).unwrap());
-        fixture.pipeline.connector.due_checks(&[]);
-        let mut probes = 0;
+async fn needless_probes_back_off() {
+    let (mut fixture, mut probes) = (Fixture::new(), 0);
 
-        for _ in 0..30 {
-            let _reply = fixture.send(release("k"));
-            advance(MAX_SILENCE).await;
-            if fixture.pipeline.needs_probe() {
-                probes += 1;
-                fixture.pipeline.probe_was_needless();
-            }
-            fixture.reply(":1\r\n").unwrap();
+    for _ in 0..30 {
+        let _reply = fixture.send(release("k"));
+        advance(MAX_SILENCE).await;
+        if fixture.pipeline.needs_probe() {
+            probes += 1;
+            fixture.pipeline.probe_was_needless();
         }
-
-        assert_eq!(probes, expected);
+        fixture.reply(":1\r\n").unwrap();
     }
+
+    assert_eq!(probes, 6);
 }
 
 #[tokio::test(start_paused = true)]

@@ -203,8 +203,7 @@ impl Sentinel {
         let commands = &commands;
         let opened = self.settings.credentials.connect(|login| async move {
             let mut client = Client::new(self.transport.open(sentinel).await?).await?;
-            let handshake =
-                auth::authenticate(&mut client, login.as_ref(), "dist-lock", commands.clone());
+            let handshake = auth::authenticate(&mut client, login.as_ref(), "dist-lock", commands);
             let replies = self.transport.handshake(sentinel, handshake).await?;
             Ok((client, replies))
         });

@@ -88,15 +88,15 @@ async fn a_slow_handshake_outlasts_the_connect_timeout_while_operations_fail_on_
     let (listener, connector) = listen().await;
     let connection = Connection::new(connector);
     let (first, mut server) = (connection.send(release("k")), accept(&listener, 0).await);
-    receive(&mut server, 1).await;
+    receive(&mut server, 2).await;
     pause();
 
     assert!(matches!(first.await, Err(Error::Unreachable(_))));
     sleep(2 * LIMIT).await;
     let during = timeout(LIMIT / 10, connection.send(release("k"))).await;
     resume();
-    server.write_all(b":1\r\n").await.unwrap();
-    serve(&mut server, HANDSHAKE - 1).await;
+    server.write_all(b":1\r\n:1\r\n").await.unwrap();
+    serve(&mut server, HANDSHAKE - 2).await;
     while !connection.is_open() {
         tokio::task::yield_now().await;
     }
