@@ -53,7 +53,7 @@ impl<B: Backend> Locker<B> {
             return Ok(None);
         }
         let pending = PendingRelease { locker: self, key, id, order: next_sequence() };
-        let is_awaited = self.callers().with_existing(key, |_| ()).is_some();
+        let is_awaited = self.callers().has(key);
         let delay = if is_awaited { Duration::ZERO } else { MAX_RELEASE_DELAY.min(remaining / 3) };
         let priority = Priority::Release(Instant::now() + delay);
         let result = match self.release_with_retries(key, id, action, pending.order, priority).await

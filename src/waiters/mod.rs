@@ -103,7 +103,8 @@ impl<B: Backend> Waiters<B> {
         request: impl FnOnce() -> F,
     ) -> Result<T> {
         let permit = self.admit(slice::from_ref(key), priority).await?;
-        permit.finish(request().await)
+        // Boxed, so that a request in the backlog does not reserve memory for this future.
+        permit.finish(Box::pin(request()).await)
     }
 
     /// Whether the server of `key` is slow, but has replied within [`MIN_REPLY_TIMEOUT`].

@@ -115,6 +115,11 @@ impl Callers {
         table.by_key.contains_key(key).then(|| self.apply(table, key, change))
     }
 
+    /// Whether a call or a rollback is pending for `key`.
+    pub fn has(&self, key: &SharedStr) -> bool {
+        lock(&self.0.table).by_key.contains_key(key)
+    }
+
     /// A channel with one receiver for each rollback whose first attempt is not finished.
     pub fn unsent_rollbacks(&self) -> &watch::Sender<()> {
         &self.0.unsent_rollbacks

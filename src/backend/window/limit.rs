@@ -25,9 +25,9 @@ const SMALL_SIZE: u64 = 32;
 /// server suddenly slows down.
 const MAX_SIZE: u64 = 2048;
 
-/// A distant server's initial and largest size are higher by these requests per second of its round trip.
-const INITIAL_RATE: f64 = 50_000.0;
-const MAX_RATE: f64 = 200_000.0;
+/// A distant server's initial and largest size are higher by these requests per millisecond of its round trip.
+const INITIAL_RATE: u64 = 50;
+const MAX_RATE: u64 = 200;
 
 /// A longer round trip is hardly due to distance.
 const MAX_DISTANCE: Duration = Duration::from_millis(300);
@@ -242,7 +242,7 @@ impl Limit {
             let growth =
                 if self.size(now) < INITIAL_SIZE { MAX_REDUCED_GROWTH } else { MAX_GROWTH };
             let growth = (self.distance() + self.target).div_duration_f64(spread).min(growth);
-            let max_size = MAX_SIZE + (self.distance().as_secs_f64() * MAX_RATE) as u64;
+            let max_size = MAX_SIZE + u64::from(self.distance().subsec_millis()) * MAX_RATE;
             self.size = scaled(answered, growth).max(self.size(now)).min(max_size);
             self.reduced_at = self.reduced_at.filter(|_| self.is_reduced(now)).and(Some(now));
         }
@@ -266,7 +266,7 @@ impl Limit {
         }
         // It takes two round trips to know the distance, because the first includes the handshake.
         let distance = self.distance().min(self.latencies[0]).min(self.latencies[1]);
-        self.size.max(INITIAL_SIZE + (distance.as_secs_f64() * INITIAL_RATE) as u64)
+        self.size.max(INITIAL_SIZE + u64::from(distance.subsec_millis()) * INITIAL_RATE)
     }
 
     fn distance(&self) -> Duration {

@@ -269,7 +269,8 @@ impl<B: Backend> Attempt<B> {
             self.wait_out_grace_period().await?;
             let permit = self.admit(priority).await?;
             let sent_at = BootInstant::now();
-            match self.send(wait, permit, sent_at).await? {
+            // Boxed, so that a call in the backlog does not reserve memory for this future.
+            match Box::pin(self.send(wait, permit, sent_at)).await? {
                 Reply::Decided(Outcome::Granted(_) | Outcome::Busy | Outcome::NoQueue)
                     if self.waiters.grace_period_error().is_some() => {}
                 Reply::Decided(outcome) => {
