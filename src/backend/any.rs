@@ -9,7 +9,7 @@ use super::{
     Messages, Mode, Quorum, Redis, RepairTerms, SharedStr, StealFrom, Ttl, UpdateReply, Wait,
     Waiter, Window, memory, quorum, redis,
 };
-use crate::error::Result;
+use crate::error::{Cause, Result};
 
 /// Where locks are stored. Equal settings share one backend and its connections.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -216,6 +216,10 @@ impl Backend for AnyBackend {
 
     fn is_connected(&self) -> bool {
         forward!(self.is_connected())
+    }
+
+    fn pending_lookup(&self) -> Option<Cause> {
+        forward!(self.pending_lookup())
     }
 
     async fn failed_over(&self) {

@@ -225,6 +225,11 @@ impl<B: Backend> Waiters<B> {
     /// The error for a call for `key` that has `waited` this long without a reply. `was_sent`: an
     /// operation of the call may have executed.
     pub fn timeout_error(&self, key: &SharedStr, was_sent: bool, waited: Duration) -> Error {
+        if !self.backend.is_connected()
+            && let Some(cause) = self.backend.pending_lookup()
+        {
+            return Error::Unreachable(cause);
+        }
         let was_held_back = !was_sent
             && self.backend.is_connected()
             && self.backend.window(key).is_some_and(|window| window.had_backlog_within(waited));

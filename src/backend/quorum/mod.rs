@@ -447,6 +447,10 @@ impl<B: Backend> Backend for Quorum<B> {
         connected.count() >= tally::majority(self.nodes.len())
     }
 
+    fn pending_lookup(&self) -> Option<Cause> {
+        self.nodes.iter().find_map(|node| node.backend().pending_lookup())
+    }
+
     /// Lasts until a majority of nodes has left its grace period. The other votes do not count.
     fn grace_period(&self) -> Option<GracePeriod> {
         let mut periods: Vec<_> =

@@ -168,7 +168,11 @@ impl<B: Backend> QuorumNode<B> {
     /// The error for a caller that has waited for `limit` without a reply.
     pub fn timeout_error(&self, limit: Duration) -> Error {
         let cause = Cause::timeout("no reply", limit);
-        if self.backend.is_connected() { Error::Unknown(cause) } else { Error::Unreachable(cause) }
+        if self.backend.is_connected() {
+            Error::Unknown(cause)
+        } else {
+            Error::Unreachable(self.backend.pending_lookup().unwrap_or(cause))
+        }
     }
 
     /// Marks the node as unhealthy, because it has not replied within `limit`.

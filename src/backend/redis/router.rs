@@ -78,6 +78,11 @@ pub trait Router: Send + Sync + 'static {
     /// See [`crate::Backend::is_connected`].
     fn is_connected(&self) -> bool;
 
+    /// See [`crate::Backend::pending_lookup`].
+    fn pending_lookup(&self) -> Option<Cause> {
+        self.connector().pending_lookup()
+    }
+
     /// The end of `failoverSettleTime`, while it is running.
     fn grace_period_end(&self) -> Option<BootInstant>;
 }

@@ -270,6 +270,10 @@ impl Router for Cluster {
         self.topology.is_connected()
     }
 
+    fn pending_lookup(&self) -> Option<Cause> {
+        self.topology.pending_lookup()
+    }
+
     fn grace_period_end(&self) -> Option<BootInstant> {
         self.topology.grace_period_end()
     }

@@ -17,7 +17,7 @@ use super::slot_map::SlotMap;
 use super::slots::Range;
 use super::subscriber::ClusterSubscriber;
 use crate::backend::SharedStr;
-use crate::backend::redis::connector::Connector;
+use crate::backend::redis::connector::{Connector, dns};
 use crate::backend::redis::settings::Endpoint;
 use crate::clock::BootInstant;
 use crate::diagnostics;
@@ -202,6 +202,11 @@ impl Topology {
     /// Whether any node has an open command connection.
     pub fn is_connected(&self) -> bool {
         self.map().nodes().any(|node| node.is_connected())
+    }
+
+    /// See [`crate::Backend::pending_lookup`].
+    pub fn pending_lookup(&self) -> Option<Cause> {
+        self.candidates().iter().find_map(dns::pending_lookup)
     }
 
     /// Refreshes the slot map, unless it has just been refreshed.

@@ -96,12 +96,14 @@ pub struct Connector {
 }
 
 /// What a connection attempt is waiting for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 enum Progress {
     /// The application's credentials provider.
     Credentials,
-    /// The server to accept the connection.
-    Connection,
+    /// The sentinels to name the primary, if there are any.
+    Primary,
+    /// The lookup of this server's name, or the server to accept the connection.
+    Connection(Endpoint),
     /// The server's reply on an accepted connection.
     Reply,
 }
@@ -167,7 +169,7 @@ impl Connector {
             process,
             last_failure: Mutex::default(),
             probing: tokio::sync::Mutex::default(),
-            progress: Mutex::new(Progress::Connection),
+            progress: Mutex::new(Progress::Primary),
         }
     }
 
@@ -350,6 +352,10 @@ impl Connector {
 
     /// Connects to the server at `endpoint`.
     async fn connect(&self, endpoint: &Endpoint, attempt: &Attempt) -> Result<Client> {
+        // A hedge must not hide that the server has accepted a connection.
+        if !attempt.is_accepted.load(Ordering::Relaxed) {
+            *lock(&self.progress) = Progress::Connection(endpoint.clone());
+        }
         let socket = Socket::open(endpoint).await?;
         attempt.is_accepted.store(true, Ordering::Relaxed);
         *lock(&self.progress) = Progress::Reply;
@@ -377,15 +383,29 @@ impl Connector {
 
     /// Describes what the latest attempt is waiting for, for an error message.
     pub fn describe_progress(&self) -> String {
+        if let Some(cause) = self.pending_lookup() {
+            return cause.message;
+        }
         let status = match *lock(&self.progress) {
             Progress::Credentials => "the credentials provider has not returned",
-            Progress::Connection => "no connection",
+            Progress::Primary | Progress::Connection(_) => "no connection",
             Progress::Reply if self.settings.tls.is_some() => {
                 "it accepts connections, but does not answer over TLS"
             }
             Progress::Reply => "it accepts connections, but does not answer",
         };
         format!("{}: {status}", self.settings.target)
+    }
+
+    /// See [`crate::Backend::pending_lookup`].
+    pub fn pending_lookup(&self) -> Option<Cause> {
+        match (&*lock(&self.progress), &self.settings.target) {
+            (Progress::Connection(endpoint), _) => dns::pending_lookup(endpoint),
+            (Progress::Primary, Target::Primary(sentinels)) => {
+                sentinels.endpoints.iter().find_map(dns::pending_lookup)
+            }
+            _ => None,
+        }
     }
 
     /// Whether the latest connection failed with `error`, and none has been opened since.
@@ -442,7 +462,7 @@ impl Connector {
         *lock(&self.progress) = Progress::Credentials;
         let open = &open;
         let opened = self.settings.credentials.connect(|login| async move {
-            *lock(&self.progress) = Progress::Connection;
+            *lock(&self.progress) = Progress::Primary;
             // Boxed, because each enclosing future would otherwise copy it on the stack.
             let mut opens = Box::pin(open(login));
             loop {

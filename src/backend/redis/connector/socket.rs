@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
@@ -45,13 +46,31 @@ impl Socket {
 }
 
 async fn open_tcp(host: &str, port: u16, family: Option<Family>) -> io::Result<Socket> {
-    let mut addresses = dns::resolve(host, port).await?;
-    addresses.retain(|address| matches_family(family, address));
-    let stream = connect(addresses).await?;
+    let stream = match family {
+        Some(_) => connect(dns::resolve(host, port, family).await?).await?,
+        None => connect_to_any_family(host, port).await?,
+    };
     stream.set_nodelay(true)?;
     // The connection is still usable on a platform without these keepalive options.
     let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
     Ok(Socket::Tcp(stream))
+}
+
+/// Looks up both families, and also IPv4 alone if that fails or is slow: some name servers and firewalls
+/// drop or fail queries for IPv6 addresses. The first lookup continues, since the server may have only those.
+async fn connect_to_any_family(host: &str, port: u16) -> io::Result<TcpStream> {
+    let is_resolved = &AtomicBool::new(false);
+    let connect_with = |family| async move {
+        if is_resolved.load(Ordering::Relaxed) {
+            return Err(None);
+        }
+        let addresses = dns::resolve(host, port, family).await?;
+        is_resolved.store(true, Ordering::Relaxed);
+        Ok(connect(addresses).await?)
+    };
+    let attempts = [None, Some(Family::V4)].map(connect_with);
+    let connected = race::first_success(attempts, NEXT_ADDRESS_DELAY).await;
+    connected.map_err(|failures| most_relevant(failures.into_iter().flatten().collect()))
 }
 
 /// Connects to the first of `addresses` that accepts.
@@ -93,14 +112,6 @@ async fn open_unix(path: &std::path::Path) -> io::Result<Socket> {
 #[cfg(not(unix))]
 async fn open_unix(_: &std::path::Path) -> io::Result<Socket> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "there are no unix sockets on this platform"))
-}
-
-fn matches_family(family: Option<Family>, address: &SocketAddr) -> bool {
-    match family {
-        None => true,
-        Some(Family::V4) => address.is_ipv4(),
-        Some(Family::V6) => address.is_ipv6(),
-    }
 }
 
 /// Converts an I/O error into [`Error::Unreachable`] with the address of `endpoint`.
