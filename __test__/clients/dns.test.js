@@ -53,7 +53,7 @@ const DEPLOYMENTS = {
   },
   async Sentinel(t) {
     const { url } = await startSentinels(t, { sentinels: 1, replicas: 0 })
-    return (host, family) => `${url.replace('127.0.0.1', host)}?family=${family}`
+    return (host, family) => `${url.replace('127.0.0.1', host)}&family=${family}`
   },
   async Cluster(t) {
     const { source } = await startCluster(t)

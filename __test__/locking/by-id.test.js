@@ -18,6 +18,7 @@ const { promisify } = require('node:util')
 const { BACKENDS, KINDS, open, startBackends } = require('../support/backends.js')
 const { runChild } = require('../support/child.js')
 const { aborted, block } = require('../support/holders.js')
+const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -26,11 +27,38 @@ const CONCURRENT = { concurrency: true }
 
 startBackends()
 
+/** Waits until the managers have connected, which may take longer than a TTL or a `connectTimeout`. */
+function connect(...managers) {
+  const isConnected = (manager) =>
+    manager.getAcquiredLock('connects').then(
+      () => true,
+      () => false,
+    )
+  return Promise.all(
+    managers.map((one) => eventually(() => isConnected(one), 'a connection', MINUTE)),
+  )
+}
+
+/**
+ * Returns a lock with a lease of `TTL` that `prolong` has extended in Redis. On a busy machine, a lock can
+ * expire first. It is then acquired again.
+ */
+function acquireProlonged(locks, names, options, prolong) {
+  const acquire = async () => {
+    const lock = await locks.acquire(names, { ...options, ttl: TTL })
+    if (await prolong(lock)) return lock
+    assert.equal(lock.remaining, 0, 'a lock was not extended within its lease')
+    await lock.release()
+  }
+  return eventually(acquire, 'an extension within the TTL', MINUTE)
+}
+
 /** A manager that connects to a server of its own through a proxy. */
 async function setUp(t, options) {
   const redis = await startRedis(t)
   const proxy = await startProxy(t, redis)
   const { locks, keyPrefix } = open(t, { source: proxy.url }, options)
+  await connect(locks)
   return {
     locks,
     proxy,
@@ -38,8 +66,8 @@ async function setUp(t, options) {
 
     /** Returns a lock that Redis has for a minute. Its lease has run out, but nothing has noticed. */
     async lapsed() {
-      const lock = await locks.acquire('a', { ttl: TTL })
-      await redis.command('PEXPIRE', lock.key, MINUTE)
+      const prolong = ({ key }) => redis.command('PEXPIRE', key, MINUTE)
+      const lock = await acquireProlonged(locks, 'a', {}, prolong)
       await sleep(TTL)
       return lock
     },
@@ -77,18 +105,15 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
 
       test(`is extended by id after its lease: ${kind} on ${backend.name}`, async (t) => {
         const { locks, other } = open(t, backend)
-        await other.getAcquiredLock('connects')
-        const lock = await locks.acquire(names, { ...options, ttl: TTL })
-        const extendEach = (manager) =>
-          Promise.all(
-            (lock.locks ?? [lock]).map(({ resource, id }) =>
-              manager.extendLock(resource, id, MINUTE),
-            ),
-          )
-        assert.ok((await extendEach(other)).every(Boolean))
+        await connect(locks, other)
+        const extendAll = async (manager, lock) => {
+          const extend = ({ resource, id }) => manager.extendLock(resource, id, MINUTE)
+          return (await Promise.all((lock.locks ?? [lock]).map(extend))).every(Boolean)
+        }
+        const lock = await acquireProlonged(locks, names, options, (one) => extendAll(other, one))
         await aborted(lock.signal)
 
-        assert.ok((await extendEach(locks)).every(Boolean))
+        assert.ok(await extendAll(locks, lock))
         assert.equal(await (await locks.getAcquiredLock('a')).extend(MINUTE), true)
 
         assert.equal(await lock.extend(MINUTE), false)
@@ -101,6 +126,7 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
     const { url } = await startRedis(t)
     const program = async ({ distLock, send, until, url, ttl }) => {
       const [locks, other] = [distLock(url), distLock(url, { connectTimeout: 9000 })]
+      await Promise.all([locks, other].map((manager) => manager.getAcquiredLock('connects')))
       let lock = await locks.acquire('a', { ttl })
       const { id } = lock
       await other.extendLock('a', id, 60_000)
@@ -224,7 +250,6 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
 
   test('is extended before a release of the same tick, also if its acquire lost a reply', async (t) => {
     const { locks, proxy } = await setUp(t)
-    await locks.getAcquiredLock('connects')
     proxy.mode = 'swallow replies'
     const acquiring = locks.acquire('a')
     await once(proxy, 'reply')
@@ -242,6 +267,7 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
 
   test('is not extended by id if it is the lost lock of a request', async (t) => {
     const { locks, other } = open(t, BACKENDS[1])
+    await connect(locks, other)
     let running
     const work = async (lock) => {
       const { id } = await other.getAcquiredLock('a')
@@ -260,12 +286,13 @@ describe('a lock whose id was passed on', CONCURRENT, () => {
 // Not concurrent with the others, because it blocks the event loop.
 test('an extension by id returns false if its TTL runs out behind a blocked event loop', async (t) => {
   const { locks, other } = open(t, BACKENDS[1])
+  await connect(locks, other)
+  const prolong = ({ id }) => other.extendLock('expired', id, MINUTE)
   const [expired, held, ofOther] = await Promise.all([
-    locks.acquire('expired', { ttl: TTL }),
+    acquireProlonged(locks, 'expired', {}, prolong),
     locks.acquire('held'),
     other.acquire('of other'),
   ])
-  await other.extendLock('expired', expired.id, MINUTE)
   await aborted(expired.signal)
 
   const results = [expired, held, ofOther].map(({ resource, id }) =>

@@ -255,10 +255,16 @@ describe('lead', { concurrency: 4 }, () => {
 
   test('a wrong password from a function warns and is retried', async (t) => {
     const { host, port } = await startRedis(t, { password: 'right' })
-    const isWarning = ({ message }) => /'token'.*WRONGPASS/.test(message)
-    const password = () => (warnings.some(isWarning) ? 'right' : 'stale')
+    const warning = () => warnings.find(({ message }) => message.includes("'token'"))
+    const password = () => (warning() ? 'right' : 'stale')
     const locks = managerFor(t, { host, port, password }, { connectTimeout: 1000 })
+    // `lead` warns only once, and a slow first connection would take that warning.
+    const isRefused = () => locks.info().catch(({ redisCode }) => redisCode === 'WRONGPASS')
+    await eventually(isRefused, 'the server refuses the password')
+
     assert.equal(await locks.lead('token', () => 'led'), 'led')
+
+    assert.match(warning().message, /WRONGPASS/)
   })
 
   test('when the client closes, the leader steps down and a waiting candidate resolves', async (t) => {
