@@ -224,7 +224,7 @@ impl SplitVoteBackoff {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Requests {
     /// All have a reply.
-    Answered,
+    Completed,
     /// One may be in flight. The rollback follows it, unless the connection breaks.
     InFlight,
     /// One has lost its connection, so it may still execute after a successful rollback.
@@ -282,7 +282,7 @@ impl Rollback {
 
     /// Sends one operation and never retries.
     pub fn once() -> Self {
-        Rollback::new(Duration::ZERO, Requests::Answered)
+        Rollback::new(Duration::ZERO, Requests::Completed)
     }
 
     /// Takes the result of a rollback operation. If another one is needed, sleeps and returns `true`.

@@ -156,7 +156,7 @@ impl<B: Backend> Locker<B> {
             order,
             &key,
             Waiter::with_id(id, ttl),
-            Rollback::new(ttl, Requests::Answered),
+            Rollback::new(ttl, Requests::Completed),
         );
     }
 
@@ -214,7 +214,7 @@ impl<B: Backend> Drop for PendingRelease<'_, B> {
             *order,
             key,
             Waiter::with_id((*id).clone(), ttl),
-            Rollback::new(ttl, Requests::Answered),
+            Rollback::new(ttl, Requests::Completed),
         );
         locker.leases().released(key, id, UpdateOutcome::Unknown);
     }

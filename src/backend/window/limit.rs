@@ -1,4 +1,4 @@
-//! The size of a congestion window: as many requests as the server answers in one round trip plus
+//! The size of a congestion window: as many requests as the server completes in one round trip plus
 //! the target delay.
 //!
 //! The server's speed is measured by the *spread* of replies: the time from the first reply after a
@@ -62,8 +62,8 @@ pub struct Sent {
     weight: u64,
     /// The weight of the requests that awaited their replies then, including this one.
     awaited: u64,
-    /// [`Limit::answered`] when it was sent.
-    answered_before: u64,
+    /// [`Limit::completed`] when it was sent.
+    completed_before: u64,
     /// When the first reply to any request arrived after that.
     first_reply: Arc<OnceLock<Instant>>,
 }
@@ -83,7 +83,7 @@ pub struct Limit {
     /// request shows that the server is done with them.
     unawaited: BTreeMap<u64, u64>,
     /// The total weight of all replies.
-    answered: u64,
+    completed: u64,
     /// The latency of a request that does not queue.
     base_latency: Duration,
     /// The latencies of the last two round trips, and when the later one ended.
@@ -110,7 +110,7 @@ impl Limit {
             awaited: 0,
             in_flight: 0,
             unawaited: BTreeMap::new(),
-            answered: 0,
+            completed: 0,
             base_latency: MAX_BASE_LATENCY,
             latencies: [Duration::ZERO; 2],
             sampled_at: None,
@@ -156,7 +156,7 @@ impl Limit {
             number: self.next_number,
             weight,
             awaited: self.awaited,
-            answered_before: self.answered,
+            completed_before: self.completed,
             first_reply,
         }
     }
@@ -194,7 +194,7 @@ impl Limit {
     pub fn replied(&mut self, request: &Sent, now: Instant) {
         self.awaited -= request.weight;
         self.in_flight -= request.weight;
-        self.answered += request.weight;
+        self.completed += request.weight;
         while let Some(first) = self.unawaited.first_entry()
             && *first.key() < request.number
         {
@@ -217,12 +217,12 @@ impl Limit {
         let longest = if is_small { MAX_BASE_LATENCY } else { self.base_latency };
         self.base_latency = latency.min(longest);
         let spread = request.first_reply.get().map_or(Duration::ZERO, |first| now - *first);
-        self.resize(self.answered - request.answered_before, latency, spread, now);
+        self.resize(self.completed - request.completed_before, latency, spread, now);
     }
 
-    /// Adapts the size to a request during whose `latency` the server has `answered` this weight, over
+    /// Adapts the size to a request during whose `latency` the server has `completed` this weight, over
     /// a time of `spread`.
-    fn resize(&mut self, answered: u64, latency: Duration, spread: Duration, now: Instant) {
+    fn resize(&mut self, completed: u64, latency: Duration, spread: Duration, now: Instant) {
         let horizon = self.base_latency + self.target;
         let has_timeouts = self.has_timeouts(now);
         let max_latency = horizon + if has_timeouts { MAX_DELAY_WITH_TIMEOUTS } else { MAX_DELAY };
@@ -232,18 +232,18 @@ impl Limit {
         let scaled = |weight: u64, factor: f64| (weight as f64 * factor) as u64;
         if spread > horizon || latency > max_latency {
             // A few requests delay a server only if many processes send them.
-            if answered >= SMALL_SIZE || has_timeouts && latency > max_latency {
-                let by_spread = scaled(answered, horizon.div_duration_f64(spread));
+            if completed >= SMALL_SIZE || has_timeouts && latency > max_latency {
+                let by_spread = scaled(completed, horizon.div_duration_f64(spread));
                 let by_latency =
-                    scaled(answered + self.awaited, max_latency.div_duration_f64(latency));
+                    scaled(completed + self.awaited, max_latency.div_duration_f64(latency));
                 self.reduce(by_spread.max(SMALL_SIZE).min(by_latency), now);
             }
-        } else if 4 * answered >= 3 * self.size(now) {
+        } else if 4 * completed >= 3 * self.size(now) {
             let growth =
                 if self.size(now) < INITIAL_SIZE { MAX_REDUCED_GROWTH } else { MAX_GROWTH };
             let growth = (self.distance() + self.target).div_duration_f64(spread).min(growth);
             let max_size = MAX_SIZE + u64::from(self.distance().subsec_millis()) * MAX_RATE;
-            self.size = scaled(answered, growth).max(self.size(now)).min(max_size);
+            self.size = scaled(completed, growth).max(self.size(now)).min(max_size);
             self.reduced_at = self.reduced_at.filter(|_| self.is_reduced(now)).and(Some(now));
         }
     }

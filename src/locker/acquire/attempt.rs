@@ -582,7 +582,7 @@ impl<B: Backend> Attempt<B> {
         let requests = match (self.rollback, self.awaiting_reply_since) {
             (RollbackState::MayArriveLate, _) => Requests::Lost,
             (_, Some(_)) => Requests::InFlight,
-            (_, None) => Requests::Answered,
+            (_, None) => Requests::Completed,
         };
         let policy = match self.rollback_by {
             // This only makes later calls wait for one operation that follows the backend's rollback.
