@@ -6,7 +6,7 @@ const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
 const { runChild } = require('../support/child.js')
 const { startCluster } = require('../support/cluster.js')
-const { startRedis } = require('../support/redis.js')
+const { freePort, startRedis } = require('../support/redis.js')
 const { startSentinels } = require('../support/sentinels.js')
 const { buildSharedLibrary } = require('../support/shared-library.js')
 
@@ -82,21 +82,21 @@ async function acquireEach({ distLock, send, calls }) {
 
 const skip = process.platform !== 'linux' && 'needs LD_PRELOAD'
 
+/** Runs the calls that `plan` returns for a deployment's sources, and passes their results to `check`. */
+async function run(t, start, plan, check) {
+  const library = buildSharedLibrary(t, 'resolver.so', RESOLVER)
+  if (!library) return t.skip('there is no C compiler')
+  const node = ['env', `LD_PRELOAD=${library}`, process.execPath, '--eval']
+  const calls = plan(await start(t))
+
+  const { messages, errors } = await runChild(t, { calls }, acquireEach, [], node)
+
+  assert.equal(messages[0]?.length, calls.length, errors)
+  messages[0].forEach(check)
+}
+
 for (const [deployment, start] of Object.entries(DEPLOYMENTS)) {
   describe(deployment, { skip, concurrency: true }, () => {
-    /** Runs the calls that `plan` returns for the deployment's sources, and passes their results to `check`. */
-    async function run(t, plan, check) {
-      const library = buildSharedLibrary(t, 'resolver.so', RESOLVER)
-      if (!library) return t.skip('there is no C compiler')
-      const node = ['env', `LD_PRELOAD=${library}`, process.execPath, '--eval']
-      const calls = plan(await start(t))
-
-      const { messages, errors } = await runChild(t, { calls }, acquireEach, [], node)
-
-      assert.equal(messages[0]?.length, calls.length, errors)
-      messages[0].forEach(check)
-    }
-
     test('connects with a `family`, and without one if the lookup of either fails or is slow', (t) => {
       const hosts = {
         'only4.test': 4,
@@ -108,6 +108,7 @@ for (const [deployment, start] of Object.entries(DEPLOYMENTS)) {
       const patient = { connectTimeout: HOUR, nodeTimeout: HOUR }
       return run(
         t,
+        start,
         (source) => Object.entries(hosts).map(([host, family]) => [source(host, family), patient]),
         (result, at) => assert.equal(result, 'held', Object.keys(hosts)[at]),
       )
@@ -116,6 +117,7 @@ for (const [deployment, start] of Object.entries(DEPLOYMENTS)) {
     test('names a lookup that has not finished by the `connectTimeout` or the `timeout`', (t) =>
       run(
         t,
+        start,
         (source) => [
           [source('silent.test', 0), { connectTimeout: 3000 }],
           [
@@ -128,3 +130,24 @@ for (const [deployment, start] of Object.entries(DEPLOYMENTS)) {
       ))
   })
 }
+
+test('a pending lookup of one server does not hide why the others fail', { skip }, (t) => {
+  const plan = (port) => {
+    const all = ['silent.test', '127.0.0.1', '127.0.0.2'].map((host) => ({ host, port }))
+    const sources = [all, { cluster: all }, { sentinels: all, name: 'mymaster' }]
+    return sources.map((source) => [
+      source,
+      { connectTimeout: HOUR, nodeTimeout: HOUR },
+      { timeout: 2000 },
+    ])
+  }
+  return run(
+    t,
+    () => freePort(),
+    plan,
+    (result) => {
+      assert.match(result, /^ERR_LOCK_UNREACHABLE/)
+      assert.doesNotMatch(result, /DNS/)
+    },
+  )
+})

@@ -447,8 +447,10 @@ impl<B: Backend> Backend for Quorum<B> {
         connected.count() >= tally::majority(self.nodes.len())
     }
 
+    /// Only lookups that rule out a majority count.
     fn pending_lookup(&self) -> Option<Cause> {
-        self.nodes.iter().find_map(|node| node.backend().pending_lookup())
+        let max_failures = self.nodes.len() - tally::majority(self.nodes.len());
+        self.nodes.iter().filter_map(|node| node.backend().pending_lookup()).nth(max_failures)
     }
 
     /// Lasts until a majority of nodes has left its grace period. The other votes do not count.

@@ -206,7 +206,7 @@ impl Topology {
 
     /// See [`crate::Backend::pending_lookup`].
     pub fn pending_lookup(&self) -> Option<Cause> {
-        self.candidates().iter().find_map(dns::pending_lookup)
+        dns::all_pending(&self.candidates())
     }
 
     /// Refreshes the slot map, unless it has just been refreshed.

@@ -64,6 +64,12 @@ pub fn pending_lookup(endpoint: &Endpoint) -> Option<Cause> {
     (is_pending && !is_known).then(|| Cause { code: Some("ETIMEDOUT"), ..Cause::new(message()) })
 }
 
+/// Like [`pending_lookup`], for `endpoints` of which any one would do. Otherwise it would hide why the
+/// others fail.
+pub fn all_pending(endpoints: &[Endpoint]) -> Option<Cause> {
+    endpoints.iter().map(pending_lookup).reduce(|first, next| next.and(first))?
+}
+
 /// Calls the system's resolver. Unlike Node, it does not pass `AI_ADDRCONFIG`, which would hide `::1` on a
 /// host without another IPv6 address.
 fn query_system((host, port, family): &Name) -> io::Result<Vec<SocketAddr>> {

@@ -402,7 +402,7 @@ impl Connector {
         match (&*lock(&self.progress), &self.settings.target) {
             (Progress::Connection(endpoint), _) => dns::pending_lookup(endpoint),
             (Progress::Primary, Target::Primary(sentinels)) => {
-                sentinels.endpoints.iter().find_map(dns::pending_lookup)
+                dns::all_pending(&sentinels.endpoints)
             }
             _ => None,
         }
