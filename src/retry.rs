@@ -273,10 +273,9 @@ impl Rollback {
         Rollback { retry_limit: ttl.max(MAX_ROLLBACK_TIME), ..Rollback::new(ttl, requests) }
     }
 
-    /// Rolls back an attempt on one node of a quorum. Pass `may_arrive_late` if it got no reply.
-    pub fn for_quorum_node(ttl: Duration, may_arrive_late: bool) -> Self {
+    /// Rolls back an attempt on one node of a quorum.
+    pub fn for_quorum_node(ttl: Duration, requests: Requests) -> Self {
         let max_retry_delay = Self::MAX_QUORUM_RETRY_DELAY;
-        let requests = if may_arrive_late { Requests::Lost } else { Requests::InFlight };
         Rollback { max_retry_delay, ..Rollback::new(ttl, requests) }
     }
 

@@ -13,6 +13,7 @@ use crate::lease::expiry::TtlUpdate;
 use crate::lease::state::{Lease, UpdateOutcome};
 use crate::lease::table::{Leases, Via};
 use crate::lease::{MIN_TTL, validity};
+use crate::retry::Requests;
 use crate::waiters::Waiters;
 
 impl<B: Backend> Locker<B> {
@@ -31,6 +32,17 @@ impl<B: Backend> Locker<B> {
         key: &SharedStr,
         id: &SharedStr,
         milliseconds: f64,
+    ) -> Result<Extension> {
+        self.extend_with_priority(via, key, id, milliseconds, Priority::Extension).await
+    }
+
+    pub(super) async fn extend_with_priority(
+        &self,
+        via: Via,
+        key: &SharedStr,
+        id: &SharedStr,
+        milliseconds: f64,
+        priority: Priority,
     ) -> Result<Extension> {
         let leases = self.leases();
         // The backend will reject such a number, so the lease stays unchanged.
@@ -63,7 +75,7 @@ impl<B: Backend> Locker<B> {
             let start = |lease: &mut Lease, now| lease.extending(ttl, now);
             let update = if is_rejected { None } else { leases.with_lease(key, id, start) };
             let extending = PendingExtend { waiters: &self.waiters, leases, key, id, update };
-            let permit = self.waiters.admit(slice::from_ref(key), Priority::Extension).await;
+            let permit = self.waiters.admit(slice::from_ref(key), priority).await;
             let is_executed = extending.execute(new_ttl, permit).await?;
             // Without a record, an earlier release shows only once its first attempt has failed.
             if !is_executed || update.is_none() && leases.is_releasing(key, id) {
@@ -145,7 +157,11 @@ impl<B: Backend> PendingExtend<'_, B> {
         if is_done && !is_held && rolls_back {
             // The lock has already been reported as lost to its holder.
             let ttl = new_ttl.duration().unwrap_or_default();
-            self.waiters.roll_back(self.key, Waiter::with_id(self.id.clone(), ttl), false);
+            self.waiters.roll_back(
+                self.key,
+                Waiter::with_id(self.id.clone(), ttl),
+                Requests::InFlight,
+            );
         }
         Ok(is_done)
     }

@@ -26,9 +26,8 @@ use crate::retry::{MAX_ROLLBACK_TIME, Requests, Rollback};
 use crate::waiters::local_queue::Sequence;
 use crate::waiters::table::next_sequence;
 
-/// On a slow server, a release waits in call order, so that it does not make earlier acquires miss their
-/// timeouts. It overtakes them after this long, or after a third of the remaining lease.
-const MAX_RELEASE_DELAY: Duration = Duration::from_secs(5);
+/// The longest time for which a [deferred](Locker::deferred_priority) request waits in call order.
+const MAX_DEFERRAL: Duration = Duration::from_secs(5);
 
 impl<B: Backend> Locker<B> {
     /// Releases a lock. Returns `false` if `id` does not hold it. After a
@@ -53,9 +52,7 @@ impl<B: Backend> Locker<B> {
             return Ok(None);
         }
         let pending = PendingRelease { locker: self, key, id, order: next_sequence() };
-        let is_awaited = self.callers().has(key);
-        let delay = if is_awaited { Duration::ZERO } else { MAX_RELEASE_DELAY.min(remaining / 3) };
-        let priority = Priority::Release(Instant::now() + delay);
+        let priority = self.deferred_priority(key, remaining);
         let result = match self.release_with_retries(key, id, action, pending.order, priority).await
         {
             Err(error) if error.is_retryable() => return Err(error),
@@ -175,9 +172,17 @@ impl<B: Backend> Locker<B> {
                 && !matches!(end, End::Expired(_))
                 && !leases.upgrade().is_some_and(|leases| leases.is_in_use(&waiter.id))
             {
-                waiters.roll_back(&key, waiter, true);
+                waiters.roll_back(&key, waiter, Requests::Lost);
             }
         })
+    }
+
+    /// The priority of a request for a held lock that can wait in call order, so that it does not make
+    /// earlier acquires miss their deadlines. It overtakes them after a third of the `remaining` lease.
+    pub(super) fn deferred_priority(&self, key: &SharedStr, remaining: Duration) -> Priority {
+        let is_awaited = self.callers().has(key);
+        let delay = if is_awaited { Duration::ZERO } else { MAX_DEFERRAL.min(remaining / 3) };
+        Priority::Deferred(Instant::now() + delay)
     }
 
     /// Sends releases and rollbacks without a limit for `duration`, after which the process may exit.

@@ -27,7 +27,7 @@ use crate::error::{Cause, Error, Result};
 use crate::id;
 use crate::lease::state::UpdateOutcome;
 use crate::lease::table::Leases;
-use crate::retry::MIN_REPLY_TIMEOUT;
+use crate::retry::{MIN_REPLY_TIMEOUT, Requests};
 use entries::GrantSource;
 use heartbeat::Interval;
 use local_queue::Sequence;
@@ -300,7 +300,7 @@ impl<B: Backend> Waiters<B> {
             self.roll_back(
                 key,
                 Waiter::with_id(id.clone(), self.retry_limit.max(MIN_REPLY_TIMEOUT)),
-                false,
+                Requests::InFlight,
             );
         }
     }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Waiters;
 use crate::backend::{Backend, SharedStr, Waiter};
-use crate::retry::MAX_ROLLBACK_TIME;
+use crate::retry::{MAX_ROLLBACK_TIME, Requests};
 use crate::task::in_background;
 use crate::task::lock;
 
@@ -55,7 +55,7 @@ impl<B: Backend> Waiters<B> {
         in_background(async move {
             sleep(REPLAY_DELAY).await;
             for (key, id, _) in released {
-                waiters.roll_back(&key, Waiter::with_id(id, MAX_ROLLBACK_TIME), false);
+                waiters.roll_back(&key, Waiter::with_id(id, MAX_ROLLBACK_TIME), Requests::InFlight);
             }
         });
     }

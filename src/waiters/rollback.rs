@@ -3,6 +3,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -10,11 +11,15 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Waiters;
 use super::local_queue::Sequence;
 use super::table::next_sequence;
-use crate::backend::window::Priority;
+use crate::backend::window::{Call, Priority};
 use crate::backend::{Backend, SharedStr, Waiter};
 use crate::clock::BootInstant;
 use crate::retry::{Failure, MIN_REPLY_TIMEOUT, Requests, Rollback};
 use crate::task::in_background;
+
+/// How long later calls may overtake a check for a delayed attempt. A stall leaves many such checks, which
+/// should only use spare capacity.
+const CHECK_DEFERRAL: Duration = Duration::from_secs(5);
 
 /// Resolves once the abandoned attempt can no longer make the lock appear busy to later calls.
 pub type RollbackDone = oneshot::Receiver<()>;
@@ -22,16 +27,12 @@ pub type RollbackDone = oneshot::Receiver<()>;
 impl<B: Backend> Waiters<B> {
     /// Rolls back an attempt for `key` in the background, until Redis confirms it or the TTL has
     /// passed.
-    ///
-    /// Pass `may_arrive_late` if an attempt got no reply, so that it may execute after the
-    /// rollback.
     pub fn roll_back(
         self: &Arc<Self>,
         key: &SharedStr,
         waiter: Waiter,
-        may_arrive_late: bool,
+        requests: Requests,
     ) -> RollbackDone {
-        let requests = if may_arrive_late { Requests::Lost } else { Requests::InFlight };
         let policy = Rollback::new(waiter.ttl, requests);
         self.roll_back_in_order(next_sequence(), key, waiter, policy)
     }
@@ -69,7 +70,10 @@ impl<B: Backend> Waiters<B> {
             let mut since = Instant::now();
             loop {
                 // Only a check for a delayed attempt has no guard, and nothing waits for that.
-                let priority = if guard.is_some() { Priority::FollowUp } else { Priority::call() };
+                let check =
+                    Call { started: Instant::now() + CHECK_DEFERRAL, timeout: None, waits: false };
+                let priority =
+                    if guard.is_some() { Priority::FollowUp } else { Priority::Call(check) };
                 let mut cancel =
                     pin!(waiters.send(&key, priority, || waiters.cancel(&key, &waiter)));
                 let cancel = loop {

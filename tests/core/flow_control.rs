@@ -1,25 +1,28 @@
 //! The congestion window: the order of waiting requests, and what it costs on servers that are not
-//! overloaded. `simulation/slow_server.rs` tests overload and recovery.
+//! overloaded. `simulation/slow_server.rs` tests overload and recovery, and
+//! `simulation/below_capacity.rs` random disturbances.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dist_lock::backend::window::{Priority, TARGET_DELAY, Window};
+use dist_lock::backend::window::{DELAYS, Priority, Window};
 use dist_lock::backend::{SharedStr, StealFrom};
 use dist_lock::lease::table::{Renewal, State};
 use dist_lock::locker::acquire::schedule::Schedule;
-use dist_lock::{Acquire, Error};
+use dist_lock::{Acquire, Cause, Error};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::flaky::Fault;
 use crate::support::lock_modes::permits;
 use crate::support::process::{
     DELAY, KEY, PendingAcquire, Process, TTL, id_of, milliseconds, request, time_to_acquire_all,
 };
+use crate::support::quorum::Nodes;
 
 const SERVICE_TIME: Duration = Duration::from_millis(1);
+const TOLERATED_DELAY: Duration = Duration::from_millis(800);
 const ONCE: Option<Duration> = Some(Duration::ZERO);
 
 /// Starts `count` calls like `request`, for different names.
@@ -27,6 +30,10 @@ fn burst(process: &Process, count: usize, request: &Acquire) -> Vec<PendingAcqui
     let key = |number| format!("{:?} {number}", Instant::now()).into();
     let call = |number| process.spawn_request(Acquire { key: key(number), ..request.clone() });
     (0..count).map(call).collect()
+}
+
+fn renewed(process: &Process, ttl: Duration) -> Acquire {
+    Acquire { renewal: Some(Renewal::new(Arc::downgrade(&process.holder))), ..request(ttl, None) }
 }
 
 /// Gives the process a backlog of `seconds`, and waits until its window has adapted.
@@ -51,7 +58,7 @@ async fn a_lease_starts_when_its_acquire_is_sent() {
 
     let id = process.hold(milliseconds(2000)).await;
 
-    assert!(process.locker.leases().remaining(&id) > milliseconds(1500));
+    assert!(process.locker.leases().remaining(&id) > milliseconds(1900) - TOLERATED_DELAY);
     assert_eq!(process.backend.count(&format!("acquire {id}")), 1);
 }
 
@@ -95,7 +102,7 @@ async fn calls_for_one_name_keep_their_order_in_the_backlog() {
 
 #[tokio::test(start_paused = true)]
 async fn a_later_lock_of_a_list_does_not_overtake_an_earlier_request_for_its_name() {
-    let (window, key) = (Window::new(TARGET_DELAY), [SharedStr::from(KEY)]);
+    let (window, key) = (Window::new(DELAYS), [SharedStr::from(KEY)]);
     let admit = |priority| Box::pin(window.clone().admit(&key, priority));
     let full = join_all((0..512).map(|_| admit(Priority::call()))).await;
     let (mut earlier, mut later) = (admit(Priority::call()), admit(Priority::LaterLock));
@@ -132,7 +139,7 @@ async fn an_extension_and_a_release_overtake_the_waiters_of_their_lock() {
     assert_eq!(process.locker.extend(&KEY.into(), &id, 5000.0).await, Ok(true));
     assert!(process.release(&id).await);
 
-    assert!(began.elapsed() < milliseconds(600), "{:?}", began.elapsed());
+    assert!(began.elapsed() < 2 * TOLERATED_DELAY + DELAY, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,14 +170,13 @@ async fn releases_do_not_make_a_burst_miss_its_timeout() {
 #[tokio::test(start_paused = true)]
 async fn an_urgent_renewal_overtakes_the_renewals_of_longer_leases() {
     let process = subscribed().await;
-    let renewal = Some(Renewal::new(Arc::downgrade(&process.holder)));
-    let renewed = |ttl| Acquire { renewal: renewal.clone(), ..request(ttl, None) };
-    let long = join_all(burst(&process, 6000, &renewed(TTL)).into_iter().map(id_of)).await;
-    let short = id_of(process.spawn_request(renewed(milliseconds(3000)))).await;
+    let renewed = |ttl| renewed(&process, ttl);
+    let long = join_all(burst(&process, 16_000, &renewed(TTL)).into_iter().map(id_of)).await;
+    let short = id_of(process.spawn_request(renewed(milliseconds(4000)))).await;
     // Too slow to renew each lock on time, but fast enough to keep all.
-    process.backend.set_service_time(2 * SERVICE_TIME);
+    process.backend.set_service_time(SERVICE_TIME * 3 / 4);
 
-    sleep(2 * TTL).await;
+    sleep(TTL).await;
 
     assert!(long.iter().chain([&short]).all(|id| process.state(id) != State::Lost));
 }
@@ -244,23 +250,119 @@ async fn late_replies_that_arrive_together_do_not_shrink_the_window() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_replies_shrink_the_window_once_callers_give_up_on_them() {
-    for (timeout, expected) in [(TTL, 512..usize::MAX), (milliseconds(1200), 1..100)] {
+async fn a_saturated_window_shrinks_to_its_target_only_once_callers_give_up_on_requests() {
+    for (limit, expected) in [(TTL, TOLERATED_DELAY), (milliseconds(400), milliseconds(150))] {
         let process = subscribed().await;
-        process.hold(TTL).await;
-        // As a server replies that serves many processes in turn.
-        process.backend.inject_always(Fault::ReplyDelayed(milliseconds(1500)));
-        burst(&process, 100, &request(TTL, Some(timeout)));
-        sleep(milliseconds(1)).await;
-        burst(&process, 20_000, &request(TTL, None));
-        sleep(milliseconds(9100)).await;
-        let before = process.backend.count("acquire");
+        let id = process.hold(TTL).await;
+        process.backend.set_service_time(SERVICE_TIME);
+        for number in 0..14_000 {
+            let (locker, key) = (process.locker.clone(), number.to_string().into());
+            let request = Acquire { key, ..request(TTL, None) };
+            tokio::spawn(async move { timeout(limit, locker.acquire(request)).await });
+            if number % 20 == 0 {
+                sleep(milliseconds(10)).await;
+            }
+        }
+        let began = Instant::now();
 
-        sleep(milliseconds(1500)).await;
+        process.locker.extend(&KEY.into(), &id, 5000.0).await.unwrap();
 
-        let sent = process.backend.count("acquire") - before;
-        assert!(expected.contains(&sent), "{sent} with a timeout of {timeout:?}");
+        assert!(began.elapsed().abs_diff(expected) < DELAY, "{:?}", began.elapsed());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_window_holds_back_no_renewal_extension_or_rollback() {
+    let process = subscribed().await;
+    join_all(burst(&process, 1000, &renewed(&process, TTL))).await;
+    let id = process.hold(TTL).await;
+    process.backend.inject_always(Fault::NoReply);
+    for _ in 0..50 {
+        burst(&process, 100, &request(TTL, Some(milliseconds(500))));
+        sleep(milliseconds(1)).await;
+    }
+    let key = KEY.into();
+
+    let extensions = join_all((0..100).map(|_| process.locker.extend(&key, &id, 60_000.0)));
+    timeout(TTL / 2, extensions).await.unwrap_err();
+
+    let attempts = process.backend.count("acquire") - 1001;
+    assert!(attempts < 5000, "the window was not full");
+    assert_eq!(process.backend.count("cancel"), attempts);
+    assert_eq!(process.backend.count("extend"), 1100);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_that_come_due_during_a_reconnect_need_no_second_round_trip() {
+    let process = subscribed().await;
+    join_all(burst(&process, 5000, &renewed(&process, milliseconds(3000)))).await;
+    process.backend.inject_always(Fault::Blackholed);
+
+    sleep(milliseconds(1100)).await;
+
+    assert_eq!(process.backend.count("extend"), 5000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_renewals_keep_their_turn_when_the_connection_fails() {
+    let (window, key) = (Window::new(DELAYS), [SharedStr::from(KEY)]);
+    let admit = || Box::pin(window.clone().admit(&key, Priority::Renewal(Instant::now())));
+    let mut in_flight: Vec<_> = std::iter::from_fn(|| admit().now_or_never()).collect();
+    let mut waiting = admit();
+    assert!((&mut waiting).now_or_never().is_none());
+
+    let refused = Err::<(), _>(Error::Unreachable(Cause::new("refused")));
+    in_flight.remove(0).unwrap().finish(refused).unwrap_err();
+
+    assert!(waiting.await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_locker_sends_all_rollbacks_at_once() {
+    let Process { backend, locker, .. } = subscribed().await;
+    backend.inject_always(Fault::NoReply);
+    (0..3000).for_each(|number| locker.roll_back(number.to_string().into(), "id".into(), TTL));
+
+    drop(locker);
+    sleep(milliseconds(1)).await;
+
+    assert_eq!(backend.count("cancel"), 3000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_lists_with_max_retries_acquires_before_it_extends() {
+    let process = subscribed().await;
+    // The acquires alone take one second, which is just within their deadline.
+    process.backend.set_service_time(SERVICE_TIME / 8);
+    let request = Acquire { schedule: Schedule::new(DELAY, Some(3), None), ..request(TTL, None) };
+    let list = |number| {
+        let keys = ["a", "b", "c"].map(|prefix| format!("{prefix}{number}").into());
+        let (locker, request) = (process.locker.clone(), request.clone());
+        tokio::spawn(async move { locker.acquire_sequentially(keys.into(), request).await })
+    };
+
+    let results = join_all((0..4000).map(list)).await;
+
+    assert_eq!(results.iter().filter(|result| matches!(result, Ok(Ok(Some(_))))).count(), 4000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_whose_majority_moves_away_fails_no_call() {
+    let ((links, locker), mut calls) = (Nodes::new(3).process(), Vec::new());
+    for number in 0..5000 {
+        if number == 1000 {
+            links[0].inject_always(Fault::ReplyDelayed(milliseconds(350)));
+            links[1].inject_always(Fault::ReplyDelayed(milliseconds(350)));
+        }
+        let (locker, key) = (locker.clone(), number.to_string().into());
+        let request = Acquire { key, ..request(TTL, Some(milliseconds(500))) };
+        calls.push(tokio::spawn(async move { locker.acquire(request).await }));
+        sleep(milliseconds(1)).await;
+    }
+
+    let results = join_all(calls).await;
+
+    assert_eq!(results.iter().filter(|result| matches!(result, Ok(Ok(Some(_))))).count(), 5000);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+mod below_capacity;
 mod contended;
 mod passed_ids;
 mod progress;
@@ -22,5 +23,12 @@ fn seeds(count: u64) -> Range<u64> {
 fn simulate<T>(simulation: impl Future<Output = T>) -> T {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.unwrap().block_on(simulation)
+}
+
+/// Like [`simulate`], for processes that use the Redis protocol.
+fn simulate_with_sockets<T>(simulation: impl Future<Output = T>) -> T {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     runtime.unwrap().block_on(simulation)
 }

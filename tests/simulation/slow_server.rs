@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::seeds;
+use super::{seeds, simulate_with_sockets};
 use crate::support::checker::Checker;
 use crate::support::network::{Audit, Conditions, Effects, Network, Operation, Process};
 use crate::support::process::{DELAY, TTL, milliseconds};
@@ -77,9 +77,7 @@ type Call = JoinHandle<Result<()>>;
 fn simulate(scenario: impl AsyncFn(&Arc<Service>)) {
     for seed in seeds(SEEDS) {
         println!("SEED={seed}");
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-        runtime.unwrap().block_on(async {
+        simulate_with_sockets(async {
             let service = Service::start(Rng::new(seed)).await;
             scenario(&service).await;
             service.end().await;
@@ -207,7 +205,7 @@ fn assert_serves_its_capacity_under_overload(limit: TimeLimit) {
             let rate = (service.served.load(Ordering::Relaxed) - served) as f64 / 5.0;
 
             assert!(rate >= 0.7 * CAPACITY, "{rate} calls per second");
-            assert!(service.network.backlog() < milliseconds(600));
+            assert!(service.network.backlog() < milliseconds(1600));
             assert_eq!(service.executed("abandon").len(), rollbacks);
             service.assert_recovers(0.3, limit).await;
             let failures = failures(calls).await;
@@ -231,7 +229,7 @@ fn an_overloaded_server_serves_calls_with_a_signal_and_keeps_a_held_lock() {
 }
 
 #[test]
-fn calls_succeed_soon_after_a_stall_and_few_need_a_rollback() {
+fn calls_succeed_soon_after_a_stall_and_at_most_one_window_needs_a_rollback() {
     for (limit, seconds) in [(TimeLimit::Timeout, 6), (TimeLimit::Signal, 20)] {
         simulate(async |service| {
             let stall = Duration::from_secs(seconds);
@@ -244,7 +242,7 @@ fn calls_succeed_soon_after_a_stall_and_few_need_a_rollback() {
             let mut rolled_back = service.executed("abandon");
             rolled_back.sort();
             rolled_back.dedup();
-            assert!(rolled_back.len() <= 150, "{} attempts", rolled_back.len());
+            assert!(rolled_back.len() <= 512, "{} attempts", rolled_back.len());
         });
     }
 }

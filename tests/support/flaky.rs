@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dist_lock::backend::memory::{Client, Memory};
-use dist_lock::backend::window::{TARGET_DELAY, Window};
+use dist_lock::backend::window::{DELAYS, Window};
 use dist_lock::backend::{
     AcquireAllReply, AcquireReply, GracePeriod, Heartbeat, Listing, Messages, Mode, SharedStr,
     StealFrom, Ttl, UpdateReply, Wait, Waiter,
@@ -110,7 +110,7 @@ impl Flaky {
             failover: Arc::default(),
             memory: memory.clone(),
             cut_off: Arc::default(),
-            window: Window::new(TARGET_DELAY),
+            window: Window::new(DELAYS),
         }
     }
 

@@ -51,6 +51,8 @@ pub struct Network {
     down_until: Mutex<Option<Instant>>,
     /// The time that the server needs per byte of Redis protocol, and when it has worked off its backlog.
     speed: Mutex<(Duration, Instant)>,
+    /// The time by which every reply in the Redis protocol is delayed.
+    round_trip: Mutex<Duration>,
     /// The number of restarts with data loss.
     restarts: AtomicU64,
     /// The directory of the Unix sockets, if processes connect over the Redis protocol.
@@ -79,6 +81,7 @@ impl Network {
             denies_pubsub: AtomicBool::new(false),
             down_until: Mutex::default(),
             speed: Mutex::new((Duration::ZERO, Instant::now())),
+            round_trip: Mutex::default(),
             restarts: AtomicU64::default(),
             sockets: OnceLock::new(),
             scripts: Mutex::default(),
@@ -126,6 +129,11 @@ impl Network {
     /// Limits the speed at which the server reads the Redis protocol, from all connections together.
     pub fn limit_speed(&self, bytes_per_second: u32) {
         lock(&self.speed).0 = Duration::from_secs(1) / bytes_per_second;
+    }
+
+    /// Moves the server to this distance, for processes that use the Redis protocol.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        *lock(&self.round_trip) = round_trip;
     }
 
     /// Makes the server read nothing for a while.

@@ -7,6 +7,7 @@ use super::round::Round;
 use super::tally::{Tally, Verdict};
 use crate::backend::{AcquireReply, Backend, SharedStr, Waiter};
 use crate::error::{Error, Result};
+use crate::retry::Requests;
 
 /// An attempt in flight. Unless it has won a majority, dropping it rolls back every vote that it
 /// has received or will receive.
@@ -105,7 +106,8 @@ impl<B: Backend> Drop for Attempt<B> {
         }
         let (nodes, key, waiter) = (self.nodes.clone(), self.key.clone(), self.waiter.clone());
         let roll_back = move |index: usize, vote| {
-            nodes[index].roll_back(&key, &waiter.id, waiter.ttl, vote == Vote::Unknown);
+            let requests = if vote == Vote::Unknown { Requests::Lost } else { Requests::InFlight };
+            nodes[index].roll_back(&key, &waiter.id, waiter.ttl, requests);
         };
         self.votes.iter().for_each(|(index, vote)| roll_back(*index, *vote));
         round.detach(move |index, result| {

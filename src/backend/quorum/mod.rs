@@ -25,7 +25,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
-use super::window::{TARGET_DELAY, Window};
+use super::window::{DELAYS, Delays, Window};
 use super::{
     AcquireAllReply, AcquireReply, AnyBackend, Backend, GracePeriod, Heartbeat, Holder, Listing,
     LockMode, Messages, Mode, RepairTerms, Settings as NodeSettings, SharedStr, StealFrom, Ttl,
@@ -117,7 +117,10 @@ impl<B: Backend> Quorum<B> {
 
     fn of(nodes: Arc<[Arc<QuorumNode<B>>]>, node_timeout: Duration, process: SharedStr) -> Self {
         // A full window must not make a node time out.
-        let window = Window::new(TARGET_DELAY.min(node_timeout / 4));
+        let window = Window::new(Delays {
+            target: DELAYS.target.min(node_timeout / 4),
+            tolerated: DELAYS.tolerated.min(node_timeout / 5 * 3),
+        });
         Quorum { nodes, node_timeout, process, longest_ttl: AtomicU64::new(0), window }
     }
 

@@ -18,8 +18,8 @@ use tokio::time::timeout;
 use super::unresolved::UnresolvedRepairs;
 use crate::backend::{AcquireReply, Backend, SharedStr, Ttl, UpdateReply, Wait, Waiter};
 use crate::error::{Cause, Error, Result};
-use crate::retry::RetryBudget;
 use crate::retry::Rollback;
+use crate::retry::{Requests, RetryBudget};
 use crate::task::lock;
 use crate::task::{in_background, until};
 
@@ -115,21 +115,14 @@ impl<B: Backend> QuorumNode<B> {
 
     /// Rolls back a vote in the background, retrying for up to `ttl`. These tasks cannot
     /// accumulate, since an unhealthy node gets no acquires.
-    ///
-    /// Pass `may_arrive_late` if the acquire got no reply and may still execute.
     pub fn roll_back(
         self: &Arc<Self>,
         key: &SharedStr,
         id: &SharedStr,
         ttl: Duration,
-        may_arrive_late: bool,
+        requests: Requests,
     ) {
-        in_background(self.clone().release_with_retries(
-            key.clone(),
-            id.clone(),
-            ttl,
-            may_arrive_late,
-        ));
+        in_background(self.clone().release_with_retries(key.clone(), id.clone(), ttl, requests));
     }
 
     /// Releases, in the background, a lock that has ended on the other nodes. Does nothing if too
@@ -137,7 +130,7 @@ impl<B: Backend> QuorumNode<B> {
     pub fn release_later(self: &Arc<Self>, key: &SharedStr, id: &SharedStr, ttl: Duration) {
         let Ok(permit) = self.release_permits.clone().try_acquire_owned() else { return };
         let release_with_retries =
-            self.clone().release_with_retries(key.clone(), id.clone(), ttl, false);
+            self.clone().release_with_retries(key.clone(), id.clone(), ttl, Requests::InFlight);
         in_background(release_with_retries.map(|()| drop(permit)));
     }
 
@@ -146,9 +139,9 @@ impl<B: Backend> QuorumNode<B> {
         key: SharedStr,
         id: SharedStr,
         ttl: Duration,
-        may_arrive_late: bool,
+        requests: Requests,
     ) {
-        let mut rollback = Rollback::for_quorum_node(ttl, may_arrive_late);
+        let mut rollback = Rollback::for_quorum_node(ttl, requests);
         // After the TTL the lock has expired, whether or not the node has recovered.
         let _ = timeout(ttl, async {
             loop {

@@ -21,7 +21,7 @@ use super::node::QuorumNode;
 use super::tally::majority;
 use crate::backend::{Backend, RepairTerms, SharedStr, Waiter};
 use crate::error::Error;
-use crate::retry::MAX_ROLLBACK_TIME;
+use crate::retry::{MAX_ROLLBACK_TIME, Requests};
 use crate::task::{in_background, lock};
 
 /// The repairs that follow one renewal.
@@ -74,13 +74,16 @@ impl<B: Backend> RepairRound<B> {
 /// Acquires the lock on one node, and rolls that back if the lock ends before it is resolved.
 async fn repair<B: Backend>(node: &Arc<QuorumNode<B>>, key: &SharedStr, waiter: &Waiter) {
     let mut repair = node.repairs().add(key, &waiter.id);
-    let may_arrive_late = matches!(node.acquire(key, waiter).await, Err(Error::Unknown(_)));
-    if may_arrive_late {
+    let requests = match node.acquire(key, waiter).await {
+        Err(Error::Unknown(_)) => Requests::Lost,
+        _ => Requests::InFlight,
+    };
+    if requests == Requests::Lost {
         // Only time resolves it: if the node has the key later, another repair may have written it.
         let _ = timeout(waiter.ttl.max(MAX_ROLLBACK_TIME), repair.abandoned()).await;
     }
     if let Some(time) = repair.resolve() {
         sleep_until(time).await;
-        node.roll_back(key, &waiter.id, waiter.ttl, may_arrive_late);
+        node.roll_back(key, &waiter.id, waiter.ttl, requests);
     }
 }

@@ -1,17 +1,17 @@
 //! The requests that wait for room in a window, and the order in which they are admitted.
 //!
 //! 1. Renewals come first, by the expiry of their leases.
-//! 2. Extensions, urgent releases and follow-ups come next, except in one of [`TURNS_PER_CALL`] turns.
+//! 2. Extensions, urgent releases, follow-ups and the later locks of lists come next.
 //! 3. Calls and other releases go in call order.
 //!
 //! **Requests for one key keep their order.** A request whose turn has come passes it to an earlier
 //! one for the same key. There are two exceptions, which change no result. Renewals and follow-ups
 //! overtake everything. Releases and extensions overtake acquires that would wait for the lock anyway.
 //!
-//! **A call that is about to give up is not sent.** Under a lasting overload, the oldest call always
-//! is, and the server would execute nothing but attempts and their rollbacks. So a call needs the time
-//! for a round trip. Once calls have given up in the backlog, it needs half of their time limit, because
-//! it may also have to wait for its lock.
+//! **A saturated window sends no call that is about to give up.** The oldest call always is, and the
+//! server would execute nothing but attempts and their rollbacks. So a call needs the time for a round
+//! trip. Once calls have given up in the backlog, it needs half of their time limit, because it may
+//! also have to wait for its lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,9 +22,6 @@ use tokio::time::Instant;
 use crate::backend::SharedStr;
 use crate::error::{Cause, Error, Result};
 
-/// Calls get at least one of this many turns, so that heartbeats and polls cannot starve them.
-const TURNS_PER_CALL: u64 = 16;
-
 /// How urgent a request is.
 #[derive(Debug, Clone, Copy)]
 pub enum Priority {
@@ -32,12 +29,12 @@ pub enum Priority {
     Renewal(Instant),
     /// An extension that the holder requested.
     Extension,
-    /// A release. It is urgent from this time on, or at once if other requests wait for its key.
-    Release(Instant),
+    /// A release, or a list's final extension. It is urgent from this time on, or if calls wait for its key.
+    Deferred(Instant),
     /// A request about an attempt that the server already knows: a heartbeat, the confirmation of a
     /// handoff, or a rollback.
     FollowUp,
-    /// A later lock of a list. It is as urgent as a follow-up, but keeps its order like a call.
+    /// A later lock of a list. It is urgent, but keeps its order like a call.
     LaterLock,
     /// Any other request.
     Call(Call),
@@ -64,8 +61,9 @@ impl Priority {
         match self {
             Priority::Renewal(_) => Lane::Renewal,
             Priority::Extension => Lane::Extension,
-            Priority::Release(_) => Lane::Release,
-            Priority::FollowUp | Priority::LaterLock => Lane::FollowUp,
+            Priority::Deferred(_) => Lane::Deferred,
+            Priority::FollowUp => Lane::FollowUp,
+            Priority::LaterLock => Lane::LaterLock,
             Priority::Call(_) => Lane::Call,
         }
     }
@@ -76,19 +74,25 @@ impl Priority {
 pub enum Lane {
     Renewal,
     Extension,
-    Release,
+    Deferred,
     FollowUp,
+    LaterLock,
     Call,
 }
 
 impl Lane {
-    pub const COUNT: usize = 5;
-    pub const ALL: [Lane; Lane::COUNT] =
-        [Lane::Renewal, Lane::Extension, Lane::Release, Lane::FollowUp, Lane::Call];
+    pub const COUNT: usize = 6;
+    pub const ALL: [Lane; Lane::COUNT] = {
+        use Lane::*;
+        [Renewal, Extension, Deferred, FollowUp, LaterLock, Call]
+    };
 }
 
 /// Numbers the entries in the order of their arrival.
 pub type Number = u64;
+
+/// Whether each lane may send.
+type Open = [bool; Lane::COUNT];
 
 /// A position in a lane.
 type Rank = (Instant, Number);
@@ -111,11 +115,9 @@ enum Stage {
 impl Entry {
     fn rank(&self, number: Number) -> Rank {
         match self.priority {
-            Priority::Renewal(at) | Priority::Release(at) => (at, number),
+            Priority::Renewal(at) | Priority::Deferred(at) => (at, number),
             Priority::Call(call) => (call.started, number),
-            Priority::Extension | Priority::FollowUp | Priority::LaterLock => {
-                (self.submitted, number)
-            }
+            _ => (self.submitted, number),
         }
     }
 
@@ -133,22 +135,20 @@ pub struct Backlog {
     /// All entries, by key and by [`Entry::waits_for_lock`].
     by_key: BTreeSet<(SharedStr, bool, Number)>,
     next_number: Number,
-    turns: u64,
-    give_ups: GiveUps,
-}
-
-/// The calls that have last given up in the backlog, since it last had no call.
-#[derive(Debug, Default)]
-struct GiveUps {
-    /// The timeout of one that timed out.
-    timeout: Duration,
-    /// The age of one that was aborted, which reveals the time limit of its signal.
+    /// The timeout of the last call that timed out here, until no call waits any more.
+    missed_timeout: Duration,
+    /// Likewise the age of the last call that was aborted, which reveals the time limit of its signal.
     abort_age: Option<Duration>,
 }
 
 impl Backlog {
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Whether a call waits for its admission.
+    pub fn has_calls(&self) -> bool {
+        !self.lanes[Lane::Call as usize].is_empty()
     }
 
     /// Adds a request, whose admission or failure is sent to `sender`.
@@ -162,7 +162,9 @@ impl Backlog {
         let number = self.next_number;
         self.next_number += 1;
         let priority = match priority {
-            Priority::Release(_) if self.first_for(keys, true).is_some() => Priority::Release(now),
+            Priority::Deferred(_) if self.first_for(keys, true).is_some() => {
+                Priority::Deferred(now)
+            }
             priority => priority,
         };
         let stage = Stage::Waiting(sender);
@@ -185,8 +187,8 @@ impl Backlog {
         for key in &entry.keys {
             self.by_key.remove(&(key.clone(), entry.waits_for_lock(), number));
         }
-        if self.lanes[Lane::Call as usize].is_empty() {
-            self.give_ups = GiveUps::default();
+        if !self.has_calls() {
+            (self.missed_timeout, self.abort_age) = (Duration::ZERO, None);
         }
         Some(entry)
     }
@@ -196,15 +198,17 @@ impl Backlog {
         if let Some(Entry { priority: Priority::Call(call), .. }) = self.entries.get(&number) {
             let age = now - call.started;
             match call.timeout {
-                Some(timeout) if timeout <= age => self.give_ups.timeout = timeout,
-                _ => self.give_ups.abort_age = Some(age),
+                Some(timeout) if timeout <= age => self.missed_timeout = timeout,
+                _ => self.abort_age = Some(age),
             }
         }
     }
 
-    /// Fails all entries that have not been admitted, in the order of their arrival.
+    /// Fails the waiting entries in the order of their arrival. Renewals stay: they would be retried
+    /// at once, and thousands of them would keep the thread busy.
     pub fn fail(&mut self, error: &Error) {
-        let waiting: BTreeSet<_> = self.lanes.iter().flatten().map(|(_, number)| *number).collect();
+        let [_renewals, others @ ..] = &self.lanes;
+        let waiting: BTreeSet<_> = others.iter().flatten().map(|(_, number)| *number).collect();
         waiting.into_iter().for_each(|number| self.reject(number, error.clone()));
     }
 
@@ -215,15 +219,15 @@ impl Backlog {
     }
 
     /// Admits the next entry of the lanes that are `open`. Returns the lane whose turn it used, and
-    /// its keys. `round_trip` is the expected latency.
+    /// its keys. The expected `latency` is given only if the window is saturated.
     pub fn admit_next(
         &mut self,
-        open: [bool; Lane::COUNT],
-        round_trip: Duration,
+        open: Open,
+        latency: Option<Duration>,
         now: Instant,
     ) -> Option<(Lane, &[SharedStr])> {
         let (lane, number) = loop {
-            let mut number = self.next_in_turn(open, round_trip, now)?;
+            let mut number = self.next_in_turn(open, latency, now)?;
             let lane = self.entries[&number].priority.lane();
             while let Some(earlier) = self.blocker_of(number) {
                 number = earlier;
@@ -234,16 +238,13 @@ impl Backlog {
             // In a burst, all calls are equally late, and nothing is gained by dropping some.
             let last = self.lanes[Lane::Call as usize].last();
             let has_successor =
-                || last.is_some_and(|(_, last)| self.too_late(*last, round_trip, now).is_none());
-            let Some((age, timeout)) =
-                self.too_late(number, round_trip, now).filter(|_| has_successor())
-            else {
+                || last.is_some_and(|(_, last)| self.too_late(*last, latency, now).is_none());
+            let Some(call) = self.too_late(number, latency, now).filter(|_| has_successor()) else {
                 break (lane, number);
             };
-            self.give_ups.timeout = timeout;
-            self.reject(number, Error::Unreachable(Cause::overload(age)));
+            self.missed_timeout = call.timeout?;
+            self.reject(number, Error::Unreachable(Cause::overload(now - call.started)));
         };
-        self.turns += 1;
         let entry = self.entries.get_mut(&number)?;
         self.lanes[entry.priority.lane() as usize].remove(&entry.rank(number));
         if let Stage::Waiting(sender) = std::mem::replace(&mut entry.stage, Stage::Admitted(lane)) {
@@ -252,48 +253,34 @@ impl Backlog {
         Some((lane, &entry.keys))
     }
 
-    fn next_in_turn(
-        &self,
-        open: [bool; Lane::COUNT],
-        round_trip: Duration,
-        now: Instant,
-    ) -> Option<Number> {
+    fn next_in_turn(&self, open: Open, latency: Option<Duration>, now: Instant) -> Option<Number> {
         let first = |lane: Lane| self.lanes[lane as usize].first().filter(|_| open[lane as usize]);
-        let release = first(Lane::Release);
+        let release = first(Lane::Deferred);
         let urgent = first(Lane::Extension)
             .or(release.filter(|(urgent_at, _)| *urgent_at <= now))
-            .or(first(Lane::FollowUp));
-        let call =
-            first(Lane::Call).map(|first| self.unless_about_to_abort(first, round_trip, now));
+            .or(first(Lane::FollowUp))
+            .or(first(Lane::LaterLock));
+        let call = first(Lane::Call).map(|first| self.unless_about_to_abort(first, latency, now));
         let release = release.map(|(_, number)| (self.entries[number].submitted, *number));
         let in_order = call.into_iter().chain(release).min();
-        let next = match self.turns % TURNS_PER_CALL {
-            0 => in_order.or(urgent.copied()),
-            _ => urgent.copied().or(in_order),
-        };
-        first(Lane::Renewal).copied().or(next).map(|(_, number)| number)
+        first(Lane::Renewal).or(urgent).copied().or(in_order).map(|(_, number)| number)
     }
 
-    /// The age and the timeout of an entry, if it is a call that has too little time left.
-    fn too_late(
-        &self,
-        number: Number,
-        round_trip: Duration,
-        now: Instant,
-    ) -> Option<(Duration, Duration)> {
+    /// The terms of an entry, if it is a call that has too little time left.
+    fn too_late(&self, number: Number, latency: Option<Duration>, now: Instant) -> Option<Call> {
         let Priority::Call(call) = self.entries[&number].priority else { return None };
         let (age, timeout) = (now - call.started, call.timeout?);
-        let needed = round_trip.max(self.give_ups.timeout.min(timeout) / 2);
+        let needed = latency?.max(self.missed_timeout.min(timeout) / 2);
         // However slow the server is, the newest calls are worth sending.
-        (age + needed.min(timeout / 4 * 3) > timeout).then_some((age, timeout))
+        (age + needed.min(timeout / 4 * 3) > timeout).then_some(call)
     }
 
     /// The `first` call, or a later one if calls of its age are being aborted. It keeps its position,
     /// since it may have no signal, and is first again once it has outlived that age.
-    fn unless_about_to_abort(&self, first: &Rank, round_trip: Duration, now: Instant) -> Rank {
-        let later = self.give_ups.abort_age.and_then(|abort_age| {
-            let max_age = abort_age.saturating_sub(round_trip.max(abort_age / 2));
-            let is_near = (max_age..abort_age + round_trip).contains(&(now - first.0));
+    fn unless_about_to_abort(&self, first: &Rank, latency: Option<Duration>, now: Instant) -> Rank {
+        let later = self.abort_age.zip(latency).and_then(|(abort_age, latency)| {
+            let max_age = abort_age.saturating_sub(latency.max(abort_age / 2));
+            let is_near = (max_age..abort_age + latency).contains(&(now - first.0));
             let start = now.checked_sub(max_age).filter(|_| is_near)?;
             self.lanes[Lane::Call as usize].range((start, 0)..).next()
         });
@@ -305,7 +292,7 @@ impl Backlog {
         let Entry { keys, priority, .. } = &self.entries[&number];
         let first = match priority {
             Priority::Renewal(_) | Priority::FollowUp => None,
-            Priority::Extension | Priority::Release(_) => self.first_for(keys, false),
+            Priority::Extension | Priority::Deferred(_) => self.first_for(keys, false),
             Priority::LaterLock | Priority::Call(_) => {
                 self.first_for(keys, false).into_iter().chain(self.first_for(keys, true)).min()
             }

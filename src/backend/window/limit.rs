@@ -1,275 +1,278 @@
-//! The size of a congestion window: as many requests as the server completes in one round trip plus
-//! the target delay.
+//! The size of a congestion window: as many requests as the server completes within the accepted latency.
 //!
-//! The server's speed is measured by the *spread* of replies: the time from the first reply after a
-//! request was sent until its own. Latency alone would mislead. If the server is far away, or this
-//! process is short of CPU, replies are late but arrive together, and a smaller window would only
-//! lower the throughput.
+//! **Delay alone is no evidence of an overload; wasted work is.** Stalls, distance, jitter and other
+//! clients' slow commands all delay replies, and a smaller window would only add to that. So:
+//!
+//! - The accepted latency is generous, and rises after a silence, which no queue of ours explains.
+//! - It falls to the target only if callers abandon a share of their requests, while all replies are late
+//!   or the window is *saturated*: calls keep waiting, and the server's rate allows no larger size.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::mem::take;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The size for a nearby server of unknown speed, which a first burst gets at once.
+use super::Delays;
+use crate::error::Error;
+
+/// The initial size, which a first burst gets at once, and the largest, which bounds the harm if the
+/// server suddenly slows down. Both are higher by these rates for each millisecond of distance.
 const INITIAL_SIZE: u64 = 512;
-
-/// The smallest size. Hundreds of processes may share the server.
-const MIN_SIZE: u64 = 4;
-
-/// The most requests in flight while the server is silent. So few delay no server by themselves.
-const SMALL_SIZE: u64 = 32;
-
-/// The largest size for a nearby server. It keeps a fast server busy, and bounds the harm if that
-/// server suddenly slows down.
-const MAX_SIZE: u64 = 2048;
-
-/// A distant server's initial and largest size are higher by these requests per millisecond of its round trip.
 const INITIAL_RATE: u64 = 50;
+const MAX_SIZE: u64 = 2048;
 const MAX_RATE: u64 = 200;
+const MAX_GROWTH_PER_ROUND_TRIP: f64 = 32.0;
 
-/// A longer round trip is hardly due to distance.
+/// The smallest size that batches well, and the smallest for a severe overload by hundreds of processes.
+const MIN_SIZE: u64 = 32;
+const MIN_OVERLOADED_SIZE: u64 = 4;
+
+/// The most latency that counts as distance, and as unavoidable. Processes that overload a server
+/// together would otherwise each accept the delay that the others cause.
 const MAX_DISTANCE: Duration = Duration::from_millis(300);
-
-/// The most latency that is accepted as unavoidable. Processes that overload a server together would
-/// otherwise each accept the delay that the others cause.
 const MAX_BASE_LATENCY: Duration = Duration::from_millis(700);
+const MAX_PATH_LATENCY: Duration = Duration::from_millis(1800);
 
-/// How much the size may grow in one round trip, and how much while it is reduced. A reduced window
-/// may fit into one script, whose replies have no spread however slow the server is.
-const MAX_GROWTH: f64 = 32.0;
-const MAX_REDUCED_GROWTH: f64 = 2.0;
+/// The shortest [`Interval`], and how many whole ones with waiting calls make the window saturated.
+const INTERVAL: Duration = Duration::from_millis(300);
+const SATURATED_INTERVALS: u64 = 2;
 
-/// A reply that is this late shrinks the window even without spread: the server may be serving many
-/// processes in turn. It may also be busy with another client's slow commands, and then a small window
-/// only starves this process. So the lower bound applies only while callers give up on requests in flight.
-const MAX_DELAY: Duration = Duration::from_secs(2);
-const MAX_DELAY_WITH_TIMEOUTS: Duration = Duration::from_millis(300);
+/// After this long without a reply, abandoned requests close the window, since more would need a rollback.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
 
-/// How long a caller that gave up on a late request is remembered.
-const TIMEOUT_MEMORY: Duration = Duration::from_secs(30);
-
-/// The initial size is restored once a smaller one has not been needed for this long.
-const REDUCTION_TIME: Duration = Duration::from_secs(5);
+/// An overload ends this long after the last wasted work, or with the congestion: after this long without
+/// a backlog or a reduction. Then the initial size returns too.
+const OVERLOAD_MEMORY: Duration = Duration::from_secs(30);
+const CONGESTION_MEMORY: Duration = Duration::from_secs(5);
 
 /// A request in flight.
 #[derive(Debug)]
 pub struct Sent {
-    /// When it was sent.
     pub at: Instant,
+    pub weight: u64,
     number: u64,
-    weight: u64,
-    /// The weight of the requests that awaited their replies then, including this one.
-    awaited: u64,
-    /// [`Limit::completed`] when it was sent.
-    completed_before: u64,
-    /// When the first reply to any request arrived after that.
-    first_reply: Arc<OnceLock<Instant>>,
+    /// The weight in flight when it was sent, which the server completes within its latency.
+    in_flight: u64,
+}
+
+/// The period over which the server's rate is measured. It begins and ends with a reply.
+#[derive(Debug, Default)]
+struct Interval {
+    start: Option<Instant>,
+    completed: u64,
+    wasted: u64,
+    has_timely_reply: bool,
 }
 
 /// Counts the requests in flight, and estimates how many the server can take.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Limit {
-    target: Duration,
-    size: u64,
-    reduced_at: Option<Instant>,
+    delays: Delays,
+    pub size: u64,
     next_number: u64,
-    /// The weight of the requests that await their replies.
-    awaited: u64,
-    /// The same, including the `unawaited` ones.
+    /// The weight of the requests that the server may still have to execute.
     in_flight: u64,
-    /// The weights of the requests that were abandoned or have failed, by number. The reply to a later
-    /// request shows that the server is done with them.
+    /// The weights of those that nobody awaits, by number, and their sum. A later reply removes them.
     unawaited: BTreeMap<u64, u64>,
-    /// The total weight of all replies.
-    completed: u64,
+    pub wasted: u64,
     /// The latency of a request that does not queue.
     base_latency: Duration,
-    /// The latencies of the last two round trips, and when the later one ended.
+    /// The same plus the longest silence, until a faster reply arrives: the server may have moved away.
+    path_latency: Duration,
+    /// The latencies of the last two round trips, and when the later one ended. A stall raises only one.
     latencies: [Duration; 2],
     sampled_at: Option<Instant>,
-    last_reply: Option<Instant>,
+    pub last_reply: Option<Instant>,
     /// Since when the server has owed a reply.
-    silent_since: Instant,
-    /// The length and the end of the last silence that exceeded the target.
-    last_stall: Option<(Duration, Instant)>,
-    /// When a caller last gave up on a late request.
-    timed_out_at: Option<Instant>,
-    /// The [`Sent::first_reply`] of the requests since the last reply.
-    next_reply: Option<Arc<OnceLock<Instant>>>,
+    silent_since: Option<Instant>,
+    /// The length and the end of the longest silence in the last round trip.
+    longest_silence: (Duration, Option<Instant>),
+    interval: Interval,
+    /// The intervals without much growth since a reply last found no call waiting.
+    backlogged_intervals: u64,
+    congested_at: Option<Instant>,
+    overloaded_at: Option<Instant>,
 }
 
 impl Limit {
-    pub fn new(target: Duration) -> Self {
-        Limit {
-            target,
-            size: INITIAL_SIZE,
-            reduced_at: None,
-            next_number: 0,
-            awaited: 0,
-            in_flight: 0,
-            unawaited: BTreeMap::new(),
-            completed: 0,
-            base_latency: MAX_BASE_LATENCY,
-            latencies: [Duration::ZERO; 2],
-            sampled_at: None,
-            last_reply: None,
-            silent_since: Instant::now(),
-            last_stall: None,
-            timed_out_at: None,
-            next_reply: None,
-        }
+    pub fn new(delays: Delays) -> Self {
+        Limit { delays, size: INITIAL_SIZE, base_latency: MAX_BASE_LATENCY, ..Limit::default() }
     }
 
     /// The weight that may be sent now.
     pub fn room(&self, now: Instant) -> u64 {
-        let is_silent =
-            self.in_flight > 0 && now > self.silent_since + self.distance() + self.target;
-        self.size(now)
-            .min(if is_silent { SMALL_SIZE } else { u64::MAX })
-            .saturating_sub(self.in_flight)
+        let is_futile = self.wasted >= MIN_SIZE && elapsed(self.last_reply, now) > MAX_SILENCE;
+        if is_futile { 0 } else { self.size.saturating_sub(self.in_flight) }
     }
 
-    /// When the server last replied.
-    pub fn last_reply(&self) -> Option<Instant> {
-        self.last_reply
+    /// How long requests now take for other reasons than their number.
+    pub fn unavoidable_latency(&self, now: Instant) -> Duration {
+        self.path_latency.max(elapsed(self.silent_since, now))
     }
 
-    /// A generous estimate of the next request's latency. One stall does not raise it.
-    pub fn round_trip(&self) -> Duration {
-        let latency = self.latencies[0].min(self.latencies[1]);
-        latency + latency.saturating_sub(self.base_latency)
+    /// A generous estimate of the next request's latency, if the server cannot keep up with the calls.
+    pub fn saturated_latency(&self) -> Option<Duration> {
+        self.is_saturated()
+            .then(|| self.latency() + self.latency().saturating_sub(self.base_latency))
     }
 
     /// Counts a request that is sent now.
     pub fn send(&mut self, weight: u64, now: Instant) -> Sent {
         if self.in_flight == 0 {
-            self.silent_since = now;
+            self.silent_since = Some(now);
         }
-        self.awaited += weight;
+        if self.congested_at.is_none_or(|at| now - at > CONGESTION_MEMORY) {
+            // It takes two round trips to know the distance, because the first includes the handshake.
+            let initial = INITIAL_SIZE + at_rate(INITIAL_RATE, self.distance().min(self.latency()));
+            (self.size, self.overloaded_at) = (self.size.max(initial), None);
+        }
         self.in_flight += weight;
         self.next_number += 1;
-        let first_reply = self.next_reply.get_or_insert_default().clone();
-        Sent {
-            at: now,
-            number: self.next_number,
-            weight,
-            awaited: self.awaited,
-            completed_before: self.completed,
-            first_reply,
-        }
+        Sent { at: now, weight, number: self.next_number, in_flight: self.in_flight }
     }
 
     /// Reverts [`send`](Self::send).
     pub fn unsend(&mut self, request: &Sent) {
-        self.awaited -= request.weight;
         self.in_flight -= request.weight;
     }
 
     /// Records that nobody awaits the reply to `request`.
-    pub fn abandoned(&mut self, request: &Sent, now: Instant) {
-        if now - request.at > self.base_latency + MAX_DELAY_WITH_TIMEOUTS {
-            self.timed_out_at = Some(now);
-        }
-        self.awaited -= request.weight;
+    pub fn abandoned(&mut self, request: &Sent) {
+        self.wasted += request.weight;
         self.unawaited.insert(request.number, request.weight);
     }
 
     /// Records that the connection of `request` has failed.
-    pub fn failed(&mut self, request: &Sent, is_timeout: bool, now: Instant) {
-        self.awaited -= request.weight;
+    pub fn failed(&mut self, request: &Sent, error: &Error, now: Instant) {
+        match error.may_have_executed() {
+            true => self.abandoned(request),
+            false => self.unsend(request),
+        }
         // One entry for all, because an outage may be long.
-        let earlier: u64 = std::mem::take(&mut self.unawaited).into_values().sum();
-        self.unawaited.insert(request.number, earlier + request.weight);
-        // The next connection may lead to a server at another distance.
-        self.base_latency = MAX_BASE_LATENCY;
+        self.unawaited = BTreeMap::from([(request.number, self.wasted)]);
+        self.silent_since = Some(now);
         // A quorum's node times out behind a full window, although it keeps replying.
-        if is_timeout && 2 * request.awaited >= self.size(now) {
-            self.reduce(request.awaited / 2, now);
+        if error.may_have_executed() && error.is_timeout() && 2 * request.in_flight >= self.size {
+            let is_replying = self.last_reply > Some(request.at + self.delays.tolerated);
+            self.overloaded_at = self.overloaded_at.max(is_replying.then_some(now));
+            self.reduce(request.in_flight / 2, now);
         }
     }
 
-    /// Records the reply to `request`.
-    pub fn replied(&mut self, request: &Sent, now: Instant) {
-        self.awaited -= request.weight;
-        self.in_flight -= request.weight;
-        self.completed += request.weight;
+    /// Records the reply to `request`, and whether calls are waiting for room.
+    pub fn replied(&mut self, request: &Sent, has_backlog: bool, now: Instant) {
+        let mut wasted = 0;
         while let Some(first) = self.unawaited.first_entry()
             && *first.key() < request.number
         {
-            self.in_flight -= first.remove();
+            wasted += first.remove();
         }
-        if now - self.silent_since > self.target {
-            self.last_stall = Some((now - self.silent_since, now));
+        let latency = self.measure(request, wasted, now);
+        self.wasted -= wasted;
+        self.in_flight -= request.weight + wasted;
+        self.interval.completed += request.weight + wasted;
+        self.interval.wasted += wasted;
+        match has_backlog {
+            true => self.congested_at = Some(now),
+            false => self.backlogged_intervals = 0,
         }
-        (self.last_reply, self.silent_since) = (Some(now), now);
-        if let Some(first_reply) = self.next_reply.take() {
-            let _ = first_reply.set(now);
+        if now - *self.interval.start.get_or_insert(now) >= INTERVAL {
+            self.end_interval(latency, now);
         }
+        self.interval.has_timely_reply |= latency <= self.accepted_latency();
+        // A burst cannot wait for the interval to end, so the spread of its replies stands in for the rate.
+        if 4 * request.in_flight >= 3 * self.size.max(INITIAL_SIZE) && self.overloaded_at.is_none()
+        {
+            let spread = latency.saturating_sub(self.longest_silence.0);
+            let growth = (self.distance() + self.delays.target).div_duration_f64(spread);
+            let size = (request.in_flight as f64 * growth.min(MAX_GROWTH_PER_ROUND_TRIP)) as u64;
+            self.size = size.min(self.max_size()).max(self.size);
+        }
+    }
 
+    /// Updates the latencies and silences with the reply to `request`, and returns its latency. Nobody
+    /// has seen the replies to the `wasted` weight before it, so the time for that is no silence.
+    fn measure(&mut self, request: &Sent, wasted: u64, now: Instant) -> Duration {
+        let busy = self.delays.tolerated.mul_f64((wasted as f64 / self.size as f64).min(1.0));
+        let silence = elapsed(self.silent_since, now).saturating_sub(busy);
         let latency = now - request.at;
+        (self.last_reply, self.silent_since) = (Some(now), Some(now));
+        if silence >= self.longest_silence.0 || self.longest_silence.1 <= Some(request.at) {
+            self.longest_silence = (silence, Some(now));
+        }
         if Some(request.at) >= self.sampled_at {
             (self.latencies, self.sampled_at) = ([self.latencies[1], latency], Some(now));
         }
-        // If even a small window is slow, the path itself has become slower.
-        let is_small = self.size(now) <= if self.has_timeouts(now) { MIN_SIZE } else { SMALL_SIZE };
-        let longest = if is_small { MAX_BASE_LATENCY } else { self.base_latency };
-        self.base_latency = latency.min(longest);
-        let spread = request.first_reply.get().map_or(Duration::ZERO, |first| now - *first);
-        self.resize(self.completed - request.completed_before, latency, spread, now);
+        // A request that was alone in flight has not queued, so it may also raise the base latency.
+        let is_alone = request.in_flight.max(self.in_flight) == request.weight;
+        let max_latency = if is_alone { MAX_BASE_LATENCY } else { self.base_latency };
+        self.base_latency = latency.min(max_latency);
+        let path_latency = self.path_latency.max(self.base_latency + silence);
+        self.path_latency = path_latency.min(latency).min(MAX_PATH_LATENCY);
+        latency
     }
 
-    /// Adapts the size to a request during whose `latency` the server has `completed` this weight, over
-    /// a time of `spread`.
-    fn resize(&mut self, completed: u64, latency: Duration, spread: Duration, now: Instant) {
-        let horizon = self.base_latency + self.target;
-        let has_timeouts = self.has_timeouts(now);
-        let max_latency = horizon + if has_timeouts { MAX_DELAY_WITH_TIMEOUTS } else { MAX_DELAY };
-        // One stall says nothing about the server's speed.
-        let stall = self.last_stall.filter(|(_, end)| now - *end < spread);
-        let horizon = horizon + stall.map_or(Duration::ZERO, |(length, _)| length);
-        let scaled = |weight: u64, factor: f64| (weight as f64 * factor) as u64;
-        if spread > horizon || latency > max_latency {
-            // A few requests delay a server only if many processes send them.
-            if completed >= SMALL_SIZE || has_timeouts && latency > max_latency {
-                let by_spread = scaled(completed, horizon.div_duration_f64(spread));
-                let by_latency =
-                    scaled(completed + self.awaited, max_latency.div_duration_f64(latency));
-                self.reduce(by_spread.max(SMALL_SIZE).min(by_latency), now);
-            }
-        } else if 4 * completed >= 3 * self.size(now) {
-            let growth =
-                if self.size(now) < INITIAL_SIZE { MAX_REDUCED_GROWTH } else { MAX_GROWTH };
-            let growth = (self.distance() + self.target).div_duration_f64(spread).min(growth);
-            let max_size = MAX_SIZE + u64::from(self.distance().subsec_millis()) * MAX_RATE;
-            self.size = scaled(completed, growth).max(self.size(now)).min(max_size);
-            self.reduced_at = self.reduced_at.filter(|_| self.is_reduced(now)).and(Some(now));
+    /// Adapts the size to the rate of the interval that ends with a reply of this `latency`.
+    fn end_interval(&mut self, latency: Duration, now: Instant) {
+        let Interval { start, completed, wasted, has_timely_reply } = take(&mut self.interval);
+        self.interval.start = Some(now);
+        let rate = completed as f64 / elapsed(start, now).as_secs_f64();
+        // Under load, the base latency does not show that the server has moved away.
+        let max_size = self.max_size().max(at_rate(INITIAL_RATE, latency));
+        let size_for = |latency: Duration| max_size.min((rate * latency.as_secs_f64()) as u64);
+        let is_growing = size_for(self.accepted_latency()) > self.size * 5 / 4;
+        self.backlogged_intervals += u64::from(!is_growing);
+        self.overloaded_at.take_if(|at| now - *at > OVERLOAD_MEMORY);
+        let is_late = !has_timely_reply && latency > self.accepted_latency();
+        if 8 * (wasted + self.wasted) > completed && (is_late || self.is_saturated()) {
+            self.overloaded_at = Some(now);
+        }
+        let size = size_for(self.accepted_latency());
+        let is_long_stall = self.path_latency == MAX_PATH_LATENCY;
+        match latency <= self.accepted_latency() || is_long_stall && has_timely_reply {
+            true => self.size = self.size.clamp(size, max_size),
+            false => self.reduce(size, now),
+        }
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.backlogged_intervals > SATURATED_INTERVALS || self.overloaded_at.is_some()
+    }
+
+    fn accepted_latency(&self) -> Duration {
+        let Delays { target, tolerated } = self.delays;
+        match self.overloaded_at {
+            Some(_) => self.base_latency + target,
+            None => (self.base_latency + tolerated).max(self.path_latency + 2 * target),
         }
     }
 
     fn reduce(&mut self, size: u64, now: Instant) {
-        (self.size, self.reduced_at) = (size.clamp(MIN_SIZE, self.size(now)), Some(now));
+        let is_severe =
+            self.overloaded_at.is_some() && self.latency() > 3 * self.accepted_latency();
+        let min_size = if is_severe { MIN_OVERLOADED_SIZE } else { MIN_SIZE };
+        (self.size, self.congested_at) = (size.max(min_size).min(self.size), Some(now));
     }
 
-    fn has_timeouts(&self, now: Instant) -> bool {
-        self.timed_out_at.is_some_and(|at| now < at + TIMEOUT_MEMORY)
+    fn max_size(&self) -> u64 {
+        MAX_SIZE + at_rate(MAX_RATE, self.distance())
     }
 
-    fn is_reduced(&self, now: Instant) -> bool {
-        self.reduced_at.is_some_and(|at| now < at + REDUCTION_TIME)
-    }
-
-    fn size(&self, now: Instant) -> u64 {
-        if self.is_reduced(now) {
-            return self.size;
-        }
-        // It takes two round trips to know the distance, because the first includes the handshake.
-        let distance = self.distance().min(self.latencies[0]).min(self.latencies[1]);
-        self.size.max(INITIAL_SIZE + u64::from(distance.subsec_millis()) * INITIAL_RATE)
+    fn latency(&self) -> Duration {
+        self.latencies[0].min(self.latencies[1])
     }
 
     fn distance(&self) -> Duration {
         self.base_latency.min(MAX_DISTANCE)
     }
+}
+
+/// The number of requests in `time`.
+pub fn at_rate(per_millisecond: u64, time: Duration) -> u64 {
+    per_millisecond * time.as_millis() as u64
+}
+
+fn elapsed(since: Option<Instant>, now: Instant) -> Duration {
+    since.map_or(Duration::ZERO, |since| now - since)
 }

@@ -9,10 +9,9 @@
 //! - Only a reply makes room. A request that was abandoned or has failed keeps its place until a
 //!   later one has a reply. So a stall or an outage of any length leaves about one window of attempts
 //!   to roll back.
-//! - Every wait ends. A full window still admits a request if no other awaits a reply, and a
-//!   connection failure fails the whole backlog.
-//! - A renewal, an extension, a release or a follow-up is admitted if no other of its kind awaits a
-//!   reply, so requests of another kind cannot block it.
+//! - Renewals, extensions and follow-ups do not depend on the size, so calls cannot cost a held lock.
+//! - Every wait ends. Each other kind of request has a minimum share of the window, and a connection
+//!   failure fails the backlog.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -29,43 +28,49 @@ mod limit;
 
 use backlog::{Backlog, Lane, Number};
 pub use backlog::{Call, Priority};
-use limit::{Limit, Sent};
+use limit::{Limit, Sent, at_rate};
 
-/// How long requests should queue at a server. Below this, ordinary jitter would shrink the window.
-pub const TARGET_DELAY: Duration = Duration::from_millis(150);
+/// The renewals, the extensions and the follow-ups that may be in flight even in a full window, and how
+/// many more for each millisecond of distance or silence.
+const RESERVED_SIZE: u64 = 2048;
+const RESERVED_RATE: u64 = 8;
 
 /// A key of this many bytes counts as one more request.
 const BYTES_PER_REQUEST: usize = 256;
+
+/// How long requests may queue at a server: the `target` under an overload, and else the `tolerated` time.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Delays {
+    pub(super) target: Duration,
+    pub(super) tolerated: Duration,
+}
+
+/// The delays for an ordinary server.
+pub const DELAYS: Delays =
+    Delays { target: Duration::from_millis(150), tolerated: Duration::from_millis(800) };
 
 /// The congestion window of one server.
 #[derive(Debug)]
 pub struct Window(Mutex<State>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     limit: Limit,
     backlog: Backlog,
-    /// By lane: the admitted requests whose callers still await a reply.
-    awaited: [usize; Lane::COUNT],
+    /// By lane: the weight of the admitted requests whose callers still await a reply.
+    awaited: [u64; Lane::COUNT],
     /// The weight of the requests that were admitted from the backlog, and are about to be sent.
     reserved: u64,
     /// When a request last left the backlog.
     backlogged_at: Option<Instant>,
-    /// Until when only calls are limited; see [`Window::flush`].
+    /// Until when releases and rollbacks are unlimited; see [`Window::flush`].
     flush_end: Option<Instant>,
 }
 
 impl Window {
-    /// A window that keeps the queueing delay at its server near `target`.
-    pub fn new(target: Duration) -> Arc<Self> {
-        Arc::new(Window(Mutex::new(State {
-            limit: Limit::new(target),
-            backlog: Backlog::default(),
-            awaited: [0; Lane::COUNT],
-            reserved: 0,
-            backlogged_at: None,
-            flush_end: None,
-        })))
+    /// A window that keeps the queueing delay at its server within `delays`.
+    pub fn new(delays: Delays) -> Arc<Self> {
+        Arc::new(Window(Mutex::new(State { limit: Limit::new(delays), ..State::default() })))
     }
 
     /// Waits until a request for `keys` may be sent. The caller must send it without awaiting
@@ -77,8 +82,8 @@ impl Window {
         let (ticket, admitted) = {
             let (mut state, now, lane) = (self.state(), Instant::now(), priority.lane());
             if state.backlog.is_empty() && state.is_open(lane, now) {
-                state.awaited[lane as usize] += 1;
                 let sent = state.limit.send(weigh(keys), now);
+                state.awaited[lane as usize] += sent.weight;
                 drop(state);
                 return Ok(Permit(Some(InFlight { window: self, lane, sent, submitted: now })));
             }
@@ -102,7 +107,7 @@ impl Window {
 
     /// Whether the server has replied within the last `period`, while requests had to wait for room.
     pub fn is_progressing(&self, period: Duration) -> bool {
-        let last_reply = self.state().limit.last_reply();
+        let last_reply = self.state().limit.last_reply;
         last_reply.is_some_and(|at| at.elapsed() <= period) && self.had_backlog_within(period)
     }
 
@@ -121,11 +126,17 @@ impl Window {
 impl State {
     /// Whether a request of `lane` may be sent now.
     fn is_open(&self, lane: Lane, now: Instant) -> bool {
-        self.limit.room(now) > self.reserved
-            || match lane {
-                Lane::Call => self.awaited == [0; Lane::COUNT],
-                _ => self.awaited[lane as usize] == 0 || Some(now) < self.flush_end,
+        let (share, wasted) = (self.limit.size.div_ceil(16), self.limit.wasted);
+        let minimum = || match lane {
+            Lane::Deferred | Lane::FollowUp if Some(now) < self.flush_end => u64::MAX,
+            Lane::Renewal | Lane::Extension | Lane::FollowUp => {
+                RESERVED_SIZE + at_rate(RESERVED_RATE, self.limit.unavoidable_latency(now))
             }
+            // Calls that keep timing out must not get their share again and again.
+            Lane::Call if self.awaited != [0; Lane::COUNT] => share.saturating_sub(wasted),
+            Lane::Deferred | Lane::LaterLock | Lane::Call => share,
+        };
+        self.limit.room(now) > self.reserved || self.awaited[lane as usize] < minimum()
     }
 
     /// Admits waiting requests for as long as there is room.
@@ -133,17 +144,17 @@ impl State {
         while !self.backlog.is_empty() {
             self.backlogged_at = Some(now);
             let open = Lane::ALL.map(|lane| self.is_open(lane, now));
-            let round_trip = self.limit.round_trip();
-            let Some((lane, keys)) = self.backlog.admit_next(open, round_trip, now) else { return };
+            let latency = self.limit.saturated_latency();
+            let Some((lane, keys)) = self.backlog.admit_next(open, latency, now) else { return };
             self.reserved += weigh(keys);
-            self.awaited[lane as usize] += 1;
+            self.awaited[lane as usize] += weigh(keys);
         }
     }
 
     /// Adds to `error` how long the server kept replying while the request was in the backlog.
     fn excuse(&self, mut error: Error, submitted: Instant, sent_at: Option<Instant>) -> Error {
         if let Error::Unreachable(cause) | Error::Unknown(cause) = &mut error {
-            let last_reply = self.limit.last_reply().unwrap_or(submitted);
+            let last_reply = self.limit.last_reply.unwrap_or(submitted);
             let end = sent_at.map_or(last_reply, |sent_at| sent_at.min(last_reply));
             cause.set_queued_for(end.saturating_duration_since(submitted));
         }
@@ -185,7 +196,7 @@ impl Drop for Ticket {
         state.backlog.record_give_up(number, now);
         if let Some((Some(lane), keys)) = state.backlog.remove(number) {
             state.reserved -= weigh(&keys);
-            state.awaited[lane as usize] -= 1;
+            state.awaited[lane as usize] -= weigh(&keys);
         }
         state.backlogged_at = Some(now);
         state.fill(now);
@@ -218,13 +229,12 @@ impl Permit {
         let Some(request) = self.0.take() else { return result };
         request.end(|state, now| match result {
             Err(error) if is_connection_lost(&error) => {
-                let is_timeout = matches!(error, Error::Unknown(_)) && error.is_timeout();
-                state.limit.failed(&request.sent, is_timeout, now);
+                state.limit.failed(&request.sent, &error, now);
                 state.backlog.fail(&error.clone().for_unsent());
                 Err(state.excuse(error, request.submitted, Some(request.sent.at)))
             }
             result => {
-                state.limit.replied(&request.sent, now);
+                state.limit.replied(&request.sent, state.backlog.has_calls(), now);
                 result
             }
         })
@@ -241,7 +251,7 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         if let Some(request) = self.0.take() {
-            request.end(|state, now| state.limit.abandoned(&request.sent, now));
+            request.end(|state, _| state.limit.abandoned(&request.sent));
         }
     }
 }
@@ -250,7 +260,7 @@ impl InFlight {
     /// Stops awaiting the reply, applies `record`, and admits the requests that have room then.
     fn end<T>(&self, record: impl FnOnce(&mut State, Instant) -> T) -> T {
         let (mut state, now) = (self.window.state(), Instant::now());
-        state.awaited[self.lane as usize] -= 1;
+        state.awaited[self.lane as usize] -= self.sent.weight;
         let recorded = record(&mut state, now);
         state.fill(now);
         recorded

@@ -355,7 +355,7 @@ impl<B: Backend> Attempt<B> {
         attempts.iter_mut().for_each(Self::await_reply);
         let permit = waiters.admit(&keys, priority).await?;
         let locks: Vec<_> =
-            attempts.iter().map(|attempt| (attempt.key.clone(), attempt.waiter.clone())).collect();
+            keys.into_iter().zip(attempts.iter().map(|attempt| attempt.waiter.clone())).collect();
         let sent_at = BootInstant::now();
         let before: Vec<_> = attempts.iter_mut().map(|attempt| attempt.record_request()).collect();
         let result = permit.finish(waiters.backend().acquire_all(&locks).await);

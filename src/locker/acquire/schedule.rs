@@ -27,6 +27,8 @@ pub struct Schedule {
     max_retries: Option<u32>,
     timeout: Option<Duration>,
     tries: u32,
+    /// Whether the reply to the last try has a time limit. A call that only ever tries once has none.
+    limits_final_reply: bool,
     /// Whether this is for a later lock of a sequential multi-lock call, which holds others meanwhile.
     holds_others: bool,
 }
@@ -56,6 +58,7 @@ impl Schedule {
             max_retries: if once { Some(0) } else { max_retries },
             timeout: timeout.filter(|_| !once),
             tries: 0,
+            limits_final_reply: !once && max_retries > Some(0) && !retry_delay.is_zero(),
             holds_others: false,
         }
     }
@@ -77,8 +80,7 @@ impl Schedule {
                 (self.started + self.retry_delay * missed, Some(max - missed))
             }
         };
-        // Keep the deadline as a timeout, because a schedule with no retries left would have none.
-        let timeout = self.deadline().map(|end| end.saturating_duration_since(started));
+        let timeout = self.timeout_at().map(|end| end.saturating_duration_since(started));
         Schedule { started, timeout, max_retries, tries: 0, holds_others, ..*self }
     }
 
@@ -91,12 +93,12 @@ impl Schedule {
         }
         let min_timeout = self.elapsed() + FINAL_REPLY_TIMEOUT;
         let timeout = self.deadline().map(|end| min_timeout.max(end - self.started));
-        Schedule { max_retries: Some(0), timeout, tries: 0, ..self }
+        Schedule { max_retries: Some(0), timeout, tries: 0, limits_final_reply: false, ..self }
     }
 
     /// The same schedule with a single try.
     pub fn without_retries(&self) -> Self {
-        Schedule { max_retries: Some(0), ..*self }
+        Schedule { max_retries: Some(0), limits_final_reply: false, ..*self }
     }
 
     /// Whether the call waits for a busy lock.
@@ -156,7 +158,7 @@ impl Schedule {
     }
 
     fn deadline_with(&self, reply_timeout: Duration) -> Option<Instant> {
-        let tries = self.last_try().filter(|last| *last > self.started);
+        let tries = self.last_try().filter(|_| self.limits_final_reply);
         let tries = tries.and_then(|last| last.checked_add(reply_timeout));
         [self.timeout_at(), tries].into_iter().flatten().min()
     }

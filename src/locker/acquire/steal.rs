@@ -2,10 +2,12 @@
 //!
 //! Neither counts as contended, so the grant is never [withdrawn](crate::locker::delivery).
 
+use std::pin::pin;
+
 use tokio::time::Instant;
 
 use super::attempt::Attempt;
-use super::schedule::{Schedule, within};
+use super::schedule::Schedule;
 use super::state::GiveUpReason;
 use crate::backend::{Backend, StealFrom};
 use crate::error::Result;
@@ -26,6 +28,7 @@ impl<B: Backend> Locker<B> {
         let mut budget = self.retry_budget();
         // A steal never waits for the lock, so a later release must not overtake it.
         let once = schedule.without_retries();
+        let key = attempt.key().clone();
         let stolen = async {
             if self.awaits_subscription(waits_for_subscription) {
                 self.subscription_ready().await;
@@ -47,7 +50,8 @@ impl<B: Backend> Locker<B> {
             }
             Ok(Some(grant))
         };
-        match within(schedule.deadline(), stolen).await {
+        let in_time = self.within_deadline(&key, schedule, pin!(stolen)).await;
+        match in_time {
             Some(stolen) => stolen.map_err(|error| self.waiters.blame_grace_period(error)),
             None => {
                 let error = budget.error().or_else(|| self.waiters.grace_period_error());

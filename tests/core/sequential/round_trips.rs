@@ -248,5 +248,5 @@ async fn a_burst_of_long_lists_puts_a_limited_number_of_locks_ahead_of_renewals(
     }
     sleep(milliseconds(100)).await;
 
-    assert_eq!(process.backend.count("all"), 6);
+    assert_eq!(process.backend.count("all"), 2048_usize.div_ceil(100));
 }

@@ -170,11 +170,11 @@ impl Backend for Process {
     }
 
     fn window(&self, _key: &SharedStr) -> Option<Arc<Window>> {
-        Some(self.window.clone())
+        self.window.clone()
     }
 
     fn windows(&self) -> Vec<Arc<Window>> {
-        vec![self.window.clone()]
+        Vec::from_iter(self.window.clone())
     }
 
     fn process(&self) -> &SharedStr {

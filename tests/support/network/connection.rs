@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::backend::RESUBSCRIBE_TIME;
 use super::operations::now;
 use super::process::COMMAND_TIMEOUT;
-use super::{Process, commands, no_earlier, replies};
+use super::{Process, commands, lock, no_earlier, replies};
 
 /// The settings for connecting to the listener at this path.
 pub fn settings(path: PathBuf) -> Settings {
@@ -133,6 +133,7 @@ impl Connection {
     }
 
     fn queue_reply(&mut self, when: Instant, args: String) {
+        let when = when + *lock(&self.process.network.round_trip);
         let when = no_earlier(when, &mut self.back.back().map(at));
         self.back.push_back((when, args.into_bytes()));
     }

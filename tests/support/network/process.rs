@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dist_lock::backend::memory::Client;
-use dist_lock::backend::window::{TARGET_DELAY, Window};
+use dist_lock::backend::window::{DELAYS, Window};
 use dist_lock::backend::{Message, Messages, Redis, SharedStr};
 use dist_lock::clock::BootInstant;
 use dist_lock::{Backend, Cause, Error, Result};
@@ -28,7 +28,7 @@ pub struct Process {
     pub(super) client: Arc<Client>,
     /// The real Redis client, if the process uses the Redis protocol.
     pub(super) redis: Option<Arc<Redis>>,
-    pub(super) window: Arc<Window>,
+    pub(super) window: Option<Arc<Window>>,
     link: Arc<Mutex<Link>>,
     /// Incremented whenever the connection breaks.
     pub(super) epoch: Arc<watch::Sender<u64>>,
@@ -79,7 +79,7 @@ impl Process {
             number,
             client: Arc::new(memory.clone().client()),
             redis: None,
-            window: Window::new(TARGET_DELAY),
+            window: Some(Window::new(DELAYS)),
             link: Arc::default(),
             epoch: Arc::new(watch::Sender::new(0)),
             grace_period: Arc::default(),
@@ -92,11 +92,16 @@ impl Process {
             let listener = UnixListener::bind(&path).expect("the socket path is unused");
             let redis = Redis::new(connection::settings(path)).expect("the settings are valid");
             process.client = Arc::new(memory.client_of(redis.process().clone()));
-            process.window = redis.windows().remove(0);
+            process.window = redis.windows().pop();
             process.redis = Some(Arc::new(redis));
             tokio::spawn(connection::listen(listener, process.clone()));
         }
         process
+    }
+
+    /// Turns flow control off.
+    pub fn without_window(self) -> Self {
+        Process { window: None, ..self }
     }
 
     /// Sets how long the process distrusts replies after the backend has restarted without its

@@ -6,13 +6,14 @@
 //! delayed atomic request would change the fencing token of a lock that its id holds.
 
 use std::ops::RangeInclusive;
+use std::pin::pin;
 
 use tokio::time::{Instant, sleep};
 
 use crate::backend::{Backend, LockMode, SharedStr};
 use crate::error::{Error, Result};
 use crate::locker::acquire::attempt::{Attempt, MultiOutcome};
-use crate::locker::acquire::schedule::{Schedule, within};
+use crate::locker::acquire::schedule::Schedule;
 use crate::locker::acquire::state::GiveUpReason;
 use crate::locker::{Acquire, Lock, Locker};
 use crate::retry::RetryBudget;
@@ -54,9 +55,12 @@ impl<B: Backend> Locker<B> {
     ) -> Result<Remainder> {
         let mut attempts: Vec<_> =
             keys.iter().map(|key| self.new_attempt(key.clone(), request)).collect();
-        let (mut budget, deadline) = (self.retry_budget(), request.schedule.deadline());
-        let sending = self.send_until_known(&mut attempts, &mut budget, &request.schedule);
-        let reason = match within(deadline, sending).await {
+        let (mut budget, schedule) = (self.retry_budget(), &request.schedule);
+        let in_time = {
+            let sending = pin!(self.send_until_known(&mut attempts, &mut budget, schedule));
+            self.within_deadline(&keys[0], schedule, sending).await
+        };
+        let reason = match in_time {
             Some(Ok(Some(MultiOutcome::Granted(grant)))) => {
                 let keep = |attempt| self.keep(attempt, request, grant, 1);
                 return Ok(Remainder::Granted(attempts.into_iter().map(keep).collect()));

@@ -17,11 +17,12 @@ use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::remainder::Remainder;
+use crate::backend::window::Priority;
 use crate::backend::{Backend, SharedStr};
 use crate::clock::BootInstant;
 use crate::error::Result;
 use crate::lease::min_hold::MinHold;
-use crate::lease::table::Renewal;
+use crate::lease::table::{Renewal, Via};
 use crate::lease::validity;
 use crate::locker::acquire::attempt::expired_grant;
 use crate::locker::acquire::schedule::within;
@@ -60,11 +61,13 @@ impl<B: Backend> Locker<B> {
             let Some(mut acquired) = acquired else { return Ok(None) };
             let (deadline, ttl, sent_at) =
                 (request.schedule.deadline(), request.lease_ttl(), BootInstant::now());
-            let is_slow = keys.first().is_some_and(|key| self.waiters.is_slow(key));
+            let is_slow = || keys.first().is_some_and(|key| self.waiters.is_slow(key));
             if acquired.was_delayed || needs_new_ttl(&request, is_slow) {
                 acquired.prolong_min_hold(request.min_hold);
                 // The locks are still held if the deadline passes before the reply.
-                let extended = within(deadline, acquired.extend(ttl)).await.transpose()?;
+                let may_wait = deadline.is_some() && !acquired.was_delayed;
+                let extended =
+                    within(deadline, acquired.extend(ttl, may_wait)).await.transpose()?;
                 if extended.is_some() && !request.min_hold.is_zero() {
                     acquired.confirm_min_hold(request.min_hold, sent_at);
                 }
@@ -142,9 +145,9 @@ impl<B: Backend> Locker<B> {
 /// Whether the TTLs must restart at the last grant: no renewal will reset them, the call has used 1 %
 /// of them, or `min_hold` or `max_hold` determines them. On a server that `is_slow`, every call uses
 /// 1 %, and the extensions would keep it overloaded.
-fn needs_new_ttl(request: &Acquire, is_slow: bool) -> bool {
+fn needs_new_ttl(request: &Acquire, is_slow: impl Fn() -> bool) -> bool {
     request.renewal.is_none()
-        || request.schedule.elapsed() >= request.ttl / 100 && !is_slow
+        || request.schedule.elapsed() >= request.ttl / 100 && !is_slow()
         || !request.min_hold.is_zero()
         || request.lease_ttl() < request.ttl
 }
@@ -184,9 +187,16 @@ impl<B: Backend> PartialLocks<'_, B> {
         self.locks.insert(key.clone(), lock);
     }
 
-    async fn extend(&self, ttl: Duration) -> Result<()> {
-        let ttl = ttl.as_millis() as f64;
-        let extended = self.locks.iter().map(|(key, lock)| self.locker.extend(key, &lock.id, ttl));
+    /// Restarts the TTLs. If that `may_wait`, it does not make the later calls of a burst miss their deadlines.
+    async fn extend(&self, ttl: Duration, may_wait: bool) -> Result<()> {
+        let (locker, ttl) = (self.locker, ttl.as_millis() as f64);
+        let extended = self.locks.iter().map(|(key, Lock { id, .. })| {
+            let priority = match may_wait {
+                true => locker.deferred_priority(key, locker.leases.remaining(id)),
+                false => Priority::Extension,
+            };
+            locker.extend_with_priority(Via::LockObject, key, id, ttl, priority)
+        });
         try_join_all(extended).await.map(drop)
     }
 
