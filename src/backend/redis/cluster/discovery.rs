@@ -82,7 +82,7 @@ pub fn no_node() -> Error {
 }
 
 /// Picks the most informative failure: a permanent error is preferred to a transient one.
-fn most_relevant(failures: Vec<Error>) -> Error {
+pub fn most_relevant(failures: Vec<Error>) -> Error {
     failures.into_iter().min_by_key(Error::is_transient).unwrap_or_else(no_node)
 }
 

@@ -486,14 +486,16 @@ async fn after_a_slow_handshake_a_refresh_queries_a_seed_only_if_the_known_nodes
     let (of_seed, of_node) = (fake(port), fake(port));
     let seed_view = of_seed.owner.clone();
     tokio::spawn(of_seed.serve(seed));
-    let cluster = Cluster::new(id::process(), settings(seed_port)).unwrap();
+    let mut settings = settings(seed_port);
+    settings.node.command_timeout = 100 * LIMIT;
+    let cluster = Cluster::new(id::process(), settings).unwrap();
     let owner_port = async || {
         cluster.topology.discover().await.unwrap();
         Address::from(cluster.topology.known_owner(0).unwrap().endpoint()).port
     };
     assert_eq!(owner_port().await, port);
     seed_view.store(seed_port, Ordering::SeqCst);
-    cluster.connector().transport.record_handshake(LIMIT);
+    cluster.connector().transport.record_handshake(LIMIT / 2);
 
     // The node serves one connection, and then hangs.
     let mut serving = pin!(async { of_node.handle(node.accept().await.unwrap().0).await });
@@ -502,5 +504,5 @@ async fn after_a_slow_handshake_a_refresh_queries_a_seed_only_if_the_known_nodes
         () = &mut serving => panic!("the refresh has closed its connection"),
     }
 
-    assert_eq!(owner_port().await, seed_port);
+    assert_eq!(timeout(4 * LIMIT, owner_port()).await, Ok(seed_port));
 }

@@ -4,20 +4,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::Either;
 use futures_util::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::discovery::{discover_slots, discover_slots_in_band};
+use super::discovery::{discover_slots, discover_slots_in_band, most_relevant};
 use super::node::Node;
 use super::settings::{Address, Settings};
 use super::slot_map::SlotMap;
 use super::slots::Range;
 use super::subscriber::ClusterSubscriber;
 use crate::backend::SharedStr;
-use crate::backend::redis::connector::{Connector, dns};
+use crate::backend::redis::connector::{Connector, dns, race};
 use crate::backend::redis::settings::Endpoint;
 use crate::clock::BootInstant;
 use crate::diagnostics;
@@ -241,24 +242,28 @@ impl Topology {
     }
 
     async fn fetch(&self) -> Result<Vec<Range>> {
-        let mut candidates = self.candidates();
-        if self.connector.transport.has_slow_handshakes() {
-            let known =
-                |endpoint: &_| self.map().nodes().find(|node| node.endpoint() == endpoint).cloned();
-            let nodes = candidates.iter().filter_map(known).collect();
+        let candidates = self.candidates();
+        let slow_handshake = self.connector.transport.slow_handshake();
+        let Some(handshake) = slow_handshake.filter(|_| self.map().nodes().next().is_some()) else {
+            return discover_slots(candidates, &self.connector).await;
+        };
+        let known =
+            |endpoint: &_| self.map().nodes().find(|node| node.endpoint() == endpoint).cloned();
+        let nodes = candidates.iter().filter_map(known).collect();
+        let seeds: Vec<_> = candidates.iter().filter(|one| known(one).is_none()).cloned().collect();
+        let from_nodes = async {
             match discover_slots_in_band(nodes, self.settings.node.connect_timeout).await {
-                Ok(ranges) => return Ok(ranges),
-                // The known nodes are slow or hang. Only a seed may know more.
-                Err(error) if error.is_timeout() => {
-                    candidates.retain(|endpoint| known(endpoint).is_none());
-                    if candidates.is_empty() {
-                        return Err(error);
-                    }
+                Err(error) if !error.is_timeout() => {
+                    discover_slots(candidates, &self.connector).await
                 }
-                Err(_) => {}
+                result => result,
             }
-        }
-        discover_slots(candidates, &self.connector).await
+        };
+        // Known nodes that take longer than a handshake may hang. Only a seed can know more then.
+        let from_seeds = (!seeds.is_empty()).then(|| discover_slots(seeds, &self.connector));
+        let mut queries = vec![Either::Left(from_nodes)];
+        queries.extend(from_seeds.map(Either::Right));
+        race::first_success(queries, handshake).await.map_err(most_relevant)
     }
 
     /// The nodes to query, in this order:

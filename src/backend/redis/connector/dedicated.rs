@@ -23,7 +23,9 @@ impl Connector {
             let (client, failover, _) = self.query_as(login, attempt, None).await?;
             let mut subscriber = Subscriber::new(client, self.settings.command_timeout).await?;
             let channel = script::channel(&self.process);
-            subscriber.subscribe(&channel).await?;
+            let limit = self.settings.connect_timeout.max(self.transport.handshake_backoff());
+            let subscribed = timeout(limit, subscriber.subscribe(&channel)).await;
+            subscribed.map_err(|_| self.timeout_error())??;
             Ok((subscriber, failover))
         };
         let opened = self.attempt(MAX_HANDSHAKE_TIME, attempt, subscribe).await;

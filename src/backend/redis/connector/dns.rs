@@ -70,8 +70,9 @@ pub fn all_pending(endpoints: &[Endpoint]) -> Option<Cause> {
     endpoints.iter().map(pending_lookup).reduce(|first, next| next.and(first))?
 }
 
-/// Calls the system's resolver. Unlike Node, it does not pass `AI_ADDRCONFIG`, which would hide `::1` on a
-/// host without another IPv6 address.
+/// Calls the system's resolver. Unlike Node, it passes no flags: with glibc, `AI_ADDRCONFIG` would hide `::1`
+/// on a host without another IPv6 address. On macOS, no flags mean `AI_DEFAULT`, which includes
+/// `AI_ADDRCONFIG`, and maps the IPv4 addresses of a name that has no IPv6 address.
 fn query_system((host, port, family): &Name) -> io::Result<Vec<SocketAddr>> {
     let family = match family {
         // The standard library also makes an old glibc read `resolv.conf` again after a failure.

@@ -12,6 +12,7 @@
 //!   processes reconnect at once, each needs a key exchange, and repeating those would overload the
 //!   server until none succeeds. So an accepted attempt continues for [`MAX_HANDSHAKE_TIME`], while
 //!   operations fail on time. With TLS, hedging also backs off further.
+//! - Only the hedged handshake may take that long. Every other await in an attempt needs its own timeout.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,8 +114,8 @@ enum Progress {
 struct Attempt {
     /// Whether the server has accepted one of their connections.
     is_accepted: AtomicBool,
-    /// Whether the server has taken long over one of their TLS handshakes.
-    is_busy: AtomicBool,
+    /// The longest [backoff](Transport::handshake_backoff) after one of their TLS handshakes.
+    backoff: Mutex<Duration>,
 }
 
 /// A command connection that has completed its handshake.
@@ -301,18 +302,16 @@ impl Connector {
         attempt: &Attempt,
         connect: impl FnMut() -> F,
     ) -> Option<F::Output> {
-        let Attempt { is_accepted, is_busy } = attempt;
-        [is_accepted, is_busy].iter().for_each(|flag| flag.store(false, Ordering::Relaxed));
-        let activity = || match () {
-            () if is_busy.load(Ordering::Relaxed) => Activity::Busy,
-            () if is_accepted.load(Ordering::Relaxed) && self.settings.tls.is_some() => {
-                Activity::MaybeBusy
-            }
-            () => Activity::Unknown,
+        let Attempt { is_accepted, backoff } = attempt;
+        is_accepted.store(false, Ordering::Relaxed);
+        *lock(backoff) = Duration::ZERO;
+        let activity = || match is_accepted.load(Ordering::Relaxed) && self.settings.tls.is_some() {
+            true => Activity::MaybeBusy(*lock(backoff)),
+            false => Activity::Unknown,
         };
         select! {
             outcome = race::hedged(connect, HEDGE_DELAY, self.settings.connect_timeout, activity) => Some(outcome),
-            () = candidate.replaced() => None,
+            () = candidate.replaced(self.settings.connect_timeout) => None,
         }
     }
 
@@ -360,7 +359,8 @@ impl Connector {
         attempt.is_accepted.store(true, Ordering::Relaxed);
         *lock(&self.progress) = Progress::Reply;
         let stream = self.transport.encrypt(endpoint, socket).await?;
-        attempt.is_busy.fetch_or(self.transport.has_slow_handshakes(), Ordering::Relaxed);
+        let backoff = self.transport.handshake_backoff().max(*lock(&attempt.backoff));
+        *lock(&attempt.backoff) = backoff;
         Client::new(stream).await
     }
 

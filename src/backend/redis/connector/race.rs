@@ -20,10 +20,8 @@ const BUSY_INTERVALS: (u32, u32) = (7, 32);
 pub enum Activity {
     /// Another attempt would cost it little.
     Unknown,
-    /// It may be busy with an expensive part of an attempt.
-    MaybeBusy,
-    /// It is slow, and has begun an expensive part of an attempt.
-    Busy,
+    /// It may be busy with an expensive part of an attempt. Its slow handshakes, if any, call for this backoff.
+    MaybeBusy(Duration),
 }
 
 /// The delay between the attempts to `count` servers, so that all of them start within `limit`.
@@ -59,8 +57,8 @@ pub async fn first_success<T, E, F: Future<Output = Result<T, E>>>(
 ///
 /// If the server may be busy, the interval is a third of the time that has passed, within
 /// [`BUSY_INTERVALS`]. So the load on a slow server falls, and a handshake that is really stuck prolongs an
-/// outage by a third at most. `connect_timeout` lowers the shortest interval. A server that is known to be
-/// busy gets the longest.
+/// outage by a third at most. `connect_timeout` lowers the shortest interval. The backoff for slow
+/// handshakes raises it.
 pub async fn hedged<F: Future>(
     mut attempt: impl FnMut() -> F,
     delay: Duration,
@@ -77,8 +75,7 @@ pub async fn hedged<F: Future>(
         let hedged_at = Instant::now();
         let interval = || match activity() {
             Activity::Unknown => backoff,
-            Activity::MaybeBusy => ((hedged_at - started) / 3).clamp(min, max),
-            Activity::Busy => max,
+            Activity::MaybeBusy(backoff) => backoff.max((hedged_at - started) / 3).clamp(min, max),
         };
         while hedged_at.elapsed() < interval() {
             select! {
@@ -104,8 +101,9 @@ mod tests {
         let delay = Duration::from_secs(1);
         for (activity, expected) in [
             (Activity::Unknown, &[0, 1, 3, 7, 11, 15, 19, 23, 27, 31][..]),
-            (Activity::MaybeBusy, &[0, 7, 14, 21, 28]),
-            (Activity::Busy, &[0, 32]),
+            (Activity::MaybeBusy(Duration::ZERO), &[0, 7, 14, 21, 28]),
+            (Activity::MaybeBusy(11 * delay), &[0, 11, 22, 33]),
+            (Activity::MaybeBusy(100 * delay), &[0, 32]),
         ] {
             let (started, mut times) = (Instant::now(), Vec::new());
             let attempt = || {
@@ -132,9 +130,12 @@ mod tests {
         };
 
         assert!(
-            timeout(200 * delay, hedged(attempt, delay, Duration::MAX, || Activity::MaybeBusy))
-                .await
-                .is_err()
+            timeout(
+                200 * delay,
+                hedged(attempt, delay, Duration::MAX, || Activity::MaybeBusy(Duration::ZERO))
+            )
+            .await
+            .is_err()
         );
 
         let intervals: Vec<_> = times.windows(2).map(|two| (two[1] - two[0]).as_secs()).collect();

@@ -34,6 +34,10 @@ const SLOW_HANDSHAKE: Duration = Duration::from_secs(1);
 /// How long a slow handshake is remembered.
 const SLOW_HANDSHAKE_MEMORY: Duration = Duration::from_secs(30);
 
+/// The backoff after a slow handshake, as a multiple of its duration. The commands that follow it
+/// need several round trips, each of which may be as slow.
+const BACKOFF_FACTOR: u32 = 5;
+
 /// Opens plaintext or TLS streams, and diagnoses a mismatch between the two.
 #[derive(Debug, Clone)]
 pub struct Transport {
@@ -42,8 +46,8 @@ pub struct Transport {
     option: &'static str,
     /// The protocol state of each server. Until it is confirmed, the TLS setting may be wrong.
     protocols: Arc<Mutex<HashMap<Endpoint, ProtocolState>>>,
-    /// When the latest TLS handshake ended, if it was slow.
-    slow_handshake_at: Arc<Mutex<Option<Instant>>>,
+    /// When the latest TLS handshake ended and how long it took, if it was slow.
+    slow_handshake: Arc<Mutex<Option<(Instant, Duration)>>>,
 }
 
 /// Whether a server is known to use the configured protocol, TLS or plaintext.
@@ -74,19 +78,24 @@ impl Transport {
             let identity_check = settings.verify_identity.clone();
             Ok(TlsContext { config: Arc::new(config), identity, servername, identity_check })
         });
-        let (protocols, slow_handshake_at) = Default::default();
-        Ok(Transport { encryption: encryption.transpose()?, option, protocols, slow_handshake_at })
+        let (protocols, slow_handshake) = Default::default();
+        Ok(Transport { encryption: encryption.transpose()?, option, protocols, slow_handshake })
     }
 
-    /// Whether the latest TLS handshake of this transport or a clone was recent and slow, so that further
-    /// ones should be avoided.
-    pub fn has_slow_handshakes(&self) -> bool {
-        lock(&self.slow_handshake_at).is_some_and(|at| at.elapsed() < SLOW_HANDSHAKE_MEMORY)
+    /// How long the latest TLS handshake of this transport or a clone took, if it was recent and slow.
+    pub fn slow_handshake(&self) -> Option<Duration> {
+        let (at, took) = (*lock(&self.slow_handshake))?;
+        (at.elapsed() < SLOW_HANDSHAKE_MEMORY).then_some(took)
+    }
+
+    /// For how long to avoid a handshake that may be needless. Zero unless handshakes are slow.
+    pub fn handshake_backoff(&self) -> Duration {
+        BACKOFF_FACTOR * self.slow_handshake().unwrap_or_default()
     }
 
     /// Records a successful TLS handshake that `took` this long.
     pub fn record_handshake(&self, took: Duration) {
-        *lock(&self.slow_handshake_at) = (took >= SLOW_HANDSHAKE).then(Instant::now);
+        *lock(&self.slow_handshake) = (took >= SLOW_HANDSHAKE).then(|| (Instant::now(), took));
     }
 
     /// Opens a stream to `endpoint`.

@@ -304,20 +304,23 @@ async fn the_command_timeout_counts_from_the_last_reply() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn needless_probes_back_off() {
-    let (mut fixture, mut probes) = (Fixture::new(), 0);
+async fn needless_probes_back_off_only_in_proportion_to_a_slow_handshake() {
+    for (handshake, expected) in [(10, 12), (1100, 4), (2100, 2)] {
+        let (mut fixture, mut probes) = (Fixture::new(), 0);
+        fixture.pipeline.connector.transport.record_handshake(Duration::from_millis(handshake));
 
-    for _ in 0..30 {
-        let _reply = fixture.send(release("k"));
-        advance(MAX_SILENCE).await;
-        if fixture.pipeline.needs_probe() {
-            probes += 1;
-            fixture.pipeline.probe_was_needless();
+        for _ in 0..12 {
+            let _reply = fixture.send(release("k"));
+            advance(MAX_SILENCE).await;
+            if fixture.pipeline.needs_probe() {
+                probes += 1;
+                fixture.pipeline.probe_was_needless();
+            }
+            fixture.reply(":1\r\n").unwrap();
         }
-        fixture.reply(":1\r\n").unwrap();
-    }
 
-    assert_eq!(probes, 6);
+        assert_eq!(probes, expected, "after a handshake of {handshake} ms");
+    }
 }
 
 #[tokio::test(start_paused = true)]

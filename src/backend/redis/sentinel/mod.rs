@@ -95,7 +95,11 @@ impl Sentinel {
             if is_outvoted { Err(self.unknown_primary()) } else { Ok(report) }
         });
         let delay = race::head_start(self.attempt, queries.len());
-        race::first_success(queries, delay).await.map_err(|failures| {
+        // The last query starts within one attempt timeout, and gets as long again.
+        let limit = 2 * self.attempt;
+        let timed_out = |_| Error::Unreachable(Cause::timeout("no sentinel answered", limit));
+        let found = timeout(limit, race::first_success(queries, delay)).await.map_err(timed_out)?;
+        found.map_err(|failures| {
             // Prefer a permanent error, then "unknown primary", then the error of a sentinel that
             // is down.
             let refusal = failures.iter().find(|error| !error.is_transient());

@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use redis::Value;
+use tokio::select;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -216,10 +217,7 @@ impl Primary {
 impl MonitoredPrimary {
     async fn find(self: &Arc<Self>) -> Result<Candidate> {
         let before = self.address.borrow().clone();
-        // Votes are current only while subscribed. Otherwise a sentinel may have changed its view
-        // unnoticed.
-        let is_subscribed = self.is_subscribed.load(Ordering::Relaxed);
-        let query = self.sentinel.find(before.as_ref().filter(|_| is_subscribed));
+        let query = self.query(before.as_ref());
         // If the last known primary was unreachable, only every other attempt falls back to it
         // early.
         let result = if before.is_some() && !self.has_fallback_failed.swap(false, Ordering::Relaxed)
@@ -238,6 +236,14 @@ impl MonitoredPrimary {
         let reported =
             SentinelCandidate { monitored: self.clone(), source, before, is_confirmed: false };
         Ok(Candidate { endpoint, origin: Source::Sentinel(reported) })
+    }
+
+    /// Queries the sentinels, and ignores a report that has fewer votes than the `known` primary.
+    async fn query(&self, known: Option<&Endpoint>) -> Result<ReportedPrimary> {
+        // Votes are current only while subscribed. Otherwise a sentinel may have changed its view
+        // unnoticed.
+        let is_subscribed = self.is_subscribed.load(Ordering::Relaxed);
+        self.sentinel.find(known.filter(|_| is_subscribed)).await
     }
 
     /// Polls the sentinels until they report a server other than `endpoint`. That counts as an
@@ -332,21 +338,14 @@ impl Candidate {
         matches!(&self.origin, Source::Fixed(suspected) if suspected.has_changed().unwrap_or(false))
     }
 
-    /// Waits until Sentinel reports a different primary than this candidate.
-    pub async fn replaced(&self) {
-        if let Source::Sentinel(SentinelCandidate { monitored, before, .. }) = &self.origin {
-            // The subscriptions start only after a primary has been reached, so poll until then.
-            if !monitored.is_subscribed.load(Ordering::Relaxed) {
-                return monitored.poll_for_failover(&self.endpoint, before).await;
-            }
-            let is_different = |at: &Option<Endpoint>| {
-                at != before && at.as_ref().is_some_and(|at| *at != self.endpoint)
-            };
-            if monitored.address.subscribe().wait_for(is_different).await.is_ok() {
-                return;
-            }
+    /// Waits until Sentinel reports a different primary than this candidate. Whenever `limit` has
+    /// passed, another sentinel is queried.
+    pub async fn replaced(&self, limit: Duration) {
+        let Source::Sentinel(reported) = &self.origin else { return std::future::pending().await };
+        select! {
+            () = reported.failed_over(&self.endpoint) => {}
+            () = reported.contradicted(&self.endpoint, limit) => {}
         }
-        std::future::pending().await
     }
 
     /// Records that the server has confirmed its role as the primary.
@@ -366,6 +365,37 @@ impl Candidate {
         // immediately.
         monitored.set_address(&endpoint, |at| at == before);
         FailoverSignal::Announced(monitored.address.subscribe(), endpoint)
+    }
+}
+
+impl SentinelCandidate {
+    /// Waits for a failover to a server other than `endpoint`.
+    async fn failed_over(&self, endpoint: &Endpoint) {
+        let SentinelCandidate { monitored, before, .. } = self;
+        // The subscriptions start only after a primary has been reached, so poll until then.
+        if !monitored.is_subscribed.load(Ordering::Relaxed) {
+            return monitored.poll_for_failover(endpoint, before).await;
+        }
+        let is_different =
+            |at: &Option<Endpoint>| at != before && at.as_ref().is_some_and(|at| at != endpoint);
+        // This cannot fail, because `monitored` owns the sender.
+        let _ = monitored.address.subscribe().wait_for(is_different).await;
+    }
+
+    /// Queries the sentinels in turn, until one reports a server other than `endpoint`. A stale sentinel
+    /// keeps reporting an old primary that hangs, and announces nothing.
+    async fn contradicted(&self, endpoint: &Endpoint, interval: Duration) {
+        let mut source = self.source.clone();
+        loop {
+            sleep(interval.max(self.monitored.fallback_delay)).await;
+            if let Some(source) = &source {
+                self.monitored.sentinel.deprioritize(source);
+            }
+            match self.monitored.query(self.before.as_ref()).await {
+                Ok(report) if report.endpoint != *endpoint => return,
+                result => source = result.ok().map(|report| report.source),
+            }
+        }
     }
 }
 

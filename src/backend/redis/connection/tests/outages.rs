@@ -117,3 +117,16 @@ async fn a_slow_handshake_ends_with_its_connection() {
 
     assert!(timeout(4 * LIMIT, server.read_to_end(&mut Vec::new())).await.is_ok());
 }
+
+#[tokio::test]
+async fn a_subscription_without_a_reply_fails_after_the_connect_timeout() {
+    let (listener, connector) = listen().await;
+    let subscribing = tokio::spawn(pubsub::subscribe(connector));
+    let mut server = accept(&listener, 1).await;
+    receive(&mut server, 1).await;
+    pause();
+
+    let subscribed = timeout(2 * LIMIT, subscribing).await.unwrap().unwrap();
+
+    assert!(subscribed.is_err_and(|error| error.is_timeout()));
+}

@@ -324,8 +324,29 @@ async fn failovers_are_followed_before_any_primary_has_been_reached() {
         let silent = primary.find().await.unwrap();
         fake.later_port.store(next, Ordering::SeqCst);
 
-        assert!(timeout(2 * LIMIT, silent.replaced()).await.is_ok(), "{next}");
+        assert!(timeout(2 * LIMIT, silent.replaced(4 * LIMIT)).await.is_ok(), "{next}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_to_a_hanging_sentinel_times_out() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let primary = primary(vec![at(silent.local_addr().unwrap().port())]);
+
+    let found = timeout(3 * LIMIT, primary.find()).await.unwrap();
+
+    assert!(found.is_err_and(|error| error.is_timeout()));
+}
+
+#[tokio::test]
+async fn a_hanging_primary_from_a_stale_sentinel_is_given_up_for_that_of_another() {
+    let stale = Arc::<FakeSentinel>::default().start().await;
+    let current = Arc::new(FakeSentinel::default());
+    let primary = primary(vec![stale, current.start().await]);
+    let hanging = primary.find().await.unwrap();
+    current.later_port.store(NEW, Ordering::SeqCst);
+
+    assert!(timeout(12 * LIMIT, hanging.replaced(Duration::from_millis(100))).await.is_ok());
 }
 
 #[tokio::test]
