@@ -305,7 +305,7 @@ async fn the_command_timeout_counts_from_the_last_reply() {
 
 #[tokio::test(start_paused = true)]
 async fn needless_probes_back_off_only_in_proportion_to_a_slow_handshake() {
-    for (handshake, expected) in [(10, 12), (1100, 4), (2100, 2)] {
+    for (handshake, expected) in [(10, 12), (1100, 6), (5000, 5)] {
         let (mut fixture, mut probes) = (Fixture::new(), 0);
         fixture.pipeline.connector.transport.record_handshake(Duration::from_millis(handshake));
 

@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use redis::{Pipeline, Value};
 use tokio::time::{Instant, timeout};
 
@@ -107,6 +108,12 @@ impl Sentinel {
             let is_unknown = failures.is_empty() || failures.contains(&unknown_primary);
             refusal.or(failures.last().filter(|_| !is_unknown)).cloned().unwrap_or(unknown_primary)
         })
+    }
+
+    /// The reports of all sentinels that reply within the attempt timeout.
+    pub async fn query_all(&self) -> Vec<ReportedPrimary> {
+        let query = |sentinel: &Endpoint| timeout(self.attempt, self.query(sentinel.clone(), None));
+        join_all(self.all().iter().map(query)).await.into_iter().flatten().flatten().collect()
     }
 
     /// The addresses of all sentinels.

@@ -217,7 +217,10 @@ impl Primary {
 impl MonitoredPrimary {
     async fn find(self: &Arc<Self>) -> Result<Candidate> {
         let before = self.address.borrow().clone();
-        let query = self.query(before.as_ref());
+        // Votes are current only while subscribed. Otherwise a sentinel may have changed its view
+        // unnoticed.
+        let is_subscribed = self.is_subscribed.load(Ordering::Relaxed);
+        let query = self.sentinel.find(before.as_ref().filter(|_| is_subscribed));
         // If the last known primary was unreachable, only every other attempt falls back to it
         // early.
         let result = if before.is_some() && !self.has_fallback_failed.swap(false, Ordering::Relaxed)
@@ -236,14 +239,6 @@ impl MonitoredPrimary {
         let reported =
             SentinelCandidate { monitored: self.clone(), source, before, is_confirmed: false };
         Ok(Candidate { endpoint, origin: Source::Sentinel(reported) })
-    }
-
-    /// Queries the sentinels, and ignores a report that has fewer votes than the `known` primary.
-    async fn query(&self, known: Option<&Endpoint>) -> Result<ReportedPrimary> {
-        // Votes are current only while subscribed. Otherwise a sentinel may have changed its view
-        // unnoticed.
-        let is_subscribed = self.is_subscribed.load(Ordering::Relaxed);
-        self.sentinel.find(known.filter(|_| is_subscribed)).await
     }
 
     /// Polls the sentinels until they report a server other than `endpoint`. That counts as an
@@ -339,12 +334,12 @@ impl Candidate {
     }
 
     /// Waits until Sentinel reports a different primary than this candidate. Whenever `limit` has
-    /// passed, another sentinel is queried.
+    /// passed, all sentinels are queried.
     pub async fn replaced(&self, limit: Duration) {
         let Source::Sentinel(reported) = &self.origin else { return std::future::pending().await };
         select! {
             () = reported.failed_over(&self.endpoint) => {}
-            () = reported.contradicted(&self.endpoint, limit) => {}
+            () = reported.outvoted(&self.endpoint, limit) => {}
         }
     }
 
@@ -382,18 +377,15 @@ impl SentinelCandidate {
         let _ = monitored.address.subscribe().wait_for(is_different).await;
     }
 
-    /// Queries the sentinels in turn, until one reports a server other than `endpoint`. A stale sentinel
+    /// Polls all sentinels until more of them report another server than `endpoint`. A stale sentinel
     /// keeps reporting an old primary that hangs, and announces nothing.
-    async fn contradicted(&self, endpoint: &Endpoint, interval: Duration) {
-        let mut source = self.source.clone();
+    async fn outvoted(&self, endpoint: &Endpoint, interval: Duration) {
         loop {
-            sleep(interval.max(self.monitored.fallback_delay)).await;
-            if let Some(source) = &source {
-                self.monitored.sentinel.deprioritize(source);
-            }
-            match self.monitored.query(self.before.as_ref()).await {
-                Ok(report) if report.endpoint != *endpoint => return,
-                result => source = result.ok().map(|report| report.source),
+            sleep(interval).await;
+            let reports = self.monitored.sentinel.query_all().await;
+            let votes = |one: &Endpoint| reports.iter().filter(|it| it.endpoint == *one).count();
+            if let Some(winner) = reports.iter().find(|it| votes(&it.endpoint) > votes(endpoint)) {
+                return self.monitored.sentinel.prioritize(&winner.source);
             }
         }
     }

@@ -339,14 +339,16 @@ async fn a_query_to_a_hanging_sentinel_times_out() {
 }
 
 #[tokio::test]
-async fn a_hanging_primary_from_a_stale_sentinel_is_given_up_for_that_of_another() {
-    let stale = Arc::<FakeSentinel>::default().start().await;
-    let current = Arc::new(FakeSentinel::default());
-    let primary = primary(vec![stale, current.start().await]);
+async fn a_hanging_primary_is_given_up_only_once_its_sentinel_is_outvoted() {
+    let fakes = [(); 3].map(|()| Arc::<FakeSentinel>::default());
+    let primary = primary(join_all(fakes.iter().map(FakeSentinel::start)).await);
     let hanging = primary.find().await.unwrap();
-    current.later_port.store(NEW, Ordering::SeqCst);
+    let interval = Duration::from_millis(10);
 
-    assert!(timeout(12 * LIMIT, hanging.replaced(Duration::from_millis(100))).await.is_ok());
+    fakes[1].later_port.store(NEW, Ordering::SeqCst);
+    assert!(timeout(20 * interval, hanging.replaced(interval)).await.is_err());
+    fakes[2].later_port.store(NEW, Ordering::SeqCst);
+    assert!(timeout(4 * LIMIT, hanging.replaced(interval)).await.is_ok());
 }
 
 #[tokio::test]
