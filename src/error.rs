@@ -200,6 +200,11 @@ impl Error {
         matches!(self, Error::Unknown(_) | Error::NotReplicated { .. })
     }
 
+    /// Whether the connection itself is gone, so that operations on any key would fail in the same way.
+    pub fn is_connection_lost(&self) -> bool {
+        self.is_unreachable() || self.is_auth_failure() || matches!(self, Error::Unknown(_))
+    }
+
     /// Whether the same operation may succeed shortly: the connection is down, the server is
     /// loading its data, a Cluster is being reconfigured, or a provider may return new credentials.
     pub fn is_transient(&self) -> bool {

@@ -105,7 +105,7 @@ async fn a_later_lock_of_a_list_does_not_overtake_an_earlier_request_for_its_nam
     let (window, key) = (Window::new(DELAYS), [SharedStr::from(KEY)]);
     let admit = |priority| Box::pin(window.clone().admit(&key, priority));
     let full = join_all((0..512).map(|_| admit(Priority::call()))).await;
-    let (mut earlier, mut later) = (admit(Priority::call()), admit(Priority::LaterLock));
+    let (mut earlier, mut later) = (admit(Priority::call()), admit(Priority::Resumed));
 
     assert!((&mut earlier).now_or_never().is_none());
     assert!((&mut later).now_or_never().is_none());
@@ -250,14 +250,17 @@ async fn late_replies_that_arrive_together_do_not_shrink_the_window() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_saturated_window_shrinks_to_its_target_only_once_callers_give_up_on_requests() {
-    for (limit, expected) in [(TTL, TOLERATED_DELAY), (milliseconds(400), milliseconds(150))] {
+async fn a_saturated_window_shrinks_to_its_target_only_once_requests_or_leases_are_wasted() {
+    let (short, target) = (milliseconds(400), milliseconds(150));
+    for (limit, ttl, expected) in
+        [(TTL, TTL, TOLERATED_DELAY), (short, TTL, target), (TTL, short, target)]
+    {
         let process = subscribed().await;
         let id = process.hold(TTL).await;
         process.backend.set_service_time(SERVICE_TIME);
         for number in 0..14_000 {
             let (locker, key) = (process.locker.clone(), number.to_string().into());
-            let request = Acquire { key, ..request(TTL, None) };
+            let request = Acquire { key, ..request(ttl, None) };
             tokio::spawn(async move { timeout(limit, locker.acquire(request)).await });
             if number % 20 == 0 {
                 sleep(milliseconds(10)).await;

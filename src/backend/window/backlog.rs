@@ -1,7 +1,7 @@
 //! The requests that wait for room in a window, and the order in which they are admitted.
 //!
 //! 1. Renewals come first, by the expiry of their leases.
-//! 2. Extensions, urgent releases, follow-ups and the later locks of lists come next.
+//! 2. Extensions, urgent releases, follow-ups and resumed calls come next.
 //! 3. Calls and other releases go in call order.
 //!
 //! **Requests for one key keep their order.** A request whose turn has come passes it to an earlier
@@ -34,8 +34,8 @@ pub enum Priority {
     /// A request about an attempt that the server already knows: a heartbeat, the confirmation of a
     /// handoff, or a rollback.
     FollowUp,
-    /// A later lock of a list. It is urgent, but keeps its order like a call.
-    LaterLock,
+    /// A later lock of a list, or the retry of an expired grant: urgent, but limited and ordered like a call.
+    Resumed,
     /// Any other request.
     Call(Call),
 }
@@ -63,7 +63,7 @@ impl Priority {
             Priority::Extension => Lane::Extension,
             Priority::Deferred(_) => Lane::Deferred,
             Priority::FollowUp => Lane::FollowUp,
-            Priority::LaterLock => Lane::LaterLock,
+            Priority::Resumed => Lane::Resumed,
             Priority::Call(_) => Lane::Call,
         }
     }
@@ -76,23 +76,18 @@ pub enum Lane {
     Extension,
     Deferred,
     FollowUp,
-    LaterLock,
+    Resumed,
     Call,
 }
 
-impl Lane {
-    pub const COUNT: usize = 6;
-    pub const ALL: [Lane; Lane::COUNT] = {
-        use Lane::*;
-        [Renewal, Extension, Deferred, FollowUp, LaterLock, Call]
-    };
-}
+pub const LANES: [Lane; 6] =
+    [Lane::Renewal, Lane::Extension, Lane::Deferred, Lane::FollowUp, Lane::Resumed, Lane::Call];
 
 /// Numbers the entries in the order of their arrival.
 pub type Number = u64;
 
 /// Whether each lane may send.
-type Open = [bool; Lane::COUNT];
+type Open = [bool; LANES.len()];
 
 /// A position in a lane.
 type Rank = (Instant, Number);
@@ -131,7 +126,7 @@ impl Entry {
 pub struct Backlog {
     entries: BTreeMap<Number, Entry>,
     /// The entries that have not been admitted.
-    lanes: [BTreeSet<Rank>; Lane::COUNT],
+    lanes: [BTreeSet<Rank>; LANES.len()],
     /// All entries, by key and by [`Entry::waits_for_lock`].
     by_key: BTreeSet<(SharedStr, bool, Number)>,
     next_number: Number,
@@ -196,10 +191,9 @@ impl Backlog {
     /// Records that the caller of a waiting entry has given up.
     pub fn record_give_up(&mut self, number: Number, now: Instant) {
         if let Some(Entry { priority: Priority::Call(call), .. }) = self.entries.get(&number) {
-            let age = now - call.started;
-            match call.timeout {
-                Some(timeout) if timeout <= age => self.missed_timeout = timeout,
-                _ => self.abort_age = Some(age),
+            match (call.timeout, now - call.started) {
+                (Some(timeout), age) if timeout <= age => self.missed_timeout = timeout,
+                (_, age) => self.abort_age = Some(age),
             }
         }
     }
@@ -236,7 +230,7 @@ impl Backlog {
                 return None;
             }
             // In a burst, all calls are equally late, and nothing is gained by dropping some.
-            let last = self.lanes[Lane::Call as usize].last();
+            let last = self.lanes[Lane::Call as usize].range(..(now, Number::MAX)).next_back();
             let has_successor =
                 || last.is_some_and(|(_, last)| self.too_late(*last, latency, now).is_none());
             let Some(call) = self.too_late(number, latency, now).filter(|_| has_successor()) else {
@@ -259,7 +253,7 @@ impl Backlog {
         let urgent = first(Lane::Extension)
             .or(release.filter(|(urgent_at, _)| *urgent_at <= now))
             .or(first(Lane::FollowUp))
-            .or(first(Lane::LaterLock));
+            .or(first(Lane::Resumed));
         let call = first(Lane::Call).map(|first| self.unless_about_to_abort(first, latency, now));
         let release = release.map(|(_, number)| (self.entries[number].submitted, *number));
         let in_order = call.into_iter().chain(release).min();
@@ -293,7 +287,7 @@ impl Backlog {
         let first = match priority {
             Priority::Renewal(_) | Priority::FollowUp => None,
             Priority::Extension | Priority::Deferred(_) => self.first_for(keys, false),
-            Priority::LaterLock | Priority::Call(_) => {
+            Priority::Resumed | Priority::Call(_) => {
                 self.first_for(keys, false).into_iter().chain(self.first_for(keys, true)).min()
             }
         };

@@ -4,7 +4,7 @@
 //! clients' slow commands all delay replies, and a smaller window would only add to that. So:
 //!
 //! - The accepted latency is generous, and rises after a silence, which no queue of ours explains.
-//! - It falls to the target only if callers abandon a share of their requests, while all replies are late
+//! - It falls to the target only if requests time out or use up their leases, while all replies are late
 //!   or the window is *saturated*: calls keep waiting, and the server's rate allows no larger size.
 
 use std::collections::BTreeMap;
@@ -24,9 +24,10 @@ const MAX_SIZE: u64 = 2048;
 const MAX_RATE: u64 = 200;
 const MAX_GROWTH_PER_ROUND_TRIP: f64 = 32.0;
 
-/// The smallest size that batches well, and the smallest for a severe overload by hundreds of processes.
-const MIN_SIZE: u64 = 32;
-const MIN_OVERLOADED_SIZE: u64 = 4;
+/// The smallest size that batches well. An overloaded window goes lower only if this takes three times the
+/// target delay, as when hundreds of processes share the server.
+pub const EFFICIENT_SIZE: u64 = 32;
+const MIN_SIZE: u64 = 4;
 
 /// The most latency that counts as distance, and as unavoidable. Processes that overload a server
 /// together would otherwise each accept the delay that the others cause.
@@ -51,6 +52,8 @@ const CONGESTION_MEMORY: Duration = Duration::from_secs(5);
 pub struct Sent {
     pub at: Instant,
     pub weight: u64,
+    /// The TTL of the lease that it starts, if any.
+    pub ttl: Option<Duration>,
     number: u64,
     /// The weight in flight when it was sent, which the server completes within its latency.
     in_flight: u64,
@@ -62,6 +65,7 @@ struct Interval {
     start: Option<Instant>,
     completed: u64,
     wasted: u64,
+    has_wasted_lease: bool,
     has_timely_reply: bool,
 }
 
@@ -102,7 +106,8 @@ impl Limit {
 
     /// The weight that may be sent now.
     pub fn room(&self, now: Instant) -> u64 {
-        let is_futile = self.wasted >= MIN_SIZE && elapsed(self.last_reply, now) > MAX_SILENCE;
+        let is_futile =
+            self.wasted >= EFFICIENT_SIZE && elapsed(self.last_reply, now) > MAX_SILENCE;
         if is_futile { 0 } else { self.size.saturating_sub(self.in_flight) }
     }
 
@@ -129,7 +134,7 @@ impl Limit {
         }
         self.in_flight += weight;
         self.next_number += 1;
-        Sent { at: now, weight, number: self.next_number, in_flight: self.in_flight }
+        Sent { at: now, weight, ttl: None, number: self.next_number, in_flight: self.in_flight }
     }
 
     /// Reverts [`send`](Self::send).
@@ -173,6 +178,8 @@ impl Limit {
         self.in_flight -= request.weight + wasted;
         self.interval.completed += request.weight + wasted;
         self.interval.wasted += wasted;
+        let wastes_lease = |ttl: Duration| latency > ttl.min(self.path_latency + ttl / 4);
+        self.interval.has_wasted_lease |= request.ttl.is_some_and(wastes_lease);
         match has_backlog {
             true => self.congested_at = Some(now),
             false => self.backlogged_intervals = 0,
@@ -215,25 +222,28 @@ impl Limit {
 
     /// Adapts the size to the rate of the interval that ends with a reply of this `latency`.
     fn end_interval(&mut self, latency: Duration, now: Instant) {
-        let Interval { start, completed, wasted, has_timely_reply } = take(&mut self.interval);
+        let last = take(&mut self.interval);
         self.interval.start = Some(now);
-        let rate = completed as f64 / elapsed(start, now).as_secs_f64();
+        let rate = last.completed as f64 / elapsed(last.start, now).as_secs_f64();
         // Under load, the base latency does not show that the server has moved away.
         let max_size = self.max_size().max(at_rate(INITIAL_RATE, latency));
         let size_for = |latency: Duration| max_size.min((rate * latency.as_secs_f64()) as u64);
         let is_growing = size_for(self.accepted_latency()) > self.size * 5 / 4;
         self.backlogged_intervals += u64::from(!is_growing);
         self.overloaded_at.take_if(|at| now - *at > OVERLOAD_MEMORY);
-        let is_late = !has_timely_reply && latency > self.accepted_latency();
-        if 8 * (wasted + self.wasted) > completed && (is_late || self.is_saturated()) {
+        let is_late = !last.has_timely_reply && latency > self.accepted_latency();
+        let has_waste = last.has_wasted_lease || 8 * (last.wasted + self.wasted) > last.completed;
+        if has_waste && (is_late || self.is_saturated()) {
             self.overloaded_at = Some(now);
         }
         let size = size_for(self.accepted_latency());
         let is_long_stall = self.path_latency == MAX_PATH_LATENCY;
-        match latency <= self.accepted_latency() || is_long_stall && has_timely_reply {
+        match latency <= self.accepted_latency() || is_long_stall && last.has_timely_reply {
             true => self.size = self.size.clamp(size, max_size),
             false => self.reduce(size, now),
         }
+        let affordable = self.overloaded_at.map(|_| size_for(3 * self.delays.target));
+        self.size = self.size.max(affordable.unwrap_or(u64::MAX).min(EFFICIENT_SIZE));
     }
 
     fn is_saturated(&self) -> bool {
@@ -249,10 +259,7 @@ impl Limit {
     }
 
     fn reduce(&mut self, size: u64, now: Instant) {
-        let is_severe =
-            self.overloaded_at.is_some() && self.latency() > 3 * self.accepted_latency();
-        let min_size = if is_severe { MIN_OVERLOADED_SIZE } else { MIN_SIZE };
-        (self.size, self.congested_at) = (size.max(min_size).min(self.size), Some(now));
+        (self.size, self.congested_at) = (size.min(self.size).max(MIN_SIZE), Some(now));
     }
 
     fn max_size(&self) -> u64 {

@@ -9,9 +9,9 @@
 //! - Only a reply makes room. A request that was abandoned or has failed keeps its place until a
 //!   later one has a reply. So a stall or an outage of any length leaves about one window of attempts
 //!   to roll back.
-//! - Renewals, extensions and follow-ups do not depend on the size, so calls cannot cost a held lock.
+//! - Renewals, extensions and follow-ups do not depend on the size, so calls never hold them back.
 //! - Every wait ends. Each other kind of request has a minimum share of the window, and a connection
-//!   failure fails the backlog.
+//!   failure fails all that wait, except renewals.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -26,9 +26,9 @@ use crate::task::lock;
 mod backlog;
 mod limit;
 
-use backlog::{Backlog, Lane, Number};
+use backlog::{Backlog, LANES, Lane, Number};
 pub use backlog::{Call, Priority};
-use limit::{Limit, Sent, at_rate};
+use limit::{EFFICIENT_SIZE, Limit, Sent, at_rate};
 
 /// The renewals, the extensions and the follow-ups that may be in flight even in a full window, and how
 /// many more for each millisecond of distance or silence.
@@ -58,7 +58,7 @@ struct State {
     limit: Limit,
     backlog: Backlog,
     /// By lane: the weight of the admitted requests whose callers still await a reply.
-    awaited: [u64; Lane::COUNT],
+    awaited: [u64; LANES.len()],
     /// The weight of the requests that were admitted from the backlog, and are about to be sent.
     reserved: u64,
     /// When a request last left the backlog.
@@ -91,7 +91,7 @@ impl Window {
             let number = state.backlog.push(keys, priority, now, sender);
             state.fill(now);
             drop(state);
-            (Ticket { window: self, number: Some(number), submitted: now }, admitted)
+            (Ticket { window: self, number, submitted: now }, admitted)
         };
         match admitted.await {
             Ok(Err(error)) => Err(ticket.window.state().excuse(error, ticket.submitted, None)),
@@ -126,24 +126,27 @@ impl Window {
 impl State {
     /// Whether a request of `lane` may be sent now.
     fn is_open(&self, lane: Lane, now: Instant) -> bool {
-        let (share, wasted) = (self.limit.size.div_ceil(16), self.limit.wasted);
+        let Limit { size, wasted, .. } = self.limit;
+        let share = size.div_ceil(16);
         let minimum = || match lane {
             Lane::Deferred | Lane::FollowUp if Some(now) < self.flush_end => u64::MAX,
             Lane::Renewal | Lane::Extension | Lane::FollowUp => {
                 RESERVED_SIZE + at_rate(RESERVED_RATE, self.limit.unavoidable_latency(now))
             }
             // Calls that keep timing out must not get their share again and again.
-            Lane::Call if self.awaited != [0; Lane::COUNT] => share.saturating_sub(wasted),
-            Lane::Deferred | Lane::LaterLock | Lane::Call => share,
+            Lane::Call if self.awaited != [0; LANES.len()] => share.saturating_sub(wasted),
+            Lane::Deferred | Lane::Resumed | Lane::Call => share,
         };
-        self.limit.room(now) > self.reserved || self.awaited[lane as usize] < minimum()
+        // Waiting requests leave together, because a slow server executes a batch much faster.
+        let starts_batch = self.reserved == 0 && !self.backlog.is_empty();
+        let needed = if starts_batch { EFFICIENT_SIZE.min(size / 2) } else { self.reserved + 1 };
+        self.limit.room(now) >= needed || self.awaited[lane as usize] < minimum()
     }
 
     /// Admits waiting requests for as long as there is room.
     fn fill(&mut self, now: Instant) {
         while !self.backlog.is_empty() {
-            self.backlogged_at = Some(now);
-            let open = Lane::ALL.map(|lane| self.is_open(lane, now));
+            let open = LANES.map(|lane| self.is_open(lane, now));
             let latency = self.limit.saturated_latency();
             let Some((lane, keys)) = self.backlog.admit_next(open, latency, now) else { return };
             self.reserved += weigh(keys);
@@ -167,23 +170,21 @@ fn weigh(keys: &[SharedStr]) -> u64 {
     keys.iter().map(|key| 1 + (key.len() / BYTES_PER_REQUEST) as u64).sum()
 }
 
-/// A request's entry in the backlog. Dropping it removes the entry.
+/// A request's entry in the backlog. Dropping it removes the entry if it is still there, and admits others.
 struct Ticket {
     window: Arc<Window>,
-    /// `None` once it is redeemed.
-    number: Option<Number>,
+    number: Number,
     submitted: Instant,
 }
 
 impl Ticket {
     /// Turns an admitted entry into a request in flight.
-    fn redeem(mut self) -> Permit {
+    fn redeem(self) -> Permit {
         let (mut state, now) = (self.window.state(), Instant::now());
-        let admitted = self.number.take().and_then(|number| state.backlog.remove(number));
+        let admitted = state.backlog.remove(self.number);
         let Some((Some(lane), keys)) = admitted else { return Permit::UNLIMITED };
         state.reserved -= weigh(&keys);
         let sent = state.limit.send(weigh(&keys), now);
-        state.fill(now);
         let window = self.window.clone();
         Permit(Some(InFlight { window, lane, sent, submitted: self.submitted }))
     }
@@ -191,10 +192,9 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let Some(number) = self.number else { return };
         let (mut state, now) = (self.window.state(), Instant::now());
-        state.backlog.record_give_up(number, now);
-        if let Some((Some(lane), keys)) = state.backlog.remove(number) {
+        state.backlog.record_give_up(self.number, now);
+        if let Some((Some(lane), keys)) = state.backlog.remove(self.number) {
             state.reserved -= weigh(&keys);
             state.awaited[lane as usize] -= weigh(&keys);
         }
@@ -224,11 +224,17 @@ impl Permit {
         self.0.as_ref().is_some_and(|request| request.submitted < request.sent.at)
     }
 
+    /// Notes that the request starts a lease, which a late reply wastes.
+    pub fn for_lease(mut self, ttl: Duration) -> Self {
+        self.0.iter_mut().for_each(|request| request.sent.ttl = Some(ttl));
+        self
+    }
+
     /// Records the `result` of the request, and returns it.
     pub fn finish<T>(mut self, result: Result<T>) -> Result<T> {
         let Some(request) = self.0.take() else { return result };
         request.end(|state, now| match result {
-            Err(error) if is_connection_lost(&error) => {
+            Err(error) if error.is_connection_lost() => {
                 state.limit.failed(&request.sent, &error, now);
                 state.backlog.fail(&error.clone().for_unsent());
                 Err(state.excuse(error, request.submitted, Some(request.sent.at)))
@@ -242,17 +248,15 @@ impl Permit {
 
     /// Returns the permit of a request that is not sent after all.
     pub fn return_unused(mut self) {
-        if let Some(request) = self.0.take() {
-            request.end(|state, _| state.limit.unsend(&request.sent));
-        }
+        let Some(request) = self.0.take() else { return };
+        request.end(|state, _| state.limit.unsend(&request.sent));
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if let Some(request) = self.0.take() {
-            request.end(|state, _| state.limit.abandoned(&request.sent));
-        }
+        let Some(request) = self.0.take() else { return };
+        request.end(|state, _| state.limit.abandoned(&request.sent));
     }
 }
 
@@ -265,9 +269,4 @@ impl InFlight {
         state.fill(now);
         recorded
     }
-}
-
-/// Whether `error` concerns the connection, so that the waiting requests would fail in the same way.
-fn is_connection_lost(error: &Error) -> bool {
-    error.is_unreachable() || error.is_auth_failure() || matches!(error, Error::Unknown(_))
 }

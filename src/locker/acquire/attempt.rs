@@ -32,7 +32,7 @@ use crate::backend::{
     AcquireAllReply, AcquireReply, Backend, GracePeriod, SharedStr, StealFrom, Ticket, View, Wait,
     Waiter,
 };
-use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
+use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL, FAR_FUTURE};
 use crate::diagnostics::{self, Warning};
 use crate::error::{Cause, Error, Result};
 use crate::id;
@@ -352,8 +352,9 @@ impl<B: Backend> Attempt<B> {
         // The attempt that has got furthest speaks for the call.
         let furthest = attempts.iter().max_by_key(|one| (one.needs_rollback(), one.replies));
         let priority = furthest.map_or_else(Priority::call, |one| one.priority(schedule));
+        let ttl = furthest.map_or(FAR_FUTURE, |one| one.waiter.ttl);
         attempts.iter_mut().for_each(Self::await_reply);
-        let permit = waiters.admit(&keys, priority).await?;
+        let permit = waiters.admit(&keys, priority).await?.for_lease(ttl);
         let locks: Vec<_> =
             keys.into_iter().zip(attempts.iter().map(|attempt| attempt.waiter.clone())).collect();
         let sent_at = BootInstant::now();
@@ -400,16 +401,20 @@ impl<B: Backend> Attempt<B> {
 
     /// The priority of the next request of a call with this `schedule`.
     pub fn priority(&self, schedule: &Schedule) -> Priority {
-        if self.needs_rollback() {
-            Priority::FollowUp
-        } else {
+        if !self.needs_rollback() {
             schedule.priority(self.replies == 0)
+        } else if self.replies > 0 && !self.history.was_contended {
+            // Its grants have expired on arrival. Unlimited retries would keep the server that slow.
+            Priority::Resumed
+        } else {
+            Priority::FollowUp
         }
     }
 
     async fn admit(&mut self, priority: Priority) -> Result<Permit> {
         self.await_reply();
-        self.waiters.admit(slice::from_ref(&self.key), priority).await
+        let permit = self.waiters.admit(slice::from_ref(&self.key), priority).await?;
+        Ok(permit.for_lease(self.waiter.ttl))
     }
 
     /// Records that a request is due, although it may have to wait for the congestion window.

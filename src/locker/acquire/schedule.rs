@@ -115,7 +115,7 @@ impl Schedule {
     /// has its position in call order: the polls of old calls must not starve new ones.
     pub fn priority(&self, is_first: bool) -> Priority {
         if self.holds_others {
-            return Priority::LaterLock;
+            return Priority::Resumed;
         }
         let started = if is_first { self.started } else { Instant::now() };
         let timeout = self.timeout.map(|timeout| timeout.saturating_sub(started - self.started));

@@ -7,7 +7,7 @@
 //! position in that queue, and one for the [remainder](super::remainder).
 //!
 //! **A final extension** gives all locks their full TTL, and verifies that the earlier ones are
-//! still held. It is skipped only if neither is needed.
+//! still held. It is skipped if neither is needed, and awaited only until the deadline.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -65,7 +65,8 @@ impl<B: Backend> Locker<B> {
             if acquired.was_delayed || needs_new_ttl(&request, is_slow) {
                 acquired.prolong_min_hold(request.min_hold);
                 // The locks are still held if the deadline passes before the reply.
-                let may_wait = deadline.is_some() && !acquired.was_delayed;
+                let may_wait =
+                    deadline.is_some() && !acquired.was_delayed && request.min_hold.is_zero();
                 let extended =
                     within(deadline, acquired.extend(ttl, may_wait)).await.transpose()?;
                 if extended.is_some() && !request.min_hold.is_zero() {
