@@ -118,7 +118,8 @@ declare namespace distLock {
      *
      * If the callback settles while this process is still the leader, `lead` releases the lock and
      * ends with the callback's result or error. It also rejects on an error not known to be
-     * temporary, such as a wrong fixed password or a used-up quota. Call it again, or nobody may lead.
+     * temporary, such as a wrong fixed password or a used-up quota. To keep campaigning, call it again
+     * after a delay.
      *
      * After `lock.signal` has aborted, the callback may throw because its work was interrupted. `lead`
      * ignores these errors, also as the `cause` of another, and campaigns again unless you stopped it:
