@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Locker;
 use crate::backend::window::{Permit, Priority};
 use crate::backend::{Backend, RepairTerms, SharedStr, Ttl, UpdateReply, Waiter, is_valid_ttl};
-use crate::clock::{BootInstant, FAR_FUTURE};
+use crate::clock::BootInstant;
 use crate::error::Result;
 use crate::lease::expiry::TtlUpdate;
 use crate::lease::state::{Lease, UpdateOutcome};
@@ -151,7 +151,7 @@ impl<B: Backend> PendingExtend<'_, B> {
             }
             None => self.waiters.extend(self.key, self.id, new_ttl, sent).await,
         };
-        let result = permit.for_lease(new_ttl.duration().unwrap_or(FAR_FUTURE)).finish(result);
+        let result = permit.for_lease(new_ttl.duration()).finish(result);
         let is_held = self.record(self.waiters.outcome_of(&result));
         let is_done = result?;
         if is_done && !is_held && rolls_back {

@@ -224,9 +224,9 @@ impl Permit {
         self.0.as_ref().is_some_and(|request| request.submitted < request.sent.at)
     }
 
-    /// Notes that the request starts a lease, which a late reply wastes.
-    pub fn for_lease(mut self, ttl: Duration) -> Self {
-        self.0.iter_mut().for_each(|request| request.sent.ttl = Some(ttl));
+    /// Notes that the request starts a lease of `ttl`, if any, which a late reply wastes.
+    pub fn for_lease(mut self, ttl: Option<Duration>) -> Self {
+        self.0.iter_mut().for_each(|request| request.sent.ttl = ttl);
         self
     }
 

@@ -32,7 +32,7 @@ use crate::backend::{
     AcquireAllReply, AcquireReply, Backend, GracePeriod, SharedStr, StealFrom, Ticket, View, Wait,
     Waiter,
 };
-use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL, FAR_FUTURE};
+use crate::clock::{BootInstant, CLOCK_CHECK_INTERVAL};
 use crate::diagnostics::{self, Warning};
 use crate::error::{Cause, Error, Result};
 use crate::id;
@@ -352,7 +352,7 @@ impl<B: Backend> Attempt<B> {
         // The attempt that has got furthest speaks for the call.
         let furthest = attempts.iter().max_by_key(|one| (one.needs_rollback(), one.replies));
         let priority = furthest.map_or_else(Priority::call, |one| one.priority(schedule));
-        let ttl = furthest.map_or(FAR_FUTURE, |one| one.waiter.ttl);
+        let ttl = furthest.map(|one| one.waiter.ttl);
         attempts.iter_mut().for_each(Self::await_reply);
         let permit = waiters.admit(&keys, priority).await?.for_lease(ttl);
         let locks: Vec<_> =
@@ -414,7 +414,7 @@ impl<B: Backend> Attempt<B> {
     async fn admit(&mut self, priority: Priority) -> Result<Permit> {
         self.await_reply();
         let permit = self.waiters.admit(slice::from_ref(&self.key), priority).await?;
-        Ok(permit.for_lease(self.waiter.ttl))
+        Ok(permit.for_lease(Some(self.waiter.ttl)))
     }
 
     /// Records that a request is due, although it may have to wait for the congestion window.
