@@ -250,6 +250,27 @@ async fn late_replies_that_arrive_together_do_not_shrink_the_window() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_calls_are_admitted_in_batches() {
+    let window = Window::new(DELAYS);
+    let keys: Vec<_> = (0..600).map(|number| [SharedStr::from(format!("{number}"))]).collect();
+    let mut calls = keys.iter().map(|key| Box::pin(window.clone().admit(key, Priority::call())));
+    let full = join_all(calls.by_ref().take(512)).await;
+    let (mut waiting, mut admitted) = (calls.collect::<Vec<_>>(), Vec::new());
+    let mut count_admitted = || {
+        waiting.retain_mut(|call| call.now_or_never().map(|it| admitted.push(it)).is_none());
+        admitted.len()
+    };
+    let mut permits = full.into_iter().flatten();
+
+    for permit in permits.by_ref().take(32) {
+        assert_eq!(count_admitted(), 0);
+        permit.return_unused();
+    }
+
+    assert_eq!(count_admitted(), 32);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_saturated_window_shrinks_to_its_target_only_once_requests_or_leases_are_wasted() {
     let (short, target) = (milliseconds(400), milliseconds(150));
     for (limit, ttl, expected) in
