@@ -15,7 +15,7 @@ async function main() {
 
   console.log(`${self} is a candidate`)
   // A crashed leader is replaced after the TTL. One that cannot reach Redis stops before then.
-  await locks.lead('leader', { ttl: 3000, signal: ended.signal }, async (lock) => {
+  await locks.lead('leader', { ttl: 10000, signal: ended.signal }, async (lock) => {
     console.log(`${self} leads, token ${lock.fencingToken}`)
     // Read `lock.signal` each time: that checks the lease, which may have expired during a pause.
     while (!lock.signal.aborted) {

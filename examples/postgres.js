@@ -23,13 +23,13 @@ const distLock = require('../index.js') // in your project: require('dist-lock')
  * @param {number} amount
  */
 function deposit(locks, pool, id, amount) {
-  return locks.request(`account:${id}`, { ttl: 5000, timeout: 10000 }, async (lock) => {
+  return locks.request(`account:${id}`, { ttl: 10000, timeout: 20000 }, async (lock) => {
     if (!lock.fencingToken) throw new Error('this Redis deployment has no fencing tokens')
     const client = await pool.connect()
     try {
       await client.query('BEGIN')
       // Limits how long a paused transaction blocks the next holder. PgBouncer refuses it as an option of the pool.
-      await client.query("SET LOCAL idle_in_transaction_session_timeout = '10s'")
+      await client.query("SET LOCAL idle_in_transaction_session_timeout = '20s'")
       await fencedDeposit(client, id, amount, lock.fencingToken)
       lock.signal.throwIfAborted()
       await client.query('COMMIT')
