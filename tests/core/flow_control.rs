@@ -228,13 +228,16 @@ async fn a_burst_to_a_distant_server_takes_one_more_round_trip_only_if_the_dista
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_with_max_retries_has_time_for_its_second_round_trip() {
-    let process = subscribed().await;
-    process.backend.inject_always(Fault::ReplyDelayed(milliseconds(600)));
-    let request = Acquire { schedule: Schedule::new(DELAY, Some(1), None), ..request(TTL, None) };
+    for steal in [None, Some(StealFrom::Anyone)] {
+        let process = subscribed().await;
+        process.backend.inject_always(Fault::ReplyDelayed(milliseconds(600)));
+        let schedule = Schedule::new(DELAY, Some(1), None);
+        let request = Acquire { schedule, steal, ..request(TTL, None) };
 
-    let results = join_all(burst(&process, 3000, &request)).await;
+        let results = join_all(burst(&process, 3000, &request)).await;
 
-    assert!(results.into_iter().all(|result| matches!(result, Ok(Ok(Some(_))))));
+        assert!(results.into_iter().all(|result| matches!(result, Ok(Ok(Some(_))))));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -415,5 +418,22 @@ async fn a_release_that_failed_in_an_outage_is_repeated_only_until_it_has_a_repl
     process.backend.inject_always(Fault::None);
     sleep(TTL).await;
 
+    assert_eq!(process.backend.count("cancel"), before + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_calls_overtake_a_check_for_a_delayed_attempt_only_for_a_while() {
+    let process = subscribed().await;
+    process.backend.inject_for("acquire", [Fault::ResetBeforeExecution]);
+    let id = process.hold(TTL).await;
+    assert!(process.release(&id).await);
+    overload(&process, 2).await;
+    let before = process.backend.count("cancel");
+
+    id_of(burst(&process, 8000, &request(TTL, None)).remove(0)).await;
+    assert_eq!(process.backend.count("cancel"), before);
+
+    sleep(milliseconds(3000)).await;
+    id_of(burst(&process, 3000, &request(TTL, None)).remove(0)).await;
     assert_eq!(process.backend.count("cancel"), before + 1);
 }
