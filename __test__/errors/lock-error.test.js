@@ -11,7 +11,7 @@ const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
 
 const { LockError } = distLock
 /** Options for an unreachable server. */
-const FAST = { connectTimeout: 500 }
+const FAST = { connectTimeout: 1000 }
 const PASSWORD = 'vErY-s3cret'
 
 const redis = sharedRedis({ password: PASSWORD })

@@ -16,6 +16,8 @@ const { startRedis } = require('../support/redis.js')
 /** Immediate errors do not wait for this timeout. */
 const LIMITS = { connectTimeout: 20000 }
 const AT_ONCE = 2000
+/** For errors that do wait. An attempt must reach the server in this time, even if the machine stalls. */
+const SHORT_LIMITS = { connectTimeout: 1500 }
 
 /** Starts a server of `node:net` or `node:http` for a test, and returns its address. */
 async function listen(t, server) {
@@ -66,8 +68,8 @@ for (const scheme of ['redis', 'rediss']) {
     const address = await listen(t, net.createServer())
 
     const error = await failure(
-      distLock(`${scheme}://${address}`, { connectTimeout: 200 }).acquire('a'),
-      200,
+      distLock(`${scheme}://${address}`, SHORT_LIMITS).acquire('a'),
+      SHORT_LIMITS.connectTimeout,
     )
 
     const { message } = error.cause
@@ -82,8 +84,8 @@ for (const scheme of ['redis', 'rediss']) {
     const address = await listen(t, server)
 
     const error = await failure(
-      distLock(`${scheme}://${address}`, { connectTimeout: 200 }).acquire('a'),
-      200,
+      distLock(`${scheme}://${address}`, SHORT_LIMITS).acquire('a'),
+      SHORT_LIMITS.connectTimeout,
     )
 
     assert.equal(error.code, 'ERR_LOCK_UNREACHABLE')

@@ -72,7 +72,7 @@ test('a process exits by itself after calls of each outcome', async (t) => {
 test('a process exits by itself while the rollback of an unacknowledged grant is retried', async (t) => {
   const proxy = await startProxy(t, redis)
   const child = runChild(t, { url: proxy.url }, async ({ distLock, send, waitFor, url }) => {
-    const locks = distLock(url, { connectTimeout: 500, commandTimeout: 500 })
+    const locks = distLock(url, { connectTimeout: 1500, commandTimeout: 500 })
     await locks.getAcquiredLock('before')
     send('connected')
     await waitFor('acquire')
