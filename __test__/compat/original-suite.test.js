@@ -61,7 +61,8 @@ exports.createClient = () => redis.createClient(Number(process.env.REDIS_PORT), 
 }
 
 async function runMocha(t, directory, port) {
-  const child = spawn(process.execPath, [MOCHA, '--reporter', 'json'], {
+  // The first test also loads the package, which can exceed Mocha's two seconds on a busy machine.
+  const child = spawn(process.execPath, [MOCHA, '--reporter', 'json', '--timeout', '10000'], {
     cwd: directory,
     env: { ...process.env, REDIS_PORT: port },
     stdio: ['ignore', 'pipe', 'inherit'],
