@@ -29,11 +29,23 @@ class Workload {
   #locks = new Map()
   #stopped = deferred()
   #timer
+  #isWarmingUp = true
 
   constructor(managers) {
     this.#managers = managers
     let round = 0
-    this.#timer = setInterval(() => this.#startRound(round++), ROUND_INTERVAL)
+    let lastRound = []
+    this.#timer = setInterval(() => {
+      if (this.#isWarmingUp && lastRound.some((call) => !call.startedAt && !call.result)) return
+      const first = this.calls.length
+      this.#startRound(round++)
+      lastRound = this.calls.slice(first)
+    }, ROUND_INTERVAL)
+  }
+
+  /** Starts rounds at a fixed rate. Until then, each waits for the last, so a slow machine builds no backlog. */
+  endWarmUp() {
+    this.#isWarmingUp = false
   }
 
   /** Starts no more rounds, and ends the long jobs. */

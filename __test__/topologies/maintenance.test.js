@@ -155,7 +155,11 @@ async function runThrough(event, deployment, workload) {
   const waiters = await queueBehindLongJob(workload, deployment)
   workload.request(1, 'scheduled')
   // These locks have waiters when the event begins, and are released during it.
-  for (const name of ['mutex', 'document']) workload.request(0, name, {}, () => begun.promise)
+  const holders = ['mutex', 'document'].map((name) =>
+    workload.request(0, name, {}, () => begun.promise),
+  )
+  await eventually(() => holders.every(({ startedAt }) => startedAt), 'the holders')
+  workload.endWarmUp()
   await keepCalling(200)
 
   const state = await event.begin?.(deployment)
