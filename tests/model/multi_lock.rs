@@ -59,15 +59,18 @@ const POLLING: Scope = Scope {
     plans: &[Plan { callers: &[FIRST, BOTH], is_subscribed: false }, plan(&[FIRST])],
     ..NO_FAULTS
 };
+const BESIDE_SINGLE_LOCKS: Scope =
+    Scope { plans: &[plan(&[BOTH]), plan(&[FIRST, SECOND])], ..NO_FAULTS };
 const AFTER_ANOTHER: Scope = Scope { plans: &[plan(&[BOTH, TRIES_BOTH])], aborts: 1, ..NO_FAULTS };
 
-const WORLDS: [Scope; 15] = [
+const WORLDS: [Scope; 16] = [
     ONE_PROCESS,
     TWO_PROCESSES,
     WITH_A_DEADLINE,
     POLLING,
     Scope { plans: &[plan(&[FIRST, BOTH, SECOND])], ..NO_FAULTS },
-    Scope { plans: &[plan(&[BOTH]), plan(&[FIRST, SECOND])], ..NO_FAULTS },
+    BESIDE_SINGLE_LOCKS,
+    Scope { plans: &[plan(&[BOTH, BOTH]), plan(&[BOTH])], ..NO_FAULTS },
     AFTER_ANOTHER,
     Scope { plans: &[plan(&[WITH_TIMEOUT])], failures: 1, ..NO_FAULTS },
     Scope { plans: &[plan(&[BOTH]), plan(&[FIRST])], failures: 1, ..NO_FAULTS },
@@ -97,8 +100,9 @@ fn in_every_interleaving_callers_get_all_locks_or_none() {
 fn disabling_any_rule_violates_an_invariant() {
     for (without, scope, expected) in [
         (Without::Rule(Rule::Order), POLLING, "overtakes a caller that wants only lock 0"),
-        (Without::Rule(Rule::NoHoldAndWait), TWO_PROCESSES, "waits for 1 while it holds 0"),
+        (Without::Rule(Rule::NoHoldAndWait), BESIDE_SINGLE_LOCKS, "waits for 1 while it holds 0"),
         (Without::Rule(Rule::BusyNeedsReply), WITH_A_DEADLINE, "gets busy for uncontended locks"),
+        (Without::Rule(Rule::Restart), TWO_PROCESSES, "loses a tie-break and queues for lock 1"),
         (Without::AwaitRollback, AFTER_ANOTHER, "gets busy for uncontended locks"),
         (Without::SendOrder, ONE_PROCESS, "overtakes a caller that wants only lock 0"),
     ] {

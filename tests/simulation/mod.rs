@@ -4,6 +4,7 @@ use std::ops::Range;
 
 mod below_capacity;
 mod contended;
+mod overlapping_lists;
 mod passed_ids;
 mod progress;
 mod quorum;

@@ -11,8 +11,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::attempt::{Attempt, MultiOutcome};
 use super::driver::Driver;
 use super::state::{AcquireState, GiveUpReason};
+use crate::backend::window::Priority;
 use crate::backend::{Backend, Mode, SharedStr};
 use crate::error::{Error, Result};
+use crate::id;
 use crate::lease::Grant;
 use crate::locker::{Acquire, Lock, Locker};
 use crate::retry::MIN_REPLY_TIMEOUT;
@@ -36,7 +38,10 @@ impl<B: Backend> Locker<B> {
         keys: Vec<SharedStr>,
         request: Acquire,
     ) -> Result<Option<Vec<Lock>>> {
-        let attempt = |key| self.new_attempt(key, &request);
+        let attempt = |key| {
+            let id = id::for_multi_lock(self.backend().process(), request.manager_id);
+            Attempt::new(self.waiters.clone(), key, request.waiter(id), request.schedule.waits())
+        };
         let mut sorted_keys = keys.clone();
         sorted_keys.sort();
         let mut attempts: Vec<Attempt<B>> = sorted_keys.into_iter().map(attempt).collect();
@@ -86,6 +91,18 @@ impl<B: Backend> Locker<B> {
                             state.on_busy(index, Instant::now());
                         }
                         Err(error) => state.on_error(error, Instant::now(), rand::random()),
+                    }
+                }
+                Action::ReadHolder(index) => {
+                    let key = attempts[index].key();
+                    let read = || self.backend().read(key);
+                    match Box::pin(self.waiters.send(key, Priority::FollowUp, read)).await {
+                        Ok(holder) => state.on_holder(index, holder.map(|holder| holder.id)),
+                        Err(error) if error.is_transient() => {
+                            state.on_error(error, Instant::now(), rand::random());
+                        }
+                        // A key that is not a lock cannot be read, but the call can wait for it.
+                        Err(_) => state.on_holder(index, None),
                     }
                 }
                 Action::RollBack(index) => {

@@ -7,10 +7,18 @@
 //! busy then, the first goes to its next waiter. So two calls that need the same locks cannot
 //! deadlock.
 //!
-//! **The first lock breaks ties.** Calls that were each handed one lock could swap them forever,
-//! with none getting all. So all calls use the same lock order. A call that holds an earlier lock
-//! than the busy one retries a few times before it releases that lock. Other calls release theirs
-//! at once, so all end up waiting for the first lock.
+//! **The earlier lock breaks ties.** Calls that were each handed one lock could swap them forever,
+//! with none getting all. So all calls use the same lock order. A call that holds a later lock than
+//! the busy one releases it at once. A call that holds an earlier lock first reads the holder of the
+//! busy one. If that is another multi-lock call, which may be about to release it, it retries once.
+//!
+//! **A call that loses the tie-break restarts.** It releases the earlier lock, and does not queue
+//! for the later one: both queues would stay full, and every handoff would be wasted. It starts
+//! again instead, and so waits for its earliest busy lock. The later queues then drain.
+//!
+//! **A lock that is in use is no tie.** If its holder is not a multi-lock call, or is the same as at
+//! the previous read, the call queues for it. Calls that kept restarting would keep the earlier lock
+//! busy for each other, and never reach the queue of the later one.
 //!
 //! **A multi-lock call has no priority.** When every release is a handoff, two contended locks are
 //! never free at the same time. Bounding the wait would mean reserving one lock while the other is
@@ -22,6 +30,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::id;
 use crate::locker::acquire::schedule::Schedule;
 use crate::locker::acquire::state::GiveUpReason;
 use crate::retry::{MIN_REPLY_TIMEOUT, RetryBudget};
@@ -29,14 +38,6 @@ use crate::rules::Rules;
 
 /// How often a call checks, after a failure, whether it may send again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
-
-/// How often a call retries while it holds an earlier lock than the busy one. Meanwhile, calls that
-/// hold only the later lock release it.
-const TIE_BREAK_RETRIES: u32 = 4;
-
-/// Bounds for the delay before each of the `TIE_BREAK_RETRIES`, which is one round trip.
-const MIN_TIE_BREAK_DELAY: Duration = Duration::from_millis(1);
-const MAX_TIE_BREAK_DELAY: Duration = Duration::from_millis(10);
 
 /// The rules that keep multi-lock calls from harming other calls. Tests disable them one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -47,6 +48,8 @@ pub enum Rule {
     NoHoldAndWait,
     /// A call returns "busy" only if the backend replied so.
     BusyNeedsReply,
+    /// A call that loses the tie-break restarts, instead of queueing for the later lock.
+    Restart,
 }
 
 /// The status of one of a call's locks.
@@ -64,6 +67,8 @@ pub enum Action {
     /// Request all locks atomically. Wait for the call's own rollbacks first, or a lock that it is
     /// still releasing would look busy.
     Send,
+    /// Read the holder of this lock.
+    ReadHolder(usize),
     /// Roll back the attempt for this lock.
     RollBack(usize),
     /// Wait for this lock like a single-lock call.
@@ -80,14 +85,21 @@ pub struct MultiAcquireState {
     schedule: Schedule,
     budget: RetryBudget,
     phase: Phase,
-    /// The lock that the call waited for and got, and the retries left before it releases that
-    /// lock.
-    held_lock: Option<(usize, u32)>,
-    /// When the oldest multi-lock request since the last reply was sent.
+    /// The lock that the call waited for and got, and how far its tie-break is.
+    held_lock: Option<(usize, TieBreak)>,
+    /// The result of the previous [read](Action::ReadHolder), if there was one.
+    last_holder: Option<Option<String>>,
+    /// When the oldest request since the last reply was sent.
     awaiting_reply_since: Option<Instant>,
     /// Whether the backend has replied "busy" for any of the locks.
     is_busy: bool,
     rules: Rules<Rule>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum TieBreak {
+    NotStarted,
+    Retrying,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -96,7 +108,11 @@ enum Phase {
     Ready,
     /// Waiting for the busy lock with this index.
     WaitingFor(usize),
-    /// Waiting to retry at this instant.
+    /// Holding an earlier lock than the busy one with this index, whose holder is not known yet.
+    ReadingHolder(usize),
+    /// Rolling back the lock with this index, to start again.
+    Restarting(usize),
+    /// Waiting to retry at this instant, after a failure.
     RetryAt(Instant),
     Finished(GiveUpReason),
 }
@@ -110,6 +126,7 @@ impl MultiAcquireState {
             budget,
             phase: Phase::Ready,
             held_lock: None,
+            last_holder: None,
             awaiting_reply_since: None,
             is_busy: false,
             rules: Rules::default(),
@@ -136,7 +153,7 @@ impl MultiAcquireState {
             && let Some(index) = locks.iter().position(is_behind)
             && self.keeps(Rule::Order)
         {
-            self.phase = self.phase_when_busy(index, Duration::ZERO, now);
+            self.phase = self.phase_when_busy(index, now);
         }
         // An earlier rollback may have failed together with this request, and is being retried.
         // Until it succeeds, the backend would wrongly reply "busy".
@@ -158,6 +175,21 @@ impl MultiAcquireState {
                 held.filter(|_| self.keeps(Rule::NoHoldAndWait))
                     .map_or(Action::WaitFor(*busy), Action::RollBack)
             }
+            Phase::ReadingHolder(busy) => {
+                self.awaiting_reply_since.get_or_insert(now);
+                Action::ReadHolder(*busy)
+            }
+            Phase::Restarting(released) => match locks.iter().position(|lock| lock.may_be_ours) {
+                Some(index) => Action::RollBack(index),
+                None => {
+                    // A call that may not send cannot find its earliest busy lock, so it assumes
+                    // that the released one went to another waiter.
+                    let busy = locks.iter().position(is_behind).map(|index| index.min(*released));
+                    self.phase = busy.map_or(Phase::Ready, Phase::WaitingFor);
+                    self.held_lock = None;
+                    self.next(locks, now)
+                }
+            },
             Phase::RetryAt(until) => Action::Sleep(*until),
             Phase::Finished(reason) => Action::GiveUp(reason.clone()),
         }
@@ -169,32 +201,41 @@ impl MultiAcquireState {
         self.budget.reset();
         self.is_busy |= was_busy;
         (self.awaiting_reply_since, self.phase) = (None, Phase::Ready);
-        self.held_lock = Some((index, TIE_BREAK_RETRIES));
+        self.held_lock = Some((index, TieBreak::NotStarted));
     }
 
     /// The backend replied that the lock with this index is busy.
     pub fn on_busy(&mut self, index: usize, now: Instant) {
         self.budget.reset();
-        let round_trip = now - self.awaiting_reply_since.take().unwrap_or(now);
-        self.is_busy = true;
+        (self.awaiting_reply_since, self.is_busy) = (None, true);
         self.phase = match self.schedule.waits() {
-            true => self.phase_when_busy(index, round_trip, now),
+            true => self.phase_when_busy(index, now),
             false => Phase::Finished(GiveUpReason::Busy),
         };
     }
 
     /// The next phase when the lock with this index is unavailable.
-    fn phase_when_busy(&mut self, index: usize, round_trip: Duration, now: Instant) -> Phase {
-        match &mut self.held_lock {
-            Some((index_held, tries)) if *index_held < index && *tries > 0 => {
-                *tries -= 1;
-                Phase::RetryAt(now + round_trip.clamp(MIN_TIE_BREAK_DELAY, MAX_TIE_BREAK_DELAY))
-            }
+    fn phase_when_busy(&self, index: usize, now: Instant) -> Phase {
+        // A call whose wait has ended joins no queue, and makes its last try for the busy lock.
+        let restarts =
+            self.schedule.wait_end().is_none_or(|end| now < end) && self.keeps(Rule::Restart);
+        match self.held_lock.filter(|(held, _)| *held < index) {
+            Some((_, TieBreak::NotStarted)) => Phase::ReadingHolder(index),
+            Some((held, TieBreak::Retrying)) if restarts => Phase::Restarting(held),
             _ => Phase::WaitingFor(index),
         }
     }
 
-    /// The multi-lock request failed.
+    /// The lock with this index is held under the id `holder`. `None` if it is free or unreadable.
+    pub fn on_holder(&mut self, index: usize, holder: Option<String>) {
+        let is_in_use = holder.as_deref().is_some_and(|id| !id::is_multi_lock(id))
+            || self.last_holder.as_ref() == Some(&holder);
+        (self.awaiting_reply_since, self.last_holder) = (None, Some(holder));
+        self.held_lock = self.held_lock.map(|(held, _)| (held, TieBreak::Retrying));
+        self.phase = if is_in_use { Phase::WaitingFor(index) } else { Phase::Ready };
+    }
+
+    /// A request failed.
     pub fn on_error(&mut self, error: Error, now: Instant, jitter: f64) {
         self.phase = match self.budget.record(error, self.awaiting_reply_since.unwrap_or(now), now)
         {
