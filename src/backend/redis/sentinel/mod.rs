@@ -148,6 +148,13 @@ impl Sentinel {
         lock(&self.reported).insert(sentinel.clone(), primary.clone());
     }
 
+    /// Discards all votes, except that of `source` for `primary`. `None` matches any sentinel.
+    fn retain_vote(&self, source: Option<&Endpoint>, primary: &Endpoint) {
+        lock(&self.reported).retain(|sentinel, reported| {
+            reported == primary && source.is_none_or(|source| source == sentinel)
+        });
+    }
+
     /// Whether more of the reachable sentinels report `one` than `other`.
     pub fn is_preferred(&self, one: &Endpoint, other: &Endpoint) -> bool {
         let reported = lock(&self.reported);

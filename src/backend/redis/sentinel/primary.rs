@@ -74,7 +74,7 @@ pub struct MonitoredPrimary {
     has_fallback_failed: AtomicBool,
     /// Notified when another server becomes the primary.
     failed_over: Arc<Notify>,
-    /// Whether the subscriptions to the sentinels have been started.
+    /// Whether a primary has been reached, which starts the subscriptions to the sentinels.
     is_subscribed: AtomicBool,
     /// Until when grants are held back for the latest promotion.
     promotion_end: Mutex<Option<BootInstant>>,
@@ -203,7 +203,6 @@ impl Primary {
     pub fn follow(&self, make: impl FnOnce() -> RoleQuery) {
         if let Primary::Sentinel(monitored, listening) = self {
             listening.get_or_init(|| {
-                monitored.is_subscribed.store(true, Ordering::Relaxed);
                 let query_role = make();
                 let listen = |sentinel: &Endpoint| {
                     Task::start(listen(monitored.clone(), sentinel.clone(), query_role.clone()))
@@ -352,6 +351,11 @@ impl Candidate {
         };
         reported.is_confirmed = true;
         let SentinelCandidate { monitored, source, before, .. } = &reported;
+        if !monitored.is_subscribed.swap(true, Ordering::Relaxed) {
+            // No subscription has kept the earlier votes current. The confirmed one stays, or a stale
+            // sentinel would win by replying first.
+            monitored.sentinel.retain_vote(source.as_ref(), &endpoint);
+        }
         monitored.has_fallback_failed.store(false, Ordering::Relaxed);
         if let Some(source) = source {
             monitored.sentinel.prioritize(source);
@@ -379,6 +383,9 @@ impl SentinelCandidate {
 
     /// Polls all sentinels until more of them report another server than `endpoint`. A stale sentinel
     /// keeps reporting an old primary that hangs, and announces nothing.
+    ///
+    /// A tie is not enough: `endpoint` may be the current primary in a stall, and the other server an
+    /// old one that would grant its locks again.
     async fn outvoted(&self, endpoint: &Endpoint, interval: Duration) {
         loop {
             sleep(interval).await;

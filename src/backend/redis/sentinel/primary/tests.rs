@@ -351,6 +351,36 @@ async fn a_hanging_primary_is_given_up_only_once_its_sentinel_is_outvoted() {
     assert!(timeout(4 * LIMIT, hanging.replaced(interval)).await.is_ok());
 }
 
+/// The hanging server may be the current primary, and the other one an old primary that still grants locks.
+#[tokio::test]
+async fn a_hanging_primary_is_not_given_up_after_a_tie() {
+    let fakes = [(); 2].map(|()| Arc::<FakeSentinel>::default());
+    let primary = primary(join_all(fakes.iter().map(FakeSentinel::start)).await);
+    let hanging = primary.find().await.unwrap();
+    let interval = Duration::from_millis(10);
+
+    fakes[1].later_port.store(NEW, Ordering::SeqCst);
+
+    assert!(timeout(20 * interval, hanging.replaced(interval)).await.is_err());
+}
+
+#[tokio::test]
+async fn of_the_votes_from_before_the_subscriptions_only_the_confirmed_one_counts() {
+    let fakes = [(); 3].map(|()| Arc::<FakeSentinel>::default());
+    let endpoints = join_all(fakes.iter().map(FakeSentinel::start)).await;
+    let primary = primary(endpoints.clone());
+    let Primary::Sentinel(monitored, _) = &primary else { unreachable!() };
+    assert_eq!(monitored.sentinel.query_all().await.len(), 3);
+    fakes.iter().for_each(|fake| fake.later_port.store(NEW, Ordering::SeqCst));
+    let _failover = confirm(&primary, primary.find().await.unwrap());
+
+    // A stale sentinel replies before any subscription has started.
+    let stale = ReportedPrimary { endpoint: at(OLD), source: endpoints[2].clone() };
+    monitored.sentinel.record_report(&stale.source, &stale.endpoint);
+
+    assert!(!monitored.verify(&stale, &always_primary()).await);
+}
+
 #[tokio::test]
 async fn dropping_the_primary_closes_the_connection_to_a_hanging_sentinel() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
