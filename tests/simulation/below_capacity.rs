@@ -40,6 +40,8 @@ enum Disturbance {
     /// The process is stopped for a while.
     Pause,
     Outage,
+    /// With `minReplicas`, the replica begins to lag, within `replicaTimeout`.
+    ReplicaLag,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +102,9 @@ impl Scenario {
         network.use_redis_protocol();
         network.limit_speed(BYTES_PER_SECOND);
         network.set_round_trip(self.round_trip);
+        if matches!(self.disturbance, Disturbance::ReplicaLag) {
+            network.set_replica_lag(Duration::ZERO);
+        }
         let locker = Arc::new(Locker::new(configure(network.process()), RETRY_BUDGET));
         locker.info("").await.unwrap();
         let holder = Arc::new(());
@@ -148,6 +153,7 @@ impl Scenario {
             }
             Disturbance::Pause => advance(scaled(800)).await,
             Disturbance::Outage => network.outage(scaled(800)),
+            Disturbance::ReplicaLag => network.set_replica_lag(scaled(300)),
         }
     }
 
@@ -240,4 +246,22 @@ fn the_window_costs_nothing_after_a_pause() {
 #[test]
 fn the_window_costs_nothing_in_an_outage() {
     assert_window_costs_nothing(Disturbance::Outage);
+}
+
+#[test]
+fn the_window_costs_nothing_when_a_replica_lags() {
+    assert_window_costs_nothing(Disturbance::ReplicaLag);
+}
+
+#[test]
+fn a_replica_that_lags_by_up_to_900_ms_fails_no_call() {
+    for (strength, calls_per_second) in [(2, 300), (3, 20), (3, 100)] {
+        let (kind, time_limit) = (CallKind::Timeout, milliseconds(3000));
+        let base = Scenario::new(Disturbance::ReplicaLag, 0);
+        let scenario = Scenario { strength, calls_per_second, kind, time_limit, ..base };
+
+        let losses = simulate_with_sockets(scenario.run(|process| process));
+
+        assert_eq!((losses.failed_calls, losses.lost_locks), (0, 0), "{scenario:?}");
+    }
 }

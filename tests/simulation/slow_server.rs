@@ -75,10 +75,14 @@ struct Service {
 type Call = JoinHandle<Result<()>>;
 
 fn simulate(scenario: impl AsyncFn(&Arc<Service>)) {
+    simulate_on(|_| {}, scenario);
+}
+
+fn simulate_on(configure: fn(&Network), scenario: impl AsyncFn(&Arc<Service>)) {
     for seed in seeds(SEEDS) {
         println!("SEED={seed}");
         simulate_with_sockets(async {
-            let service = Service::start(Rng::new(seed)).await;
+            let service = Service::start(Rng::new(seed), configure).await;
             scenario(&service).await;
             service.end().await;
         });
@@ -86,12 +90,13 @@ fn simulate(scenario: impl AsyncFn(&Arc<Service>)) {
 }
 
 impl Service {
-    async fn start(mut rng: Rng) -> Arc<Self> {
+    async fn start(mut rng: Rng, configure: fn(&Network)) -> Arc<Self> {
         let checker = Checker::new(Conditions::RELIABLE);
         let log = Arc::new(Log { checker, operations: Mutex::default() });
         let network = Network::new(log.clone(), rng.fork(), Conditions::RELIABLE, None, true);
         log.checker.observe(&network.memory);
         network.use_redis_protocol();
+        configure(&network);
         let process = network.process();
         let locker = Arc::new(Locker::new(process.clone(), RETRY_BUDGET));
         log.checker.record_start(process.number(), locker.clone());
@@ -176,6 +181,15 @@ impl Service {
         calls
     }
 
+    /// Overloads the server, checks its useful rate meanwhile, and returns the calls.
+    async fn assert_serves_its_capacity(self: &Arc<Self>, limit: TimeLimit) -> Vec<Call> {
+        let served = self.served.load(Ordering::Relaxed);
+        let calls = self.offer(3.0, RECOVERY, limit).await;
+        let rate = (self.served.load(Ordering::Relaxed) - served) as f64 / RECOVERY.as_secs_f64();
+        assert!(rate >= 0.7 * CAPACITY, "{rate} calls per second");
+        calls
+    }
+
     /// Checks that all calls succeed again after the recovery time.
     async fn assert_recovers(self: &Arc<Self>, load: f64, limit: TimeLimit) {
         self.offer(load, RECOVERY, limit).await;
@@ -199,12 +213,10 @@ fn assert_serves_its_capacity_under_overload(limit: TimeLimit) {
     simulate(async |service| {
         let overload = async {
             service.offer(3.0, 3 * TIMEOUT, limit).await;
-            let (served, rollbacks) =
-                (service.served.load(Ordering::Relaxed), service.executed("abandon").len());
-            let calls = service.offer(3.0, RECOVERY, limit).await;
-            let rate = (service.served.load(Ordering::Relaxed) - served) as f64 / 5.0;
+            let rollbacks = service.executed("abandon").len();
 
-            assert!(rate >= 0.7 * CAPACITY, "{rate} calls per second");
+            let calls = service.assert_serves_its_capacity(limit).await;
+
             assert!(service.network.backlog() < milliseconds(1600));
             assert_eq!(service.executed("abandon").len(), rollbacks);
             service.assert_recovers(0.3, limit).await;
@@ -226,6 +238,35 @@ fn an_overloaded_server_serves_calls_with_a_timeout_and_keeps_a_held_lock() {
 #[test]
 fn an_overloaded_server_serves_calls_with_a_signal_and_keeps_a_held_lock() {
     assert_serves_its_capacity_under_overload(TimeLimit::Signal);
+}
+
+#[test]
+fn an_overloaded_server_serves_calls_with_min_replicas_and_recovers_from_a_stall() {
+    let add_replica = |network: &Network| network.set_replica_lag(Duration::ZERO);
+    simulate_on(add_replica, async |service| {
+        let (limit, stall) = (TimeLimit::Timeout, 3 * TIMEOUT);
+        // Requests also wait for the previous `WAIT`, so the window takes longer to adapt.
+        service.offer(3.0, 2 * RECOVERY, limit).await;
+
+        service.assert_serves_its_capacity(limit).await;
+
+        service.network.stall(stall);
+        service.offer(0.7, stall, limit).await;
+        service.assert_recovers(0.7, limit).await;
+    });
+}
+
+#[test]
+fn calls_succeed_soon_after_an_overload_of_a_server_that_has_moved_away() {
+    simulate(async |service| {
+        service.offer(0.6, TIMEOUT, TimeLimit::Timeout).await;
+        service.network.set_round_trip(milliseconds(300));
+
+        service.offer(3.0, 3 * TIMEOUT, TimeLimit::Timeout).await;
+
+        service.offer(0.6, RECOVERY, TimeLimit::Timeout).await;
+        service.assert_recovers(0.6, TimeLimit::Timeout).await;
+    });
 }
 
 #[test]

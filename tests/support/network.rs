@@ -53,6 +53,8 @@ pub struct Network {
     speed: Mutex<(Duration, Instant)>,
     /// The time by which every reply in the Redis protocol is delayed.
     round_trip: Mutex<Duration>,
+    /// How long `WAIT` blocks, if new processes require a replica's acknowledgement.
+    replica_lag: Mutex<Option<Duration>>,
     /// The number of restarts with data loss.
     restarts: AtomicU64,
     /// The directory of the Unix sockets, if processes connect over the Redis protocol.
@@ -82,6 +84,7 @@ impl Network {
             down_until: Mutex::default(),
             speed: Mutex::new((Duration::ZERO, Instant::now())),
             round_trip: Mutex::default(),
+            replica_lag: Mutex::default(),
             restarts: AtomicU64::default(),
             sockets: OnceLock::new(),
             scripts: Mutex::default(),
@@ -134,6 +137,11 @@ impl Network {
     /// Moves the server to this distance, for processes that use the Redis protocol.
     pub fn set_round_trip(&self, round_trip: Duration) {
         *lock(&self.round_trip) = round_trip;
+    }
+
+    /// Sets the lag of a replica, whose acknowledgement new processes then require.
+    pub fn set_replica_lag(&self, lag: Duration) {
+        *lock(&self.replica_lag) = Some(lag);
     }
 
     /// Makes the server read nothing for a while.

@@ -72,7 +72,7 @@ struct Interval {
 /// Counts the requests in flight, and estimates how many the server can take.
 #[derive(Debug, Default)]
 pub struct Limit {
-    delays: Delays,
+    pub delays: Delays,
     pub size: u64,
     next_number: u64,
     /// The weight of the requests that the server may still have to execute.
@@ -212,8 +212,11 @@ impl Limit {
             (self.latencies, self.sampled_at) = ([self.latencies[1], latency], Some(now));
         }
         // A request that was alone in flight has not queued, so it may also raise the base latency.
+        // So may one in an overloaded window that is already small. Under steady traffic no request
+        // is alone, and a server that has moved away would otherwise keep the window that small.
         let is_alone = request.in_flight.max(self.in_flight) == request.weight;
-        let max_latency = if is_alone { MAX_BASE_LATENCY } else { self.base_latency };
+        let is_small = self.overloaded_at.is_some() && request.in_flight <= EFFICIENT_SIZE;
+        let max_latency = if is_alone || is_small { MAX_BASE_LATENCY } else { self.base_latency };
         self.base_latency = latency.min(max_latency);
         let path_latency = self.path_latency.max(self.base_latency + silence);
         self.path_latency = path_latency.min(latency).min(MAX_PATH_LATENCY);

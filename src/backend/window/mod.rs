@@ -73,6 +73,11 @@ impl Window {
         Arc::new(Window(Mutex::new(State { limit: Limit::new(delays), ..State::default() })))
     }
 
+    /// Changes the delays from the next reply on.
+    pub fn set_delays(&self, delays: Delays) {
+        self.state().limit.delays = delays;
+    }
+
     /// Waits until a request for `keys` may be sent. The caller must send it without awaiting
     /// anything else, so that it keeps its order.
     ///

@@ -81,7 +81,7 @@ pub fn execute(process: &Process, args: &[String]) -> String {
         }
         // The client is querying the server's run id.
         ("EVAL", text) if text.contains("run_id") => replies::bulk("run_id:0123456789abcdef"),
-        ("EVAL", _) => replies::number(1),
+        ("EVAL" | "WAIT", _) => replies::number(1),
         _ => "+OK\r\n".into(),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dist_lock::Backend;
 use dist_lock::backend::Messages;
-use dist_lock::backend::redis::settings::{Credentials, Endpoint, Settings, Target};
+use dist_lock::backend::redis::settings::{Credentials, Endpoint, Replication, Settings, Target};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::select;
@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::backend::RESUBSCRIBE_TIME;
 use super::operations::now;
 use super::process::COMMAND_TIMEOUT;
-use super::{Process, commands, lock, no_earlier, replies};
+use super::{Network, Process, commands, lock, no_earlier, replies};
 
 /// The settings for connecting to the listener at this path.
-pub fn settings(path: PathBuf) -> Settings {
+pub fn settings(network: &Network, path: PathBuf) -> Settings {
+    let replication = Replication { replicas: 1, timeout: Duration::from_secs(1) };
     Settings {
         target: Target::Server(Endpoint::Unix(path)),
         database: 0,
@@ -28,7 +29,7 @@ pub fn settings(path: PathBuf) -> Settings {
         connect_timeout: Duration::from_secs(3),
         command_timeout: COMMAND_TIMEOUT,
         grace_period: Duration::ZERO,
-        replication: None,
+        replication: lock(&network.replica_lag).map(|_| replication),
     }
 }
 
@@ -159,6 +160,14 @@ impl Connection {
                 return true;
             }
             let Some(reply) = self.reply(&command) else { return true };
+            if command[0] == "WAIT" {
+                // As in Redis, this also blocks the connection's later commands.
+                let lag = lock(&self.process.network.replica_lag).unwrap_or_default();
+                self.outbound.push_front((Instant::now() + lag, Vec::new()));
+                self.queue_reply(self.after_a_while(), replies);
+                self.queue_reply(self.after_a_while() + lag, reply);
+                return false;
+            }
             replies.push_str(&reply);
         }
         match fault {

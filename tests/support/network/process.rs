@@ -90,7 +90,8 @@ impl Process {
         if let Some(sockets) = network.sockets.get() {
             let path = sockets.path().join(number.to_string());
             let listener = UnixListener::bind(&path).expect("the socket path is unused");
-            let redis = Redis::new(connection::settings(path)).expect("the settings are valid");
+            let redis =
+                Redis::new(connection::settings(network, path)).expect("the settings are valid");
             process.client = Arc::new(memory.client_of(redis.process().clone()));
             process.window = redis.windows().pop();
             process.redis = Some(Arc::new(redis));
