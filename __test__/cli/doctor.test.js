@@ -44,6 +44,18 @@ test('a well-configured server has no problems, and no locks are left behind', a
   assert.deepEqual(await redis.lockKeys(), [])
 })
 
+test('a clock that was ahead and has been corrected is not reported as ahead', async (t) => {
+  const server = await startRedis(t)
+  await server.command('SET', 'dist-lock:fence', `${Date.now() + 2 * 3600_000}000`)
+
+  const { ahead, within } = (await findings(t, server.url)).document.clock
+  assert.ok(Math.abs(ahead) < within + 1000, `${ahead} ms ahead`)
+
+  // Without INFO, only the fencing tokens show the time.
+  await server.command('ACL', 'SETUSER', 'default', '-info')
+  assert.match((await findings(t, server.url)).byName.clock.message, /is or was .* ahead/)
+})
+
 test('a connection failure during the handoff test is reported as a Redis error', async (t) => {
   const proxy = await startProxy(t, redis)
   const names = []

@@ -1,6 +1,8 @@
 //! Detects jumps of the server's clock, by which all locks expire.
 //!
 //! A fencing token is the server's time in microseconds, so every grant is a reading of that clock.
+//! But tokens never go back: after a backward jump, they grow by one per grant until the clock has
+//! caught up. So they show a new backward jump only if they have followed the clock before.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -23,7 +25,17 @@ const BASELINE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Compares the server's clock with the local one.
 #[derive(Debug, Default)]
-pub struct ClockWatch(Mutex<Option<(u16, BootInstant, Token)>>);
+pub struct ClockWatch(Mutex<Option<Baseline>>);
+
+/// The reading with which later ones are compared.
+#[derive(Debug, Clone, Copy)]
+struct Baseline {
+    slot: u16,
+    since: BootInstant,
+    token: Token,
+    /// Whether the tokens of this slot have kept pace with the local clock since the last backward jump.
+    follows_clock: bool,
+}
 
 /// A jump of the server's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +50,6 @@ impl ClockWatch {
     /// Compares the clocks, using a token that was issued within `took` after `since`.
     ///
     /// Only tokens of the same `slot` are compared, since each Cluster node has its own clock.
-    /// After a backward jump, tokens grow by one per grant.
     pub fn read(
         &self,
         slot: u16,
@@ -49,17 +60,28 @@ impl ClockWatch {
         if took > MAX_ROUND_TRIP {
             return None;
         }
+        let reading = Baseline { slot, since, token, follows_clock: false };
         let mut baseline = lock(&self.0);
-        let (baseline_slot, first, first_token) = *baseline.get_or_insert((slot, since, token));
-        let local = since - first;
-        let remote = Duration::from_micros(token.saturating_sub(first_token));
-        let forward = remote > local;
-        let by = if slot == baseline_slot { remote.abs_diff(local) } else { Duration::ZERO };
-        let is_jump = by >= MIN_JUMP + MAX_ROUND_TRIP + local / DRIFT;
-        if is_jump || local >= BASELINE_LIFETIME {
-            *baseline = Some((slot, since, token));
+        let baseline = baseline.get_or_insert(reading);
+        let local = since - baseline.since;
+        if slot != baseline.slot {
+            if local >= BASELINE_LIFETIME {
+                *baseline = reading;
+            }
+            return None;
         }
-        is_jump.then_some(ClockJump { by, forward })
+        let remote = Duration::from_micros(token.saturating_sub(baseline.token));
+        let (by, forward) = (remote.abs_diff(local), remote > local);
+        if by >= MIN_JUMP + MAX_ROUND_TRIP + local / DRIFT {
+            let is_new = forward || baseline.follows_clock;
+            *baseline = Baseline { follows_clock: forward, ..reading };
+            return is_new.then_some(ClockJump { by, forward });
+        }
+        baseline.follows_clock |= remote > MAX_ROUND_TRIP.max(local / 2);
+        if local >= BASELINE_LIFETIME {
+            (baseline.since, baseline.token) = (since, token);
+        }
+        None
     }
 }
 
@@ -110,6 +132,20 @@ mod tests {
         assert_eq!(read(12, token(seconds(3611)) + 1), None);
         let back = read(13, token(seconds(3611)) + 2).unwrap();
         assert!(!back.forward && back.by > seconds(1), "{back:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backward_jump_is_reported_only_if_it_follows_the_first_readings() {
+        let (watch, start) = (ClockWatch::default(), BootInstant::now());
+        let read = |at, token| watch.read(0, start + seconds(at), Duration::ZERO, token);
+
+        // The counter starts 100 seconds ahead of the clock, which then catches up.
+        for at in 0..=200 {
+            let counter = token(seconds(100)) + at * 1000;
+            assert_eq!(read(at, counter.max(token(seconds(at)))), None, "after {at} s");
+        }
+
+        assert!(read(205, token(seconds(200)) + 1).is_some_and(|jump| !jump.forward));
     }
 
     #[tokio::test(start_paused = true)]

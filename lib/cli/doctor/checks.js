@@ -110,7 +110,7 @@ function hasSeveralPrimaries(info) {
 function queue({ mode, info, clock, isRedlockNode }) {
   if (mode === undefined) return
   if (mode.mode === 'queue') return ok('the lock is handed off to waiters in FIFO order')
-  // The clock is derived from a fencing token. Tokens still exist if only Pub/Sub is refused.
+  // The clock is measured only if there are fencing tokens. They still exist if only Pub/Sub is refused.
   const tokens = clock === undefined || isRedlockNode ? ' and no fencing tokens' : ''
   return warning(
     `polling mode, with no queue${tokens}: ${mode.reason}`,
@@ -223,7 +223,7 @@ function clients({ info }) {
   )
 }
 
-function clock({ clock }) {
+function clock({ clock, info }) {
   if (clock === undefined) return
   const { ahead, within } = clock
   const by = Math.abs(ahead)
@@ -231,8 +231,10 @@ function clock({ clock }) {
   if (by <= within + 1)
     return note(`the server's clock matches the local clock (${exact}); no lock depends on it`)
   const direction = ahead > 0 ? 'ahead of' : 'behind'
+  // Without the time in INFO, the offset comes from a fencing token, which never goes back.
+  const verb = ahead > 0 && !info?.server_time_usec ? 'is or was' : 'is'
   return note(
-    `the server's clock is ${formatDuration(by)} ${direction} the local clock (${exact}); no lock depends on it`,
+    `the server's clock ${verb} ${formatDuration(by)} ${direction} the local clock (${exact}); no lock depends on it`,
   )
 }
 

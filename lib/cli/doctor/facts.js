@@ -10,6 +10,9 @@ const { isServerUnavailable } = require('../errors.js')
 /** How many hand-offs are measured. */
 const HANDOFFS = 5
 
+/** How often the server's time is read. */
+const CLOCK_READINGS = 3
+
 /** A unique resource name for a test lock. */
 const resource = () => `dist-lock:doctor:${randomUUID()}`
 
@@ -49,7 +52,8 @@ async function gather(manager, other, samples) {
 
   const mode = await locks.info()
   if (mode.mode === 'classic') await assertOwnsAllSlots(locks)
-  const { latency, clock } = await measure(locks, samples)
+  const { latency, clock: tokenClock } = await measure(locks, samples)
+  const clock = tokenClock && ((await readClock(manager)) ?? tokenClock)
   const handoff = mode.mode === 'queue' ? await measureHandoff(locks, other.locks) : undefined
   return { servers, connecting, mode, latency, clock, handoff }
 }
@@ -118,13 +122,29 @@ async function measure(locks, samples) {
 }
 
 /**
- * Keeps the clock offset estimate with the smallest error. A fencing token is the server's time in
- * microseconds, unless its clock was set back.
+ * Estimates the clock offset from INFO, if that has the time. Fencing tokens are only a fallback,
+ * because they stay ahead after the clock is set back.
+ *
+ * @param {import('../../api/manager.js').Manager} manager
+ * @returns {Promise<Facts['clock']>}
  */
-function bestClockEstimate(clock, token, began, roundTrip) {
+async function readClock(manager) {
+  let clock
+  for (let count = 0; count < CLOCK_READINGS; count++) {
+    const [began, started] = [Date.now(), performance.now()]
+    const times = (await describe(manager)).map(({ info }) => info?.server_time_usec)
+    const time = Number(times.find(Boolean))
+    if (!time) break
+    clock = bestClockEstimate(clock, time, began, performance.now() - started)
+  }
+  return clock
+}
+
+/** Keeps the clock offset estimate with the smallest error. `time` is the server's, in microseconds. */
+function bestClockEstimate(clock, time, began, roundTrip) {
   const within = roundTrip / 2
-  if (token === undefined || (clock !== undefined && clock.within <= within)) return clock
-  return { ahead: token / 1000 - (began + within), within }
+  if (time === undefined || (clock !== undefined && clock.within <= within)) return clock
+  return { ahead: time / 1000 - (began + within), within }
 }
 
 async function measureHandoff(locks, others) {
