@@ -51,8 +51,9 @@ class Manager {
     this.#options = options
     this.options = new OptionResolver(options)
     this.locks = locksOf(this)
-    /** The built-in method. The program may replace the one in `locks`. */
+    /** The built-in methods. The program may replace those in `locks`. */
     this.extendLock = this.locks.extendLock
+    this.releaseLock = this.locks.releaseLock
     closeWith(source)
   }
 

@@ -419,6 +419,7 @@ class Release extends Change {
   }
 
   succeed(done) {
+    if (this.lock !== undefined) Lock.confirmRelease(this.lock, done)
     this.onOutcome?.()
     super.succeed(done)
   }

@@ -50,6 +50,8 @@ class Lock {
   #id
   #token
   #isReleased = false
+  /** Whether a release through this object has found that nothing is left to release. */
+  #isReleaseConfirmed = false
   /** See `finalization.js`. */
   #slot = 0
   /**
@@ -145,6 +147,17 @@ class Lock {
         : 0
       Lock.setSnapshot(lock, leased > 0 ? leased : milliseconds - (performance.now() - startedAt))
     }
+  }
+
+  /**
+   * Records the result of a release through a lock object.
+   *
+   * @param {Lock} lock
+   * @param {boolean} wasHeld
+   */
+  static confirmRelease(lock, wasHeld) {
+    // Within `minHold`, a release also returns `false` while an earlier one may still be rejected.
+    lock.#isReleaseConfirmed = wasHeld || engine.ttl(lock.#locker.number, lock.#id) === undefined
   }
 
   /**
@@ -295,6 +308,9 @@ class Lock {
   }
 
   async #release() {
+    // From a `beforeExit` listener, each further command would trigger that event again.
+    const manager = this.#manager
+    if (this.#isReleaseConfirmed && manager.locks.releaseLock === manager.releaseLock) return false
     return await this.#callManager('releaseLock')
   }
 
