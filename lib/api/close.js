@@ -5,6 +5,7 @@ const { Change, Release, AwaitRollbacks } = require('../operations/calls.js')
 const { afterDelayed } = require('../operations/delay.js')
 const { execute } = require('../operations/dispatch.js')
 const engine = require('../binding/engine.js')
+const { warnIgnored } = require('../diagnostics/warnings.js')
 const { closed } = require('../errors.js')
 const option = require('../config/options.js')
 const { clearTimeout, setTimeout } = require('../runtime/clock.js')
@@ -25,6 +26,12 @@ const { all, settled } = require('../operations/multi-lock.js')
  */
 async function close(manager, options) {
   if (typeof options === 'object') option.assertKnownOptions('close', ['release', 'drain'], options)
+  else if (options && !isProcessEventArgument(options)) {
+    warnIgnored(
+      'close() ignores an argument that is not an object of options',
+      'To wait for running requests, use close({ drain: milliseconds }). To release held locks, use close({ release: true }).',
+    )
+  }
   const { release = false, drain } = options ?? {}
   option.boolean('release', release)
   const drainTime = option.drain(drain)
@@ -45,6 +52,15 @@ async function close(manager, options) {
   // again.
   manager.released = manager.released?.catch(releaseRest) ?? releaseRest()
   await manager.released
+}
+
+/**
+ * Whether `value` is what a listener of a signal or of `beforeExit` receives.
+ *
+ * @param {unknown} value
+ */
+function isProcessEventArgument(value) {
+  return typeof value === 'string' ? value.startsWith('SIG') : value === Number(process.exitCode)
 }
 
 /** @param {Manager} manager */

@@ -10,6 +10,8 @@ const { limitError } = require('../operations/limits.js')
 const { Lock } = require('../operations/lock.js')
 const { OPTION_NAMES } = require('../config/acquire-options.js')
 const option = require('../config/options.js')
+const { propertyNames } = require('../config/objects.js')
+const { warnIgnored } = require('../diagnostics/warnings.js')
 const { Info, Read } = require('../operations/inspections.js')
 const { MultiAcquire, checkMultiLock } = require('../operations/multi-lock.js')
 const { lead } = require('../web-locks/lead.js')
@@ -112,6 +114,7 @@ function locksOf(manager) {
 
     // `query.length` is 0, as on the web, where all arguments are ignored.
     query(options = undefined) {
+      warnIfQueryIgnores(options ?? {}, arguments[1])
       const name = isOptions(options) ? (options.name ?? undefined) : undefined
       return name === undefined ? query(manager) : queryName(manager, name)
     },
@@ -128,6 +131,12 @@ function locksOf(manager) {
     },
 
     stats() {
+      if (typeof arguments[0] === 'string' || typeof arguments[0] === 'function') {
+        warnIgnored(
+          'stats() ignores its argument',
+          'It returns the counters of the whole manager. To inspect one lock, use query({ name }).',
+        )
+      }
       return manager.statsSnapshot()
     },
 
@@ -143,6 +152,21 @@ function locksOf(manager) {
     [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
       return close(manager)
     },
+  }
+}
+
+/**
+ * @param {unknown} options
+ * @param {unknown} callback
+ */
+function warnIfQueryIgnores(options, callback) {
+  const advice = 'Without a name, it lists every lock. To inspect one, use query({ name }).'
+  if (typeof options === 'function' || typeof callback === 'function') {
+    warnIgnored('query() ignores a callback', 'Use await locks.query().')
+  } else if (!isOptions(options)) {
+    warnIgnored('query() ignores an argument that is not an object of options', advice)
+  } else if (propertyNames(options).some((name) => name !== 'name')) {
+    warnIgnored('query() ignores options other than `name`', advice)
   }
 }
 

@@ -4,7 +4,7 @@
 
 const { describeValue, describeName } = require('../format/redact.js')
 const { propertyNames } = require('./objects.js')
-const { warn } = require('../diagnostics/warnings.js')
+const { warnIgnored } = require('../diagnostics/warnings.js')
 
 /** A manager's options and their defaults. */
 const DEFAULTS = {
@@ -57,18 +57,12 @@ function withDefaults(options) {
   return options
 }
 
-/** Unknown options that have already caused a warning. */
-const unknown = new Set()
-
 /** Warns instead of throwing, because version 2 accepted any option. */
 function warnUnknownOption(name) {
-  const quoted = describeName(name)
-  if (unknown.has(quoted)) return
-  unknown.add(quoted)
   const advice = CALL_DEFAULTS.includes(name)
     ? `To set it for every call, pass { defaults: { ${name} } }.`
     : `The manager options are ${Object.keys(DEFAULTS).join(', ')}. Others may be options of acquire.`
-  warn('DIST_LOCK_UNKNOWN_OPTION', `unknown manager option ${quoted} is ignored`, advice)
+  warnIgnored(`unknown manager option ${describeName(name)} is ignored`, advice)
 }
 
 /**

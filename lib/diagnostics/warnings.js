@@ -17,6 +17,21 @@ function warn(code, message, advice) {
   process.emitWarning(sanitize(message), { type: 'DistLockWarning', code, detail: advice })
 }
 
+/** The messages of `warnIgnored` that this thread has emitted. */
+const emitted = new Set()
+
+/**
+ * Warns once about an option or argument that has no effect. An error would break released programs.
+ *
+ * @param {string} message
+ * @param {string} advice   names the right call
+ */
+function warnIgnored(message, advice) {
+  if (emitted.has(message)) return
+  emitted.add(message)
+  warn('DIST_LOCK_UNKNOWN_OPTION', message, advice)
+}
+
 /** Publishes that a server has become reachable or unreachable. */
 function publishConnectionState(server, isConnected, reason) {
   if (!channels.connection.hasSubscribers) return
@@ -24,4 +39,4 @@ function publishConnectionState(server, isConnected, reason) {
   channels.connection.publish({ server, state, reason })
 }
 
-module.exports = { publishConnectionState, warn }
+module.exports = { publishConnectionState, warn, warnIgnored }

@@ -145,7 +145,11 @@ function checkResources(resources) {
   const expected = 'Expected the resources to be distinct names'
   if (resources.length === 0) throw new TypeError(`${expected}; got none`)
   const wrong = resources.find((resource) => typeof resource !== 'string' || resource === '')
-  if (resources.includes(wrong)) throw new TypeError(`${expected}; got ${describeValue(wrong)}`)
+  if (resources.includes(wrong)) {
+    throw new TypeError(
+      `Expected each of the resources to be a non-empty string; got ${describeValue(wrong)}`,
+    )
+  }
   // Compare as UTF-8: names that differ only in unpaired surrogates map to the same key.
   const names = new Set(resources.map((resource) => Buffer.from(resource).toString()))
   if (names.size < resources.length) throw new TypeError(`${expected}; got a duplicate`)

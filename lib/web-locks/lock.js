@@ -3,6 +3,7 @@
 
 // The objects that the callbacks of `request` and `lead` receive.
 
+const { warnIgnored } = require('../diagnostics/warnings.js')
 const { INSPECT, inspectAs } = require('../format/inspect.js')
 const { LockGroup, signalSource } = require('../operations/lock-group.js')
 
@@ -67,6 +68,12 @@ class WebLock {
 
   /** @param {number} milliseconds */
   extend(milliseconds) {
+    if (typeof arguments[1] === 'function') {
+      warnIgnored(
+        "extend() of a request's lock ignores a callback",
+        'Use await lock.extend(milliseconds).',
+      )
+    }
     return this.#monitor.lock.extend(milliseconds)
   }
 

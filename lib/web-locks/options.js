@@ -6,7 +6,7 @@
 const { isSet } = require('node:util').types
 const { OPTION_NAMES } = require('../config/acquire-options.js')
 const option = require('../config/options.js')
-const { warn } = require('../diagnostics/warnings.js')
+const { warn, warnIgnored } = require('../diagnostics/warnings.js')
 const { describeLock, domException } = require('../errors.js')
 const { describeValue } = require('../format/redact.js')
 const { checkAdoption } = require('../operations/adoption.js')
@@ -160,10 +160,30 @@ function encodeName(name) {
   return encode(name)
 }
 
-/** @param {unknown} callback */
-function assertFunction(callback) {
-  if (typeof callback === 'function') return
-  throw new TypeError(`Expected the callback to be a function; got ${describeValue(callback)}`)
+/** What replaces a second function, which other lock libraries accept. */
+const SECOND_FUNCTION_ADVICE = {
+  request: 'Call request(name, callback), and await the promise that it returns.',
+  lead: 'Call lead(name, callback). In the callback, lock.signal aborts when the term ends.',
+}
+
+/**
+ * Returns the callback among the arguments of a method, and warns about any other function.
+ *
+ * @param {'request' | 'lead'} method
+ * @param {ArrayLike<any>} args   name[, options], callback
+ */
+function callbackOf(method, args) {
+  const callback = args.length > 2 ? args[2] : args[1]
+  if (typeof callback !== 'function') {
+    throw new TypeError(`Expected the callback to be a function; got ${describeValue(callback)}`)
+  }
+  if (args.length > 2 && typeof args[1] === 'function') {
+    const message = `${method}() takes its first function for the options, and never calls it`
+    warnIgnored(message, SECOND_FUNCTION_ADVICE[method])
+  } else if (args.length > 3 && typeof args[3] === 'function') {
+    warnIgnored(`${method}() ignores a function after its callback`, SECOND_FUNCTION_ADVICE[method])
+  }
+  return callback
 }
 
 /** @param {string} message */
@@ -172,7 +192,7 @@ function notSupported(message) {
 }
 
 module.exports = {
-  assertFunction,
+  callbackOf,
   nameOf,
   notSupported,
   optionsObject,

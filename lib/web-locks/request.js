@@ -4,7 +4,7 @@
 const { warn } = require('../diagnostics/warnings.js')
 const { describeLock } = require('../errors.js')
 const { argumentFor } = require('./lock.js')
-const { assertFunction, nameOf, parseRequest } = require('./options.js')
+const { callbackOf, nameOf, parseRequest } = require('./options.js')
 const { withReentrancy } = require('./reentrancy.js')
 const { rejected, withLocks } = require('./with-locks.js')
 
@@ -21,8 +21,7 @@ function request(manager, args) {
   try {
     if (args.length < 2) throw new TypeError('Expected a name and a callback')
     const name = nameOf(args[0])
-    const callback = args.length > 2 ? args[2] : args[1]
-    assertFunction(callback)
+    const callback = callbackOf('request', args)
     const parsed = parseRequest(manager, name, args.length > 2 ? args[1] : undefined)
     if (parsed.ifAvailable) warnIfLockIsIgnored(parsed, callback)
     return execute(manager, parsed, (monitors, terms) =>
