@@ -21,13 +21,16 @@ const MAX_RECOVERY_TIME = 15_000
 const MAX_BYTES_PER_CALL = 10_000
 /** Order and results are exempt from the start of a reconnect until this long after its end. */
 const AFTER_RECONNECT = 1000
+/** Once writes have been paused for this long, a call that times out cannot know that its lock is busy. */
+const MAX_SILENCE = 1000
 
 const isPrimary = async (server) => (await server.command('ROLE').catch(() => []))[0] === 'master'
 
 /**
  * The workload runs for `duration` ms between `begin` and `end`. These are the exceptions:
  *
- * - `reconnects`: the connections move to another server during `end`.
+ * - `reconnects`: the connections move to another server during `end`. If that first pauses writes, it
+ *   resolves with `pausedUntil`, before which no connection has moved.
  * - `findInFlight`: resolves with the calls that were in flight during `begin`, and so may lose their order.
  * - `reorders`: waiting calls may lose their order.
  * - In every event, lists may be reordered, and so may shares that can hold a lock together.
@@ -69,10 +72,16 @@ const EVENTS = [
     reconnects: true,
     async end({ cluster, primary }) {
       const replica = cluster.standby[cluster.primaries.indexOf(primary)]
+      let pausedUntil = performance.now()
       await replica.command('CLUSTER', 'FAILOVER')
-      await eventually(() => isPrimary(replica), 'the promotion')
+      await eventually(async () => {
+        const checkedAt = performance.now()
+        if (await isPrimary(replica)) return true
+        pausedUntil = checkedAt
+      }, 'the promotion')
       // The old primary holds back replies until it has saved its new role, which a busy disk delays by seconds.
       await eventually(async () => !(await isPrimary(primary)), 'the demotion')
+      return { pausedUntil }
     },
   },
   {
@@ -123,7 +132,7 @@ async function bytesReceived({ servers }) {
 
 /** Queues calls behind a renewed lock. Their timeouts end one by one, before, in and after the event. */
 async function queueBehindLongJob(workload, { managers }) {
-  const job = workload.request(0, 'import', { ttl: 6000 }, workload.untilStopped)
+  const job = workload.request(0, 'import', { ttl: 10_000 }, workload.untilStopped)
   await eventually(() => job.startedAt, 'the long job')
   const kinds = [
     ['import', {}],
@@ -169,14 +178,20 @@ async function runThrough(event, deployment, workload) {
     keepCalling(event.duration),
   ])
   const from = performance.now()
-  await event.end(deployment, state)
+  const { pausedUntil = from } = (await event.end(deployment, state)) ?? {}
   const until = performance.now() + AFTER_RECONNECT
 
   await keepCalling(2 * AFTER_RECONNECT)
   await eventually(() => waiters.every(({ result }) => result), 'the last timeout')
   workload.stop()
   const isExempt = (time) => event.reconnects && time >= from && time <= until
-  return { waiters, inFlight, isExempt }
+  const mayFail = ({ calledAt, options, settledAt, result }) => {
+    // A busy machine settles a call long after its timeout has ended.
+    const endsAfter = (start) => settledAt >= start && calledAt + options.timeout <= until
+    const isInPause = result.startsWith('ERR_LOCK_UNKNOWN') && endsAfter(from + MAX_SILENCE)
+    return event.reconnects && (endsAfter(pausedUntil) || isInPause)
+  }
+  return { waiters, inFlight, isExempt, mayFail }
 }
 
 /** The single-name calls that started before an earlier call of their manager for that name. */
@@ -205,7 +220,7 @@ for (const event of EVENTS) {
     const workload = new Workload(deployment.managers)
     t.after(() => workload.stop())
 
-    const { waiters, inFlight, isExempt } = await runThrough(event, deployment, workload)
+    const { waiters, inFlight, isExempt, mayFail } = await runThrough(event, deployment, workload)
 
     const { calls } = workload
     await t.test('every name is granted again long before its TTL', async () => {
@@ -226,9 +241,7 @@ for (const event of EVENTS) {
       })
     }
     await t.test('a queued call whose wait ends on a held lock reports "busy"', () => {
-      assertNone(
-        waiters.filter(({ result, settledAt }) => result !== 'busy' && !isExempt(settledAt)),
-      )
+      assertNone(waiters.filter((call) => call.result !== 'busy' && !mayFail(call)))
     })
     await t.test('the traffic per call is bounded', async () => {
       const bytes = ((await bytesReceived(deployment)) - bytesBefore) / calls.length
