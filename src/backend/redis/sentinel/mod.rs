@@ -148,11 +148,9 @@ impl Sentinel {
         lock(&self.reported).insert(sentinel.clone(), primary.clone());
     }
 
-    /// Discards all votes, except that of `source` for `primary`. `None` matches any sentinel.
-    fn retain_vote(&self, source: Option<&Endpoint>, primary: &Endpoint) {
-        lock(&self.reported).retain(|sentinel, reported| {
-            reported == primary && source.is_none_or(|source| source == sentinel)
-        });
+    /// Discards the votes for other servers than `primary`.
+    fn retain_votes(&self, primary: &Endpoint) {
+        lock(&self.reported).retain(|_, reported| reported == primary);
     }
 
     /// Whether more of the reachable sentinels report `one` than `other`.

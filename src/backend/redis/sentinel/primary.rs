@@ -352,9 +352,9 @@ impl Candidate {
         reported.is_confirmed = true;
         let SentinelCandidate { monitored, source, before, .. } = &reported;
         if !monitored.is_subscribed.swap(true, Ordering::Relaxed) {
-            // No subscription has kept the earlier votes current. The confirmed one stays, or a stale
-            // sentinel would win by replying first.
-            monitored.sentinel.retain_vote(source.as_ref(), &endpoint);
+            // No subscription has kept the earlier votes current. Those for this primary stay, or
+            // stale sentinels would win by replying first.
+            monitored.sentinel.retain_votes(&endpoint);
         }
         monitored.has_fallback_failed.store(false, Ordering::Relaxed);
         if let Some(source) = source {

@@ -365,19 +365,20 @@ async fn a_hanging_primary_is_not_given_up_after_a_tie() {
 }
 
 #[tokio::test]
-async fn of_the_votes_from_before_the_subscriptions_only_the_confirmed_one_counts() {
-    let fakes = [(); 3].map(|()| Arc::<FakeSentinel>::default());
-    let endpoints = join_all(fakes.iter().map(FakeSentinel::start)).await;
-    let primary = primary(endpoints.clone());
+async fn of_the_votes_from_before_the_subscriptions_only_those_for_the_confirmed_primary_count() {
+    let fake = Arc::new(FakeSentinel { knows_new: true, ..FakeSentinel::default() });
+    let primary = primary(vec![fake.start().await]);
     let Primary::Sentinel(monitored, _) = &primary else { unreachable!() };
-    assert_eq!(monitored.sentinel.query_all().await.len(), 3);
-    fakes.iter().for_each(|fake| fake.later_port.store(NEW, Ordering::SeqCst));
+    let vote = |sentinel, port| monitored.sentinel.record_report(&at(sentinel), &at(port));
+    vote(1, NEW);
+    vote(2, OLD);
     let _failover = confirm(&primary, primary.find().await.unwrap());
 
-    // A stale sentinel replies before any subscription has started.
-    let stale = ReportedPrimary { endpoint: at(OLD), source: endpoints[2].clone() };
-    monitored.sentinel.record_report(&stale.source, &stale.endpoint);
+    // Two stale sentinels reply before the others do.
+    vote(3, OLD);
+    vote(4, OLD);
 
+    let stale = ReportedPrimary { endpoint: at(OLD), source: at(4) };
     assert!(!monitored.verify(&stale, &always_primary()).await);
 }
 
