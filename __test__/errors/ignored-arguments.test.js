@@ -43,10 +43,10 @@ test('correct calls cause no warning, and neither does close as a listener', asy
 })
 
 for (const [call, expected, advice] of [
-  [(locks) => locks.request('a', work, done), 'done', /request\(name, callback\)/],
-  [(locks) => locks.request('a', {}, work, done), 'work', /request\(name, callback\)/],
-  [(locks) => locks.lead('a', work, done), 'done', /lead\(name, callback\).*lock\.signal/],
-  [(locks) => locks.lead('a', {}, work, done), 'work', /lead\(name, callback\).*lock\.signal/],
+  [(locks) => locks.request('a', work, done), 'done', /request\(name, .*callback\)/],
+  [(locks) => locks.request('a', {}, work, done), 'work', /request\(name, .*callback\)/],
+  [(locks) => locks.lead('a', work, done), 'done', /lead\(name, .*callback\).*lock\.signal/],
+  [(locks) => locks.lead('a', {}, work, done), 'work', /lead\(name, .*callback\).*lock\.signal/],
   [(locks) => locks.request('a', (lock) => lock.extend(5000, done)), true, /await lock\.extend/],
   [(locks) => heldBeside(locks, 'secret'), 1, /query\(\{ name \}\)/],
   [(locks) => heldBeside(locks, { resource: 'secret' }), 1, /query\(\{ name \}\)/],

@@ -39,12 +39,14 @@ for (const [what, scenario] of Object.entries({
 
 test('the callback form, a call by id and a replaced releaseLock still reach Redis', async (t) => {
   const locks = managerFor(t, redis.url)
-  const lock = await locks.acquire('restored')
+  const list = await locks.acquire(['restored'])
+  const [lock] = list.locks
   await lock.release()
   const { releaseLock } = locks
 
   for (const release of [
     promisify(lock.release),
+    promisify(list.release),
     () => locks.releaseLock('restored', lock.id),
     () => {
       locks.releaseLock = (...args) => releaseLock(...args)

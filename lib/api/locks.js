@@ -131,7 +131,8 @@ function locksOf(manager) {
     },
 
     stats() {
-      if (typeof arguments[0] === 'string' || typeof arguments[0] === 'function') {
+      // A lock's name, `{ name }` or a callback.
+      if (typeof arguments[0] === 'string' || arguments[0]?.name !== undefined) {
         warnIgnored(
           'stats() ignores its argument',
           'It returns the counters of the whole manager. To inspect one lock, use query({ name }).',

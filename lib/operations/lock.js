@@ -161,6 +161,15 @@ class Lock {
   }
 
   /**
+   * Makes the next release of a lock object reach Redis, even if an earlier one was confirmed.
+   *
+   * @param {Lock} lock
+   */
+  static unconfirmRelease(lock) {
+    if (#id in lock) lock.#isReleaseConfirmed = false
+  }
+
+  /**
    * Marks a lock as a snapshot from Redis. It has a remaining time, but no state and no signal.
    *
    * @param {Lock} lock

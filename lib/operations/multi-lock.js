@@ -3,6 +3,7 @@
 const { callbackOrPromise, assertCallback } = require('./callback.js')
 const { Acquire } = require('./calls.js')
 const { OPERATIONS } = require('../binding/protocol.js')
+const { Lock } = require('./lock.js')
 const { LockGroup, largest } = require('./lock-group.js')
 const option = require('../config/options.js')
 const { INSPECT, inspectAs } = require('../format/inspect.js')
@@ -74,6 +75,7 @@ class LocksTogether extends LockGroup {
 
   release = (callback) => {
     assertCallback(callback)
+    if (callback !== undefined) this.locks.forEach(Lock.unconfirmRelease)
     return callbackOrPromise(all(this.locks.map((lock) => lock.release())), callback)
   }
 

@@ -162,12 +162,12 @@ function encodeName(name) {
 
 /** What replaces a second function, which other lock libraries accept. */
 const SECOND_FUNCTION_ADVICE = {
-  request: 'Call request(name, callback), and await the promise that it returns.',
-  lead: 'Call lead(name, callback). In the callback, lock.signal aborts when the term ends.',
+  request: 'Call request(name, [options], callback), and await the promise that it returns.',
+  lead: 'Call lead(name, [options], callback). In the callback, lock.signal aborts when the term ends.',
 }
 
 /**
- * Returns the callback among the arguments of a method, and warns about any other function.
+ * Returns the callback among the arguments of a method, and warns about those that it ignores.
  *
  * @param {'request' | 'lead'} method
  * @param {ArrayLike<any>} args   name[, options], callback
@@ -180,8 +180,11 @@ function callbackOf(method, args) {
   if (args.length > 2 && typeof args[1] === 'function') {
     const message = `${method}() takes its first function for the options, and never calls it`
     warnIgnored(message, SECOND_FUNCTION_ADVICE[method])
-  } else if (args.length > 3 && typeof args[3] === 'function') {
-    warnIgnored(`${method}() ignores a function after its callback`, SECOND_FUNCTION_ADVICE[method])
+  } else if (args.length > 3 && args[3] !== undefined) {
+    warnIgnored(
+      `${method}() ignores the arguments after its callback`,
+      SECOND_FUNCTION_ADVICE[method],
+    )
   }
   return callback
 }
