@@ -6,8 +6,8 @@
 //!   holder's Pub/Sub channel from them, so Redis needs no registry of processes.
 //! - The next two identify the manager. The first 15 are the `clientId` of `query`.
 //! - The last ten are random, and too many to guess. The very last is a digit for an atomic
-//!   multi-lock call, and otherwise a letter. That is only a hint for the tie-break between such
-//!   calls, because older releases and version 2 choose it freely.
+//!   multi-lock call, and otherwise a letter. That is only a hint for other such calls,
+//!   because older releases and version 2 choose it freely.
 
 use std::sync::Arc;
 

@@ -100,7 +100,7 @@ fn in_every_interleaving_callers_get_all_locks_or_none() {
 fn disabling_any_rule_violates_an_invariant() {
     for (without, scope, expected) in [
         (Without::Rule(Rule::Order), POLLING, "overtakes a caller that wants only lock 0"),
-        (Without::Rule(Rule::NoHoldAndWait), BESIDE_SINGLE_LOCKS, "waits for 1 while it holds 0"),
+        (Without::Rule(Rule::NoHoldAndWait), BESIDE_SINGLE_LOCKS, "while it holds"),
         (Without::Rule(Rule::BusyNeedsReply), WITH_A_DEADLINE, "gets busy for uncontended locks"),
         (Without::Rule(Rule::Restart), TWO_PROCESSES, "loses a tie-break and queues for lock 1"),
         (Without::AwaitRollback, AFTER_ANOTHER, "gets busy for uncontended locks"),

@@ -183,13 +183,19 @@ fn many_lists_behind_a_long_holder_queue_for_its_lock_and_leave_the_other_free()
 
 #[test]
 fn lists_get_their_turn_in_the_queue_of_a_lock_that_is_never_free() {
-    simulate_fleets(3, async |fleet, _| {
-        for fleet in vec![fleet.clone(); 40] {
-            tokio::spawn(async move { while fleet.call(&["ledger"], 5 * WORK).await.is_ok() {} });
-        }
+    for (size, work) in [(1, WORK), (2, WORK), (2, 10 * WORK)] {
+        simulate_fleets(3, async |fleet, _| {
+            for worker in 0..60 {
+                let (fleet, names) =
+                    (fleet.clone(), ["ledger".into(), format!("account:{worker}")]);
+                tokio::spawn(
+                    async move { while fleet.call(&names[..size], work).await.is_ok() {} },
+                );
+            }
 
-        let transfers = fleet.queue_transfers(20).await;
+            let transfers = fleet.queue_transfers(10).await;
 
-        assert_served(transfers, milliseconds(2000)).await;
-    });
+            assert_served(transfers, milliseconds(3000)).await;
+        });
+    }
 }

@@ -1,6 +1,7 @@
 //! The backend of the multi-lock model: two locks, each with its queue.
 
-use super::{ClientId, Key, Operation, Reply, World};
+use super::{ClientId, Key, MAX_CALLERS, Operation, Phase, Reply, Wants, World};
+use dist_lock::backend::{Holder, LockMode};
 use dist_lock::waiters::local_queue::RequestKind;
 
 /// One lock in the backend.
@@ -11,6 +12,22 @@ pub struct Lock {
 }
 
 impl World {
+    /// Whether the second lock is held by an atomic multi-lock call that does not have both.
+    pub(super) fn is_second_lock_unused(&self) -> bool {
+        self.locks[1].holder.is_some_and(|(p, id)| {
+            let caller = &self.processes[p].callers[id % MAX_CALLERS];
+            caller.options.wants == Wants::Both && caller.phase == Phase::AcquireFuture
+        })
+    }
+
+    /// The holder of the second lock at the read with this `number`. The model has too few callers for
+    /// a series of wasted handoffs, so one unused grant stands in for it, with a new id at each read.
+    pub(super) fn read_second_lock(&self, number: u32) -> Option<Holder> {
+        self.locks[1].holder?;
+        let id = if self.is_second_lock_unused() { number } else { 0 }.to_string();
+        Some(Holder { id, owner: None, token: None, ttl_left: None, mode: LockMode::Exclusive })
+    }
+
     /// Executes an operation atomically.
     pub(super) fn execute(&mut self, p: usize, operation: &Operation) -> Reply {
         match *operation {

@@ -79,12 +79,12 @@ impl World {
     }
 
     fn advance_multi(&mut self, p: usize, c: usize, now: Instant) -> Result<(), String> {
-        let mut has_read = false;
+        let (mut reads, mut gave_up_first) = (0, false);
         loop {
-            let holders = [0, 1].map(|key| self.holder_id(key));
+            let (holder, is_wasted) = (self.read_second_lock(reads), self.is_second_lock_unused());
             let is_rolling_back = self.is_rolling_back(p, c);
             let Process { keys, callers, .. } = &mut self.processes[p];
-            let Caller { attempts, multi, due, is_breaking_tie, options, .. } = &mut callers[c];
+            let Caller { attempts, multi, due, options, .. } = &mut callers[c];
             let Some(multi) = multi else { return Ok(()) };
             if attempts.iter().any(|attempt| attempt.is_in_flight) {
                 return Ok(());
@@ -97,22 +97,23 @@ impl World {
                 // The end of the rollback wakes the caller.
                 state::Action::Send if is_rolling_back => return Ok(()),
                 state::Action::Send => {
-                    *is_breaking_tie = has_read;
                     attempts.iter_mut().for_each(|attempt| attempt.is_in_flight = true);
                     let ids = attempts.map(|attempt| attempt.id);
                     self.send(p, Operation::AcquireAll(ids));
                     return Ok(());
                 }
-                state::Action::RollBack(key) => self.roll_back_lock(p, c, key),
-                // A read changes nothing, so delaying the next request stands in for its latency.
-                state::Action::ReadHolder(key) => {
-                    multi.on_holder(key, holders[key].clone());
-                    has_read = true;
+                state::Action::RollBack(key) => {
+                    gave_up_first |= key == 0 && options.waits() && self.is_fault_free;
+                    self.roll_back_lock(p, c, key);
+                }
+                state::Action::ReadHolder(_) => {
+                    multi.on_holder(Ok(holder), now);
+                    reads += 1;
+                }
+                state::Action::WaitFor(1) if gave_up_first && is_wasted => {
+                    return Err(format!("{c} of {p} loses a tie-break and queues for lock 1"));
                 }
                 state::Action::WaitFor(key) => {
-                    if take(is_breaking_tie) && key == 1 && options.waits() {
-                        return Err(format!("{c} of {p} loses a tie-break and queues for lock 1"));
-                    }
                     self.wait_for(p, c, key);
                     return self.advance(p, c, now);
                 }
@@ -123,13 +124,6 @@ impl World {
                 state::Action::GiveUp(reason) => return self.end_without_lock(p, c, &reason),
             }
         }
-    }
-
-    /// The id of the holder of `key`, which ends in a digit for an atomic multi-lock call.
-    fn holder_id(&self, key: Key) -> Option<String> {
-        let (p, id) = self.locks[key].holder?;
-        let is_multi = self.processes[p].callers[id % MAX_CALLERS].multi.is_some();
-        Some(format!("{p}:{id}{}", if is_multi { "" } else { "s" }))
     }
 
     /// Advances a caller to its deadline.

@@ -140,8 +140,6 @@ struct Caller {
     due: Option<Instant>,
     /// Another caller held or waited for one of the locks during the call.
     was_contended: bool,
-    /// Its latest request was the retry of a tie-break.
-    is_breaking_tie: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -270,7 +268,6 @@ impl World {
                 call: None,
                 due: None,
                 was_contended: false,
-                is_breaking_tie: false,
             }
         };
         let process = |plan: &Plan| Process {

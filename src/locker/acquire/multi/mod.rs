@@ -26,6 +26,7 @@ use state::{Action, LockStatus, MultiAcquireState};
 mod remainder;
 mod sequential;
 pub mod state;
+mod usage;
 
 impl<B: Backend> Locker<B> {
     /// Acquires the locks of all `keys` atomically, with one fencing token for all. `request`
@@ -96,13 +97,11 @@ impl<B: Backend> Locker<B> {
                 Action::ReadHolder(index) => {
                     let key = attempts[index].key();
                     let read = || self.backend().read(key);
-                    match Box::pin(self.waiters.send(key, Priority::FollowUp, read)).await {
-                        Ok(holder) => state.on_holder(index, holder.map(|holder| holder.id)),
+                    match Box::pin(self.waiters.send(key, Priority::Resumed, read)).await {
                         Err(error) if error.is_transient() => {
                             state.on_error(error, Instant::now(), rand::random());
                         }
-                        // A key that is not a lock cannot be read, but the call can wait for it.
-                        Err(_) => state.on_holder(index, None),
+                        read => state.on_holder(read, Instant::now()),
                     }
                 }
                 Action::RollBack(index) => {

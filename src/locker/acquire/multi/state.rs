@@ -8,17 +8,14 @@
 //! deadlock.
 //!
 //! **The earlier lock breaks ties.** Calls that were each handed one lock could swap them forever,
-//! with none getting all. So all calls use the same lock order. A call that holds a later lock than
-//! the busy one releases it at once. A call that holds an earlier lock first reads the holder of the
-//! busy one. If that is another multi-lock call, which may be about to release it, it retries once.
+//! with none getting all. So all calls use the same lock order. A call that holds an earlier lock
+//! than the busy one retries once before it releases that lock. Other calls release theirs at once.
 //!
-//! **A call that loses the tie-break restarts.** It releases the earlier lock, and does not queue
-//! for the later one: both queues would stay full, and every handoff would be wasted. It starts
-//! again instead, and so waits for its earliest busy lock. The later queues then drain.
-//!
-//! **A lock that is in use is no tie.** If its holder is not a multi-lock call, or is the same as at
-//! the previous read, the call queues for it. Calls that kept restarting would keep the earlier lock
-//! busy for each other, and never reach the queue of the later one.
+//! **A call that gives up an earlier lock restarts, unless the later one is in use.** If it always
+//! queued for the later lock, both queues could stay full, and every handoff would be wasted. So
+//! while [handoffs are wasted](super::usage), it starts again and waits for its earliest busy lock,
+//! and the later queue drains. If it always restarted, calls would keep the earlier lock busy for
+//! each other, and never reach the queue of a lock that is hot or has a long holder.
 //!
 //! **A multi-lock call has no priority.** When every release is a handoff, two contended locks are
 //! never free at the same time. Bounding the wait would mean reserving one lock while the other is
@@ -29,8 +26,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::error::Error;
-use crate::id;
+use super::usage::{Usage, UsageProbe};
+use crate::backend::Holder;
+use crate::error::{Error, Result};
 use crate::locker::acquire::schedule::Schedule;
 use crate::locker::acquire::state::GiveUpReason;
 use crate::retry::{MIN_REPLY_TIMEOUT, RetryBudget};
@@ -38,6 +36,14 @@ use crate::rules::Rules;
 
 /// How often a call checks, after a failure, whether it may send again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How often a call retries while it holds an earlier lock than the busy one. Meanwhile, calls that
+/// hold only the later lock release it.
+const TIE_BREAK_RETRIES: u32 = 1;
+
+/// Bounds for the delay before each of the `TIE_BREAK_RETRIES`, which is one round trip.
+const MIN_TIE_BREAK_DELAY: Duration = Duration::from_millis(1);
+const MAX_TIE_BREAK_DELAY: Duration = Duration::from_millis(10);
 
 /// The rules that keep multi-lock calls from harming other calls. Tests disable them one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -48,7 +54,7 @@ pub enum Rule {
     NoHoldAndWait,
     /// A call returns "busy" only if the backend replied so.
     BusyNeedsReply,
-    /// A call that loses the tie-break restarts, instead of queueing for the later lock.
+    /// A call that gives up an earlier lock does not queue for one whose handoffs are wasted.
     Restart,
 }
 
@@ -85,21 +91,14 @@ pub struct MultiAcquireState {
     schedule: Schedule,
     budget: RetryBudget,
     phase: Phase,
-    /// The lock that the call waited for and got, and how far its tie-break is.
-    held_lock: Option<(usize, TieBreak)>,
-    /// The result of the previous [read](Action::ReadHolder), if there was one.
-    last_holder: Option<Option<String>>,
+    /// The lock that the call waited for and got, and the retries left before it releases that
+    /// lock.
+    held_lock: Option<(usize, u32)>,
     /// When the oldest request since the last reply was sent.
     awaiting_reply_since: Option<Instant>,
     /// Whether the backend has replied "busy" for any of the locks.
     is_busy: bool,
     rules: Rules<Rule>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum TieBreak {
-    NotStarted,
-    Retrying,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -108,11 +107,15 @@ enum Phase {
     Ready,
     /// Waiting for the busy lock with this index.
     WaitingFor(usize),
-    /// Holding an earlier lock than the busy one with this index, whose holder is not known yet.
-    ReadingHolder(usize),
-    /// Rolling back the lock with this index, to start again.
+    /// Giving up the `earlier` lock, and finding out why the `later` one is busy.
+    Probing {
+        earlier: usize,
+        later: usize,
+        probe: Box<UsageProbe>,
+    },
+    /// About to start again, after giving up the lock with this index.
     Restarting(usize),
-    /// Waiting to retry at this instant, after a failure.
+    /// Waiting to retry at this instant.
     RetryAt(Instant),
     Finished(GiveUpReason),
 }
@@ -126,7 +129,6 @@ impl MultiAcquireState {
             budget,
             phase: Phase::Ready,
             held_lock: None,
-            last_holder: None,
             awaiting_reply_since: None,
             is_busy: false,
             rules: Rules::default(),
@@ -153,7 +155,7 @@ impl MultiAcquireState {
             && let Some(index) = locks.iter().position(is_behind)
             && self.keeps(Rule::Order)
         {
-            self.phase = self.phase_when_busy(index, now);
+            self.phase = self.phase_when_busy(index, Duration::ZERO, now);
         }
         // An earlier rollback may have failed together with this request, and is being retried.
         // Until it succeeds, the backend would wrongly reply "busy".
@@ -175,21 +177,20 @@ impl MultiAcquireState {
                 held.filter(|_| self.keeps(Rule::NoHoldAndWait))
                     .map_or(Action::WaitFor(*busy), Action::RollBack)
             }
-            Phase::ReadingHolder(busy) => {
-                self.awaiting_reply_since.get_or_insert(now);
-                Action::ReadHolder(*busy)
-            }
-            Phase::Restarting(released) => match locks.iter().position(|lock| lock.may_be_ours) {
+            Phase::Probing { later, .. } => match locks.iter().position(|lock| lock.may_be_ours) {
                 Some(index) => Action::RollBack(index),
                 None => {
-                    // A call that may not send cannot find its earliest busy lock, so it assumes
-                    // that the released one went to another waiter.
-                    let busy = locks.iter().position(is_behind).map(|index| index.min(*released));
-                    self.phase = busy.map_or(Phase::Ready, Phase::WaitingFor);
-                    self.held_lock = None;
-                    self.next(locks, now)
+                    self.awaiting_reply_since.get_or_insert(now);
+                    Action::ReadHolder(*later)
                 }
             },
+            Phase::Restarting(released) => {
+                // A call that may not send cannot find its earliest busy lock, so it assumes that
+                // the released one went to another waiter.
+                let busy = locks.iter().position(is_behind).map(|index| index.min(*released));
+                self.phase = busy.map_or(Phase::Ready, Phase::WaitingFor);
+                self.next(locks, now)
+            }
             Phase::RetryAt(until) => Action::Sleep(*until),
             Phase::Finished(reason) => Action::GiveUp(reason.clone()),
         }
@@ -201,41 +202,53 @@ impl MultiAcquireState {
         self.budget.reset();
         self.is_busy |= was_busy;
         (self.awaiting_reply_since, self.phase) = (None, Phase::Ready);
-        self.held_lock = Some((index, TieBreak::NotStarted));
+        self.held_lock = Some((index, TIE_BREAK_RETRIES));
     }
 
     /// The backend replied that the lock with this index is busy.
     pub fn on_busy(&mut self, index: usize, now: Instant) {
         self.budget.reset();
-        (self.awaiting_reply_since, self.is_busy) = (None, true);
+        let round_trip = now - self.awaiting_reply_since.take().unwrap_or(now);
+        self.is_busy = true;
         self.phase = match self.schedule.waits() {
-            true => self.phase_when_busy(index, now),
+            true => self.phase_when_busy(index, round_trip, now),
             false => Phase::Finished(GiveUpReason::Busy),
         };
     }
 
     /// The next phase when the lock with this index is unavailable.
-    fn phase_when_busy(&self, index: usize, now: Instant) -> Phase {
-        // A call whose wait has ended joins no queue, and makes its last try for the busy lock.
-        let restarts =
-            self.schedule.wait_end().is_none_or(|end| now < end) && self.keeps(Rule::Restart);
-        match self.held_lock.filter(|(held, _)| *held < index) {
-            Some((_, TieBreak::NotStarted)) => Phase::ReadingHolder(index),
-            Some((held, TieBreak::Retrying)) if restarts => Phase::Restarting(held),
+    fn phase_when_busy(&mut self, index: usize, round_trip: Duration, now: Instant) -> Phase {
+        match self.held_lock.take().filter(|(held, _)| *held < index) {
+            Some((held, tries @ 1..)) => {
+                self.held_lock = Some((held, tries - 1));
+                Phase::RetryAt(now + round_trip.clamp(MIN_TIE_BREAK_DELAY, MAX_TIE_BREAK_DELAY))
+            }
+            Some((earlier, 0)) if self.may_restart(now) => {
+                Phase::Probing { earlier, later: index, probe: Box::default() }
+            }
             _ => Phase::WaitingFor(index),
         }
     }
 
-    /// The lock with this index is held under the id `holder`. `None` if it is free or unreadable.
-    pub fn on_holder(&mut self, index: usize, holder: Option<String>) {
-        let is_in_use = holder.as_deref().is_some_and(|id| !id::is_multi_lock(id))
-            || self.last_holder.as_ref() == Some(&holder);
-        (self.awaiting_reply_since, self.last_holder) = (None, Some(holder));
-        self.held_lock = self.held_lock.map(|(held, _)| (held, TieBreak::Retrying));
-        self.phase = if is_in_use { Phase::WaitingFor(index) } else { Phase::Ready };
+    /// A call whose wait has ended joins no queue, and makes its last try for the busy lock instead.
+    fn may_restart(&self, now: Instant) -> bool {
+        self.schedule.wait_end().is_none_or(|end| now < end) && self.keeps(Rule::Restart)
     }
 
-    /// A request failed.
+    /// The result of [`Action::ReadHolder`], unless it was a transient error.
+    pub fn on_holder(&mut self, read: Result<Option<Holder>>, now: Instant) {
+        let may_restart = self.may_restart(now);
+        let Phase::Probing { earlier, later, probe } = &mut self.phase else { return };
+        self.awaiting_reply_since = None;
+        match probe.record(read) {
+            None if may_restart => {}
+            Some(Usage::WastedHandoffs) if may_restart => self.phase = Phase::Restarting(*earlier),
+            Some(Usage::Free) => self.phase = Phase::Ready,
+            _ => self.phase = Phase::WaitingFor(*later),
+        }
+    }
+
+    /// A multi-lock request or a read failed.
     pub fn on_error(&mut self, error: Error, now: Instant, jitter: f64) {
         self.phase = match self.budget.record(error, self.awaiting_reply_since.unwrap_or(now), now)
         {
