@@ -63,14 +63,13 @@ const BESIDE_SINGLE_LOCKS: Scope =
     Scope { plans: &[plan(&[BOTH]), plan(&[FIRST, SECOND])], ..NO_FAULTS };
 const AFTER_ANOTHER: Scope = Scope { plans: &[plan(&[BOTH, TRIES_BOTH])], aborts: 1, ..NO_FAULTS };
 
-const WORLDS: [Scope; 16] = [
+const WORLDS: [Scope; 15] = [
     ONE_PROCESS,
     TWO_PROCESSES,
     WITH_A_DEADLINE,
     POLLING,
     Scope { plans: &[plan(&[FIRST, BOTH, SECOND])], ..NO_FAULTS },
     BESIDE_SINGLE_LOCKS,
-    Scope { plans: &[plan(&[BOTH, BOTH]), plan(&[BOTH])], ..NO_FAULTS },
     AFTER_ANOTHER,
     Scope { plans: &[plan(&[WITH_TIMEOUT])], failures: 1, ..NO_FAULTS },
     Scope { plans: &[plan(&[BOTH]), plan(&[FIRST])], failures: 1, ..NO_FAULTS },

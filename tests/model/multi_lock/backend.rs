@@ -12,11 +12,11 @@ pub struct Lock {
 }
 
 impl World {
-    /// Whether the second lock is held by an atomic multi-lock call that does not have both.
+    /// Whether the second lock is held by an atomic multi-lock call that is not working under it.
     pub(super) fn is_second_lock_unused(&self) -> bool {
         self.locks[1].holder.is_some_and(|(p, id)| {
             let caller = &self.processes[p].callers[id % MAX_CALLERS];
-            caller.options.wants == Wants::Both && caller.phase == Phase::AcquireFuture
+            caller.options.wants == Wants::Both && caller.phase != Phase::Holding
         })
     }
 

@@ -9,7 +9,8 @@
 //!
 //! **The earlier lock breaks ties.** Calls that were each handed one lock could swap them forever,
 //! with none getting all. So all calls use the same lock order. A call that holds an earlier lock
-//! than the busy one retries once before it releases that lock. Other calls release theirs at once.
+//! than the busy one retries a few times before it releases that lock. Other calls release theirs
+//! at once.
 //!
 //! **A call that gives up an earlier lock restarts, unless the later one is in use.** If it always
 //! queued for the later lock, both queues could stay full, and every handoff would be wasted. So
@@ -38,8 +39,9 @@ use crate::rules::Rules;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How often a call retries while it holds an earlier lock than the busy one. Meanwhile, calls that
-/// hold only the later lock release it.
-const TIE_BREAK_RETRIES: u32 = 1;
+/// hold only the later lock release it. A retry after a round trip above `MIN_TIE_BREAK_DELAY` counts
+/// twice, because it keeps the earlier lock from others for longer.
+const TIE_BREAK_RETRIES: u32 = 4;
 
 /// Bounds for the delay before each of the `TIE_BREAK_RETRIES`, which is one round trip.
 const MIN_TIE_BREAK_DELAY: Duration = Duration::from_millis(1);
@@ -220,7 +222,8 @@ impl MultiAcquireState {
     fn phase_when_busy(&mut self, index: usize, round_trip: Duration, now: Instant) -> Phase {
         match self.held_lock.take().filter(|(held, _)| *held < index) {
             Some((held, tries @ 1..)) => {
-                self.held_lock = Some((held, tries - 1));
+                let cost = if round_trip > MIN_TIE_BREAK_DELAY { 2 } else { 1 };
+                self.held_lock = Some((held, tries.saturating_sub(cost)));
                 Phase::RetryAt(now + round_trip.clamp(MIN_TIE_BREAK_DELAY, MAX_TIE_BREAK_DELAY))
             }
             Some((earlier, 0)) if self.may_restart(now) => {
