@@ -149,7 +149,7 @@ function checkResources(resources) {
   const wrong = resources.find((resource) => typeof resource !== 'string' || resource === '')
   if (resources.includes(wrong)) {
     throw new TypeError(
-      `Expected each of the resources to be a non-empty string; got ${describeValue(wrong)}`,
+      `Expected the resources to be names, each a non-empty string; got ${describeValue(wrong)}`,
     )
   }
   // Compare as UTF-8: names that differ only in unpaired surrogates map to the same key.
