@@ -75,7 +75,12 @@ function locksOf(manager) {
       if (!isNonEmptyString(id)) return rejectCall(callback, new Error(ID))
       const tooLarge = changeLimitError(manager, resource, id)
       if (tooLarge) return rejectCall(callback, tooLarge)
-      return dispatch(new Release(manager, resource, id, Lock.callerFor(id)), callback)
+      const call = new Release(manager, resource, id, Lock.callerFor(id))
+      // From a `beforeExit` listener, each further command would trigger that event again.
+      if (callback === undefined && call.lock !== undefined && Lock.maySkipRelease(call.lock)) {
+        return new Promise((resolve) => Object.assign(call, { resolve }).succeed(false))
+      }
+      return dispatch(call, callback)
     },
 
     extendLock(resource, id, milliseconds, callback) {

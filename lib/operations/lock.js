@@ -161,6 +161,16 @@ class Lock {
   }
 
   /**
+   * Whether an earlier release was confirmed, and the program has not replaced `releaseLock`.
+   *
+   * @param {Lock} lock
+   */
+  static maySkipRelease(lock) {
+    const manager = lock.#manager
+    return lock.#isReleaseConfirmed && manager.locks.releaseLock === manager.releaseLock
+  }
+
+  /**
    * Makes the next release of a lock object reach Redis, even if an earlier one was confirmed.
    *
    * @param {Lock} lock
@@ -317,9 +327,6 @@ class Lock {
   }
 
   async #release() {
-    // From a `beforeExit` listener, each further command would trigger that event again.
-    const manager = this.#manager
-    if (this.#isReleaseConfirmed && manager.locks.releaseLock === manager.releaseLock) return false
     return await this.#callManager('releaseLock')
   }
 
