@@ -15,6 +15,7 @@ use dist_lock::locker::acquire::schedule::Schedule;
 use dist_lock::{Acquire, Backend, Cause, Error, Lock, Locker, Result};
 use tokio::time::{Instant, advance, sleep, timeout};
 
+mod restarts;
 mod try_once;
 
 async fn all(

@@ -18,6 +18,11 @@
 //! and the later queue drains. If it always restarted, calls would keep the earlier lock busy for
 //! each other, and never reach the queue of a lock that is hot or has a long holder.
 //!
+//! **Restarts are bounded.** Any probe of the later lock can be wrong, and can be wrong every time.
+//! So after `MAX_PROBES` of them, whatever they reported, a call queues for the later lock without
+//! one. The count then starts again, because calls that had stopped restarting for good could keep
+//! both queues full.
+//!
 //! **A multi-lock call has no priority.** When every release is a handoff, two contended locks are
 //! never free at the same time. Bounding the wait would mean reserving one lock while the other is
 //! busy, which blocks other callers on an unused lock. So the wait is documented as unbounded.
@@ -47,6 +52,11 @@ const TIE_BREAK_RETRIES: u32 = 4;
 const MIN_TIE_BREAK_DELAY: Duration = Duration::from_millis(1);
 const MAX_TIE_BREAK_DELAY: Duration = Duration::from_millis(10);
 
+/// How often in a row a call probes a later lock, and so how often it can restart before it queues
+/// for that lock. A lower limit serves fewer calls after a backlog. A higher one prolongs the wait of
+/// a call whose probes are wrong.
+const MAX_PROBES: u32 = 8;
+
 /// The rules that keep multi-lock calls from harming other calls. Tests disable them one at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Rule {
@@ -56,7 +66,8 @@ pub enum Rule {
     NoHoldAndWait,
     /// A call returns "busy" only if the backend replied so.
     BusyNeedsReply,
-    /// A call that gives up an earlier lock does not queue for one whose handoffs are wasted.
+    /// A call that gives up an earlier lock does not queue for one whose handoffs are wasted, until
+    /// it reaches `MAX_PROBES`.
     Restart,
 }
 
@@ -96,6 +107,8 @@ pub struct MultiAcquireState {
     /// The lock that the call waited for and got, and the retries left before it releases that
     /// lock.
     held_lock: Option<(usize, u32)>,
+    /// The probes begun since the call last queued for a later lock without one.
+    probes: u32,
     /// When the oldest request since the last reply was sent.
     awaiting_reply_since: Option<Instant>,
     /// Whether the backend has replied "busy" for any of the locks.
@@ -131,6 +144,7 @@ impl MultiAcquireState {
             budget,
             phase: Phase::Ready,
             held_lock: None,
+            probes: 0,
             awaiting_reply_since: None,
             is_busy: false,
             rules: Rules::default(),
@@ -226,10 +240,15 @@ impl MultiAcquireState {
                 self.held_lock = Some((held, tries.saturating_sub(cost)));
                 Phase::RetryAt(now + round_trip.clamp(MIN_TIE_BREAK_DELAY, MAX_TIE_BREAK_DELAY))
             }
-            Some((earlier, 0)) if self.may_restart(now) => {
+            Some((earlier, 0)) if self.probes < MAX_PROBES && self.may_restart(now) => {
+                self.probes += 1;
                 Phase::Probing { earlier, later: index, probe: Box::default() }
             }
-            _ => Phase::WaitingFor(index),
+            Some(_) => {
+                self.probes = 0;
+                Phase::WaitingFor(index)
+            }
+            None => Phase::WaitingFor(index),
         }
     }
 

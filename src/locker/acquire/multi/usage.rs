@@ -1,5 +1,6 @@
 //! Decides from consecutive reads of its holder whether a busy lock is in use, or is only passing
-//! through multi-lock calls that cannot use it. A wrong result costs time, but never safety.
+//! through multi-lock calls that cannot use it. A wrong result costs time, but never safety, and
+//! the [state machine](super::state) limits the restarts that it can cause.
 
 use crate::backend::{Holder, Token};
 use crate::error::Result;
