@@ -18,11 +18,25 @@ function explain(error) {
   return { code: exitCodes.BUG, text: error?.stack ?? String(error) }
 }
 
+/** Rewrites advice for the API, so that it can be followed on the command line. */
+function withCliOptionNames(message) {
+  return withTlsFlags(message)
+    .replace(
+      'request it in the same way, or set mixedPermits to take turns',
+      'pass the same --permits or --shared, or try again once it has no holders or waiters',
+    )
+    .replaceAll('raise connectTimeout', 'raise --connect-timeout')
+    .replaceAll('in the URL or the settings', 'in the URL or in DIST_LOCK_PASSWORD')
+    .replaceAll(', or pass one as `servername`, one of the TLS options', '')
+    .replace(/, or (?:set|remove) the option `\w+`/g, '')
+    .replace(/ or \{ \w+: \[\{ host, port \}\](?:, name)? \}/g, '')
+}
+
 /**
  * Replaces the API's TLS option names with the CLI flags. These take file names, and there is none
  * for a passphrase.
  */
-function withCliOptionNames(message) {
+function withTlsFlags(message) {
   if (!message.includes('TLS option')) return message
   return message
     .replace(/(?:the TLS options? )?`(cert|key)`/gi, '--$1')
@@ -39,4 +53,4 @@ function isServerUnavailable(error) {
   return ['CLUSTERDOWN', 'LOADING', 'MASTERDOWN'].includes(error.redisCode)
 }
 
-module.exports = { UsageError, explain, isServerUnavailable }
+module.exports = { UsageError, explain, isServerUnavailable, withCliOptionNames }
