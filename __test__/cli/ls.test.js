@@ -312,7 +312,7 @@ test('if polls are slow, watch idles for as long as they take', async (t) => {
   proxy.delay.reply = delay
   const polls = []
   proxy.on('request', (bytes) => {
-    if (/\bSCAN\b/i.test(bytes)) polls.push(performance.now())
+    if (/\bSCAN\b[^]*\nlock:/i.test(bytes)) polls.push(performance.now())
   })
 
   const { code } = await runCli(

@@ -24,6 +24,9 @@ const CONNECTION_OPTIONS = {
 
 const DEFAULT_URL = 'redis://localhost:6379'
 
+/** In milliseconds. */
+const DEFAULT_CONNECT_TIMEOUT = 10_000
+
 /**
  * Creates the manager that the command line and the environment describe.
  *
@@ -32,10 +35,7 @@ const DEFAULT_URL = 'redis://localhost:6379'
  * @param {object[]} [servers]   the servers to use; all by default
  */
 function connect(values, options, servers = serversOf(values)) {
-  const connectTimeout = duration('connect-timeout', values['connect-timeout'] ?? '10s', {
-    min: 1,
-    max: MAX_TIMER_DELAY,
-  })
+  const connectTimeout = connectTimeoutOf(values)
   const keyPrefix = values.prefix ?? variable('DIST_LOCK_PREFIX') ?? 'lock:'
   return withUsageErrors(urlsOf(values).name, () => {
     const source = toSource(servers.length === 1 ? servers[0] : servers)
@@ -44,6 +44,15 @@ function connect(values, options, servers = serversOf(values)) {
     manager.locker()
     return manager
   })
+}
+
+/**
+ * @param {Record<string, any>} values
+ * @returns {number} milliseconds
+ */
+function connectTimeoutOf({ 'connect-timeout': text }) {
+  if (text === undefined) return DEFAULT_CONNECT_TIMEOUT
+  return duration('connect-timeout', text, { min: 1, max: MAX_TIMER_DELAY })
 }
 
 /**
@@ -148,11 +157,19 @@ async function waitForRemainingNodes(source) {
   if (source.settings().nodes) await sleep(1000)
 }
 
+/** Waits long enough for a slow or distant but healthy server to reply. */
+function slowServerGrace() {
+  return sleep(2000, undefined, { ref: false })
+}
+
 module.exports = {
   CONNECTION_OPTIONS,
+  DEFAULT_CONNECT_TIMEOUT,
   connect,
+  connectTimeoutOf,
   isDifferentUser,
   serversOf,
+  slowServerGrace,
   urlsOf,
   waitForRemainingNodes,
 }

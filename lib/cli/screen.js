@@ -18,8 +18,8 @@ const [HOME, CLEAR_LINE, CLEAR] = ['\x1b[H', '\x1b[2K', '\x1b[J']
 class Screen {
   #title
   #snapshot
-  /** The time of day at which the snapshot arrived. */
-  #time
+  /** The time of day at which the snapshot arrived, or else the screen was opened. */
+  #time = new Date().toLocaleTimeString()
   #isStale = false
   #redraw = () => this.#draw(true)
   #removePauseHandler
@@ -54,7 +54,7 @@ class Screen {
 
   /** @param {boolean} clearFirst   whether other output may be on the terminal */
   #draw(clearFirst) {
-    if (!this.#snapshot) return
+    if (!this.#snapshot && !this.#isStale) return
     // Some terminals, for example in containers, report a size of 0.
     const [rows, columns] = [process.stdout.rows || 24, process.stdout.columns || 80]
     const lines = this.#lines(rows, columns).map((line) => `${CLEAR_LINE}${line}`)
@@ -70,6 +70,7 @@ class Screen {
     const title = this.#isStale
       ? red(fit(`stale: no reply from Redis since ${this.#time}`, columns))
       : dim(fit(`${this.#title}, ${this.#time}`, columns))
+    if (!this.#snapshot) return [title]
     // Reserve rows for the title, a blank line, the header and the cursor.
     const room = { rows: Math.max(0, rows - 4), columns }
     const { lines, more } = lockTable(this.#snapshot, room)

@@ -39,6 +39,11 @@ class Query extends List {
   operation = OPERATIONS.QUERY
 }
 
+/** Completes once the servers that a `Query` needs have replied to one short request. */
+class ProbeScan extends Call {
+  operation = OPERATIONS.PROBE_SCAN
+}
+
 /** Reads the waiting mode: `queue` or `classic` (polling). */
 class Info extends Call {
   operation = OPERATIONS.MODE
@@ -59,4 +64,4 @@ class ClientList extends Call {
   operation = OPERATIONS.CLIENT_LIST
 }
 
-module.exports = { ClientList, Describe, Info, List, Query, Read }
+module.exports = { ClientList, Describe, Info, List, ProbeScan, Query, Read }

@@ -131,6 +131,10 @@ impl Backend for AnyBackend {
         forward!(self.names(prefix).await)
     }
 
+    async fn probe_scan(&self) -> Result<()> {
+        forward!(self.probe_scan().await)
+    }
+
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         forward!(self.list(keys).await)
     }

@@ -54,6 +54,11 @@ impl<B: Backend> Locker<B> {
         Ok(())
     }
 
+    /// Returns once the servers that a [`query`](Self::query) needs have replied to one request.
+    pub async fn probe_scan(&self) -> Result<()> {
+        self.retry_budget().retry(|| self.backend().probe_scan()).await
+    }
+
     /// Like [`query`](Self::query), for one key and without a scan.
     pub async fn query_key(&self, key: SharedStr) -> Result<Vec<Listing>> {
         self.yield_to_earlier_calls().await;

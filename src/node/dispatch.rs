@@ -67,6 +67,9 @@ pub fn execute(
                 Ok(Outcome::Text(None))
             })
         }
+        NativeOperation::ProbeScan => {
+            complete(async move { locker.probe_scan().await.map(|()| Outcome::Text(None)) })
+        }
         NativeOperation::Mode { prefix } => {
             complete(async move { locker.info(&prefix).await.map(Outcome::Mode) })
         }

@@ -69,6 +69,8 @@ pub enum NativeOperation {
     Describe,
     /// `Locker::client_list`.
     ClientList,
+    /// `Locker::probe_scan`.
+    ProbeScan,
     /// `Locker::rollbacks_sent`.
     AwaitRollbacks,
 }

@@ -108,6 +108,7 @@ codes! {
         EXTEND_BY_ID = 14,
         CLIENT_LIST = 20,
         REVOKE_HOLDER = 21,
+        PROBE_SCAN = 22,
     }
 }
 

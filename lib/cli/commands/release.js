@@ -10,6 +10,7 @@ const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, connect, waitForRemainingNodes } = require('../connection.js')
 const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { lockProbe, longOutageMonitor } = require('../outage.js')
 const { stdout } = require('../output.js')
 const { formatName } = require('../table.js')
 
@@ -44,13 +45,14 @@ async function execute({ values, positionals }) {
   if (!name || others.length > 0) throw new UsageError('Expected the name of one resource')
   const token = values.token === undefined ? undefined : number('token', values.token, 0)
   const manager = connect(values)
+  const monitored = longOutageMonitor(manager, values, lockProbe(manager, name))
 
   // `info()` opens another connection, so call it before reading the holder. Otherwise the next
   // waiter could acquire the lock in between, and be revoked by mistake.
-  await manager.locks.info()
-  const { held } = await queryOne(manager, name)
+  await monitored(manager.locks.info())
+  const { held } = await monitored(queryOne(manager, name))
   const refusal = refusalReason(name, held, token)
-  const released = refusal === undefined && (await revoke(manager, name, token))
+  const released = refusal === undefined && (await monitored(revoke(manager, name, token)))
   const isRevoked = ({ fencingToken }) => token === undefined || fencingToken === token
   const holders = released ? held.filter(isRevoked) : held
   const message = released

@@ -10,6 +10,7 @@ const { Hosts } = require('../hosts.js')
 const { jsonLines } = require('../json.js')
 const { layOut } = require('../layout.js')
 const { snapshotOne } = require('../snapshot.js')
+const { lockProbe, longOutageMonitor } = require('../outage.js')
 const { stdout } = require('../output.js')
 const { style } = require('../style.js')
 const {
@@ -47,7 +48,8 @@ async function execute({ values, positionals }) {
   if (!name || others.length > 0) throw new UsageError('Expected the name of one resource')
 
   const manager = connect(values)
-  const document = { name, ...(await snapshotOne(manager, name)) }
+  const monitored = longOutageMonitor(manager, values, lockProbe(manager, name))
+  const document = { name, ...(await monitored(snapshotOne(manager, name))) }
   await new Hosts(manager, { includesOwned: true }).addTo(document)
   const { held, pending } = document
   await stdout.writeLines(values.json ? jsonLines(document) : draw(document))

@@ -14,6 +14,7 @@ const { UsageError } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { Hosts } = require('../hosts.js')
 const { snapshot: takeSnapshot } = require('../snapshot.js')
+const { longOutageMonitor, outageMonitor, scanProbe } = require('../outage.js')
 const { stderr, stdout } = require('../output.js')
 const { Screen } = require('../screen.js')
 const { onSignal } = require('../signals.js')
@@ -48,7 +49,7 @@ Exit codes:
 
 const options = { ...CONNECTION_OPTIONS, interval: { type: 'string' }, count: { type: 'string' } }
 
-/** A poll that takes this many milliseconds longer than usual marks the last snapshot as stale. */
+/** A reply that takes this many milliseconds longer than a usual poll marks the last snapshot as stale. */
 const STALE_AFTER = 2000
 
 /** @returns {Promise<number>} the exit code */
@@ -71,16 +72,20 @@ async function execute({ values, positionals }) {
   const isScreen = stdout.isTTY && !values.json && process.env.TERM !== 'dumb'
   const view = isScreen ? new Screen(title) : new Log(values.json)
 
-  let staleTimer
+  const probe = scanProbe(manager)
+  const onOutage = () => view.markStale()
   const watch = async () => {
     let before = 0
     let usual = 0
     for (let polls = 1; ; polls++) {
       const began = performance.now()
+      const delay = Math.min(2 * before, STALE_AFTER)
       // A poll retries for the whole connect timeout before it fails.
-      if (polls > 1) staleTimer = setTimeout(() => view.markStale(), 2 * usual + STALE_AFTER)
-      const snapshot = await takeSnapshot(manager, positionals[0])
-      clearTimeout(staleTimer)
+      const monitored =
+        polls === 1
+          ? longOutageMonitor(manager, values, probe, onOutage)
+          : outageMonitor({ probe, timeout: usual + STALE_AFTER, delay, onOutage })
+      const snapshot = await monitored(takeSnapshot(manager, positionals[0]))
       const took = performance.now() - began
       await hosts.addTo(snapshot)
       await view.show(snapshot)
@@ -98,7 +103,6 @@ async function execute({ values, positionals }) {
     const signal = await Promise.race([watch(), ended])
     if (signal && !isScreen) stdout.end(signal)
   } finally {
-    clearTimeout(staleTimer)
     restore()
     if (isScreen) view.close()
   }

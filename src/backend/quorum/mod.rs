@@ -289,6 +289,13 @@ impl<B: Backend> Backend for Quorum<B> {
         Err(tally.error(usize::MAX))
     }
 
+    async fn probe_scan(&self) -> Result<()> {
+        let operation = |node: Arc<QuorumNode<B>>| async move {
+            node.send(node.backend().probe_scan()).await.map(|()| UpdateReply::Applied)
+        };
+        self.run_on_majority(usize::MAX, operation, |_| {}, |_| {}).await.map(drop)
+    }
+
     async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         read_each(self, keys).await
     }

@@ -26,13 +26,26 @@ const MAX_SCAN_COUNT: usize = 1000;
 /// A `SCAN` reply with more bytes of keys than this reduces the next `COUNT`.
 const LARGE_REPLY_BYTES: usize = 1 << 20;
 
+/// How many `SCAN` replies to read from each server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pages {
+    /// Only the first, which covers a few keys.
+    First,
+    /// As many as cover the database.
+    All,
+}
+
 /// Sends the operations of a Redis backend to the right server.
 pub trait Router: Send + Sync + 'static {
     /// Sends `operation` to the server that owns its key, and returns the reply.
     fn send(&self, operation: Operation) -> impl Future<Output = Result<Value>> + Send;
 
     /// The keys that start with `prefix`.
-    fn scan(&self, prefix: &str) -> impl Future<Output = Result<Vec<SharedStr>>> + Send;
+    fn scan(
+        &self,
+        prefix: &str,
+        pages: Pages,
+    ) -> impl Future<Output = Result<Vec<SharedStr>>> + Send;
 
     /// See [`crate::Backend::slot_of`].
     fn slot_of(&self, _key: &SharedStr) -> Slot {
@@ -92,7 +105,7 @@ impl Router for Connection {
         self.send(operation).map_err(explain)
     }
 
-    async fn scan(&self, prefix: &str) -> Result<Vec<SharedStr>> {
+    async fn scan(&self, prefix: &str, pages: Pages) -> Result<Vec<SharedStr>> {
         let (mut found, mut cursor) = (Vec::new(), b"0".to_vec());
         let mut count = 10;
         loop {
@@ -107,7 +120,7 @@ impl Router for Connection {
                 MAX_SCAN_COUNT.min(10 * count)
             };
             found.extend(keys);
-            if next == b"0" {
+            if next == b"0" || pages == Pages::First {
                 return Ok(found);
             }
             cursor = next;

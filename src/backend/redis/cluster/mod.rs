@@ -30,7 +30,7 @@ mod topology;
 
 use super::command::operation::{Operation, Route};
 use super::connector::Connector;
-use super::router::{Router, list_by_slot, mode_after};
+use super::router::{Pages, Router, list_by_slot, mode_after};
 use crate::backend::{Messages, Mode, SharedStr, Window};
 use crate::clock::BootInstant;
 use crate::diagnostics;
@@ -177,13 +177,13 @@ impl Router for Cluster {
         })
     }
 
-    async fn scan(&self, prefix: &str) -> Result<Vec<SharedStr>> {
+    async fn scan(&self, prefix: &str, pages: Pages) -> Result<Vec<SharedStr>> {
         // `SCAN` replies do not reveal resharding or a failover, so refresh the slot map first.
         self.topology.refresh().await?;
         let primaries = self.topology.primaries().await?;
-        let scans = primaries
-            .iter()
-            .map(|node| self.monitored().unless_replaced(node.slot(), node, node.scan(prefix)));
+        let scans = primaries.iter().map(|node| {
+            self.monitored().unless_replaced(node.slot(), node, node.scan(prefix, pages))
+        });
         Ok(try_join_all(scans).await?.concat())
     }
 

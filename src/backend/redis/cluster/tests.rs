@@ -256,8 +256,9 @@ async fn no_request_waits_for_a_hanging_node_after_a_failover() {
     let cluster = with_a_replaced_node(&hanging).await;
     let read = Router::send(&cluster, Operation::new("k".into(), Action::Read));
 
-    let all =
-        async { tokio::join!(read, cluster.scan(""), cluster.mode(None), cluster.subscribe()) };
+    let all = async {
+        tokio::join!(read, cluster.scan("", Pages::All), cluster.mode(None), cluster.subscribe())
+    };
     let (read, scan, mode, subscribe) = timeout(2 * LIMIT, all).await.expect("in time");
 
     let replaced = Some(Error::Unknown(Cause::new("the node was replaced in a failover")));
@@ -338,12 +339,12 @@ async fn scan_covers_all_current_primaries() {
         tokio::spawn(fake.serve(listener));
     }
     let cluster = Cluster::new(id::process(), settings(ports[0])).unwrap();
-    assert_eq!(cluster.scan("").await.unwrap().concat(), "a");
+    assert_eq!(cluster.scan("", Pages::All).await.unwrap().concat(), "a");
 
     shared_owner.store(ports[1], Ordering::SeqCst);
     sleep(2 * topology::REFRESH_INTERVAL).await;
 
-    let mut found = cluster.scan("").await.unwrap();
+    let mut found = cluster.scan("", Pages::All).await.unwrap();
     found.sort();
     assert_eq!(found.concat(), "ab");
 }
