@@ -3,8 +3,7 @@
 // `dist-lock doctor` with several servers: Cluster and Redlock.
 //
 // Known limits that do not affect safety:
-// - In a Cluster, `doctor` takes locks in only a few slots, so it can miss a primary that merely rejects
-//   writes.
+// - Behind a single endpoint, `doctor` does not know a Cluster's primaries, and locks in a few random slots.
 
 const assert = require('node:assert/strict')
 const { after, before, test } = require('node:test')
@@ -12,10 +11,13 @@ const { cli, cliInProcess } = require('../support/cli.js')
 const { startCluster } = require('../support/cluster.js')
 const { startRedis } = require('../support/redis.js')
 
+let cluster
+/** The last one has a single slot. */
 let nodes
 const cleanups = []
 before(async () => {
-  nodes = (await startCluster({ after: (cleanup) => cleanups.push(cleanup) })).primaries
+  cluster = await startCluster({ after: (cleanup) => cleanups.push(cleanup) }, { spare: 1 })
+  nodes = cluster.nodes
 })
 after(() => Promise.all(cleanups.map((cleanup) => cleanup())))
 
@@ -72,6 +74,71 @@ test('a primary that refuses INFO is reported, and the test locks still run', as
   assert.deepEqual([code, server.level, queue.level], [0, 'note', 'ok'])
   assert.ok(server.message.startsWith(`${addressOf(nodes[2])}: `))
   assert.match(server.advice, /\+info/)
+})
+
+/** Changes a setting whose default is 0, until the test ends. */
+async function configure(t, node, setting, value) {
+  await node.command('CONFIG', 'SET', setting, value)
+  t.after(() => node.command('CONFIG', 'SET', setting, '0'))
+}
+
+for (const [setting, refusal] of Object.entries({
+  'min-replicas-to-write': 'NOREPLICAS',
+  maxmemory: 'OOM',
+})) {
+  test(`a primary with one slot that replies ${refusal} is named`, async (t) => {
+    await configure(t, nodes[3], setting, '1')
+
+    // None of these braces is a hash tag.
+    for (const prefix of ['lock:', 'a{', 'a{}{b}']) {
+      const { code, locks } = await findings(t, '--prefix', prefix)
+
+      assert.deepEqual([code, locks?.level], [1, 'problem'], prefix)
+      assert.match(locks.message, new RegExp(`^${addressOf(nodes[3])}: .*${refusal}`))
+    }
+  })
+}
+
+test('with a hash tag in the prefix, only its primary has to grant locks', async (t) => {
+  const owner = await cluster.ownerOf('{app}')
+  const refuse = (node) => configure(t, node, 'min-replicas-to-write', '1')
+  await Promise.all(nodes.filter((node) => node !== owner).map(refuse))
+
+  const { code, locks, latency } = await findings(t, '--prefix', '{app}:')
+  await refuse(owner)
+  const url = `redis+cluster://${addressOf(nodes[0])}`
+  const refused = await cli(t, ['doctor', '--prefix', '{app}:', '--url', url])
+
+  assert.deepEqual([code, refused.code], [0, 69])
+  for (const text of [locks.message, latency.message, refused.stderr]) {
+    assert.ok(text.includes(`${addressOf(owner)}: `), text)
+  }
+})
+
+test('repeated runs leave only two fencing counters on each primary', async (t) => {
+  await Promise.all(nodes.map((node) => node.command('FLUSHALL')))
+
+  for (let runs = 0; runs < 3; runs++) assert.equal((await findings(t)).code, 0)
+
+  for (const node of nodes) {
+    const keys = await node.command('KEYS', '*')
+    // The handshake writes one of them.
+    assert.match(keys.join(' '), /^dist-lock:fence:\S+( dist-lock:fence:\S+)?$/)
+  }
+})
+
+test('a slot without a primary is a problem, unless the prefix avoids it', async (t) => {
+  const args = ['--cluster-require-full-coverage', 'no']
+  const node = await startRedis(t, { cluster: true, args })
+  await node.command('CLUSTER', 'ADDSLOTSRANGE', 1, 16383)
+  await cluster.settled('cluster_state:ok', [node])
+  const doctor = ['doctor', '--url', `redis+cluster://${addressOf(node)}`]
+
+  const { code, stdout } = await cli(t, doctor)
+
+  assert.equal(code, 1)
+  assert.match(stdout, /^✗ slots +1 hash slot /m)
+  assert.equal((await cli(t, [...doctor, '--prefix', '{app}:'])).code, 0)
 })
 
 test('a hung primary is a problem, and the others are still checked', async (t) => {

@@ -12,7 +12,7 @@ const { commands } = require('../../lib/cli/main.js')
 const { check } = require('../../lib/cli/doctor/checks.js')
 const { ACL_RULES } = require('../../lib/cli/acl.js')
 const exitCodes = require('../../lib/cli/exit-codes.js')
-const { cli } = require('../support/cli.js')
+const { cli, cliOnTerminal, hasTerminals } = require('../support/cli.js')
 const { startGateway } = require('../support/gateway.js')
 const { startProxy } = require('../support/proxy.js')
 const { freePort, sharedRedis, startRedis } = require('../support/redis.js')
@@ -54,6 +54,48 @@ test('a clock that was ahead and has been corrected is not reported as ahead', a
   // Without INFO, only the fencing tokens show the time.
   await server.command('ACL', 'SETUSER', 'default', '-info')
   assert.match((await findings(t, server.url)).byName.clock.message, /is or was .* ahead/)
+})
+
+test('a time in whole seconds in INFO does not make a correct clock look wrong', async (t) => {
+  const server = await startRedis(t)
+  const info = () => `server_time_usec:${Math.floor(Date.now() / 1000)}000000\r\n`
+  const { url } = await startGateway(t, server, ([name]) =>
+    name === 'INFO' ? ['ECHO', info()] : undefined,
+  )
+
+  const fromTokens = await findings(t, url)
+  await server.command('SET', 'dist-lock:fence', `${Date.now() + 3600_000}000`)
+  const fromInfo = await findings(t, url)
+
+  assert.match(fromTokens.byName.clock.message, /matches/)
+  assert.ok(fromTokens.document.clock.within < 500)
+  assert.match(fromInfo.byName.clock.message, /matches/)
+  assert.ok(fromInfo.document.clock.within >= 500)
+})
+
+test('a distant server gets fewer samples, unless their number is given', async (t) => {
+  const proxy = await startProxy(t, redis)
+  proxy.delay.reply = 70
+
+  const [byDefault, given] = await Promise.all([
+    cli(t, ['doctor', '--json', '--url', proxy.url]),
+    cli(t, ['doctor', '--samples', '20', '--url', proxy.url]),
+  ])
+
+  const { samples } = JSON.parse(byDefault.stdout).latency
+  assert.ok(samples >= 3 && samples < 20, `${samples} samples`)
+  assert.match(given.stdout, /\(20 samples\)/)
+  assert.equal(given.stderr, '')
+})
+
+test('--samples shows its progress on a terminal, and clears it before the report', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
+  const proxy = await startProxy(t, redis)
+  proxy.delay.reply = 30
+
+  const { stdout } = await cliOnTerminal(t, ['doctor', '--samples', '20', '--url', proxy.url])
+
+  assert.match(stdout, /^(\d+ of 20 samples\r)+ {15,}\r\S*redis:/)
 })
 
 test('a connection failure during the handoff test is reported as a Redis error', async (t) => {

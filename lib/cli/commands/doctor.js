@@ -9,9 +9,11 @@ const { number } = require('../arguments.js')
 const { CONNECTION_OPTIONS, connect, serversOf } = require('../connection.js')
 const { check } = require('../doctor/checks.js')
 const { gather } = require('../doctor/facts.js')
+const { Progress } = require('../doctor/progress.js')
 const { UsageError, explain } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
-const { stdout } = require('../output.js')
+const { longOutageMonitor } = require('../outage.js')
+const { stderr, stdout } = require('../output.js')
 const { style } = require('../style.js')
 
 const summary = 'check whether this Redis is safe for locks'
@@ -19,7 +21,8 @@ const summary = 'check whether this Redis is safe for locks'
 const help = `Usage: dist-lock doctor [options]
 
 Connects as your application would, takes and releases a few test locks, and checks the server's
-configuration. Suggests a fix for each problem. Only the fencing token counter is left behind.
+configuration. Suggests a fix for each problem. Only fencing token counters are left behind.
+In a Cluster, it locks on every primary that --prefix allows, and measures the slowest one.
 The test locks are named dist-lock:doctor:…; if the user may lock only some keys, set --prefix.
 
 Examples:
@@ -27,7 +30,8 @@ Examples:
   dist-lock doctor --json | jq '.findings[] | select(.level == "problem")'
 
 Options:
-  --samples N            number of locks for the latency measurement (default 200)
+  --samples N            number of locks for the latency measurement (default: up to 200, for about
+                         two seconds)
   --json                 print { url, healthy, findings: [{ name, level, message, advice }], … },
                          or an array of those for several servers
 
@@ -44,20 +48,22 @@ const MAX_SAMPLES = 100_000
 /** @returns {Promise<number>} the exit code */
 async function execute({ values, positionals }) {
   if (positionals.length > 0) throw new UsageError('doctor takes no arguments, only options')
-  const samples = number('samples', values.samples ?? '200', 1, MAX_SAMPLES)
+  const samples =
+    values.samples === undefined ? undefined : number('samples', values.samples, 1, MAX_SAMPLES)
   const servers = serversOf(values)
   // Rejects an invalid combination of servers, as the other commands do.
   connect(values, {}, servers)
-  const all = []
-  for (const server of servers) {
-    try {
-      all.push(await examine(values, server, samples, servers.length === 1))
-    } catch (error) {
+  const isSingleServer = servers.length === 1
+  const showsProgress = samples && stderr.isTTY && !values.json
+  const progress = showsProgress ? new Progress(samples * servers.length) : undefined
+  const examinations = servers.map((server) =>
+    examine(values, server, { samples, progress }, isSingleServer).catch((error) => {
       // With several servers, report the failure and check the others.
-      if (servers.length === 1 || !(error instanceof LockError)) throw error
-      all.push(failure(values, server, error))
-    }
-  }
+      if (isSingleServer || !(error instanceof LockError)) throw error
+      return failure(values, server, error)
+    }),
+  )
+  const all = await Promise.all(examinations).finally(() => progress?.clear())
   const document = all.length === 1 ? all[0] : all
   const reports = () => all.map(report).reduce((before, next) => [...before, '', ...next])
   stdout.writeLines(values.json ? [sanitizedJson(document, 2)] : reports())
@@ -68,17 +74,17 @@ async function execute({ values, positionals }) {
 const REDLOCK_FACTS = {
   // The same reason as `locks.info()` gives for a quorum.
   mode: { mode: 'classic', reason: 'a quorum of independent servers has no shared queue' },
-  handoff: undefined,
   isRedlockNode: true,
 }
 
 /** Checks one server. */
-async function examine(values, server, samples, isSingleServer) {
+async function examine(values, server, sampling, isSingleServer) {
   const manager = connect(values, {}, [server])
   // Managers with equal settings share a connection, and the handoff test needs two.
-  const other = connect(values, { commandTimeout: 4999 }, [server])
+  const other = isSingleServer ? connect(values, { commandTimeout: 4999 }, [server]) : undefined
+  const monitored = longOutageMonitor(manager, values)
   const facts = {
-    ...(await gather(manager, other, samples)),
+    ...(await gather(manager, { ...sampling, other, monitored })),
     ...(!isSingleServer && REDLOCK_FACTS),
   }
   const { latency, handoff, clock, mode } = facts

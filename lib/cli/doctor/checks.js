@@ -3,6 +3,7 @@
 // The checks of `dist-lock doctor`: pure functions from the gathered facts to findings.
 
 const { formatDuration } = require('../duration.js')
+const { withCliOptionNames } = require('../errors.js')
 const { pollingHint } = require('./polling-hints.js')
 
 /**
@@ -28,16 +29,27 @@ const set = (setting) => `Set ${setting} with CONFIG SET or in your provider's s
 const CHECKS = [
   ['server', server],
   ['role', role],
+  ['slots', slots],
+  ['locks', locks],
   ['queue', queue],
-  ['hand-off', handoff],
-  ['latency', latency],
+  ['hand-off', measured(handoff)],
+  ['latency', measured(latency)],
   ['eviction', eviction],
   ['memory', memory],
   ['persistence', persistence],
   ['replication', replication],
   ['clients', clients],
-  ['clock', clock],
+  ['clock', measured(clock)],
 ]
+
+/**
+ * Limits a check to the server on which the measurements were taken.
+ *
+ * @param {(typeof CHECKS)[number][1]} check
+ */
+function measured(check) {
+  return (facts) => (facts.address === facts.measuredOn ? check(facts) : undefined)
+}
 
 /** @returns {Finding[]} */
 function check({ servers, ...facts }) {
@@ -61,7 +73,7 @@ function severity({ level }) {
 }
 
 function server({ info, refusal, unreachable, connecting }) {
-  if (unreachable !== undefined) return problem(unreachable)
+  if (unreachable !== undefined) return problem(withCliOptionNames(unreachable))
   const replied = `replied in ${formatDuration(connecting)}`
   if (refusal !== undefined) {
     return note(
@@ -104,6 +116,28 @@ function role({ info = {} }) {
 function hasSeveralPrimaries(info) {
   return (
     info.role === 'active-replica' || Object.keys(info).some((name) => name.startsWith('crdt_'))
+  )
+}
+
+/** @param {import('./facts.js').Facts} facts */
+function slots({ unassignedSlots: count }) {
+  if (!count) return
+  return problem(
+    `${count} hash ${count === 1 ? 'slot has' : 'slots have'} no primary, so locks cannot be acquired there`,
+    'Find them with CLUSTER SLOTS, and assign them to a primary.',
+  )
+}
+
+/** @param {import('./facts.js').Server} server */
+function locks({ testLock }) {
+  if (testLock === undefined) return
+  const { error } = testLock
+  if (error === undefined) return ok('a test lock was acquired and released')
+  return problem(
+    `a test lock failed: ${withCliOptionNames(error.message)}`,
+    error.redisCode === 'NOREPLICAS'
+      ? 'Restore the replicas that min-replicas-to-write requires.'
+      : undefined,
   )
 }
 
@@ -231,7 +265,7 @@ function clock({ clock, info }) {
   if (by <= within + 1)
     return note(`the server's clock matches the local clock (${exact}); no lock depends on it`)
   const direction = ahead > 0 ? 'ahead of' : 'behind'
-  // Without the time in INFO, the offset comes from a fencing token, which never goes back.
+  // Without the time in INFO, nothing confirms the fencing token, which never goes back.
   const verb = ahead > 0 && !info?.server_time_usec ? 'is or was' : 'is'
   return note(
     `the server's clock ${verb} ${formatDuration(by)} ${direction} the local clock (${exact}); no lock depends on it`,

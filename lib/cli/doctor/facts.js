@@ -2,19 +2,31 @@
 
 // Gathers the facts for `dist-lock doctor`: INFO fields, lock mode, latency and clock offset.
 
-const { randomUUID } = require('node:crypto')
+const { sanitize } = require('../../format/sanitize.js')
 const { dispatch } = require('../../operations/dispatch.js')
 const { Describe } = require('../../operations/inspections.js')
 const { isServerUnavailable } = require('../errors.js')
+const {
+  LOCK_OPTIONS,
+  anyName,
+  countUnassignedSlots,
+  lockOnEach,
+  namesIn,
+} = require('./test-locks.js')
 
-/** How many hand-offs are measured. */
-const HANDOFFS = 5
+/**
+ * A measurement takes `count` samples, or fewer once `time` milliseconds have passed.
+ *
+ * @typedef {{ count: number, time: number }} SampleLimit
+ */
+const LATENCY_SAMPLES = { count: 200, time: 2000 }
+const HANDOFF_SAMPLES = { count: 5, time: 1000 }
 
-/** How often the server's time is read. */
-const CLOCK_READINGS = 3
+/** With fewer samples, a single stall would decide the median. */
+const MIN_SAMPLES = 3
 
-/** A unique resource name for a test lock. */
-const resource = () => `dist-lock:doctor:${randomUUID()}`
+/** In milliseconds. Redis Cloud and Redis Enterprise truncate the time in INFO to whole seconds. */
+const INFO_RESOLUTION = 1000
 
 /**
  * The measurements and server information that the checks evaluate.
@@ -26,10 +38,14 @@ const resource = () => `dist-lock:doctor:${randomUUID()}`
  * @property {{ median: number, p99: number, samples: number }} latency   of an acquire and its release
  * @property {number} [handoff]   milliseconds from a release to the grant over another connection
  * @property {{ ahead: number, within: number }} [clock]   the clock offset and its error, in milliseconds
+ * @property {string} [measuredOn]   the Cluster primary whose latency, handoff and clock those are
+ * @property {number} [unassignedSlots]   the number of Cluster slots that locks need and no primary owns
  * @property {boolean} [isRedlockNode]   whether the server is one node of a Redlock quorum
  *
  * @typedef {object} Server
  * @property {string} [address]   in a Cluster
+ * @property {number[]} [slots]   in a Cluster
+ * @property {import('./test-locks.js').TestLock} [testLock]   in a Cluster
  * @property {Record<string, string>} [info]   the fields of INFO, if this user may run it
  * @property {string} [refusal]   the error reply to INFO
  * @property {string} [unreachable]   why the server did not reply
@@ -39,23 +55,65 @@ const resource = () => `dist-lock:doctor:${randomUUID()}`
  * Gathers the facts.
  *
  * @param {import('../../api/manager.js').Manager} manager
- * @param {import('../../api/manager.js').Manager} other   a manager with a separate connection
- * @param {number} samples
+ * @param {object} options
+ * @param {import('../../api/manager.js').Manager} [options.other]   a manager with a separate connection, to measure handoffs
+ * @param {number} [options.samples]   the exact number of latency samples
+ * @param {import('./progress.js').Progress} [options.progress]
+ * @param {import('../outage.js').Monitor} options.monitored
  * @returns {Promise<Facts>} rejects with a LockError if locks do not work on this server
  */
-async function gather(manager, other, samples) {
+async function gather(manager, { other, samples, progress, monitored }) {
   const { locks } = manager
-  const started = performance.now()
-  const servers = await describe(manager)
+  const [began, started] = [Date.now(), performance.now()]
+  const servers = await monitored(describe(manager))
   const connecting = performance.now() - started
-  if (!servers.every(canGrantLocks)) return { servers, connecting }
+  const isCluster = servers.some(({ slots }) => slots)
+  if (isCluster) await monitored(testPrimaries(manager, servers))
+  const unassignedSlots = isCluster ? countUnassignedSlots(manager, servers) : 0
+  if (!servers.every(canGrantLocks) || unassignedSlots > 0)
+    return { servers, connecting, unassignedSlots }
 
-  const mode = await locks.info()
+  const { address: measuredOn, info, testLock } = slowest(servers)
+  const newName = testLock ? () => namesIn(manager, [testLock.slot])[0] : anyName
+  const mode = await monitored(locks.info())
   if (mode.mode === 'classic') await assertOwnsAllSlots(locks)
-  const { latency, clock: tokenClock } = await measure(locks, samples)
-  const clock = tokenClock && ((await readClock(manager)) ?? tokenClock)
-  const handoff = mode.mode === 'queue' ? await measureHandoff(locks, other.locks) : undefined
-  return { servers, connecting, mode, latency, clock, handoff }
+  const limit = samples ? { count: samples, time: Infinity } : LATENCY_SAMPLES
+  const { latency, clock: tokenClock } = await measure(locks, newName(), limit, {
+    progress,
+    monitored,
+  })
+  const clock = tokenClock && reconcile(tokenClock, infoClock(info, began, connecting))
+  const hasHandoff = other && mode.mode === 'queue'
+  const handoff = hasHandoff ? await measureHandoff(locks, other.locks, newName) : undefined
+  return { servers, connecting, mode, latency, clock, handoff, measuredOn }
+}
+
+/**
+ * Takes a test lock on the primaries of a Cluster. Rejects, as for a single server, if all of those
+ * locks fail and INFO does not show why.
+ *
+ * @param {import('../../api/manager.js').Manager} manager
+ * @param {Server[]} servers
+ */
+async function testPrimaries(manager, servers) {
+  const available = servers.filter(canGrantLocks)
+  await lockOnEach(manager, available)
+  const tested = servers.filter(({ testLock }) => testLock)
+  if (available.length < servers.length || tested.length === 0 || tested.some(canGrantLocks)) return
+  const [
+    {
+      address,
+      testLock: { error },
+    },
+  ] = tested
+  error.message = `${tested.length > 1 ? 'no primary granted a lock; ' : ''}${sanitize(address)}: ${error.message}`
+  throw error
+}
+
+/** @param {Server[]} servers */
+function slowest(servers) {
+  const time = ({ testLock }) => testLock?.time ?? -1
+  return servers.reduce((slowest, next) => (time(next) > time(slowest) ? next : slowest))
 }
 
 /** @returns {Promise<Server[]>} */
@@ -73,15 +131,20 @@ async function describe(manager) {
 
 function readServer(text) {
   const address = /^# Primary (.+)/.exec(text)?.[1]
-  const { refusal, silence: unreachable, ...info } = fields(text)
+  const { refusal, silence: unreachable, slots, ...info } = fields(text)
   // Valkey calls this field `server_mode`.
   if (info.server_mode) info.redis_mode = info.server_mode
-  return refusal || unreachable ? { address, refusal, unreachable } : { address, info }
+  const primary = address && { address, slots: slots.match(/\d+/g)?.map(Number) ?? [] }
+  return refusal || unreachable ? { ...primary, refusal, unreachable } : { ...primary, info }
 }
 
-/** Whether this server can grant locks. If not, the `server` or `role` check reports why. */
-function canGrantLocks({ unreachable, info: { role = 'master', redis_mode: kind } = {} }) {
-  return !unreachable && kind !== 'sentinel' && role === 'master'
+/** Whether this server can grant locks. If not, the `server`, `role` or `locks` check reports why. */
+function canGrantLocks({
+  unreachable,
+  testLock,
+  info: { role = 'master', redis_mode: kind } = {},
+}) {
+  return !unreachable && !testLock?.error && kind !== 'sentinel' && role === 'master'
 }
 
 /**
@@ -90,7 +153,7 @@ function canGrantLocks({ unreachable, info: { role = 'master', redis_mode: kind 
  */
 async function assertOwnsAllSlots(locks) {
   const probe = () =>
-    locks.getAcquiredLock(resource()).catch((error) => {
+    locks.getAcquiredLock(anyName()).catch((error) => {
       if (error.redisCode === 'MOVED') throw error
     })
   await Promise.all(Array.from({ length: 32 }, probe))
@@ -102,42 +165,67 @@ function fields(text) {
   return Object.fromEntries(lines.map((line) => [line.split(':', 1)[0], line.replace(/^\w+:/, '')]))
 }
 
-async function measure(locks, samples) {
-  const name = resource()
-  const times = []
+/**
+ * Takes samples one after another, and returns them in ascending order.
+ *
+ * @param {SampleLimit} limit
+ * @param {() => Promise<number>} takeOne
+ */
+async function sample({ count, time }, takeOne) {
+  const end = performance.now() + time
+  const samples = []
+  while (samples.length < count && (samples.length < MIN_SAMPLES || performance.now() < end)) {
+    samples.push(await takeOne())
+  }
+  return samples.sort((a, b) => a - b)
+}
+
+async function measure(locks, name, limit, { progress, monitored }) {
   let clock
-  for (let count = 0; count <= samples; count++) {
+  const lockOnce = async () => {
     const began = Date.now()
     const started = performance.now()
-    const lock = await locks.acquire(name, { owner: 'dist-lock doctor', ttl: 10000 })
+    const lock = await locks.acquire(name, LOCK_OPTIONS)
     const roundTrip = performance.now() - started
     await lock.release()
-    // The first round may open a connection.
-    if (count > 0) times.push(performance.now() - started)
-    if (count > 0) clock = bestClockEstimate(clock, lock.fencingToken, began, roundTrip)
+    clock = bestClockEstimate(clock, lock.fencingToken, began, roundTrip)
+    return performance.now() - started
   }
-  times.sort((a, b) => a - b)
+  // The first round may open a connection.
+  await monitored(lockOnce())
+  const times = await sample(limit, async () => {
+    const time = await monitored(lockOnce())
+    progress?.advance()
+    return time
+  })
   const at = (share) => times[Math.min(times.length - 1, Math.floor(share * times.length))]
-  return { latency: { median: at(0.5), p99: at(0.99), samples }, clock }
+  return { latency: { median: at(0.5), p99: at(0.99), samples: times.length }, clock }
 }
 
 /**
- * Estimates the clock offset from INFO, if that has the time. Fencing tokens are only a fallback,
- * because they stay ahead after the clock is set back.
+ * Estimates the clock offset from INFO, if that has the time.
  *
- * @param {import('../../api/manager.js').Manager} manager
- * @returns {Promise<Facts['clock']>}
+ * @param {Server['info']} info
+ * @param {number} began   the local time at which it was requested
+ * @param {number} roundTrip
+ * @returns {Facts['clock']}
  */
-async function readClock(manager) {
-  let clock
-  for (let count = 0; count < CLOCK_READINGS; count++) {
-    const [began, started] = [Date.now(), performance.now()]
-    const times = (await describe(manager)).map(({ info }) => info?.server_time_usec)
-    const time = Number(times.find(Boolean))
-    if (!time) break
-    clock = bestClockEstimate(clock, time, began, performance.now() - started)
-  }
-  return clock
+function infoClock(info, began, roundTrip) {
+  const time = Number(info?.server_time_usec)
+  if (!time) return
+  const truncation = (time / 1000) % INFO_RESOLUTION === 0 ? INFO_RESOLUTION : 0
+  return bestClockEstimate(undefined, time, began - truncation, roundTrip + truncation)
+}
+
+/**
+ * Fencing tokens give the more precise offset, but they stay ahead after the clock is set back.
+ *
+ * @param {NonNullable<Facts['clock']>} fromTokens
+ * @param {Facts['clock']} fromInfo
+ */
+function reconcile(fromTokens, fromInfo = fromTokens) {
+  const tolerance = INFO_RESOLUTION + fromTokens.within + fromInfo.within
+  return Math.abs(fromTokens.ahead - fromInfo.ahead) > tolerance ? fromInfo : fromTokens
 }
 
 /** Keeps the clock offset estimate with the smallest error. `time` is the server's, in microseconds. */
@@ -147,29 +235,29 @@ function bestClockEstimate(clock, time, began, roundTrip) {
   return { ahead: time / 1000 - (began + within), within }
 }
 
-async function measureHandoff(locks, others) {
-  const times = []
-  for (let count = 0; count < HANDOFFS; count++) {
-    const name = resource()
-    const lock = await locks.acquire(name, { owner: 'dist-lock doctor', ttl: 10000 })
-    const waiting = others.acquire(name, { owner: 'dist-lock doctor', ttl: 10000, timeout: 10000 })
+async function measureHandoff(locks, others, newName) {
+  const times = await sample(HANDOFF_SAMPLES, async () => {
+    const name = newName()
+    const lock = await locks.acquire(name, LOCK_OPTIONS)
+    const waiting = others.acquire(name, { ...LOCK_OPTIONS, timeout: 10000 })
     let started
     const release = async () => {
-      await waitUntilQueued(others)
+      await waitUntilQueued(others, name)
       started = performance.now()
       await lock.release()
     }
     // Either promise may reject first, so await them together.
     const [granted] = await Promise.all([waiting, release()])
-    times.push(performance.now() - started)
+    const time = performance.now() - started
     if (granted) await granted.release()
-  }
-  return times.sort((a, b) => a - b)[HANDOFFS >> 1]
+    return time
+  })
+  return times[times.length >> 1]
 }
 
 /** Waits a few round trips, so that earlier requests have completed and the waiter is queued. */
-async function waitUntilQueued(locks) {
-  for (let turn = 0; turn < 3; turn++) await locks.getAcquiredLock(resource())
+async function waitUntilQueued(locks, name) {
+  for (let turn = 0; turn < 3; turn++) await locks.getAcquiredLock(name)
 }
 
 module.exports = { gather }

@@ -33,6 +33,12 @@ impl SlotMap {
         self.owners.get(usize::from(slot)).cloned().flatten()
     }
 
+    /// The slots that `node` owns, in ascending order.
+    pub fn slots_of(&self, node: &Arc<Node>) -> impl Iterator<Item = Slot> {
+        let owners = (0..).zip(&self.owners);
+        owners.filter_map(move |(slot, owner)| Arc::ptr_eq(owner.as_ref()?, node).then_some(slot))
+    }
+
     /// All nodes that own slots.
     pub fn primaries(&self) -> Vec<Arc<Node>> {
         distinct_nodes(&self.owners)

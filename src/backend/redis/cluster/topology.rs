@@ -187,15 +187,17 @@ impl Topology {
     }
 
     /// The `INFO` of each primary, below a line `# Primary host:port`. If a node returns none, the
-    /// field `refusal` (an error reply) or `silence` (no reply) gives the reason.
+    /// field `refusal` (an error reply) or `silence` (no reply) gives the reason. The field `slots`
+    /// lists its hash slots, separated by commas.
     pub async fn describe(&self) -> Result<String> {
         let describe_node = |node: Arc<Node>| async move {
+            let slots: Vec<_> = self.map().slots_of(&node).map(|slot| slot.to_string()).collect();
             let text = match self.connector.for_endpoint(node.endpoint().clone()).describe().await {
                 Ok(text) => text,
                 Err(error) if error.redis_code().is_some() => format!("refusal:{error}"),
                 Err(error) => format!("silence:{error}"),
             };
-            format!("# Primary {}\n{text}\n", node.endpoint())
+            format!("# Primary {}\n{text}\nslots:{}\n", node.endpoint(), slots.join(","))
         };
         Ok(join_all(self.primaries().await?.into_iter().map(describe_node)).await.concat())
     }
