@@ -42,6 +42,59 @@ test('a lock that expires while its release is delayed does not count as lost', 
   assert.match(stderr, /no longer held at release.*\n$/)
 })
 
+for (const minHold of ['0', '5m']) {
+  test(`with --min-hold ${minHold}, run gives up on Redis once the lock has expired`, async (t) => {
+    const options = ['--ttl', '3s', '--connect-timeout', '1h', '--min-hold', minHold]
+    const { running } = await exitWhileDisconnected(t, ...options, `expired:${minHold}`)
+
+    const { code, stderr } = await running
+
+    assert.equal(code, 3)
+    assert.match(stderr, /could not .* within 3 s: .*\n$/)
+    assert.equal(await redis.command('EXISTS', `lock:expired:${minHold}`), 0)
+  })
+}
+
+/** Starts a command whose child ignores SIGTERM, and lives until stdin is closed. */
+async function withSurvivor(t, args, rest) {
+  const job = `exec 3<&0; trap '' TERM; cat <&3 >/dev/null 2>&1 & trap - TERM; echo $!; ${rest}`
+  const running = cli(t, ['run', '--url', redis.url, ...args, '--', 'sh', '-c', job])
+  const [pid] = await once(running.child.stdout, 'data')
+  return { running, pid: Number(pid) }
+}
+
+test('after a crash of the command, run keeps the lock and names the survivors once', async (t) => {
+  const { running, pid } = await withSurvivor(t, ['crashed'], 'kill -KILL $$')
+
+  await running.waitForOutput('waiting')
+  const next = await cli(t, ['run', '--url', redis.url, '--wait', '0', 'crashed', '--', 'true'])
+  running.child.stdin.end()
+
+  const { code, stderr } = await running
+  assert.deepEqual([next.code, code], [75, 137])
+  assert.match(stderr, new RegExp(`^dist-lock: crashed: .*waiting .* ${pid}\n$`))
+})
+
+test('after a forwarded signal, the survivors are a JSON event', async (t) => {
+  const { running, pid } = await withSurvivor(t, ['--json', 'stopped'], 'wait')
+
+  running.child.kill('SIGTERM')
+  await running.waitForOutput('survivors')
+  running.child.stdin.end()
+
+  const events = (await running).stderr.match(/.+/g).map((line) => JSON.parse(line))
+  assert.deepEqual(events[2], { event: 'survivors', resource: 'stopped', pids: [pid] })
+  assert.equal(events[3].event, 'ended')
+})
+
+test('a command that exits normally and leaves a daemon causes no message', async (t) => {
+  const { running } = await withSurvivor(t, ['daemon'], 'exit 3')
+
+  const { code, stderr } = await running
+
+  assert.deepEqual([code, stderr], [3, ''])
+})
+
 test('a lock revoked in the last second of --min-hold does not count as lost', async (t) => {
   const proxy = await startProxy(t, redis)
   const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])

@@ -4,12 +4,10 @@
 //
 // Known limits that do not affect safety:
 // - Without a terminal, the command leads its own session: `setpgid` fails, and `setsid` needs --wait.
-// - Arguments and variables that are not UTF-8 are altered, and the soft limit on open files is raised to
-//   the hard one.
+// - The soft limit on open files is raised to the hard one.
 // - `nohup` and `trap ''` work only inside the command, not in front of `dist-lock`.
 // - Node 20.12 to 20.17 consumes the command's --env-file, and Node 22 its --experimental-config-file. Wrap
 //   the command in `sh -c`.
-// - If a real-time signal ends the command, Node reports exit code 0, and so does `run`.
 // - The `acquired` line may appear after the command's first output.
 
 const assert = require('node:assert/strict')
@@ -19,7 +17,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { before, beforeEach, test } = require('node:test')
 const distLock = require('../..')
-const { PROGRAM, cli, cliInProcess } = require('../support/cli.js')
+const { PROGRAM, cli, cliInProcess, hasTerminals, shellOnTerminal } = require('../support/cli.js')
 const { eventually } = require('../support/outcome.js')
 const { read } = require('../support/pages.js')
 const { startProxy } = require('../support/proxy.js')
@@ -61,6 +59,37 @@ test('an inherited descriptor is closed, and the redirection in the manual works
 
   assert.equal(outputOf('./load.sh 3< file'), 'closed\n')
   assert.equal(outputOf(printed), 'rows')
+})
+
+test('the command can prompt only if a standard descriptor is the terminal', async (t) => {
+  if (!hasTerminals) return t.skip('script(1) is not available')
+  const env = { DIST_LOCK_URL: redis.url, JOB: 'read word </dev/tty; echo "got <$word>"' }
+  const outputOf = async (redirection) => {
+    const running = shellOnTerminal(t, `echo | run a -- sh -c "$JOB" ${redirection} | cat`, env)
+    running.child.stdin.write('yes\n')
+    return (await running).stdout
+  }
+
+  assert.match(await outputOf('2>&1'), /got <>/)
+  assert.match(await outputOf(''), /got <yes>/)
+})
+
+test('an argument that is not UTF-8 causes a warning, but only if the command runs', async () => {
+  const start = [process.execPath, PROGRAM, 'run', '--url', redis.url, '--wait', '0', 'a', '--']
+  const echo = (bytes) =>
+    spawnSync('sh', ['-c', `"$@" echo a "$(printf '${bytes}')"`, 'sh', ...start], {
+      encoding: 'utf8',
+    })
+
+  const [latin, utf8] = [echo('hunter\\351'), echo('hunter\\303\\251')]
+  await locks.acquire('a', { ttl: 60_000 })
+  const busy = echo('hunter\\351')
+
+  assert.deepEqual([latin.status, latin.stdout], [0, 'a hunter\ufffd\n'])
+  assert.match(latin.stderr, /^dist-lock: a: argument 2 .*UTF-8.*\n$/)
+  assert.doesNotMatch(latin.stderr, /hunter/)
+  assert.deepEqual([utf8.stdout, utf8.stderr], ['a hunteré\n', ''])
+  assert.deepEqual([busy.status, busy.stderr], [75, ''])
 })
 
 test('the command receives the resource, key, owner and an increasing fencing token', async (t) => {
@@ -129,6 +158,26 @@ test('run reports that it is waiting for a key of another program', async (t) =>
   await redis.command('DEL', 'lock:a')
 
   assert.equal((await waiting).code, 0)
+})
+
+test('run reports once that it is waiting for a holder that it cannot read', async (t) => {
+  const rules = '+eval +evalsha +exists +hmset +pexpire +hget +del +hmget'
+  const server = await startRedis(t, { users: { ada: `on >hunter2 ~lock:* ${rules}` } })
+  await distLock(server.url).acquire('shared', { mode: 'shared', ttl: 60_000 })
+  await server.command('HSET', 'lock:foreign', 'holder', '1')
+  const urls = { foreign: server.url, shared: server.url.replace('//', '//ada:hunter2@') }
+
+  const waits = Object.entries(urls).map(async ([name, url]) => {
+    const waiting = run(t, ['--url', url, name, '--', 'true'])
+    await waiting.waitForOutput('waiting')
+    await server.command('DEL', `lock:${name}`)
+    return waiting
+  })
+
+  for (const { code, stderr } of await Promise.all(waits)) {
+    assert.equal(code, 0)
+    assert.match(stderr, /^dist-lock: \w+: waiting .*cannot be read\n$/)
+  }
 })
 
 test('a nested run reports that it is waiting for its parent', async (t) => {

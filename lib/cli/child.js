@@ -36,6 +36,9 @@ const SCAN_INTERVAL = 2000
 /** Milliseconds that a program gets after Ctrl-Z to restore the terminal and suspend itself. */
 const SUSPEND_GRACE = 2000
 
+/** Milliseconds for which descendants may outlive the command before they are reported. */
+const SURVIVOR_GRACE = 3000
+
 /** A running command that inherits our stdio. */
 class Child {
   /** The command and its descendants; `undefined` once they are no longer awaited. */
@@ -50,6 +53,13 @@ class Child {
 
   /** `undefined` if the command could not be started. */
   pid
+
+  /**
+   * Called at most once, if `ended` has been waiting for descendants for `SURVIVOR_GRACE`.
+   *
+   * @type {(pids: number[]) => void}
+   */
+  onSurvivors = () => {}
 
   /**
    * Resolves with the exit code or the terminating signal; rejects if the command cannot be
@@ -160,9 +170,14 @@ class Child {
 
   /** Waits until all descendants have exited. */
   async #waitForSurvivors() {
+    let reportAt = performance.now() + SURVIVOR_GRACE
     for (;;) {
       const started = performance.now()
       if (!this.#tree.hasSurvivors()) break
+      if (started >= reportAt) {
+        reportAt = Infinity
+        this.onSurvivors(this.#tree.pids)
+      }
       // A process that was being forked may have missed the first SIGKILL.
       if (this.#isKilled) this.#tree.signal('SIGKILL')
       // A scan takes longer on a host with many processes.

@@ -34,7 +34,7 @@ ${lines.join('\n')}
   ${'help'.padEnd(width)}  show the options and examples of a command: dist-lock help run
 
 Example:
-  dist-lock run --wait 0 --min-hold 5m nightly-backup -- /usr/local/bin/backup
+  dist-lock run --wait 0 --min-hold 5m --max-hold 6h nightly-backup -- /usr/local/bin/backup
 ${COMMON}
 Exit codes: 0 success, ${exitCodes.NO} nothing found or a check failed, ${exitCodes.USAGE} invalid arguments, ${exitCodes.REDIS} Redis is
 unreachable or refused the request. See dist-lock help run for the codes of run.

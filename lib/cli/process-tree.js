@@ -128,6 +128,11 @@ class ProcessTree {
     return !this.isEmpty()
   }
 
+  /** @returns {number[]} the processes of the last refresh, or the negated id of their group if they cannot be listed */
+  get pids() {
+    return this.#known.size === 0 && this.#group ? [-this.#group] : [...this.#known.keys()]
+  }
+
   /** Returns whether the last refresh found no process, not even an unlisted one in the group. */
   isEmpty() {
     return this.#group === undefined && this.#known.size === 0

@@ -15,10 +15,17 @@ const { MAX_TIMER_DELAY } = require('../../config/options.js')
 const { sanitize, sanitizedJson } = require('../../format/sanitize.js')
 const { number } = require('../arguments.js')
 const { Child } = require('../child.js')
-const { CONNECTION_OPTIONS, connect, waitForRemainingNodes } = require('../connection.js')
+const {
+  CONNECTION_OPTIONS,
+  connect,
+  slowServerGrace,
+  waitForRemainingNodes,
+} = require('../connection.js')
 const { duration, formatDuration } = require('../duration.js')
 const { UsageError, explain, isServerUnavailable } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
+const { describeHolder, readHolder } = require('../holder.js')
+const { lockProbe, longOutageMonitor } = require('../outage.js')
 const { explainSpawnError, formatCommand } = require('../spawn-error.js')
 const { stderr } = require('../output.js')
 const { exitCodeOf, onSignal } = require('../signals.js')
@@ -28,11 +35,12 @@ const summary = 'run a command while holding a lock'
 const help = `Usage: dist-lock run [options] RESOURCE -- COMMAND [ARGUMENT…]
 
 Waits for the lock RESOURCE, runs COMMAND while holding it, and exits with COMMAND's exit code. The
-lock is renewed until COMMAND exits. If this machine crashes, the lock expires after --ttl.
+lock is renewed until COMMAND exits or, after a signal, until its descendants have exited too. If
+this machine crashes, the lock expires after --ttl.
 
 Examples:
   # In the crontab of every host, below DIST_LOCK_URL=redis://…: one runs it, the others exit silently
-  dist-lock run --wait 0 --min-hold 5m nightly-backup -- /usr/local/bin/backup
+  dist-lock run --wait 0 --min-hold 5m --max-hold 6h nightly-backup -- /usr/local/bin/backup
 
   # One deployment at a time, in arrival order, for at most half an hour each
   dist-lock run --wait 10m --max-hold 30m deploy:shop -- ./deploy.sh production
@@ -57,14 +65,16 @@ Options:
   --verbose              log lock events to stderr
   --json                 log them as JSON lines, where event is waiting, acquired, started, ended,
                          released, taken (busy), kept (--min-hold), overdue (--max-hold), lost,
-                         failed (COMMAND cannot start), not-released, unguarded (memory:) or error
+                         failed (COMMAND cannot start), not-released, unguarded (memory:),
+                         unavailable (Redis), survivors (pids), not-utf8 (an argument) or error
 
 Environment of COMMAND:
   DIST_LOCK_TOKEN        the fencing token, larger than that of every earlier holder; empty if none
   DIST_LOCK_RESOURCE, DIST_LOCK_KEY, DIST_LOCK_OWNER
 
 SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGALRM are forwarded to COMMAND and its
-descendants, and the lock is held until they have exited.
+descendants. After that, or if a signal kills COMMAND, the lock is held until all have exited. Those
+that outlive COMMAND by three seconds are listed on stderr.
 
 After --max-hold, or when the lock is lost, COMMAND receives SIGTERM, and SIGKILL after --kill-after.
 The lock is lost if it is revoked, or if Redis is unavailable for about two thirds of --ttl. If
@@ -115,7 +125,11 @@ async function execute({ values, positionals, command }) {
   }
   const request = readRequest(values)
   const report = createReporter(values, resource)
-  const { locks, source } = connect(values, { minReplicas: request.minReplicas })
+  const manager = connect(values, { minReplicas: request.minReplicas })
+  const { locks, source } = manager
+  const monitored = longOutageMonitor(manager, values, lockProbe(manager, resource), (message) =>
+    report('unavailable', { message }, message, 'warning'),
+  )
   // An explicit `--url memory:` is deliberate, but a variable may be left over from an experiment.
   if (!values.url && source.settings().memory !== undefined) {
     const text =
@@ -132,9 +146,9 @@ async function execute({ values, positionals, command }) {
     if (!child || TERMINATION_SIGNALS.includes(signal)) interrupt.abort()
   })
   try {
-    const lock = await wait({ locks, source }, resource, request, interrupt.signal, report)
+    const lock = await monitored(wait(manager, resource, request, interrupt.signal, report))
     if (interrupt.signal.aborted) {
-      if (lock) await lock.release()
+      if (lock) await Promise.race([lock.release(), slowServerGrace()])
       return firstSignal
     }
     if (!lock) {
@@ -150,10 +164,15 @@ async function execute({ values, positionals, command }) {
       grantDetails(lock),
       `acquired after ${formatDuration(lock.acquireDelay)}; ${next}`,
     )
+    reportAlteredArguments(command, report)
     // Renewal leaves about two thirds of the TTL when this process dies.
     const orphanKillAfter = Math.min(request.killAfter, request.ttl / 3)
     child = new Child(command, { ...process.env, ...environment(lock) }, orphanKillAfter)
-    return await hold(lock, child, command, request, report, interrupt.signal)
+    return await hold(lock, child, command, request, {
+      report,
+      monitored,
+      signal: interrupt.signal,
+    })
   } finally {
     restore()
     // Stop renewal now: the exit waits for stderr to be flushed, which may never happen.
@@ -190,16 +209,17 @@ function lockModeOptions({ shared, permits }) {
 }
 
 /** Returns the lock, `false` if it is busy, or `undefined` if a signal arrived first. */
-async function wait({ locks, source }, resource, request, signal, report) {
+async function wait(manager, resource, request, signal, report) {
+  const { locks } = manager
   const { timeout, ttl, owner, modeOptions } = request
   const waiting = new AbortController()
   try {
     // Connect first, so that connecting does not count against --wait.
-    const connected = preconnect(locks, source, resource).catch((error) => {
+    const connected = readHolder(manager, resource).catch((error) => {
       if (!error.redisCode || isServerUnavailable(error)) throw error
     })
     await Promise.race([connected, aborted(signal)])
-    reportHolder(locks, resource, waiting.signal, report)
+    if (timeout > 0) reportHolder(manager, resource, waiting.signal, report)
     const options = { timeout, ttl, owner, signal, autoExtend: true, ...modeOptions }
     return await locks.acquire(resource, options)
   } catch (error) {
@@ -212,43 +232,25 @@ async function wait({ locks, source }, resource, request, signal, report) {
   }
 }
 
-/** Connects to the servers that will grant the lock. */
-async function preconnect(locks, source, resource) {
-  if (!source.settings().nodes) return locks.getAcquiredLock(resource)
-  await locks.info()
-  // With Redlock, the holder query can fail even though the lock can be acquired.
-  await Promise.race([locks.getAcquiredLock(resource).catch(() => {}), slowServerGrace()])
+/** Reports the holder, unless the wait ends first. */
+async function reportHolder(manager, resource, waiting, report) {
+  const holder = await describeHolder(manager, resource, waiting).catch(() => {})
+  if (holder) report('waiting', { owner: holder.owner }, `waiting for ${holder.text}`, 'warning')
 }
 
-/** Waits long enough for a slow or distant but healthy server to reply. */
-function slowServerGrace() {
-  return sleep(2000, undefined, { ref: false })
-}
-
-/** Reports the holder if the acquire is still waiting after one second. */
-async function reportHolder(locks, resource, waiting, report) {
-  try {
-    await sleep(1000, undefined, { signal: waiting })
-    const holder = await locks.getAcquiredLock(resource)
-    if (!holder || waiting.aborted) return
-    const { key, owner } = holder
-    // The holder is this process while it waits for replica acknowledgement.
-    if (holder.id.startsWith(locks.clientId)) return
-    const { DIST_LOCK_KEY: outerKey, DIST_LOCK_OWNER: outerOwner } = process.env
-    const isNested = key === outerKey && owner === outerOwner
-    const advice = isNested ? ', which is waiting for this command to exit' : ''
-    report(
-      'waiting',
-      { owner },
-      `waiting for ${sanitize(owner || 'the holder')}${advice}`,
-      'warning',
-    )
-  } catch (error) {
-    // Any other error means that the wait has ended, or that the acquire will fail too.
-    if (error.redisCode === 'WRONGTYPE' && !waiting.aborted) {
-      report('waiting', { owner: null }, 'waiting for a key written by another program', 'warning')
-    }
-  }
+/**
+ * Node decodes arguments as UTF-8, and replaces other bytes with U+FFFD. The warning gives only a
+ * position, because an argument may be a secret.
+ *
+ * @param {string[]} command
+ * @param {ReturnType<typeof createReporter>} report
+ */
+function reportAlteredArguments(command, report) {
+  const index = command.findIndex((word) => word.includes('\ufffd'))
+  if (index < 0) return
+  const which = index === 0 ? 'the name' : `argument ${index}`
+  const message = `${which} of the command contains U+FFFD, which replaces bytes that are not UTF-8; put such bytes in a script instead`
+  report('not-utf8', { index, message }, message, 'warning')
 }
 
 function aborted(signal) {
@@ -259,7 +261,7 @@ function aborted(signal) {
 }
 
 /** Holds the lock until the command has exited. */
-async function hold(lock, child, command, request, report, signal) {
+async function hold(lock, child, command, request, { report, monitored, signal }) {
   const began = performance.now()
   const { minHold, maxHold, killAfter } = request
   let stopped
@@ -279,6 +281,10 @@ async function hold(lock, child, command, request, report, signal) {
     if (!stopped) stop('overdue', `reached --max-hold (${formatDuration(maxHold)})`)
   }
   const limit = maxHold < Infinity && setTimeout(overdue, maxHold)
+  child.onSurvivors = (pids) => {
+    const text = `the command has exited; waiting for its remaining processes: ${pids.join(' ')}`
+    report('survivors', { pids }, text, 'warning')
+  }
 
   let end
   try {
@@ -298,7 +304,7 @@ async function hold(lock, child, command, request, report, signal) {
   if (stopped === 'lost') return exitCodes.LOST
   // A command that failed to start skips --min-hold, so that another host can still do the job.
   const left = child.pid ? Math.ceil(began + minHold - performance.now()) : 0
-  const wasLost = await releaseOrKeep(lock, left, request, report, signal)
+  const wasLost = await monitored(releaseOrKeep(lock, left, request, report, signal))
   return stopped || wasLost ? exitCodes.LOST : end
 }
 
@@ -314,7 +320,8 @@ async function releaseOrKeep(lock, left, { ttl }, report, signal) {
   // A renewal sent while the extension is in flight would reset the expiry to the full TTL.
   if (isKept && left < ttl) engine.native.stopRenewal(Lock.locationOf(lock).locker.number, lock.id)
   const validity = Math.min(lock.remaining, isKept ? left : Infinity)
-  const bounded = (reply) => Promise.race([reply, timeoutAfterSignal(signal)])
+  const bounded = (reply) =>
+    Promise.race([reply, timeoutAfterSignal(signal), timeoutAfterExpiry(ttl)])
   try {
     let isHeld = await bounded(left > 0 ? lock.extend(isKept ? left : ttl) : lock.release())
     // Only this first reply shows whether the lock was held throughout the command, and only if it
@@ -324,7 +331,9 @@ async function releaseOrKeep(lock, left, { ttl }, report, signal) {
       report('lost', {}, 'the lock was lost, possibly before the command exited', 'warning')
       return true
     }
-    if (isHeld && isKept) await bounded(confirmExtension(lock, ended + left))
+    if (isHeld && isKept) {
+      await Promise.race([confirmExtension(lock, ended + left), timeoutAfterSignal(signal)])
+    }
     if (isHeld && left > 0 && !isKept) {
       await sleep(Math.max(0, ended + left - performance.now()))
       isHeld = await bounded(lock.release())
@@ -361,7 +370,23 @@ async function confirmExtension(lock, end) {
 async function timeoutAfterSignal(signal) {
   await aborted(signal)
   await sleep(1000)
-  throw new LockError('no reply from Redis', { code: 'ERR_LOCK_UNKNOWN' })
+  throw noReply()
+}
+
+/**
+ * Rejects once the lock must have expired if Redis is down, so that nothing is left to release.
+ *
+ * @param {number} ttl
+ */
+async function timeoutAfterExpiry(ttl) {
+  await sleep(Math.min(ttl, MAX_TIMER_DELAY), undefined, { ref: false })
+  // The last renewal may have been in flight.
+  await slowServerGrace()
+  throw noReply()
+}
+
+function noReply() {
+  return new LockError('no reply from Redis', { code: 'ERR_LOCK_UNKNOWN' })
 }
 
 function grantDetails({ key, owner, fencingToken, acquireDelay: waited }) {
