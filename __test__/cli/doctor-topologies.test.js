@@ -141,6 +141,19 @@ test('a slot without a primary is a problem, unless the prefix avoids it', async
   assert.equal((await cli(t, [...doctor, '--prefix', '{app}:'])).code, 0)
 })
 
+test('a dead primary is named without waiting for the Cluster to recover', async (t) => {
+  const broken = await startCluster(t, { nodeTimeout: 2000 })
+  const [dead, ...others] = broken.primaries
+  await dead.stop()
+  await broken.settled('cluster_state:fail', others)
+  const url = `redis+cluster://${addressOf(others[0])}`
+
+  const { code, stdout } = await cli(t, ['doctor', '--connect-timeout', '1h', '--url', url])
+
+  assert.equal(code, 1)
+  assert.deepEqual(stdout.match(/(?<=^✗ \w+ +)\S+/gm), [`${addressOf(dead)}:`])
+})
+
 test('a hung primary is a problem, and the others are still checked', async (t) => {
   await nodes[0].pause()
   t.after(() => nodes[0].resume())

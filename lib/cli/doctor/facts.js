@@ -68,7 +68,8 @@ async function gather(manager, { other, samples, progress, monitored }) {
   const servers = await monitored(describe(manager))
   const connecting = performance.now() - started
   const isCluster = servers.some(({ slots }) => slots)
-  if (isCluster) await monitored(testPrimaries(manager, servers))
+  // Without one of its primaries, a Cluster may refuse every lock for the whole connect timeout.
+  if (isCluster && servers.every(canGrantLocks)) await monitored(testPrimaries(manager, servers))
   const unassignedSlots = isCluster ? countUnassignedSlots(manager, servers) : 0
   if (!servers.every(canGrantLocks) || unassignedSlots > 0)
     return { servers, connecting, unassignedSlots }
@@ -90,23 +91,17 @@ async function gather(manager, { other, samples, progress, monitored }) {
 
 /**
  * Takes a test lock on the primaries of a Cluster. Rejects, as for a single server, if all of those
- * locks fail and INFO does not show why.
+ * locks fail.
  *
  * @param {import('../../api/manager.js').Manager} manager
  * @param {Server[]} servers
  */
 async function testPrimaries(manager, servers) {
-  const available = servers.filter(canGrantLocks)
-  await lockOnEach(manager, available)
+  await lockOnEach(manager, servers)
   const tested = servers.filter(({ testLock }) => testLock)
-  if (available.length < servers.length || tested.length === 0 || tested.some(canGrantLocks)) return
-  const [
-    {
-      address,
-      testLock: { error },
-    },
-  ] = tested
-  error.message = `${tested.length > 1 ? 'no primary granted a lock; ' : ''}${sanitize(address)}: ${error.message}`
+  if (tested.length === 0 || tested.some(canGrantLocks)) return
+  const { error } = tested[0].testLock
+  if (tested.length === 1) error.message = `${sanitize(tested[0].address)}: ${error.message}`
   throw error
 }
 
