@@ -17,7 +17,10 @@ async function assertAdvice(t, args, advice) {
 
   assert.equal(code, 69)
   assert.match(stderr, advice)
-  assert.doesNotMatch(stderr, /mixedPermits|connectTimeout|servername|settings|option|\{ host/)
+  assert.doesNotMatch(
+    stderr,
+    /mixedPermits|connectTimeout|servername|settings|manager|option|\{ host/,
+  )
 }
 
 test('another number of permits works as advised', async (t) => {
@@ -44,7 +47,7 @@ for (const [reply, advice] of [
       name.startsWith('EVAL') ? reply : undefined,
     )
 
-    await assertAdvice(t, ['--url', url, '--connect-timeout', '2s'], advice)
+    await assertAdvice(t, ['--url', url, '--connect-timeout', '5s'], advice)
   })
 }
 

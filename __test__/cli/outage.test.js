@@ -10,6 +10,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { cli, cliOnTerminal, hasTerminals } = require('../support/cli.js')
 const { startCluster } = require('../support/cluster.js')
+const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
 const { startRedis } = require('../support/redis.js')
 
@@ -78,12 +79,12 @@ describe('an outage', { concurrency: true }, () => {
     for (const screen of screens) assert.match((await screen).stdout, /since \d[^]*ada/)
   })
 
-  /** Stops `servers` once watch has printed its first scan, and returns its events. */
-  async function watchUntilStale(t, urls, servers) {
+  /** Calls `fail` once watch has printed its first scan, and returns its events. */
+  async function watchUntilStale(t, urls, fail) {
     await distLock(urls.length > 1 ? urls : urls[0]).acquire('a', { ttl: 60_000 })
     const running = cli(t, ['watch', '--json', '--url', urls.join(' '), ...LONG])
     await running.waitForOutput('"held"')
-    await Promise.all(servers.map((server) => server.stop()))
+    await fail()
     await running.waitForOutput('"stale"')
     running.child.kill('SIGINT')
     return eventsOf(await running)
@@ -92,16 +93,26 @@ describe('an outage', { concurrency: true }, () => {
   test('watch reports that of one Cluster primary', async (t) => {
     const [{ host, port }, , last] = (await startCluster(t, { nodeTimeout: 120_000 })).primaries
 
-    assert.deepEqual(await watchUntilStale(t, [`redis+cluster://${host}:${port}`], [last]), [
-      'stale',
-    ])
+    assert.deepEqual(
+      await watchUntilStale(t, [`redis+cluster://${host}:${port}`], () => last.stop()),
+      ['stale'],
+    )
   })
 
   test('watch reports that of a Redlock majority', async (t) => {
     const servers = await Promise.all([startRedis(t), startRedis(t), startRedis(t)])
     const urls = servers.map(({ url }) => url)
+    const fail = () => Promise.all(servers.slice(1).map((server) => server.stop()))
 
-    assert.deepEqual(await watchUntilStale(t, urls, servers.slice(1)), ['stale'])
+    assert.deepEqual(await watchUntilStale(t, urls, fail), ['stale'])
+  })
+
+  test('watch reports a Cluster that is down, although it replies to SCAN', async (t) => {
+    const { primaries } = await startCluster(t)
+    const url = `redis+cluster://127.0.0.1:${primaries[0].port}`
+    const fail = () => Promise.all(primaries.map((node) => node.command('CLUSTER', 'DELSLOTS', 7)))
+
+    assert.deepEqual(await watchUntilStale(t, [url], fail), ['stale'])
   })
 })
 
@@ -147,6 +158,32 @@ describe('no outage', { concurrency: true }, () => {
     ])
 
     assert.deepEqual(eventsOf(result), ['waiting', 'taken'])
+  })
+
+  test('a migration of four seconds, in which run cannot acquire a free lock', async (t) => {
+    const cluster = await startCluster(t)
+    const from = await cluster.ownerOf('lock:a')
+    const to = cluster.primaries.find((node) => node !== from)
+    const move = await cluster.beginMove('lock:a', to)
+    const running = cli(t, [
+      'run',
+      '--url',
+      `redis+cluster://127.0.0.1:${to.port}`,
+      'a',
+      '--',
+      'true',
+    ])
+
+    await eventually(
+      async () => /TRYAGAIN/.test(await to.command('INFO', 'errorstats')),
+      'a refusal',
+      30_000,
+    )
+    await sleep(4000)
+    await move.end()
+
+    const { code, stderr } = await running
+    assert.deepEqual([code, stderr], [0, ''])
   })
 
   for (const [name, wait, expected] of [

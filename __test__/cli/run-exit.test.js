@@ -50,7 +50,7 @@ for (const minHold of ['0', '5m']) {
     const { code, stderr } = await running
 
     assert.equal(code, 3)
-    assert.match(stderr, /could not .* within 3 s: .*\n$/)
+    assert.match(stderr, /could not .* within 3 s: cannot reach Redis: .*refused.*\n$/)
     assert.equal(await redis.command('EXISTS', `lock:expired:${minHold}`), 0)
   })
 }

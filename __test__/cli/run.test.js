@@ -176,7 +176,7 @@ test('run reports once that it is waiting for a holder that it cannot read', asy
 
   for (const { code, stderr } of await Promise.all(waits)) {
     assert.equal(code, 0)
-    assert.match(stderr, /^dist-lock: \w+: waiting .*cannot be read\n$/)
+    assert.match(stderr, /^dist-lock: \w+: waiting .*no holder can be read\n$/)
   }
 })
 

@@ -157,14 +157,17 @@ async function waitForRemainingNodes(source) {
   if (source.settings().nodes) await sleep(1000)
 }
 
-/** Waits long enough for a slow or distant but healthy server to reply. */
+/** Milliseconds in which a slow or distant but healthy server replies. */
+const SLOW_SERVER_GRACE = 2000
+
 function slowServerGrace() {
-  return sleep(2000, undefined, { ref: false })
+  return sleep(SLOW_SERVER_GRACE, undefined, { ref: false })
 }
 
 module.exports = {
   CONNECTION_OPTIONS,
   DEFAULT_CONNECT_TIMEOUT,
+  SLOW_SERVER_GRACE,
   connect,
   connectTimeoutOf,
   isDifferentUser,

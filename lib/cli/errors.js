@@ -25,6 +25,7 @@ function withCliOptionNames(message) {
       'request it in the same way, or set mixedPermits to take turns',
       'pass the same --permits or --shared, or try again once it has no holders or waiters',
     )
+    .replaceAll('make the manager from', 'use')
     .replaceAll('raise connectTimeout', 'raise --connect-timeout')
     .replaceAll('in the URL or the settings', 'in the URL or in DIST_LOCK_PASSWORD')
     .replaceAll(', or pass one as `servername`, one of the TLS options', '')

@@ -15,6 +15,9 @@ const INTERVAL = 1000
 /** A single read also finds no holder between two holders, or just after a stall. */
 const MAX_READS = 3
 
+/** A free lock cannot be acquired while its hash slot migrates, which is routine for a few seconds. */
+const MAX_CLUSTER_READS = 10
+
 /**
  * Describes the holder of a lock, after a second or more. Rejects once `signal` has aborted.
  *
@@ -25,7 +28,8 @@ const MAX_READS = 3
  *   is this process, which is waiting for replica acknowledgement
  */
 async function describeHolder(manager, resource, signal) {
-  for (let reads = 0; reads < MAX_READS; reads++) {
+  const maxReads = manager.source.settings().cluster ? MAX_CLUSTER_READS : MAX_READS
+  for (let reads = 0; reads < maxReads; reads++) {
     await sleep(INTERVAL, undefined, { signal })
     const { holder, error } = await readHolder(manager, resource).catch((error) => ({
       holder: null,
@@ -43,7 +47,7 @@ async function describeHolder(manager, resource, signal) {
     const advice = isNested ? ', which is waiting for this command to exit' : ''
     return { owner, text: `${sanitize(owner || 'the holder')}${advice}` }
   }
-  return { owner: null, text: 'the lock, whose holder cannot be read' }
+  return { owner: null, text: 'the lock, although no holder can be read' }
 }
 
 /**

@@ -6,10 +6,16 @@
 // it throughout an outage, and only a probe that stays pending is reported.
 
 const { address } = require('../config/address.js')
+const { isOutage } = require('../errors.js')
 const { sanitize } = require('../format/sanitize.js')
 const { dispatch } = require('../operations/dispatch.js')
 const { ProbeScan } = require('../operations/inspections.js')
-const { DEFAULT_CONNECT_TIMEOUT, connectTimeoutOf } = require('./connection.js')
+const {
+  DEFAULT_CONNECT_TIMEOUT,
+  SLOW_SERVER_GRACE,
+  connect,
+  connectTimeoutOf,
+} = require('./connection.js')
 const { formatDuration } = require('./duration.js')
 const { stderr } = require('./output.js')
 
@@ -94,9 +100,23 @@ function longOutageMonitor({ source }, values, probe, warn = values.json ? undef
   return outageMonitor({ probe, timeout, onOutage: () => warn(message) })
 }
 
+/**
+ * Rejects with the reason why a lock's servers are unavailable, which a call that is being retried
+ * does not reveal. Resolves if they reply, or merely time out.
+ *
+ * @param {Record<string, any>} values   the parsed options
+ * @param {string} resource
+ */
+async function diagnoseOutage(values, resource) {
+  const probe = lockProbe(connect(values, { connectTimeout: SLOW_SERVER_GRACE }), resource)
+  await probe().catch((error) => {
+    if (isOutage(error) && error.cause?.code !== 'ETIMEDOUT') throw error
+  })
+}
+
 /** @param {string} message */
 function print(message) {
   stderr.write(`dist-lock: ${message}\n`)
 }
 
-module.exports = { lockProbe, longOutageMonitor, outageMonitor, scanProbe }
+module.exports = { diagnoseOutage, lockProbe, longOutageMonitor, outageMonitor, scanProbe }

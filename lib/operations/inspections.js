@@ -39,7 +39,7 @@ class Query extends List {
   operation = OPERATIONS.QUERY
 }
 
-/** Completes once the servers that a `Query` needs have replied to one short request. */
+/** A short request that completes only while a `Query` can make progress. */
 class ProbeScan extends Call {
   operation = OPERATIONS.PROBE_SCAN
 }

@@ -54,9 +54,12 @@ impl<B: Backend> Locker<B> {
         Ok(())
     }
 
-    /// Returns once the servers that a [`query`](Self::query) needs have replied to one request.
+    /// Returns once the servers that a [`query`](Self::query) needs have replied to one request,
+    /// and no listing is being retried. A Cluster that is down still replies to `SCAN`.
     pub async fn probe_scan(&self) -> Result<()> {
-        self.retry_budget().retry(|| self.backend().probe_scan()).await
+        self.retry_budget().retry(|| self.backend().probe_scan()).await?;
+        self.retried_listings.closed().await;
+        Ok(())
     }
 
     /// Like [`query`](Self::query), for one key and without a scan.
@@ -83,7 +86,11 @@ impl<B: Backend> Locker<B> {
     pub async fn list(&self, keys: &[SharedStr]) -> Result<Vec<Listing>> {
         // A quorum may be split while a lock changes hands, so each key is retried separately.
         let chunk_size = if self.backend().is_quorum() { 1 } else { usize::MAX };
-        let list = async |chunk| self.retry_budget().retry(|| self.backend().list(chunk)).await;
+        let list = async |chunk| {
+            let mut retried = None;
+            let on_retry = |_: &_| retried = Some(self.retried_listings.subscribe());
+            self.retry_budget().retry_with(|| self.backend().list(chunk), on_retry).await
+        };
         Ok(in_use(try_join_all(keys.chunks(chunk_size).map(list)).await?.into_iter().flatten()))
     }
 

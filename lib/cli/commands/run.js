@@ -25,7 +25,7 @@ const { duration, formatDuration } = require('../duration.js')
 const { UsageError, explain, isServerUnavailable } = require('../errors.js')
 const exitCodes = require('../exit-codes.js')
 const { describeHolder, readHolder } = require('../holder.js')
-const { lockProbe, longOutageMonitor } = require('../outage.js')
+const { diagnoseOutage, lockProbe, longOutageMonitor } = require('../outage.js')
 const { explainSpawnError, formatCommand } = require('../spawn-error.js')
 const { stderr } = require('../output.js')
 const { exitCodeOf, onSignal } = require('../signals.js')
@@ -168,11 +168,10 @@ async function execute({ values, positionals, command }) {
     // Renewal leaves about two thirds of the TTL when this process dies.
     const orphanKillAfter = Math.min(request.killAfter, request.ttl / 3)
     child = new Child(command, { ...process.env, ...environment(lock) }, orphanKillAfter)
-    return await hold(lock, child, command, request, {
-      report,
-      monitored,
-      signal: interrupt.signal,
-    })
+    const diagnose = () => diagnoseOutage(values, resource)
+    const finish = (left) =>
+      monitored(releaseOrKeep(lock, left, request, report, interrupt.signal, diagnose))
+    return await hold(lock, child, command, request, report, finish)
   } finally {
     restore()
     // Stop renewal now: the exit waits for stderr to be flushed, which may never happen.
@@ -260,8 +259,8 @@ function aborted(signal) {
   })
 }
 
-/** Holds the lock until the command has exited. */
-async function hold(lock, child, command, request, { report, monitored, signal }) {
+/** Holds the lock until the command has exited, and then calls `finish` to release or keep it. */
+async function hold(lock, child, command, request, report, finish) {
   const began = performance.now()
   const { minHold, maxHold, killAfter } = request
   let stopped
@@ -304,7 +303,7 @@ async function hold(lock, child, command, request, { report, monitored, signal }
   if (stopped === 'lost') return exitCodes.LOST
   // A command that failed to start skips --min-hold, so that another host can still do the job.
   const left = child.pid ? Math.ceil(began + minHold - performance.now()) : 0
-  const wasLost = await monitored(releaseOrKeep(lock, left, request, report, signal))
+  const wasLost = await finish(left)
   return stopped || wasLost ? exitCodes.LOST : end
 }
 
@@ -313,15 +312,20 @@ async function hold(lock, child, command, request, { report, monitored, signal }
  * whether the lock may have been lost before the command exited. A Redis failure does not fail the
  * command, because the TTL frees the lock.
  */
-async function releaseOrKeep(lock, left, { ttl }, report, signal) {
+async function releaseOrKeep(lock, left, { ttl }, report, signal, diagnose) {
   const ended = performance.now()
   // A shorter extension could expire before its reply arrives.
   const isKept = left > 1000
   // A renewal sent while the extension is in flight would reset the expiry to the full TTL.
   if (isKept && left < ttl) engine.native.stopRenewal(Lock.locationOf(lock).locker.number, lock.id)
   const validity = Math.min(lock.remaining, isKept ? left : Infinity)
+  const finished = new AbortController()
   const bounded = (reply) =>
-    Promise.race([reply, timeoutAfterSignal(signal), timeoutAfterExpiry(ttl)])
+    Promise.race([
+      reply,
+      timeoutAfterSignal(signal),
+      timeoutAfterExpiry(ttl, diagnose, finished.signal),
+    ])
   try {
     let isHeld = await bounded(left > 0 ? lock.extend(isKept ? left : ttl) : lock.release())
     // Only this first reply shows whether the lock was held throughout the command, and only if it
@@ -349,6 +353,8 @@ async function releaseOrKeep(lock, left, { ttl }, report, signal) {
       : 'could not confirm the release; the lock expires'
     const message = `${what} within ${formatDuration(ttl)}: ${text}`
     report('not-released', { code: error.code, message: text }, message, 'warning')
+  } finally {
+    finished.abort()
   }
   return false
 }
@@ -377,11 +383,13 @@ async function timeoutAfterSignal(signal) {
  * Rejects once the lock must have expired if Redis is down, so that nothing is left to release.
  *
  * @param {number} ttl
+ * @param {() => Promise<void>} diagnose   rejects with the cause of the outage, if it finds one
+ * @param {AbortSignal} signal
  */
-async function timeoutAfterExpiry(ttl) {
-  await sleep(Math.min(ttl, MAX_TIMER_DELAY), undefined, { ref: false })
+async function timeoutAfterExpiry(ttl, diagnose, signal) {
+  await sleep(Math.min(ttl, MAX_TIMER_DELAY), undefined, { signal })
   // The last renewal may have been in flight.
-  await slowServerGrace()
+  await Promise.all([slowServerGrace(), diagnose()])
   throw noReply()
 }
 
