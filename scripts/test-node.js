@@ -70,4 +70,4 @@ const ioBound = options.selected.filter((file) => main.has(file))
 const cpuBound = options.selected.filter((file) => !main.has(file))
 run(ioBound, { concurrency: 6, timeout: 360_000 })
 // Node 20 applies the timeout to a whole file, and one file runs the examples of every release.
-run(cpuBound, { concurrency: 2, timeout: process.env.TEST_RELEASES ? 2_400_000 : 600_000 })
+run(cpuBound, { concurrency: 2, timeout: process.env.TEST_RELEASES ? 5_400_000 : 600_000 })

@@ -2,6 +2,7 @@ name: CI
 
 # The packages of each platform are built once, tested, and published unchanged if the commit has a tag such as v3.0.0.
 # npm's trusted publisher settings refer to this file by name. See "Releasing" in CONTRIBUTING.md.
+# A timeout should only stop a hang, so keep each one at twice its job's time on two cores or more.
 
 on:
   push:
@@ -24,7 +25,7 @@ jobs:
   check:
     name: Linters, types and all tests
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 90
     steps:
       # With all commits, because released ones are tested beside this one.
       - uses: actions/checkout@v7
@@ -39,7 +40,7 @@ jobs:
   servers:
     name: Redis 8, Valkey 9 and PostgreSQL
     runs-on: ubuntu-latest
-    timeout-minutes: 20
+    timeout-minutes: 40
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-node@v7
@@ -72,7 +73,7 @@ jobs:
   build:
     name: Build ${{ matrix.platform }}
     runs-on: ${{ matrix.host }}
-    timeout-minutes: 30
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -108,7 +109,7 @@ jobs:
     name: Test ${{ matrix.platform }} on Node ${{ matrix.node }}
     needs: build
     runs-on: ${{ matrix.host }}
-    timeout-minutes: 30
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
@@ -162,7 +163,7 @@ jobs:
     name: Test ${{ matrix.platform }} on Node ${{ matrix.node }}
     needs: build
     runs-on: ${{ matrix.host }}
-    timeout-minutes: 30
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:

@@ -1,6 +1,7 @@
 name: All releases
 
 # `.ci/run` tests only the oldest and the newest release. This job tests all of them, weekly and before publishing.
+# It takes about 45 minutes on two cores, and each release adds to that. scripts/test-node.js also limits each file.
 
 on:
   workflow_call:
@@ -14,7 +15,7 @@ permissions:
 jobs:
   released:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v7
         with: { fetch-depth: 0 }
