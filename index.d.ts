@@ -73,10 +73,11 @@ declare namespace distLock {
      * const lock = await locks.acquire('invoice:42', { timeout: 5000 })
      * if (!lock) throw new Error('invoice 42 is busy')
      * try {
-     *   // Protected for up to 30 seconds, the default ttl.
+     *   await sendInvoice(42, { signal: lock.signal }) // expires after 30 seconds
      * } finally {
      *   await lock.release().catch(console.error)
      * }
+     * lock.signal.throwIfAborted()
      * ```
      */
     acquire(
@@ -119,7 +120,7 @@ declare namespace distLock {
      * If the callback settles while this process is still the leader, `lead` releases the lock and
      * ends with the callback's result or error. It also rejects on an error not known to be
      * temporary, such as a wrong fixed password or a used-up quota. To keep campaigning, call it again
-     * after a delay.
+     * after a delay, but only if it rejected: once stopped, it resolves immediately.
      *
      * After `lock.signal` has aborted, the callback may throw because its work was interrupted. `lead`
      * ignores these errors, also as the `cause` of another, and campaigns again unless you stopped it:
@@ -213,7 +214,8 @@ declare namespace distLock {
 
     /**
      * Returns this manager's counters since it was created, without contacting Redis. They cover
-     * both `request` and `acquire`.
+     * `request` and `acquire`. Like tracing, they omit a `request` that shares an outer `reentrant`
+     * lock, is already aborted, or follows `close`.
      *
      * @example
      * ```js
@@ -224,9 +226,9 @@ declare namespace distLock {
     stats(): Stats
 
     /**
-     * Closes the manager. Waiting and later calls reject with `ERR_LOCK_CLOSED`. Locks from
-     * `acquire` are no longer renewed and expire after their TTL. Running `request` callbacks keep
-     * their locks, and by default `close` does not wait for them. The signals of `lead` abort.
+     * Closes the manager. Waiting and later calls reject with `ERR_LOCK_CLOSED`, but `lead` resolves.
+     * Locks from `acquire` are no longer renewed and expire after their TTL. Running `request` callbacks
+     * keep their locks, and by default `close` does not wait for them. The signals of `lead` abort.
      *
      * With `drain`, it first waits up to that many milliseconds (`true`: without limit) for running
      * callbacks. Renewal, `release` and `extend` keep working. Calls for a lock reject at once,

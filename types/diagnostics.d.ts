@@ -100,7 +100,7 @@ export interface ConnectionMessage {
 }
 
 /**
- * The context of the tracing channel `dist-lock:acquire`, which spans each `acquire`, and each
+ * The context of the tracing channel `dist-lock:acquire`, which spans an `acquire`, or a
  * `request` until its callback starts.
  */
 export interface AcquireContext {

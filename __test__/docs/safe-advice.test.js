@@ -250,42 +250,6 @@ test('another manager finds the owner that leads', async (t) => {
   assert.deepEqual(printed, ['ada', 'no leader'])
 })
 
-for (const [library, prefix] of [
-  ['redlock', 'locks:'],
-  ['redis-semaphore', 'mutex:'],
-]) {
-  test(`the example that replaces ${library} does no work while the old example holds the lock`, async (t) => {
-    const { url } = await startRedis(t)
-    const [before, after] = [`from '${library}'`, `'${prefix}' })\n\n`].map((text) =>
-      exampleWith('docs/migration.md', text)
-        .replace('redis://localhost:6379', url)
-        .replace(/timeout: \d+/, 'timeout: 0'),
-    )
-    const runNew = () =>
-      run(after, { distLock: managerFor.bind(null, t), sendInvoice: assert.fail })
-    let outcome = ''
-
-    await run(before, {
-      Redis: require('ioredis-5'),
-      Redlock: require('redlock').default,
-      Mutex: require('redis-semaphore').Mutex,
-      sendInvoice: async () => (outcome = await runNew().catch(String)),
-    })
-
-    assert.match(outcome, /is busy/)
-  })
-}
-
-test("the replacement for redlock's `using` passes a signal that aborts at a loss", async (t) => {
-  const [code] = read('docs/migration.md').match(/locks\.request\(\[a, b\][^`]*/) ?? []
-  const locks = managerFor(t, 'memory:using')
-  const callback = t.mock.fn((/** @type {AbortSignal} */ _signal) => locks.forceRelease('b'))
-
-  await assert.rejects(run(`await ${code}`, { locks, a: 'a', b: 'b', callback }), /was lost/)
-
-  assert.equal(callback.mock.calls[0].arguments[0].aborted, true)
-})
-
 for (const [state, fault] of Object.entries({
   full: (redis) => redis.command('CONFIG', 'SET', 'maxmemory', '1'),
   demoted: async (redis) => redis.command('REPLICAOF', '127.0.0.1', await freePort()),

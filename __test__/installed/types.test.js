@@ -91,6 +91,7 @@ function surroundings(code) {
     url: 'string',
     createClient: '() => distLock.Client',
     makeReport: '(how: object) => Promise<number>',
+    sendInvoice: '(id: number, options: object) => Promise<void>',
     stop: '() => void',
   }
   for (const [name, type] of Object.entries(declarations)) {

@@ -27,6 +27,8 @@ const QUICK = [
   'docs/child-process',
   'docs/declarations',
   'docs/layers',
+  'docs/lost-lock',
+  'docs/migration',
   'docs/move-server',
   'docs/stream-recipe',
   'docs/testing-recipes',
