@@ -45,13 +45,16 @@ for (const { page, text, name } of [
 
   test(`${title} aborts the work's signal, and rejects, if the lock is revoked`, async (t) => {
     const locks = managerFor(t, (await startRedis(t)).url)
-
-    const result = run(locks, async (signal) => {
+    let stopped
+    const work = async (signal) => {
       await locks.forceRelease(name)
       await eventually(() => signal.aborted, 'the signal aborts')
-    })
+    }
+
+    const result = run(locks, (signal) => (stopped = work(signal)))
 
     await assert.rejects(result, LOST)
+    await stopped
   })
 
   test(`${title} rejects if only the release finds that Redis lost the key`, async (t) => {

@@ -224,6 +224,29 @@ test('a weighted caller that fails releases its partial grant', async (t) => {
   assert.equal(await withPermits('pool', 4, 3, () => 'done'), 'done')
 })
 
+test('a weighted caller that loses the gate stops waiting for permits', async (t) => {
+  const locks = managerFor(t, 'memory:lost-gate')
+  const withPermits = await weightedRecipe(locks)
+  const isWaiting = async () => (await locks.query({ name: 'pool' })).pending.length > 0
+  await locks.acquire('pool', { permits: 4 })
+  await locks.acquire('pool', { permits: 4 })
+  const rejection = assert.rejects(withPermits('pool', 4, 3, assert.fail), /was lost/)
+  await eventually(isWaiting, 'the caller waits for its last permit')
+
+  await locks.forceRelease('pool:gate')
+
+  await rejection
+  await eventually(() => locks.stats().waiting === 0, 'the caller stops waiting')
+  assert.equal((await locks.query({ name: 'pool' })).held.length, 2)
+})
+
+test('weighted work receives its permits, so that it can check their leases', async (t) => {
+  const withPermits = await weightedRecipe(managerFor(t, 'memory:own-permits'))
+  const states = (/** @type {import('../..').Lock[]} */ held) => held.map(({ state }) => state)
+
+  assert.deepEqual(await withPermits('pool', 4, 2, states), ['held', 'held'])
+})
+
 test('a weight outside 1 to `permits` is rejected', async (t) => {
   const withPermits = await weightedRecipe(managerFor(t, 'memory:weight', { maxRetries: 0 }))
 
