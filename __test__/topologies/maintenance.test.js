@@ -32,6 +32,7 @@ const isPrimary = async (server) => (await server.command('ROLE').catch(() => []
  * - `reconnects`: the connections move to another server during `end`. If that first pauses writes, it
  *   resolves with `pausedUntil`, before which no connection has moved.
  * - `findInFlight`: resolves with the calls that were in flight during `begin`, and so may lose their order.
+ *   It also receives the holders that release their locks after `begin`.
  * - `reorders`: waiting calls may lose their order.
  * - In every event, lists may be reordered, and so may shares that can hold a lock together.
  */
@@ -63,6 +64,15 @@ const EVENTS = [
     deploy: deploySentinel,
     duration: 1000,
     begin: ({ replica, beginFailover }) => refusePromotion(replica).then(beginFailover),
+    // This pause lasts as long as a provisional grant. So a handoff early in the pause can expire before its waiter
+    // may confirm it, and that waiter queues again.
+    async findInFlight({ managers }, calls, holders) {
+      await eventually(() => holders.every(({ result }) => result), 'the releases')
+      const { held } = await managers[0].query()
+      return calls.filter(
+        (call) => !call.startedAt && held.some(({ owner }) => owner === call.owner),
+      )
+    },
     end: ({ published }) => published('-failover-abort-slave-timeout'),
   },
   {
@@ -174,7 +184,7 @@ async function runThrough(event, deployment, workload) {
   const state = await event.begin?.(deployment)
   begun.open()
   const [inFlight = []] = await Promise.all([
-    event.findInFlight?.(deployment, [...workload.calls]),
+    event.findInFlight?.(deployment, [...workload.calls], holders),
     keepCalling(event.duration),
   ])
   const from = performance.now()
