@@ -177,14 +177,19 @@ describe('the table rows', { concurrency: 4 }, () => {
     })
   }
 
-  test('using passes a signal that aborts at a loss', async (t) => {
-    const { redis, locks } = await setUp(t)
-    const callback = t.mock.fn(() => redis.command('DEL', 'lock:b'))
+  for (const [loss, cause] of Object.entries({
+    revoked: ({ locks }) => locks.forceRelease('b'),
+    deleted: ({ redis }) => redis.command('DEL', 'lock:b'),
+  })) {
+    test(`using passes a signal that aborts if a lock is ${loss}`, async (t) => {
+      const { redis, locks } = await setUp(t)
+      const callback = t.mock.fn(() => cause({ redis, locks }))
 
-    await assert.rejects(runRow('using', { locks, a: 'a', b: 'b', callback }), isLoss)
+      await assert.rejects(runRow('using', { locks, a: 'a', b: 'b', callback }), isLoss)
 
-    assert.equal(callback.mock.calls[0].arguments[0].aborted, true)
-  })
+      assert.equal(callback.mock.calls[0].arguments[0].aborted, true)
+    })
+  }
 
   test('isAcquired is true only for a holder', async (t) => {
     const { locks } = await setUp(t)
