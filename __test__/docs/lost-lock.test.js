@@ -5,10 +5,10 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
-const { evaluate, exampleWith } = require('../support/blocks.js')
+const { exampleWith } = require('../support/blocks.js')
 const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
-const { runnable } = require('../support/pages.js')
+const { runBlock } = require('../support/pages.js')
 const { startRedis } = require('../support/redis.js')
 
 const LOST = { code: 'ERR_LOCK_LOST' }
@@ -25,13 +25,7 @@ for (const { page, text, name } of [
   const run = (locks, work) => {
     const code = exampleWith(page, text).replace(/timeout: \d+/, 'timeout: 60000')
     const stub = (...args) => work(args.at(-1)?.signal)
-    const main = runnable(`async function main() {\n${code}\n}`)
-    return evaluate(`${main}\nreturn main()`, {
-      locks,
-      makeReport: stub,
-      encode: stub,
-      sendInvoice: stub,
-    })
+    return runBlock(code, { locks, makeReport: stub, encode: stub, sendInvoice: stub })
   }
 
   test(`${title} resolves if it keeps its lock`, async (t) => {

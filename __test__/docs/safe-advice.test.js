@@ -9,21 +9,12 @@ const path = require('node:path')
 const { test } = require('node:test')
 const ts = require('typescript')
 const { LockError } = require('../..')
-const { evaluate, exampleWith } = require('../support/blocks.js')
+const { exampleWith } = require('../support/blocks.js')
 const { aborted } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
-const { read, runnable } = require('../support/pages.js')
+const { read, runBlock: run } = require('../support/pages.js')
 const { freePort, startRedis } = require('../support/redis.js')
-
-/**
- * @param {string} code   the body of an async function
- * @param {Record<string, unknown>} variables
- */
-function run(code, variables) {
-  const main = runnable(`async function main() {\n${code}\n}`)
-  return evaluate(`${main}\nreturn main()`, variables)
-}
 
 test('the HTTP recipe returns 409 for a busy lock, and 503 for a loss or an outage', async (t) => {
   const example = exampleWith('docs/recipes.md', 'handleSend').replace('console.log', 'return ')

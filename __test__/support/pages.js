@@ -7,6 +7,7 @@ const os = require('node:os')
 const path = require('node:path')
 const { after, before, describe, test } = require('node:test')
 const ts = require('typescript')
+const { evaluate } = require('./blocks.js')
 const { freePort, sharedRedis } = require('./redis.js')
 
 const ROOT = path.join(__dirname, '../..')
@@ -121,6 +122,17 @@ function runnable(program) {
   return ts.transpileModule(program, { compilerOptions }).outputText
 }
 
+/**
+ * Like `evaluate`, but also supports `await using`.
+ *
+ * @param {string} code   the body of an async function
+ * @param {Record<string, unknown>} variables
+ */
+function runBlock(code, variables) {
+  const main = runnable(`async function main() {\n${code}\n}`)
+  return evaluate(`${main}\nreturn main()`, variables)
+}
+
 function syntaxErrors(code) {
   const program = isModule(code) ? code : `async function main() {\n${code}\n}`
   const { diagnostics } = ts.transpileModule(program, {
@@ -135,4 +147,4 @@ function expectedOutput(code) {
   return [...code.matchAll(/console\.log\([^\n]*\)+\s*\/\/ ([^\n]*)/g)].map(([, text]) => text)
 }
 
-module.exports = { ROOT, read, runnable, testExamples }
+module.exports = { ROOT, read, runBlock, testExamples }
