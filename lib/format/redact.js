@@ -26,8 +26,11 @@ class Redacted {
   }
 }
 
-/** Strings that are too short to be a password, and short numbers with an optional unit. */
-const SHORT = /^(.{0,3}|\s*[-+]?\d{0,5}(\.\d{0,3})?\s?(ms|sec|min|[smhd%])?\s*)$/s
+/** Strings up to this length are too short to be a password. */
+const MAX_SHORT_LENGTH = 3
+
+/** Short numbers with an optional unit. */
+const NUMBER = /^[-+]?\d{0,5}(\.\d{0,3})?\s?(ms|sec|min|[smhd%])?$/
 
 /** Typical results of a misconfigured variable or an accidental string conversion. */
 const WORDS = /^(true|false|yes|no|on|off|none|null|undefined|NaN|-?Infinity|\[object \w+\])$/i
@@ -44,10 +47,15 @@ function describeValue(value) {
   if (typeof value === 'object' && value !== null) return 'an object'
   if (typeof value === 'function') return 'a function'
   if (typeof value === 'symbol') return 'a symbol'
-  if (typeof value !== 'string' || SHORT.test(value) || WORDS.test(value)) {
-    return sanitize(inspect(value))
+  if (typeof value === 'string' && mayBeSecret(value)) {
+    return 'a string (not shown: it may be a secret)'
   }
-  return 'a string (not shown: it may be a secret)'
+  return sanitize(inspect(value))
+}
+
+/** @param {string} text */
+function mayBeSecret(text) {
+  return text.length > MAX_SHORT_LENGTH && !NUMBER.test(text.trim()) && !WORDS.test(text)
 }
 
 /** The placeholder for a name that is not shown. */
