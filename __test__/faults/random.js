@@ -34,4 +34,12 @@ class Random {
   }
 }
 
-module.exports = { Random }
+/** The seeds of a property test: 1 to `defaultCount`, or only `SEED`, or `SEEDS` new ones. */
+function* seeds(defaultCount) {
+  const { SEED, SEEDS } = process.env
+  const first = Number(SEED ?? (SEEDS ? Date.now() % 1e9 : 1))
+  const count = Number(SEEDS ?? (SEED ? 1 : defaultCount))
+  for (let seed = first; seed < first + count; seed++) yield seed
+}
+
+module.exports = { Random, seeds }

@@ -54,6 +54,7 @@ const QUICK = [
   'runtime/native-methods',
   'runtime/option-encoding',
   'runtime/platform',
+  'tls/damaged-input',
   'topologies/contract',
   'topologies/mixed-permits',
   'topologies/polling-loss',

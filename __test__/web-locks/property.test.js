@@ -15,6 +15,7 @@
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { inspect } = require('node:util')
+const { seeds } = require('../faults/random.js')
 const { execute } = require('./property/execute.js')
 const { generate } = require('./property/generate.js')
 
@@ -22,7 +23,7 @@ const DEFAULT_SEEDS = 500
 const CONCURRENCY = 20
 
 test('random programs keep mutual exclusion, settle and leave no lock', async () => {
-  const remaining = seeds()
+  const remaining = seeds(DEFAULT_SEEDS)
   /** @type {string[]} */
   const failures = []
   const worker = async () => {
@@ -40,13 +41,6 @@ test('random programs keep mutual exclusion, settle and leave no lock', async ()
 
   assert.ok(failures.length === 0, failures[0])
 })
-
-function* seeds() {
-  const { SEED, SEEDS } = process.env
-  const first = Number(SEED ?? (SEEDS ? Date.now() % 1e9 : 1))
-  const count = Number(SEEDS ?? (SEED ? 1 : DEFAULT_SEEDS))
-  for (let seed = first; seed < first + count; seed++) yield seed
-}
 
 /**
  * One line for each manager, call and revocation.

@@ -2,7 +2,8 @@
 
 // The client certificate and key for mutual TLS.
 
-const { createPrivateKey, X509Certificate } = require('node:crypto')
+const { createPrivateKey } = require('node:crypto')
+const { checkWithAddon } = require('./addon-check.js')
 const { defaultCertificates } = require('./ca.js')
 const { issuersOf } = require('./chain.js')
 const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
@@ -17,6 +18,7 @@ const { readPfx } = require('./pfx.js')
  * @property {string[]} caCertificates   the other certificates of a `pfx`, in PEM, which Node also trusts
  */
 
+/** @typedef {import('node:crypto').X509Certificate} X509Certificate */
 /** @typedef {{ own: X509Certificate, others: X509Certificate[], key: import('node:crypto').KeyObject }} Parts */
 
 /**
@@ -36,11 +38,13 @@ function clientIdentity({ cert, key, passphrase, pfx, ca }) {
   }
   const read = isSet(pfx) ? readPfx(listOf(pfx).at(-1), passphrase) : readPem(cert, key, passphrase)
   const { own, others } = read
-  return {
+  const names = isSet(pfx) ? { cert: 'pfx', key: 'pfx' } : { cert: 'cert', key: 'key' }
+  const identity = {
     cert: [own, ...(others.length > 0 ? others : intermediatesOf(own, ca))].join(''),
-    key: withPublicPart(read.key).export({ type: 'pkcs8', format: 'pem' }),
-    caCertificates: isSet(pfx) ? others.map(String) : [],
+    key: exportKey(names.key, read.key),
   }
+  checkWithAddon(identity, names)
+  return { ...identity, caCertificates: isSet(pfx) ? others.map(String) : [] }
 }
 
 /** @returns {Parts} */
@@ -59,8 +63,9 @@ function readPem(cert, key, passphrase) {
 
 function chain(value) {
   const text = textOf('cert', value)
-  const certificates = certificatesIn(text)
-  if (certificates.length > 0) return certificates.map((one) => new X509Certificate(one))
+  const blocks = certificatesIn(text)
+  const certificates = readAll(blocks)
+  if (blocks.length > 0 && certificates.length === blocks.length) return certificates
   throw new TypeError(
     `Expected the TLS option \`cert\` to be a certificate in PEM: ${pemErrorReason(text)}`,
   )
@@ -82,11 +87,21 @@ function isValid({ validFrom, validTo }) {
 }
 
 /**
- * Adds the public point to an EC key. Java's tools omit it, and the Rust TLS library requires it.
+ * Exports the key of the option `name` for the addon. An EC key gets its public point, which Java's
+ * tools omit and the Rust TLS library requires.
  */
-function withPublicPart(key) {
-  if (!['prime256v1', 'secp384r1'].includes(key.asymmetricKeyDetails?.namedCurve)) return key
-  return createPrivateKey({ key: key.export({ format: 'jwk' }), format: 'jwk' })
+function exportKey(name, key) {
+  const encoding = { type: 'pkcs8', format: 'pem' }
+  try {
+    // This must come first. It throws if an EC key's private number is too long for its curve,
+    // whereas reading `asymmetricKeyDetails` aborts the process.
+    const pem = key.export(encoding)
+    const curve = key.asymmetricKeyType === 'ec' && key.asymmetricKeyDetails.namedCurve
+    if (!['prime256v1', 'secp384r1'].includes(curve)) return pem
+    return createPrivateKey({ key: key.export({ format: 'jwk' }), format: 'jwk' }).export(encoding)
+  } catch {
+    throw new TypeError(`The TLS option \`${name}\` cannot be used: the key is damaged`)
+  }
 }
 
 /** Parses a private key. Errors omit OpenSSL's message, so that they cannot leak key material. */
@@ -112,7 +127,7 @@ function privateKey(value, defaultPassphrase) {
     const why = /unsupported/i.test(error.code)
       ? 'Node does not support its encryption'
       : '`passphrase` is wrong'
-    throw new TypeError(`The TLS option \`key\` cannot be decrypted: ${why}`)
+    throw new TypeError(`The TLS option \`key\` cannot be decrypted: ${why}, or the key is damaged`)
   }
 }
 

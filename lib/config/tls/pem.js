@@ -5,8 +5,12 @@
 const { X509Certificate } = require('node:crypto')
 const { elements, SEQUENCE } = require('./der.js')
 
-/** A PEM certificate block as Node accepts it. */
-const BLOCK = /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----\s*\n[^]*?\n-----END .*/gm
+/**
+ * A PEM certificate block as Node accepts it. Without an END line, it extends to the end of the text,
+ * which each later BEGIN line would otherwise search again.
+ */
+const BLOCK =
+  /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----[^\S\n]*\n[^]*?(?:\n-----END .*|(?![^]))/gm
 
 /** The stricter form that the addon accepts. */
 const PLAIN = /^-----BEGIN CERTIFICATE-----\n[\w+/=\n]+-----END CERTIFICATE-----$/
@@ -43,8 +47,9 @@ function certificatesIn(text) {
       continue
     }
     const certificate = read(block)
-    if (!certificate) break
-    if (isTrustedForServerAuth(block, certificate)) found.push(certificate.toString())
+    const settings = certificate && trustSettings(block, certificate)
+    if (!settings) break
+    if (isTrustedForServerAuth(settings)) found.push(certificate.toString())
   }
   return found
 }
@@ -77,12 +82,19 @@ function readAll(texts) {
 const SERVER_USES = ['06082b06010505070301', '0604551d2500'].map((hex) => Buffer.from(hex, 'hex'))
 
 /**
- * Whether a TRUSTED CERTIFICATE is trusted for server authentication. Its trust settings follow the
- * certificate: a list of trusted uses and a list of rejected uses.
+ * The trust settings that follow a TRUSTED CERTIFICATE, or undefined if they are corrupt. They may
+ * have a list of trusted uses and a list of rejected uses.
  */
-function isTrustedForServerAuth(block, { raw }) {
-  const all = bytesOf(block)
-  const lists = elements(all.subarray(raw.length)).flatMap(({ content }) => elements(content))
+function trustSettings(block, { raw }) {
+  try {
+    return elements(bytesOf(block).subarray(raw.length)).flatMap(({ content }) => elements(content))
+  } catch {
+    return undefined
+  }
+}
+
+/** Whether these trust settings allow server authentication. */
+function isTrustedForServerAuth(lists) {
   const [trusted, rejected] = [SEQUENCE, 0xa0].map((tag) => lists.find((list) => list.tag === tag))
   const coversServers = (list) => SERVER_USES.some((use) => list?.content.includes(use))
   return !coversServers(rejected) && (!trusted || coversServers(trusted))
@@ -100,7 +112,7 @@ function pemErrorReason(text) {
   if (text.includes('\\n'))
     return 'its line breaks are the literal characters \\n: pass value.replaceAll("\\\\n", "\\n")'
   if (!text.trim().includes('\n')) return 'its line breaks are missing'
-  if (/^[^\S\n]+-----BEGIN/m.test(text)) return 'its lines are indented'
+  if (/(?:^|\n)[^\S\n]+-----BEGIN/.test(text)) return 'its lines are indented'
   return 'it is damaged'
 }
 

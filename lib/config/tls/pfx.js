@@ -39,12 +39,14 @@ function readPfx(value, defaultPassphrase) {
 /** Uses our own messages, because OpenSSL's might quote the input. */
 function pfxErrorReason({ message }, passphrase) {
   if (/unsupported/i.test(message)) {
-    return 'its encryption is not supported; export it again, with AES'
+    return 'it is damaged, or its encryption is not supported; export it again, with AES'
   }
   if (/mac verify/i.test(message)) {
-    return passphrase ? '`passphrase` is wrong' : 'pass its passphrase as `passphrase`'
+    return passphrase
+      ? '`passphrase` is wrong, or the file is damaged'
+      : 'pass its passphrase as `passphrase`; if it has none, it is damaged'
   }
-  return 'it is not a PKCS #12 file with a key and its certificate'
+  return 'it is damaged, or not a PKCS #12 file with a key and its certificate'
 }
 
 function identityIn(pfx, passphrase) {
