@@ -215,7 +215,7 @@ declare namespace distLock {
     /**
      * Returns this manager's counters since it was created, without contacting Redis. They cover
      * `request` and `acquire`. Like tracing, they omit a `request` that shares an outer `reentrant`
-     * lock, is already aborted, or follows `close`.
+     * lock or is already aborted.
      *
      * @example
      * ```js
