@@ -30,6 +30,7 @@ const QUICK = [
   'docs/lost-lock',
   'docs/migration',
   'docs/move-server',
+  'docs/shared-redis',
   'docs/stream-recipe',
   'docs/testing-recipes',
   'errors/abort',
