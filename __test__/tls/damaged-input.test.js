@@ -11,9 +11,12 @@
 const assert = require('node:assert/strict')
 const fs = require('node:fs')
 const { test } = require('node:test')
+const { rootCertificates } = require('node:tls')
 const vm = require('node:vm')
 
 const distLock = require('../..')
+const { issuersOf } = require('../../lib/config/tls/chain.js')
+const { elements, octets } = require('../../lib/config/tls/der.js')
 const { Random, seeds } = require('../faults/random.js')
 const { certificates } = require('../support/certificates.js')
 const { cli } = require('../support/cli.js')
@@ -23,6 +26,9 @@ const { damageBytes, derOf, lengthenEach, withDer } = require('./damaged-input/d
 const { FILES, clients, pkcs12 } = require('./damaged-input/files.js')
 
 const DEFAULT_SEEDS = 12
+
+/** The files that are refused even without damage. */
+const UNSUPPORTED = /P-521|Ed448|RSA-PSS|explicit/
 
 const { ca, otherCa, client } = certificates()
 
@@ -54,6 +60,7 @@ function quotes(error, file) {
 
 for (const [name, { option, content, options }] of Object.entries(FILES)) {
   test(`if ${name} is damaged, it is accepted, or the error names ${option}`, async () => {
+    if (!UNSUPPORTED.test(name)) assert.ifError(await errorWith(options(content)))
     const lengthened = lengthenEach(content, 1)
     const damaged = Array.from(seeds(DEFAULT_SEEDS), (seed) => new Random(seed)).flatMap(
       (random) => [random.oneOf(lengthened), damageBytes(content, random)],
@@ -90,6 +97,7 @@ const withCutSettings = withDer(
   trusted,
   Buffer.concat([derOf(ca.cert), Buffer.of(0x30, 0, 0xa0, 20)]),
 )
+const padded = rootCertificates.find((pem) => pem.includes('=\n-')).trim()
 const cut = otherCa.cert.slice(0, 200)
 
 for (const [name, [tls, message]] of Object.entries({
@@ -117,6 +125,7 @@ for (const [name, tls] of Object.entries({
   'a key with a leading zero': { key: withLongerKey(client.key, 0) },
   'a damaged key before the right one': { key: [withLastByteChanged(clients.RSA.key), client.key] },
   'a ca that ends in a cut certificate': { ca: ca.cert + cut },
+  'a ca whose last END is not on a line of its own': { ca: ca.cert + padded.replace('=\n-', '=-') },
   'a ca that ends in cut trust settings': { ca: ca.cert + withCutSettings },
   'a cert that ends in a cut certificate': { cert: client.cert + cut },
 })) {
@@ -142,6 +151,21 @@ test('the command line exits with 64 for an EC key that is too long', async (t) 
 
   assert.equal(code, 64)
   assert.match(stderr, /^dist-lock: --key .*damaged/)
+})
+
+test('deeply nested segments of an octet string are refused', () => {
+  const nested = (depth) =>
+    elements(Buffer.from(`${'2480'.repeat(depth)}040107${'0000'.repeat(depth)}`, 'hex'))[0]
+
+  assert.deepEqual(octets(nested(6)), Buffer.of(7))
+  assert.throws(() => octets(nested(100)), RangeError)
+})
+
+test('copies of two CAs that have signed each other do not extend a chain without limit', () => {
+  const copy = (subject, issuer) => ({ subject, checkIssued: (other) => other.subject === issuer })
+  const known = Array.from({ length: 200 }, () => [copy('a', 'b'), copy('b', 'a')]).flat()
+
+  assert.equal(issuersOf(copy('client', 'a'), known).length, 100)
 })
 
 const BEGIN = '-----BEGIN CERTIFICATE-----'

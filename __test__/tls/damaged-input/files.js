@@ -11,7 +11,7 @@ const dir = path.dirname(ca.certFile)
 
 const ec = (curve) => ['-newkey', 'ec', '-pkeyopt', `ec_paramgen_curve:${curve}`]
 
-/** The arguments of `openssl req` for each type of key. dist-lock refuses the last three. */
+/** The arguments of `openssl req` for each type of key. */
 const KEY_TYPES = {
   'P-256': ec('prime256v1'),
   'P-384': ec('secp384r1'),
@@ -79,7 +79,10 @@ const readsCa = { cert: leaf.cert, key: leaf.key, checkServerIdentity() {} }
 /** @type {Record<string, File>} */
 const FILES = {
   'a CA': file('ca', ca.cert, readsCa, { after: intermediate.cert }),
-  'a CA with trust settings': file('ca', trusted('-addtrust', 'serverAuth', '-setalias', 'ours')),
+  'a CA with trust settings': file('ca', trusted('-addtrust', 'serverAuth', '-setalias', 'ours'), {
+    cert: client.cert,
+    key: client.key,
+  }),
   'an intermediate in ca': file('ca', intermediate.cert, readsCa, { before: ca.cert }),
   'a client certificate': file('cert', client.cert, { key: client.key }),
   'an intermediate in cert': file('cert', intermediate.cert, readsCa, { before: leaf.cert }),

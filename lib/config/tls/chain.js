@@ -2,6 +2,9 @@
 
 // Certificate chain building.
 
+/** OpenSSL's default. Copies of CAs that have signed each other could extend a chain further. */
+const MAX_ISSUERS = 100
+
 /**
  * Returns the issuers from a certificate up to its root, as far as they are in `known`.
  *
@@ -11,7 +14,7 @@
 function issuersOf(certificate, known) {
   const issuers = []
   // Stop at a self-signed root. It may be in `known` twice, because the server may send it too.
-  for (let last = certificate; last && !last.checkIssued(last);) {
+  for (let last = certificate; last && !last.checkIssued(last) && issuers.length < MAX_ISSUERS;) {
     last = known.find((one) => last.checkIssued(one) && !issuers.includes(one))
     if (last) issuers.push(last)
   }

@@ -10,6 +10,9 @@
 
 const SEQUENCE = 0x30
 
+/** Limits nested segments, because each level scans its content again. OpenSSL allows fewer. */
+const MAX_SEGMENT_DEPTH = 10
+
 /**
  * Parses consecutive elements.
  *
@@ -39,8 +42,10 @@ function elementAt(bytes, at) {
 }
 
 /** The bytes of an OCTET STRING, which BER may split into segments. */
-function octets({ tag, content }) {
-  return tag & 0x20 ? Buffer.concat(elements(content).map(octets)) : content
+function octets({ tag, content }, depth = 0) {
+  if (!(tag & 0x20)) return content
+  if (depth === MAX_SEGMENT_DEPTH) throw new RangeError('The segments are nested too deeply')
+  return Buffer.concat(elements(content).map((segment) => octets(segment, depth + 1)))
 }
 
 module.exports = { SEQUENCE, elements, octets }

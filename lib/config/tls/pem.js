@@ -10,7 +10,7 @@ const { elements, SEQUENCE } = require('./der.js')
  * which each later BEGIN line would otherwise search again.
  */
 const BLOCK =
-  /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----[^\S\n]*\n[^]*?(?:\n-----END .*|(?![^]))/gm
+  /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----[^\S\n]*\n[^]*?(\n-----END .*|(?![^]))/gm
 
 /** The stricter form that the addon accepts. */
 const PLAIN = /^-----BEGIN CERTIFICATE-----\n[\w+/=\n]+-----END CERTIFICATE-----$/
@@ -38,10 +38,11 @@ function textOf(name, value) {
  */
 function certificatesIn(text) {
   const found = []
-  for (const [block] of text
+  for (const [block, end] of text
     .replace(/\r\n/g, '\n')
     .replace(BYTE_ORDER_MARKS, '$1')
     .matchAll(BLOCK)) {
+    if (!end) break
     if (PLAIN.test(block) && isWhole(bytesOf(block))) {
       found.push(`${block}\n`)
       continue
