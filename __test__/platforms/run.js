@@ -39,6 +39,9 @@ const SENSITIVE = [
     'errors/abort',
     'runtime/bun-and-deno',
     'locking/signals',
+    'locking/result-order',
+    'runtime/handoffs',
+    'compat/random-wrappers',
   ],
   ...['tls/options-parity', 'installed/types', 'runtime/workers', 'leaks/workers'],
 ]

@@ -12,6 +12,7 @@ const { beforeEach, describe, test } = require('node:test')
 const distLock = require('../..')
 const { isOnPath } = require('../../scripts/programs.js')
 const { runChild } = require('../support/child.js')
+const { countEarlyHolders } = require('../support/handoffs.js')
 const { certificates, sharedRedis } = require('../support/redis.js')
 const { queued } = require('../support/queue.js')
 
@@ -76,6 +77,10 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
 
       await child.waitFor('acquired again')
       assert.equal((await child).code, 0)
+    })
+
+    test('the next holder starts after the code that follows a release', async (t) => {
+      assert.deepEqual(await run(t, countEarlyHolders), [[0]])
     })
 
     test('a lock is renewed while the event loop is blocked', async (t) => {

@@ -10,7 +10,13 @@ const { Slots } = require('../runtime/slots.js')
 const debugLog = require('../diagnostics/debug-log.js')
 const warnings = require('../diagnostics/warnings.js')
 const { SubmissionQueue } = require('./submission-queue.js')
-const { COMPLETION_FIELDS: FIELDS, ENDS, OUTCOMES, STATES } = require('./protocol.js')
+const {
+  BATCH_HEADER_FIELDS,
+  COMPLETION_FIELDS: FIELDS,
+  ENDS,
+  OUTCOMES,
+  STATES,
+} = require('./protocol.js')
 const { callProvider, passwordProviderId, providerId } = require('./providers.js')
 
 /** @typedef {import('../operations/calls.js').Call} Call */
@@ -30,7 +36,7 @@ const { GRANTED, NO, YES, HELD, FAILED, MODE, TEXT, EXPIRED } = OUTCOMES
 const { FIRST_NOTIFICATION, PROVIDER_REQUEST, ENDED, WARNING, PART, DEBUG } = OUTCOMES
 
 const submissions = new SubmissionQueue()
-const numbers = new Float64Array(1 + BATCH_SIZE * FIELDS)
+const numbers = new Float64Array(BATCH_HEADER_FIELDS + BATCH_SIZE * FIELDS)
 const wake = weakly(drain)
 const native = new NativeEngine(wake, submissions.numbers, numbers)
 submissions.submit = native.submitter()
@@ -99,8 +105,12 @@ function cancel(call, reason) {
 }
 
 let isDrainScheduled = false
+/** The number of completions that were drained in this turn of the event loop. */
+let drainedInTurn = 0
+/** The serial number of the last batch. */
+let lastBatch = 0
 
-/** Schedules a drain of the completion queue. Rust calls this when the queue is no longer empty. */
+/** Schedules a drain of the completion queue. Rust calls this while the queue is not empty. */
 function drain() {
   if (isDrainScheduled) return
   isDrainScheduled = true
@@ -108,23 +118,31 @@ function drain() {
   // may run the event loop to wait for another call, as deasync does.
   setImmediate(() => {
     isDrainScheduled = false
-    processBatch(native.drain())
+    drainedInTurn = 0
+    // A nested event loop may run no promise reaction, and so would leave held acquires unsent.
+    submissions.flush()
+    processBatch()
   })
 }
 
 /**
- * Decodes the batch of completions in `numbers`, and handles them.
+ * Drains one batch of completions, decodes them, and handles them.
  *
- * @param {string} all   the joined strings of the batch
+ * Rust ends a batch before a result that one of its releases may have caused, and wakes this thread
+ * again. Waiting for that would cost each handoff a turn of the event loop. So the next batch follows
+ * the promise reactions of this one, until the turn has had `BATCH_SIZE` completions.
  */
-function processBatch(all) {
-  submissions.halve(calls.size)
-  const [count] = numbers
-  texts = all
+function processBatch() {
+  const batch = ++lastBatch
+  texts = native.drain()
   position = 0
-  for (let at = 1; at <= count * FIELDS; at += FIELDS) decoded.push(read(at))
-  // More completions may be queued, but yield to the event loop first.
-  if (count === BATCH_SIZE) drain()
+  submissions.halve(calls.size)
+  const [count, hasMore] = numbers
+  drainedInTurn += count
+  const continues = hasMore > 0 && drainedInTurn < BATCH_SIZE
+  if (submissions.holdsAcquires && !continues) afterReactions(() => submissions.flush())
+  submissions.holdsAcquires = continues
+  for (let at = 0; at < count; at++) decoded.push(read(BATCH_HEADER_FIELDS + at * FIELDS))
   while (handled < decoded.length) {
     const next = decoded[handled++]
     // If the thread is terminated in a callback, Rust rolls back the grants among the remaining
@@ -134,6 +152,19 @@ function processBatch(all) {
     else complete(next)
   }
   decoded.length = handled = 0
+  // Twice, to follow the ticks that the reactions queue. If the wake-up comes first, its batch has
+  // reactions of its own.
+  if (continues) afterReactions(() => afterReactions(() => batch === lastBatch && processBatch()))
+}
+
+/**
+ * Calls `action` in a tick, once no promise reaction is left.
+ *
+ * @param {() => void} action
+ */
+async function afterReactions(action) {
+  await undefined
+  nextTick(action)
 }
 
 /**

@@ -106,10 +106,7 @@ export declare class NativeEngine {
   end(): void
   /** Cancels a pending call. It still completes; an acquire does so without a lock. */
   cancel(call: number): void
-  /**
-   * Writes the count and the fields of completions into `completed`, and returns their strings.
-   * If the array is full, more completions may be queued.
-   */
+  /** Writes a batch of completions into `completed`, and returns their strings. */
   drain(): string
   /**
    * Replies to a provider request. `error` explains why there are no credentials, or why the
@@ -172,6 +169,8 @@ export declare class NativeEngine {
 export interface Protocol {
   /** The index of each slot of a submitted call. */
   slots: Slots
+  /** [`BATCH_HEADER_FIELDS`]. */
+  batchHeaderFields: number
   /** [`COMPLETION_FIELDS`]. */
   completionFields: number
   /** The [`operation`] numbers, by name. */

@@ -18,6 +18,7 @@ const protocol = NativeEngine.protocol()
 module.exports = {
   SLOT: protocol.slots,
   SUBMISSION_FIELDS: Object.keys(protocol.slots).length,
+  BATCH_HEADER_FIELDS: protocol.batchHeaderFields,
   COMPLETION_FIELDS: protocol.completionFields,
   OPERATIONS: protocol.operations,
   OUTCOMES: protocol.outcomes,

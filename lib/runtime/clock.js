@@ -16,9 +16,12 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { runInThisContext } = require('node:vm')
 
 /**
- * A fake `setImmediate` may never fire, so callbacks run synchronously unless this is Node's own.
+ * A fake `setImmediate` may never fire, so a tick replaces it unless this is Node's own. A direct
+ * call would not do: Deno can wake the engine before the ticks of its last batch have run.
  */
 const isNativeImmediate = /\bnew Immediate\b/.test(setImmediate)
+// Jest gives each test file its own `process` and `Date`, which may already be fakes.
+const [nextTick, Date] = runInThisContext('[process.nextTick, Date]')
 
 /**
  * Node's clock and timers, captured at load time. Tests install frozen fake timers, with which
@@ -27,11 +30,10 @@ const isNativeImmediate = /\bnew Immediate\b/.test(setImmediate)
 module.exports = {
   clearInterval,
   clearTimeout,
-  // Jest gives each test file its own `process` and `Date`, which may already be fakes.
-  Date: runInThisContext('Date'),
-  nextTick: runInThisContext('process.nextTick'),
+  Date,
+  nextTick,
   performance,
-  setImmediate: isNativeImmediate ? setImmediate : (callback) => callback(),
+  setImmediate: isNativeImmediate ? setImmediate : nextTick,
   setInterval,
   setTimeout,
   sleep,

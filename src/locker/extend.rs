@@ -45,9 +45,7 @@ impl<B: Backend> Locker<B> {
         priority: Priority,
     ) -> Result<Extension> {
         let leases = self.leases();
-        // The backend will reject such a number, so the lease stays unchanged.
-        let is_rejected = !is_valid_ttl(milliseconds);
-        if milliseconds < MIN_TTL.as_millis() as f64 && !is_rejected {
+        if is_release_ttl(milliseconds) {
             let is_lost = via == Via::LockObject && leases.is_loss_final(id);
             let is_released = self.release(key, id).await?;
             return Ok(if is_released && !is_lost {
@@ -62,6 +60,8 @@ impl<B: Backend> Locker<B> {
         // The lock may come from an earlier connection, and needs the renewal task if a reply is
         // lost.
         self.start_renewal_task();
+        // The backend will reject such a number, so the lease stays unchanged.
+        let is_rejected = !is_valid_ttl(milliseconds);
         let new_ttl = Ttl::Exactly(milliseconds);
         let ttl = new_ttl.duration().unwrap_or_default();
         let is_acquirer = id.starts_with(&**self.backend().process());
@@ -69,7 +69,7 @@ impl<B: Backend> Locker<B> {
         let attempt = || async move {
             // Other processes send the request, so that an outage fails the call as in version 2.
             if is_acquirer && leases.is_releasing(key, id) {
-                return Ok(Extension::Refused);
+                return Ok(Extension::Releasing(BootInstant::now()));
             }
             let valid_until = is_acquirer.then(|| BootInstant::now() + validity(ttl));
             let start = |lease: &mut Lease, now| lease.extending(ttl, now);
@@ -87,10 +87,17 @@ impl<B: Backend> Locker<B> {
     }
 }
 
+/// Whether an extension to this TTL releases the lock, because it would leave no lease.
+pub fn is_release_ttl(milliseconds: f64) -> bool {
+    milliseconds < MIN_TTL.as_millis() as f64 && is_valid_ttl(milliseconds)
+}
+
 /// The result of an extension.
 pub enum Extension {
     /// The id does not hold the lock, or this process refuses to extend it.
     Refused,
+    /// Nothing was sent, because this process had begun to release the lock by this time.
+    Releasing(BootInstant),
     /// The TTL was below the minimum, and the lock was released.
     Released,
     /// The backend has set the TTL.
@@ -111,7 +118,7 @@ impl Extension {
     /// loop can use up the new TTL.
     pub fn is_valid(&self) -> bool {
         match self {
-            Extension::Refused => false,
+            Extension::Refused | Extension::Releasing(_) => false,
             Extension::Released => true,
             Extension::Executed { leases, id, via, valid_until } => {
                 let is_in_time = valid_until.is_none_or(|until| !until.has_passed());

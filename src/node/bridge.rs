@@ -26,7 +26,7 @@ use napi::bindgen_prelude::{Env, Float64Array, FnArgs, Function};
 use super::commands;
 use super::commands::Command;
 use super::environment::Environment;
-use super::outcome::Outcome;
+use super::outcome::{Completion, Outcome};
 use super::protocol::SUBMISSION_FIELDS;
 use super::runtime;
 use super::submission;
@@ -81,7 +81,8 @@ impl Bridge {
         self.environment.completions.expect(env, count);
         if let Err(error) = commands::start() {
             for call in submission::calls(numbers) {
-                self.environment.completions.complete(call, Outcome::Failed(error.clone()));
+                let failed = Completion::unrelated(call, Outcome::Failed(error.clone()));
+                self.environment.completions.complete(failed);
             }
             return;
         }
@@ -100,8 +101,7 @@ impl Bridge {
         self.environment.close(unprocessed as usize);
     }
 
-    /// Writes the count and the fields of completions into `completed`, and returns their strings.
-    /// If the array is full, more completions may be queued.
+    /// Writes a batch of completions into `completed`, and returns their strings.
     pub fn drain(&self, env: &Env) -> String {
         let mut memory = self.memory.borrow_mut();
         // SAFETY: this is JavaScript's thread, so JavaScript does not use the array meanwhile.

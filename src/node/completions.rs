@@ -8,6 +8,8 @@
 //!   JavaScript itself releases a grant that it has drained but not yet processed.
 //! - A grant is either drained or withdrawn, never both. [`Delivery`] decides that under the same
 //!   mutex.
+//! - Unless the queue is empty, JavaScript will drain it: the first completion wakes it, and so does
+//!   a drain that leaves some behind.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,6 +23,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use super::outcome::{Completion, Outcome};
+use super::release_order::BatchReleases;
 use super::runtime;
 use crate::backend::redis::handshake::login::Login;
 use crate::backend::redis::handshake::provider::PeerCertificate;
@@ -50,8 +53,6 @@ pub struct CompletionQueue {
 #[derive(Default)]
 struct Contents {
     closed: bool,
-    /// Whether JavaScript will drain again anyway, and so need not be woken.
-    will_drain: bool,
     queue: VecDeque<Completion>,
     /// The serial number of the first queued completion, and for each call that of its final
     /// completion. They make the lookup O(1), because thousands of calls may be cancelled at once.
@@ -110,7 +111,7 @@ impl CompletionQueue {
 
     /// Notifies the JavaScript watcher with this `number` that its lease has ended.
     pub fn post_end(self: &Arc<Self>, number: u32, end: End) {
-        let completion = Completion { call: number, outcome: Outcome::Ended(end) };
+        let completion = Completion::unrelated(number, Outcome::Ended(end));
         self.post(lock(&self.contents), completion);
     }
 
@@ -149,21 +150,21 @@ impl CompletionQueue {
         true
     }
 
-    /// Takes up to `limit` completions, so that they can be encoded without holding the mutex. If
-    /// the limit is reached, JavaScript drains again.
-    pub fn take(&self, limit: usize) -> VecDeque<Completion> {
+    /// Takes up to `limit` completions, so that they can be encoded without holding the mutex. It
+    /// stops at the first that `batch` does not admit. Also returns whether any are left.
+    pub fn take(&self, limit: usize, batch: &mut BatchReleases) -> (VecDeque<Completion>, bool) {
         let mut contents = lock(&self.contents);
-        let next: VecDeque<Completion> = if contents.queue.len() <= limit {
+        let count = contents.queue.iter().take(limit).take_while(|next| batch.admit(next)).count();
+        let next: VecDeque<Completion> = if contents.queue.len() == count {
             // Take the allocation too, so that a burst does not leave a large buffer behind.
             std::mem::take(&mut contents.queue)
         } else {
-            contents.queue.drain(..limit).collect()
+            contents.queue.drain(..count).collect()
         };
         contents.first = contents.first.wrapping_add(next.len() as u32);
-        contents.will_drain = next.len() == limit;
         let grants = next.iter().filter(|completion| completion.outcome.is_contended_grant());
         contents.delivery.drained(grants.map(|completion| completion.call), Instant::now());
-        next
+        (next, !contents.queue.is_empty())
     }
 
     /// Rejects all further completions, because a lock granted from now on would have no owner.
@@ -230,7 +231,7 @@ impl CompletionQueue {
         contents.provider_requests.insert(request, sender);
         self.post(
             contents,
-            Completion { call: request, outcome: Outcome::ProviderRequest { provider, shown } },
+            Completion::unrelated(request, Outcome::ProviderRequest { provider, shown }),
         );
         receiver
     }
@@ -244,7 +245,7 @@ impl CompletionQueue {
     }
 
     /// Queues the final outcome of a call.
-    pub fn complete(self: &Arc<Self>, call: u32, outcome: Outcome) {
+    pub fn complete(self: &Arc<Self>, Completion { call, subject, outcome }: Completion) {
         let mut contents = lock(&self.contents);
         let mut outcome = if contents.cancelled.remove(&call) {
             outcome.roll_back();
@@ -259,7 +260,7 @@ impl CompletionQueue {
                 runtime::spawn(CompletionQueue::watchdog(Arc::downgrade(self)));
             }
         }
-        self.post(contents, Completion { call, outcome });
+        self.post(contents, Completion { call, subject, outcome });
     }
 
     /// Withdraws overdue grants for as long as any grant is undrained.
@@ -288,14 +289,14 @@ impl CompletionQueue {
 
     /// Queues one part of a long result.
     pub fn post_part(self: &Arc<Self>, call: u32, part: String) {
-        self.post(lock(&self.contents), Completion { call, outcome: Outcome::Part(part) });
+        self.post(lock(&self.contents), Completion::unrelated(call, Outcome::Part(part)));
     }
 
     /// Queues an outcome that belongs to no call. Returns `false` if the queue is closed.
     fn post_diagnostic(self: &Arc<Self>, outcome: Outcome) -> bool {
         let contents = lock(&self.contents);
         let is_open = !contents.closed;
-        self.post(contents, Completion { call: 0, outcome });
+        self.post(contents, Completion::unrelated(0, outcome));
         is_open
     }
 
@@ -305,7 +306,7 @@ impl CompletionQueue {
             return self.discard(completion);
         }
         contents.add(completion);
-        let was_empty = contents.queue.len() == 1 && !contents.will_drain;
+        let was_empty = contents.queue.len() == 1;
         // Waking is slow, and JavaScript must not wait for the mutex meanwhile.
         drop(contents);
         if !was_empty {

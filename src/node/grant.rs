@@ -5,6 +5,7 @@ use std::slice;
 use std::sync::Arc;
 
 use super::runtime;
+use super::subject::KeyHash;
 use crate::backend::{AnyBackend, SharedStr};
 use crate::clock::BootInstant;
 use crate::lease::table::OnEnd;
@@ -76,6 +77,11 @@ impl Granted {
     fn keys(&self) -> &[SharedStr] {
         let Wanted { request, multi } = &self.call.wanted;
         multi.as_ref().map_or(slice::from_ref(&request.key), |multi| &multi.keys)
+    }
+
+    /// The hash of each key.
+    pub fn key_hashes(&self) -> impl Iterator<Item = KeyHash> {
+        self.keys().iter().map(|key| KeyHash::new(&self.call.locker, key))
     }
 
     /// Starts renewal, because JavaScript is receiving the locks. A single scoped lock that is still

@@ -1,8 +1,12 @@
 //! The operations that JavaScript can submit, as plain data.
 
+use std::sync::Arc;
+
 use super::grant::Wanted;
-use crate::backend::{SharedStr, Token};
+use super::subject::{Holders, KeyHash, Subject};
+use crate::backend::{AnyBackend, SharedStr, Token};
 use crate::lease::table::Via;
+use crate::locker::{Locker, is_release_ttl};
 
 /// A decoded call. Each variant names the method of `Locker` that executes it.
 pub enum NativeOperation {
@@ -76,8 +80,27 @@ pub enum NativeOperation {
 }
 
 impl NativeOperation {
-    /// Whether the call acquires locks.
-    pub fn is_acquire(&self) -> bool {
-        matches!(self, NativeOperation::Acquire(_))
+    /// What the call does to which lock of `locker`.
+    pub fn subject(&self, locker: &Arc<Locker<AnyBackend>>) -> Subject {
+        let hash = |key| KeyHash::new(locker, key);
+        match self {
+            Self::Acquire(_) => Subject::Acquire,
+            Self::Release { key, id } => Subject::Release(hash(key), Holders::with_id(id)),
+            Self::Extend { key, id, milliseconds, .. } if is_release_ttl(*milliseconds) => {
+                Subject::Release(hash(key), Holders::with_id(id))
+            }
+            Self::ForceRelease { key } | Self::RevokeHolder { key, .. } => {
+                Subject::Release(hash(key), Holders::ALL)
+            }
+            Self::Extend { key, id, .. } => Subject::Lock(hash(key), Holders::with_id(id)),
+            Self::Read { key } | Self::List { key } => Subject::Lock(hash(key), Holders::ALL),
+            Self::Query { .. } => Subject::AllLocks,
+            Self::ReleaseUnused { .. }
+            | Self::Mode { .. }
+            | Self::Describe
+            | Self::ClientList
+            | Self::ProbeScan
+            | Self::AwaitRollbacks => Subject::Unrelated,
+        }
     }
 }

@@ -1,8 +1,11 @@
 //! The outcomes of calls, and their encoding for JavaScript. Numbers go into one array and strings
 //! into one string, because creating an object per call costs more than the whole round trip.
 
+use tokio::time::Instant;
+
 use super::grant::{AcquireCall, Granted, Locks};
 use super::protocol::{COMPLETION_FIELDS as FIELDS, end_code, outcome as code};
+use super::subject::Subject;
 use crate::backend::redis::handshake::provider::PeerCertificate;
 use crate::backend::{Holder, Mode, Token};
 use crate::diagnostics::{Event, Warning};
@@ -15,6 +18,8 @@ pub struct Completion {
     /// The number that JavaScript gave the call or the watcher, or the number of a provider
     /// request.
     pub call: u32,
+    /// The lock that the call concerns.
+    pub subject: Subject,
     /// What is reported.
     pub outcome: Outcome,
 }
@@ -79,6 +84,12 @@ impl Outcome {
         matches!(self, Outcome::Granted(grant) if grant.locks().iter().any(|lock| lock.was_contended))
     }
 
+    /// For a grant, the time by which its call must end, if it has one.
+    pub fn deadline(&self) -> Option<Instant> {
+        let Outcome::Granted(grant) = self else { return None };
+        grant.call.wanted.request.schedule.deadline()
+    }
+
     /// Releases the locks of a grant, and leaves the call to be retried.
     pub fn withdraw(&mut self) {
         if let Outcome::Granted(Granted { call, .. }) = self {
@@ -102,6 +113,11 @@ impl Outcome {
 }
 
 impl Completion {
+    /// A completion that is no release, and follows none.
+    pub fn unrelated(call: u32, outcome: Outcome) -> Self {
+        Completion { call, subject: Subject::Unrelated, outcome }
+    }
+
     /// Whether this must overtake thousands of queued completions: a lock was lost, or may be lost
     /// unless a new connection can be made.
     pub fn is_urgent(&self) -> bool {
@@ -258,7 +274,7 @@ mod tests {
         let mut record = [0.0; FIELDS];
         let mut texts = String::from("before");
 
-        Completion { call: 7, outcome: Outcome::Held(holder) }.write(&mut record, &mut texts);
+        Completion::unrelated(7, Outcome::Held(holder)).write(&mut record, &mut texts);
 
         assert_eq!(record, [7.0, 4.0, 5.0, 9.0, 0.0, 0.0, 2.0, 6.0, -1.0, -1.0]);
         assert_eq!(texts, "beforec1Zoë 🔒");

@@ -74,6 +74,9 @@ impl Slots {
     }
 }
 
+/// Fields before the completions of a batch: their count, and 1 if more are queued or else 0.
+pub const BATCH_HEADER_FIELDS: usize = 2;
+
 /// Fields per completion: the call number, the outcome, four values, and the lengths of four strings
 /// in UTF-16 units (−1 for an absent string). `lib/binding/engine.js` reads them.
 pub const COMPLETION_FIELDS: usize = 10;
@@ -173,6 +176,8 @@ fn index_of<T: PartialEq>(table: &[(T, &str)], value: T) -> u32 {
 pub struct Protocol {
     /// The index of each slot of a submitted call.
     pub slots: Slots,
+    /// [`BATCH_HEADER_FIELDS`].
+    pub batch_header_fields: u32,
     /// [`COMPLETION_FIELDS`].
     pub completion_fields: u32,
     /// The [`operation`] numbers, by name.
@@ -192,6 +197,7 @@ impl Default for Protocol {
         };
         Protocol {
             slots: Slots::indexes(),
+            batch_header_fields: BATCH_HEADER_FIELDS as u32,
             completion_fields: COMPLETION_FIELDS as u32,
             operations: by_name(operation::ALL),
             outcomes: by_name(outcome::ALL),

@@ -126,6 +126,8 @@ pub struct Lock {
     pub is_first_try: bool,
     /// The time from the start of the call to the grant.
     pub waited: Duration,
+    /// When the request was sent whose reply had the grant.
+    pub requested_at: BootInstant,
     /// When the lease expires unless it is renewed.
     pub valid_until: BootInstant,
 }

@@ -1,0 +1,186 @@
+'use strict'
+
+// A grant waits for the code after the release that caused it. Whatever that code does, the grant
+// must be delivered while it is valid, or be rolled back.
+
+const assert = require('node:assert/strict')
+const { test } = require('node:test')
+const { promisify } = require('node:util')
+const Redis = require('ioredis-5')
+const { runChild } = require('../support/child.js')
+const { buildLoopRunner } = require('../support/event-loop.js')
+const { countEarlyHolders } = require('../support/handoffs.js')
+const { block, never } = require('../support/holders.js')
+const { managerFor } = require('../support/manager.js')
+const { eventually } = require('../support/outcome.js')
+const { queued, range, separateManager } = require('../support/queue.js')
+const { sharedRedis } = require('../support/redis.js')
+
+const LIMIT = { timeout: 60_000 }
+const redis = sharedRedis()
+
+test('synchronous work after a release does not start the waiter with an expired lock', async (t) => {
+  const locks = managerFor(t, redis.url)
+  const first = await locks.acquire('blocked')
+  const state = locks.acquire('blocked', { ttl: 1000 }).then((lock) => lock.state)
+  await queued(redis, 1, 'blocked')
+
+  await first.release()
+  block(1200)
+
+  assert.equal(await state, 'held')
+})
+
+const CANCELLATIONS = {
+  'an abort': ({ controller }) => controller.abort(),
+  close: ({ locks }) => locks.close(),
+  'close with release': ({ locks }) => locks.close({ release: true }),
+  'close with drain': ({ locks }) => locks.close({ drain: true }),
+  quit: ({ client }) => client.quit(),
+}
+for (const [how, cancel] of Object.entries(CANCELLATIONS)) {
+  for (const method of ['acquire', 'request']) {
+    test(`${how} after a release cancels the waiting ${method}, and the next is served`, async (t) => {
+      const [name, controller] = [`${how} ${method}`, new AbortController()]
+      const client = new Redis(redis.url)
+      t.after(() => client.disconnect())
+      const locks = managerFor(t, client, { ttl: 600_000 })
+      const first = await locks.acquire(name)
+      const work = method === 'request' ? never : undefined
+      const cancelled = assert.rejects(
+        locks[method](name, { signal: controller.signal }, work),
+        (error) => error.name === 'AbortError' || error.code === 'ERR_LOCK_CLOSED',
+      )
+      await queued(redis, 1, name)
+      const behind = separateManager(redis).acquire(name, { timeout: 20_000 })
+      await queued(redis, 2, name)
+
+      await first.release()
+      await Promise.all([cancel({ controller, locks, client }), cancelled])
+
+      assert.equal((await behind).state, 'held')
+    })
+  }
+}
+
+test('a nested event loop after a release receives the handoff, and sends its calls', async (t) => {
+  const runner = buildLoopRunner(t)
+  if (!runner) return t.skip('there is no C compiler')
+  const main = async ({ distLock, send, runner }) => {
+    const [locks, runLoop] = [distLock('memory:'), require(runner)]
+    const got = new Set()
+    const acquire = (name) => locks.acquire(name, () => got.add(name))
+    const waitFor = (name) => {
+      acquire(`after ${name}`)
+      while (!got.has(name) || !got.has(`after ${name}`)) {
+        process._tickCallback()
+        runLoop()
+      }
+      send(name)
+    }
+    const releases = {
+      'in the callback': (lock, name) =>
+        new Promise((resolve) => lock.release(() => resolve(waitFor(name)))),
+      awaited: (lock, name) => lock.release().then(() => waitFor(name)),
+      unawaited: (lock, name) => Promise.all([lock.release(), waitFor(name)]),
+    }
+    for (const [name, release] of Object.entries(releases)) {
+      const first = await locks.acquire(name)
+      acquire(name)
+      await locks.getAcquiredLock(name)
+      await release(first, name)
+    }
+  }
+
+  const { messages, code } = await runChild(t, { runner }, main)
+
+  assert.deepEqual([messages.flat(), code], [['in the callback', 'awaited', 'unawaited'], 0])
+})
+
+for (const how of ['exit', 'throw', 'terminate']) {
+  test(`a worker that ends by ${how} after a release leaves no lock`, async (t) => {
+    const main = async ({ send, thread, waitFor, url, how }) => {
+      const worker = thread({ url, how }, async ({ distLock, send, until, url, how }) => {
+        const locks = distLock(url, { ttl: 600_000 })
+        const first = await locks.acquire(how)
+        locks.acquire(how, () => {})
+        await until(async () => (await locks.query({ name: how })).pending.length === 1)
+        await first.release()
+        if (how === 'exit') process.exit()
+        if (how === 'throw') {
+          return process.nextTick(() => {
+            throw new Error('on purpose')
+          })
+        }
+        send('released')
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)
+      })
+      worker.on('error', () => {}).on('message', () => worker.terminate())
+      await worker.ended
+      send('ended')
+      await waitFor('the end of the test')
+    }
+
+    await runChild(t, { url: redis.url, how }, main).waitFor('ended')
+
+    await eventually(async () => (await redis.command('EXISTS', `lock:${how}`)) === 0, 'no lock')
+  })
+}
+
+test('readers behind a writer start in call order, beyond one batch', LIMIT, async (t) => {
+  const [locks, order] = [managerFor(t, redis.url), []]
+  const writer = await locks.acquire('page')
+  const read = (at) => locks.request('page', { mode: 'shared' }, () => order.push(at))
+  const readers = range(300).map(read)
+  await locks.getAcquiredLock('page')
+
+  await Promise.all([writer.release(), ...readers])
+
+  assert.deepEqual(order, range(300))
+})
+
+test('no result shows a holder of this thread that has not started', async (t) => {
+  const [locks, events] = [managerFor(t, 'memory:handoffs'), []]
+  const first = await locks.acquire('a')
+
+  first.release(() => events.push('released'))
+  locks.acquire('a', 'second', () => events.push('granted'))
+  events.push((await promisify(locks.getAcquiredLock)('a')).owner)
+
+  assert.deepEqual(events, ['released', 'granted', 'second'])
+})
+
+test('a backlog of handoffs yields to the event loop, and needs no new result to continue', async (t) => {
+  const locks = managerFor(t, 'memory:backlog')
+  const held = await Promise.all(range(1000).map((at) => locks.acquire(`${at}`)))
+  const grantsPerTurn = [0]
+  let immediate = setImmediate(function countTurn() {
+    grantsPerTurn.unshift(0)
+    immediate = setImmediate(countTurn)
+  })
+  t.after(() => clearImmediate(immediate))
+
+  const grants = held.map((lock) => {
+    lock.release()
+    return locks.acquire(lock.resource).then(() => grantsPerTurn[0]++)
+  })
+  process.nextTick(block, 300)
+  await Promise.all(grants)
+
+  const most = grantsPerTurn.reduce((one, other) => Math.max(one, other))
+  assert.ok(most > 1 && most <= 128, `${most} grants in one turn`)
+})
+
+const TIMERS = {
+  "Node's timers": '',
+  'a fake setImmediate': 'require("node:timers").setImmediate = () => {}',
+}
+for (const [timers, setUp] of Object.entries(TIMERS)) {
+  test(`continuous handoffs keep their order and let a timer fire, with ${timers}`, async (t) => {
+    const main = `(() => { ${setUp}; return ${countEarlyHolders} })()`
+
+    const { messages, errors } = await runChild(t, { url: redis.url }, main)
+
+    assert.deepEqual(messages, [[0]], errors)
+  })
+}
