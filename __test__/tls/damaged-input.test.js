@@ -23,7 +23,7 @@ const { cli } = require('../support/cli.js')
 const { sharedRedis } = require('../support/redis.js')
 const { outputOf } = require('../support/secrets.js')
 const { damageBytes, derOf, lengthenEach, withDer } = require('./damaged-input/damage.js')
-const { FILES, clients, pkcs12 } = require('./damaged-input/files.js')
+const { FILES, clients, nestedPkcs12, pkcs12 } = require('./damaged-input/files.js')
 
 const DEFAULT_SEEDS = 12
 
@@ -114,6 +114,10 @@ for (const [name, [tls, message]] of Object.entries({
     /`pfx`.*damaged/,
   ],
   'a pfx with a P-521 key': [{ pfx: pkcs12(clients['P-521']) }, /`pfx`.*not supported.*P-384/],
+  'a pfx with bags that are nested 100 deep': [
+    { pfx: nestedPkcs12(client, 100) },
+    /`pfx`.*damaged/,
+  ],
   'a CA with cut trust settings': [{ ca: withCutSettings }, /`ca`.*damaged/],
 })) {
   test(`distLock() refuses ${name}, with the reason`, () => {
@@ -127,6 +131,11 @@ for (const [name, tls] of Object.entries({
   'a ca that ends in a cut certificate': { ca: ca.cert + cut },
   'a ca whose last END is not on a line of its own': { ca: ca.cert + padded.replace('=\n-', '=-') },
   'a ca that ends in cut trust settings': { ca: ca.cert + withCutSettings },
+  'a pfx that ends in a line break': {
+    pfx: Buffer.concat([pkcs12(client), Buffer.from('\n')]),
+    cert: undefined,
+    key: undefined,
+  },
   'a cert that ends in a cut certificate': { cert: client.cert + cut },
 })) {
   test(`a client with ${name} connects`, async () => {

@@ -10,6 +10,17 @@ export interface Address {
   family?: number
 }
 
+/**
+ * Why a client certificate and its key, both in PEM, cannot be used; nothing if they can. The
+ * message names the option that the unusable one came from.
+ */
+function clientIdentityError(
+  cert: string,
+  key: string,
+  certOption: string,
+  keyOption: string,
+): string | null
+
 /** The settings of a Cluster. */
 export interface ClusterSettings {
   /** The addresses of the seed nodes. */

@@ -47,7 +47,7 @@ function lengthenedCopies(der, byte) {
   return elements(der).flatMap(({ tag, content, end }, index, all) => {
     const [before, after] = [der.subarray(0, all[index - 1]?.end ?? 0), der.subarray(end)]
     return [Buffer.concat([Buffer.of(byte), content]), ...nestedCopies(tag, content, byte)].map(
-      (longer) => Buffer.concat([before, header(tag, longer.length), longer, after]),
+      (longer) => Buffer.concat([before, encode(tag, longer), after]),
     )
   })
 }
@@ -62,9 +62,14 @@ function nestedCopies(tag, content, byte) {
   }
 }
 
+/** One DER element. */
+function encode(tag, content) {
+  return Buffer.concat([header(tag, content.length), content])
+}
+
 function header(tag, length) {
   if (length < 0x80) return Buffer.of(tag, length)
   return length < 0x100 ? Buffer.of(tag, 0x81, length) : Buffer.of(tag, 0x82, length >> 8, length)
 }
 
-module.exports = { damageBytes, derOf, lengthenEach, withDer }
+module.exports = { damageBytes, derOf, encode, lengthenEach, withDer }

@@ -5,6 +5,7 @@
 const { createPrivateKey } = require('node:crypto')
 const path = require('node:path')
 const { certificates, issue, openssl } = require('../../support/certificates.js')
+const { derOf, encode } = require('./damage.js')
 
 const { ca, client } = certificates()
 const dir = path.dirname(ca.certFile)
@@ -52,6 +53,17 @@ function pkcs12({ certFile, keyFile }, args = UNPROTECTED) {
   return openssl('pkcs12', '-export', ...files, ...ONE_ITERATION, ...args)
 }
 
+/** A PKCS #12 file whose certificate is `depth` bags deep. OpenSSL reads that, but does not write it. */
+function nestedPkcs12({ cert, key }, depth) {
+  const list = (...parts) => encode(0x30, Buffer.concat(parts))
+  const typed = (id, value) =>
+    list(encode(6, Buffer.from(`2a864886f70d01${id}`, 'hex')), encode(0xa0, value))
+  const data = (bytes) => typed('0701', encode(4, bytes))
+  let bag = typed('0c0a0103', typed('091601', encode(4, derOf(cert))))
+  for (let level = 0; level < depth; level++) bag = typed('0c0a0106', list(bag))
+  return list(encode(2, Buffer.of(3)), data(list(data(list(typed('0c0a0101', derOf(key)), bag)))))
+}
+
 const converted = ({ key }, type) => createPrivateKey(key).export({ type, format: 'pem' })
 const fromKey = (command, ...args) => String(openssl(command, '-in', client.keyFile, ...args))
 const trusted = (...uses) => String(openssl('x509', '-in', ca.certFile, '-trustout', ...uses))
@@ -85,6 +97,11 @@ const FILES = {
   }),
   'an intermediate in ca': file('ca', intermediate.cert, readsCa, { before: ca.cert }),
   'a client certificate': file('cert', client.cert, { key: client.key }),
+  'a client certificate with trust settings': file(
+    'cert',
+    String(openssl('x509', '-in', client.certFile, '-addtrust', 'clientAuth')),
+    { key: client.key },
+  ),
   'an intermediate in cert': file('cert', intermediate.cert, readsCa, { before: leaf.cert }),
   ...Object.fromEntries(
     Object.entries(clients).map(([type, { cert, key }]) => [
@@ -108,7 +125,8 @@ const FILES = {
     { checkServerIdentity() {} },
   ),
   'a pfx with an RSA key': file('pfx', pkcs12(clients.RSA)),
+  'a pfx with nested bags': file('pfx', nestedPkcs12(client, 2)),
   'an encrypted pfx': file('pfx', pkcs12(client, ENCRYPTED), { passphrase }),
 }
 
-module.exports = { FILES, clients, pkcs12 }
+module.exports = { FILES, clients, nestedPkcs12, pkcs12 }

@@ -4,7 +4,7 @@
 
 const { readFileSync } = require('node:fs')
 const tls = require('node:tls')
-const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
+const { authoritiesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
 
 /**
  * Parses the `ca` option into one plain PEM string per certificate.
@@ -14,7 +14,7 @@ const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
  */
 function parseCa(ca) {
   const texts = (Array.isArray(ca) ? ca : [ca]).map((one) => textOf('ca', one))
-  const found = texts.flatMap(certificatesIn)
+  const found = texts.flatMap(authoritiesIn)
   if (found.length > 0) return found
   if (texts.length === 0)
     throw new TypeError('Expected the TLS option `ca` to contain a CA certificate')
@@ -57,7 +57,7 @@ function defaultList() {
 /** Node itself warns if it cannot read the file. */
 function readCaFile(file) {
   try {
-    return file ? certificatesIn(readFileSync(file, 'utf8')) : []
+    return file ? authoritiesIn(readFileSync(file, 'utf8')) : []
   } catch {
     return []
   }

@@ -3,10 +3,10 @@
 // The client certificate and key for mutual TLS.
 
 const { createPrivateKey } = require('node:crypto')
-const { checkWithAddon } = require('./addon-check.js')
+const { clientIdentityError } = require('../../binding/native.js')
 const { defaultCertificates } = require('./ca.js')
 const { issuersOf } = require('./chain.js')
-const { certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
+const { authoritiesIn, certificatesIn, readAll, textOf, pemErrorReason } = require('./pem.js')
 const { readPfx } = require('./pfx.js')
 
 /**
@@ -43,7 +43,9 @@ function clientIdentity({ cert, key, passphrase, pfx, ca }) {
     cert: [own, ...(others.length > 0 ? others : intermediatesOf(own, ca))].join(''),
     key: exportKey(names.key, read.key),
   }
-  checkWithAddon(identity, names)
+  // The addon accepts fewer keys and certificates than Node.
+  const refusal = clientIdentityError(identity.cert, identity.key, names.cert, names.key)
+  if (refusal) throw new TypeError(refusal)
   return { ...identity, caCertificates: isSet(pfx) ? others.map(String) : [] }
 }
 
@@ -76,7 +78,7 @@ function chain(value) {
  * one.
  */
 function intermediatesOf(certificate, ca) {
-  const textsIn = (one) => certificatesIn(textOf('ca', one))
+  const textsIn = (one) => authoritiesIn(textOf('ca', one))
   const all = ca ? readAll(listOf(ca).flatMap(textsIn)) : defaultCertificates()
   const known = all.filter(({ subject, issuer }) => subject !== issuer)
   return issuersOf(certificate, [...known.filter(isValid), ...known])

@@ -48,4 +48,4 @@ function octets({ tag, content }, depth = 0) {
   return Buffer.concat(elements(content).map((segment) => octets(segment, depth + 1)))
 }
 
-module.exports = { SEQUENCE, elements, octets }
+module.exports = { SEQUENCE, elementAt, elements, octets }

@@ -34,9 +34,10 @@ function textOf(name, value) {
  * the first corrupt certificate.
  *
  * @param {string} text
+ * @param {(settings: import('./der.js').Element[]) => boolean} [isWanted]   selects by trust settings
  * @returns {string[]}
  */
-function certificatesIn(text) {
+function certificatesIn(text, isWanted = () => true) {
   const found = []
   for (const [block, end] of text
     .replace(/\r\n/g, '\n')
@@ -50,9 +51,14 @@ function certificatesIn(text) {
     const certificate = read(block)
     const settings = certificate && trustSettings(block, certificate)
     if (!settings) break
-    if (isTrustedForServerAuth(settings)) found.push(certificate.toString())
+    if (isWanted(settings)) found.push(certificate.toString())
   }
   return found
+}
+
+/** Like `certificatesIn`, but omits certificates whose trust settings exclude server authentication. */
+function authoritiesIn(text) {
+  return certificatesIn(text, isTrustedForServerAuth)
 }
 
 function bytesOf(block) {
@@ -117,4 +123,4 @@ function pemErrorReason(text) {
   return 'it is damaged'
 }
 
-module.exports = { certificatesIn, readAll, textOf, pemErrorReason }
+module.exports = { authoritiesIn, certificatesIn, readAll, textOf, pemErrorReason }

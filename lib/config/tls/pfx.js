@@ -5,13 +5,17 @@
 const { createPrivateKey, X509Certificate } = require('node:crypto')
 const { createSecureContext } = require('node:tls')
 const { decrypt } = require('./decrypt.js')
-const { elements, octets, SEQUENCE } = require('./der.js')
+const { elementAt, elements, octets, SEQUENCE } = require('./der.js')
 
 /** The OIDs of the content and bag types, in hex. */
 const DATA = '2a864886f70d010701'
 const KEY = '2a864886f70d010c0a0101'
 const ENCRYPTED_KEY = '2a864886f70d010c0a0102'
 const CERTIFICATE = '2a864886f70d010c0a0103'
+const SAFE_CONTENTS = '2a864886f70d010c0a0106'
+
+/** Limits nested bags, because each level can scan its content again. OpenSSL allows fewer. */
+const MAX_BAG_DEPTH = 30
 
 /**
  * Extracts the key, its certificate and any other certificates from a PKCS #12 file. Node can use
@@ -58,7 +62,8 @@ function identityIn(pfx, passphrase) {
 }
 
 function partsOf(pfx) {
-  const [file] = elements(pfx)
+  // As in Node, bytes after the file's one element are ignored, such as a line break.
+  const file = elementAt(pfx, 0)
   const [, safe] = elements(file.content)
   const [all] = elements(dataOf(safe))
   return elements(all.content)
@@ -73,10 +78,16 @@ function dataOf({ content }) {
 function bagsIn(part, passphrase) {
   const [kind, value] = elements(part.content)
   const isPlain = kind.content.toString('hex') === DATA
-  const [bags] = elements(isPlain ? dataOf(part) : decrypted(value, passphrase))
-  return elements(bags.content).map((bag) => {
-    const [name, content] = elements(bag.content)
-    return { name: name.content.toString('hex'), content: content.content }
+  return flattenBags(isPlain ? dataOf(part) : decrypted(value, passphrase))
+}
+
+/** Reads a list of bags. A bag may itself contain such a list (RFC 7292, section 4.2.6). */
+function flattenBags(bytes, depth = 0) {
+  if (depth > MAX_BAG_DEPTH) throw new RangeError('The bags are nested too deeply')
+  return elements(elementAt(bytes, 0).content).flatMap((bag) => {
+    const [type, { content }] = elements(bag.content)
+    const name = type.content.toString('hex')
+    return name === SAFE_CONTENTS ? flattenBags(content, depth + 1) : { name, content }
   })
 }
 

@@ -92,7 +92,7 @@ impl TlsSettings {
         let algorithms = provider.signature_verification_algorithms;
         let has_identity_check = self.verify_identity.is_some();
         let verifier = Verifier { algorithms, trust: self.trust()?, has_identity_check };
-        let identity = Arc::new(Identity::new(self.identity(&provider)?));
+        let identity = Arc::new(Identity::new(self.identity()?));
         let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.versions()?)
             .map_err(|error| invalid("minVersion", error))?
@@ -136,31 +136,42 @@ impl TlsSettings {
         })
     }
 
-    fn identity(&self, provider: &CryptoProvider) -> Result<Option<CertifiedKey>> {
-        let (cert, key) = match (&self.cert, &self.key) {
-            (None, None) => return Ok(None),
-            (Some(cert), Some(key)) => (cert, key),
-            _ => {
-                let reason = "`cert` and `key` belong together, one of them is missing";
-                return Err(invalid("cert", reason));
-            }
-        };
-        let chain = certificates("cert", cert)?;
-        // The PEM parser's errors quote the offending line, which may be part of the key.
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
-            .map_err(|_| invalid("key", "it is not a PEM private key"))?;
-        let key = provider.key_provider.load_private_key(key).map_err(|_| {
-            invalid(
-                "key",
-                "its key type is not supported: use RSA with 2048, 3072 or 4096 bits and the exponent 65537, ECDSA with P-256 or P-384, or Ed25519",
-            )
-        })?;
-        let certified =
-            certificate::public_key(&chain[0]).ok_or_else(|| invalid("cert", "it is damaged"))?;
-        if key.public_key().is_some_and(|key| key != certified) {
-            return Err(invalid("key", "it does not match the certificate in `cert`"));
+    fn identity(&self) -> Result<Option<CertifiedKey>> {
+        match (&self.cert, &self.key) {
+            (None, None) => Ok(None),
+            (Some(cert), Some(key)) => certified_key(cert, key, "cert", "key").map(Some),
+            _ => Err(invalid("cert", "`cert` and `key` belong together, one of them is missing")),
         }
-        Ok(Some(CertifiedKey::new(chain, key)))
+    }
+}
+
+/// Reads a client's certificate chain and private key from PEM. An error names the option that the
+/// unusable one came from.
+pub fn certified_key(
+    cert: &str,
+    key: &str,
+    cert_option: &str,
+    key_option: &str,
+) -> Result<CertifiedKey> {
+    let chain = certificates(cert_option, cert)?;
+    // The PEM parser's errors quote the offending line, which may be part of the key.
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|_| invalid(key_option, "it is not a PEM private key"))?;
+    let key = crypto_provider().key_provider.load_private_key(key).map_err(|_| {
+        invalid(
+            key_option,
+            "the key is damaged, or its type is not supported: use RSA with 2048, 3072 or 4096 bits and the exponent 65537, ECDSA with P-256 or P-384, or Ed25519",
+        )
+    })?;
+    // Node has matched the two already, so here their public keys can differ only in the encoding.
+    match certificate::public_key(&chain[0]) {
+        Some(certified) if key.public_key().is_none_or(|key| key == certified) => {
+            Ok(CertifiedKey::new(chain, key))
+        }
+        _ => Err(invalid(
+            cert_option,
+            "the certificate is damaged, or its encoding is not supported",
+        )),
     }
 }
 
@@ -185,7 +196,7 @@ fn certificates(option: &str, pem: &str) -> Result<Vec<CertificateDer<'static>>>
 }
 
 fn invalid(option: &str, reason: impl fmt::Display) -> Error {
-    Error::Settings(format!("the TLS option `{option}` cannot be used: {reason}"))
+    Error::Settings(format!("The TLS option `{option}` cannot be used: {reason}"))
 }
 
 #[cfg(test)]
@@ -228,9 +239,9 @@ mod tests {
         assert_eq!(
             [error_of(ca), error_of(cert), error_of(versions)],
             [
-                "the TLS option `ca` cannot be used: it holds no PEM certificate",
-                "the TLS option `cert` cannot be used: `cert` and `key` belong together, one of them is missing",
-                "the TLS option `minVersion` cannot be used: it is above `maxVersion`",
+                "The TLS option `ca` cannot be used: it holds no PEM certificate",
+                "The TLS option `cert` cannot be used: `cert` and `key` belong together, one of them is missing",
+                "The TLS option `minVersion` cannot be used: it is above `maxVersion`",
             ]
         );
     }
