@@ -195,6 +195,7 @@ const REFUSED = {
   'another wrong password': { password: 'token-3' },
   "another user's password": { password: 'token-2', username: 'other' },
   'a password that is meant for TLS': { password: 'token-2', tls: {} },
+  'a password that is meant for unusable TLS': { password: 'token-2', tls: { cert: 'damaged' } },
   'invalid settings': { password: 'token-2', db: -1 },
 }
 

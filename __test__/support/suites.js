@@ -59,6 +59,7 @@ const QUICK = [
   'runtime/option-encoding',
   'runtime/platform',
   'tls/damaged-input',
+  'tls/rotation',
   'topologies/contract',
   'topologies/mixed-permits',
   'topologies/polling-loss',

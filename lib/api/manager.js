@@ -2,6 +2,7 @@
 
 const engine = require('../binding/engine.js')
 const { describeDatabase } = require('../config/address.js')
+const { isSameDatabase } = require('../config/same-server.js')
 const debugLog = require('../diagnostics/debug-log.js')
 const { Stats } = require('../diagnostics/stats.js')
 const { closed } = require('../errors.js')
@@ -15,6 +16,9 @@ const { closeWith } = require('../operations/client-watch.js')
 
 /** Manager numbers distinguish the locks of managers that share a connection. */
 let nextNumber = 0
+
+/** For each source, the last settings with which a locker could be opened. */
+const lastUsableSettings = new WeakMap()
 
 /** The internals of a manager; programs use its `locks`. */
 class Manager {
@@ -144,6 +148,7 @@ class Manager {
     ) {
       const options = option.connectionOptions(this.#options)
       this.#locker = this.#use(lockerFor(this.source, settings, options))
+      lastUsableSettings.set(this.source, settings)
       this.#detachIdleLockers()
       this.clientId = engine.native.client(this.#locker.number, this.number)
       if (debugLog.isEnabled) debugLog.print(`locks are in ${this.location}`)
@@ -151,12 +156,29 @@ class Manager {
     return this.#locker
   }
 
-  /** The locker that holds the lock with this id, or else the current locker. */
+  /**
+   * The locker that holds the lock with this id, or else the current locker. If that cannot be opened,
+   * as in the middle of a certificate rotation, the previous one for the same database replaces it.
+   */
   lockerOf(id) {
-    const now = this.locker()
-    if (this.#lockers.size === 1) return now
-    const isHeldIn = ({ number }) => engine.native.hasRecord(number, id)
-    return [...this.#lockers].find(isHeldIn) ?? now
+    try {
+      const now = this.locker()
+      return this.#lockers.size === 1 ? now : (this.#lockerWithRecord(id) ?? now)
+    } catch (error) {
+      const earlier = this.#lockerWithRecord(id) ?? this.#lastUsableLocker()
+      if (earlier === undefined) throw error
+      return earlier
+    }
+  }
+
+  #lockerWithRecord(id) {
+    return this.lockers.find(({ number }) => engine.native.hasRecord(number, id))
+  }
+
+  #lastUsableLocker() {
+    const settings = lastUsableSettings.get(this.source)
+    if (!settings || !isSameDatabase(settings, this.source.settings())) return undefined
+    return this.#use(lockerFor(this.source, settings, option.connectionOptions(this.#options)))
   }
 
   /**

@@ -325,7 +325,7 @@ function open(settings, options) {
   try {
     return native.open(forNative(settings, options))
   } catch (error) {
-    // Rust has rejected the caller's settings, for example because of an invalid certificate.
+    // The caller's settings are unusable, for example because of an invalid certificate.
     throw new TypeError(/** @type {Error} */ (error).message, { cause: error })
   }
 }
@@ -354,6 +354,7 @@ function forNative(settings, options) {
 
 /** @param {any} tls */
 function tlsForNative(tls) {
+  if (tls?.error) throw tls.error
   return tls?.verifyIdentity ? { ...tls, verifyIdentity: providerId(tls.verifyIdentity) } : tls
 }
 

@@ -21,7 +21,7 @@ const { quorumOf } = require('./quorum.js')
 const { shallowEqual } = require('./objects.js')
 const { followPasswords } = require('./refreshed-password.js')
 const { connectionSettings } = require('./settings.js')
-const { currentOptions } = require('./tls.js')
+const { currentOptions, tlsErrorOf } = require('./tls.js')
 
 /** Milliseconds after which a client that emits no 'end' event is checked again. */
 const END_CHECK_DELAY = 1000
@@ -78,6 +78,11 @@ function toSources(list) {
   })
 }
 
+function assertUsableTls(settings) {
+  const error = tlsErrorOf(settings)
+  if (error) throw error
+}
+
 /** A URL or a settings object, which is read once. */
 class FixedSource {
   #settings
@@ -85,6 +90,7 @@ class FixedSource {
 
   constructor(input, adapter) {
     this.#settings = connectionSettings(adapter.read(input))
+    assertUsableTls(this.#settings)
     this.#prefix = adapter.prefix?.(input) ?? ''
   }
 
@@ -132,7 +138,7 @@ class ClientSource {
     this.#client = client
     this.#adapter = adapter
     // Validate the settings first, so that a rejected client is not modified.
-    this.settings()
+    assertUsableTls(this.settings())
     this.#state = adapter.track?.(client)
     this.#backlog = adapter.queues && new Backlog(client, this.#state, adapter.queues)
     // As in version 2: without a listener, ECONNREFUSED would crash the process. Clients of redis 4
@@ -143,7 +149,8 @@ class ClientSource {
 
   /**
    * The current settings: the same object as long as nothing changes, so callers can compare with `===`.
-   * Throws a `TypeError` if they have become something that cannot be reproduced.
+   * Throws a `TypeError` if they have become something that cannot be reproduced. Unusable TLS options
+   * throw only when a locker is opened with them.
    *
    * @returns {import('./settings.js').ConnectionSettings}
    */
@@ -154,7 +161,10 @@ class ClientSource {
     if (read.tls) read.tls = currentOptions(read.tls)
     if (read.sentinelTLS) read.sentinelTLS = currentOptions(read.sentinelTLS)
     if (!shallowEqual(this.#read, read)) {
-      this.#settings = connectionSettings(read)
+      const settings = connectionSettings(read)
+      // Not cached, because the application may correct a nested value in place.
+      if (tlsErrorOf(settings)) return settings
+      this.#settings = settings
       this.#read = read
       followPasswords(this.#settings, this)
     }

@@ -18,9 +18,11 @@ const { versions } = require('./tls/versions.js')
  * - `cert` and `key`: in PEM, with the key decrypted
  * - `servername`, `rejectUnauthorized`, `minVersion`, `maxVersion`
  * - `verifyIdentity`: calls the application's `checkServerIdentity`
+ * - `error`, and nothing else: why the options are unusable. It is thrown when a connection needs them, so
+ *   that held locks can still read their client's password and database.
  *
  * @typedef {Redacted & { ca?: string[], partialChain?: true, defaultCa?: number, platformCa?: boolean,
- *   cert?: string, key?: string, servername?: string, rejectUnauthorized: boolean,
+ *   cert?: string, key?: string, servername?: string, rejectUnauthorized?: boolean, error?: Error,
  *   minVersion?: 'TLSv1.3', maxVersion?: 'TLSv1.2', judge?: import('./tls/server-identity.js').Verifier }} TlsSettings
  */
 
@@ -61,8 +63,21 @@ const identities = new WeakMap()
  * @returns {TlsSettings}
  */
 function tlsSettings(options) {
-  // Like ioredis and node_redis: anything truthy means TLS, and only an object has options.
-  return settingsOf(typeof options === 'object' ? currentOptions(options) : {})
+  try {
+    // Like ioredis and node_redis: anything truthy means TLS, and only an object has options.
+    return settingsOf(typeof options === 'object' ? currentOptions(options) : {})
+  } catch (error) {
+    return new Redacted({ error })
+  }
+}
+
+/**
+ * Why the TLS options for a server or its Sentinels are unusable, if they are.
+ *
+ * @param {{ tls?: TlsSettings, sentinels?: { tls?: TlsSettings } }} settings
+ */
+function tlsErrorOf(settings) {
+  return settings.sentinels?.tls?.error ?? settings.tls?.error
 }
 
 const copies = new WeakMap()
@@ -133,4 +148,4 @@ function refuse(options) {
   }
 }
 
-module.exports = { currentOptions, tlsSettings }
+module.exports = { currentOptions, tlsErrorOf, tlsSettings }
