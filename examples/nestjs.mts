@@ -41,6 +41,8 @@ class InvoiceService {
   }
 }
 
+// Import LocksModule after the database module, such as TypeOrmModule.forRoot(). Nest shuts global modules down
+// in reverse order, and running jobs need the database until the drain has ended.
 @Module({ imports: [LocksModule], providers: [InvoiceService] })
 class AppModule {}
 
