@@ -6,6 +6,7 @@
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
 const { describe, test } = require('node:test')
+const { setTimeout: sleep } = require('node:timers/promises')
 const { promisify } = require('node:util')
 const Redis = require('ioredis-5')
 const { BACKENDS, KINDS, open, startBackends } = require('../support/backends.js')
@@ -206,6 +207,20 @@ describe('while a release has no reply', () => {
     await once(proxy, 'request')
 
     assert.equal(await lock.extend(60_000), false)
+  })
+
+  test('the end of minHold does not let an extension revive the lock', LIMIT, async (t) => {
+    const { proxy, locks } = await setUp(t)
+    const lock = await locks.acquire('a', { minHold: 1000 })
+    const { lock: scoped, open: end, done } = await hold(locks, 'b', { minHold: 1000 })
+    proxy.delay.request = sleep(1100)
+
+    end()
+    await Promise.all([lock.release(), done])
+
+    assert.equal(await lock.extend(60_000), false)
+    assert.equal(await locks.extendLock('a', lock.id, 60_000), false)
+    assert.equal(await scoped.extend(60_000), false)
   })
 
   test('an earlier extension that is refused on its retry follows the release', async (t) => {

@@ -340,6 +340,7 @@ impl Lease {
     /// already expired counts as lost.
     pub fn releasing(&mut self, now: BootInstant) -> ReleaseAction {
         self.is_held(now);
+        self.min_hold.take_if(|min_hold| min_hold.until <= now);
         let action = match self.running_min_hold(now) {
             None => ReleaseAction::Delete,
             Some(_) if self.state(now) == State::Released => return ReleaseAction::Skip,
@@ -517,6 +518,12 @@ impl Lease {
     /// The shortest TTL that may be sent at `now`; zero once the minimum hold time has passed.
     pub fn min_ttl(&self, now: BootInstant) -> Duration {
         self.running_min_hold(now).map_or(Duration::ZERO, |min_hold| min_hold.left(now))
+    }
+
+    /// Whether the last release began within the minimum hold time, and so may only have set the TTL.
+    /// The key then outlasts that time by as long as the request took to arrive.
+    pub fn was_released_early(&self) -> bool {
+        self.has_release() && self.min_hold.is_some() && self.ended != Some(End::Revoked)
     }
 
     fn running_min_hold(&self, now: BootInstant) -> Option<MinHold> {

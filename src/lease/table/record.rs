@@ -279,11 +279,12 @@ impl Entry {
     }
 
     /// Whether the record outlives a successful release. A lock without renewal that had already
-    /// expired keeps reporting `lost`, although the backend still had it. During the minimum hold time,
-    /// the record keeps a second release or a rollback from deleting the lock.
+    /// expired keeps reporting `lost`, although the backend still had it. After an early release, the
+    /// record keeps a second release or a rollback from deleting the lock, and an extension from
+    /// reviving it.
     pub fn outlives_release(&self, now: BootInstant) -> bool {
         self.renewal.is_none() && self.lease.state(now) == State::Lost
-            || !self.lease.min_ttl(now).is_zero()
+            || self.lease.was_released_early()
     }
 
     /// Whether its record can be dropped at once: Redis no longer has it, and nobody can read its state.
