@@ -12,7 +12,7 @@ const { beforeEach, describe, test } = require('node:test')
 const distLock = require('../..')
 const { isOnPath } = require('../../scripts/programs.js')
 const { runChild } = require('../support/child.js')
-const { countEarlyHolders } = require('../support/handoffs.js')
+const { countEarlyHolders, countHandoffsPerTurn } = require('../support/handoffs.js')
 const { certificates, sharedRedis } = require('../support/redis.js')
 const { queued } = require('../support/queue.js')
 
@@ -81,6 +81,12 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
 
     test('the next holder starts after the code that follows a release', async (t) => {
       assert.deepEqual(await run(t, countEarlyHolders), [[0]])
+    })
+
+    test('a backlog of handoffs yields to the event loop', async (t) => {
+      const [[most]] = await run(t, countHandoffsPerTurn)
+
+      assert.ok(most <= 128, `${most} handoffs in one turn`)
     })
 
     test('a lock is renewed while the event loop is blocked', async (t) => {

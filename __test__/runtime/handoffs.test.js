@@ -9,7 +9,7 @@ const { promisify } = require('node:util')
 const Redis = require('ioredis-5')
 const { runChild } = require('../support/child.js')
 const { buildLoopRunner } = require('../support/event-loop.js')
-const { countEarlyHolders } = require('../support/handoffs.js')
+const { countEarlyHolders, countHandoffsPerTurn } = require('../support/handoffs.js')
 const { block, never } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
@@ -150,37 +150,26 @@ test('no result shows a holder of this thread that has not started', async (t) =
   assert.deepEqual(events, ['released', 'granted', 'second'])
 })
 
-test('a backlog of handoffs yields to the event loop, and needs no new result to continue', async (t) => {
-  const locks = managerFor(t, 'memory:backlog')
-  const held = await Promise.all(range(1000).map((at) => locks.acquire(`${at}`)))
-  const grantsPerTurn = [0]
-  let immediate = setImmediate(function countTurn() {
-    grantsPerTurn.unshift(0)
-    immediate = setImmediate(countTurn)
+/** What replaces `setImmediate` before the package is loaded. */
+const IMMEDIATES = { native: 'own', wrapped: '(...args) => own(...args)', fake: '() => {}' }
+
+for (const [kind, replacement] of Object.entries(IMMEDIATES)) {
+  async function run(t, main) {
+    const setUp = `const own = setImmediate; require('node:timers').setImmediate = ${replacement}`
+    const program = `(() => { ${setUp}; return ${main} })()`
+    const { messages, errors } = await runChild(t, { url: redis.url }, program)
+    assert.equal(messages.length, 1, errors)
+    return messages[0][0]
+  }
+
+  test(`continuous handoffs keep their order and let a timer fire, with a ${kind} setImmediate`, async (t) => {
+    assert.equal(await run(t, countEarlyHolders), 0)
   })
-  t.after(() => clearImmediate(immediate))
 
-  const grants = held.map((lock) => {
-    lock.release()
-    return locks.acquire(lock.resource).then(() => grantsPerTurn[0]++)
-  })
-  process.nextTick(block, 300)
-  await Promise.all(grants)
+  if (kind === 'fake') continue
+  test(`a backlog of handoffs yields and then continues, with a ${kind} setImmediate`, async (t) => {
+    const most = await run(t, countHandoffsPerTurn)
 
-  const most = grantsPerTurn.reduce((one, other) => Math.max(one, other))
-  assert.ok(most > 1 && most <= 128, `${most} grants in one turn`)
-})
-
-const TIMERS = {
-  "Node's timers": '',
-  'a fake setImmediate': 'require("node:timers").setImmediate = () => {}',
-}
-for (const [timers, setUp] of Object.entries(TIMERS)) {
-  test(`continuous handoffs keep their order and let a timer fire, with ${timers}`, async (t) => {
-    const main = `(() => { ${setUp}; return ${countEarlyHolders} })()`
-
-    const { messages, errors } = await runChild(t, { url: redis.url }, main)
-
-    assert.deepEqual(messages, [[0]], errors)
+    assert.ok(most > 1 && most <= 128, `${most} handoffs in one turn`)
   })
 }

@@ -22,4 +22,26 @@ async function countEarlyHolders({ distLock, send, url }) {
   send(early)
 }
 
-module.exports = { countEarlyHolders }
+/**
+ * A main program for `runChild`. It lets 1,000 handoffs pile up, and sends the most that complete in
+ * one turn of the event loop.
+ */
+async function countHandoffsPerTurn({ distLock, send }) {
+  const locks = distLock('memory:')
+  const held = await Promise.all(Array.from({ length: 1000 }, (_, at) => locks.acquire(`${at}`)))
+  let [inTurn, most] = [0, 0]
+  let immediate = setImmediate(function startTurn() {
+    inTurn = 0
+    immediate = setImmediate(startTurn)
+  })
+  const grants = held.map((lock) => {
+    lock.release()
+    return locks.acquire(lock.resource).then(() => (most = Math.max(most, ++inTurn)))
+  })
+  process.nextTick(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 300))
+  await Promise.all(grants)
+  clearImmediate(immediate)
+  send(most)
+}
+
+module.exports = { countEarlyHolders, countHandoffsPerTurn }

@@ -16,10 +16,11 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const { runInThisContext } = require('node:vm')
 
 /**
- * A fake `setImmediate` may never fire, so a tick replaces it unless this is Node's own. A direct
- * call would not do: Deno can wake the engine before the ticks of its last batch have run.
+ * A fake `setImmediate` may never fire, so a tick replaces it. The real one returns an `Immediate`,
+ * also through a wrapper. On Deno, the same function can become a fake later.
  */
-const isNativeImmediate = /\bnew Immediate\b/.test(setImmediate)
+const isNativeImmediate =
+  process.versions.deno === undefined && setImmediate(() => {})?.constructor?.name === 'Immediate'
 // Jest gives each test file its own `process` and `Date`, which may already be fakes.
 const [nextTick, Date] = runInThisContext('[process.nextTick, Date]')
 
@@ -33,6 +34,7 @@ module.exports = {
   Date,
   nextTick,
   performance,
+  // Not a direct call: Deno can wake the engine before the ticks of its last batch have run.
   setImmediate: isNativeImmediate ? setImmediate : nextTick,
   setInterval,
   setTimeout,
