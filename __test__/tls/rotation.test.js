@@ -4,11 +4,13 @@
 // Held locks and waiters keep their own TLS settings, and must not notice.
 
 const assert = require('node:assert/strict')
+const diagnostics = require('node:diagnostics_channel')
 const path = require('node:path')
 const { test } = require('node:test')
 const Redis = require('ioredis-5')
 const { toSource } = require('../../lib/config/source.js')
 const { certificates, issue } = require('../support/certificates.js')
+const { aborted, block } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { queued } = require('../support/queue.js')
 const { startRedis } = require('../support/redis.js')
@@ -79,7 +81,39 @@ test('a Redlock holder follows new passwords, nests, and works by id', async (t)
     assert.equal(await locks.extendLock('a', id, 60_000), true)
     await assert.rejects(locks.acquire('new'), REFUSAL)
   })
+  assert.throws(() => managerFor(t, sources.reverse()), REFUSAL)
 })
+
+test('a leader that loses its lock is elected again, but a new candidate is refused', async (t) => {
+  const { redis, rotate, locks } = await setUp(t)
+  let terms = 0
+
+  await locks.lead('a', async ({ signal }) => {
+    if (++terms > 1) return
+    await rotate(MISMATCH)
+    await managerFor(t, redis.url).forceRelease('a')
+    await aborted(signal)
+  })
+
+  assert.equal(terms, 2)
+  await assert.rejects(
+    locks.lead('a', () => {}),
+    REFUSAL,
+  )
+})
+
+for (const names of ['a', ['a', 'b']]) {
+  test(`a request for ${names} acquires again if its grant expires before the callback`, async (t) => {
+    const { source, locks } = await setUp(t)
+    diagnostics.subscribe('dist-lock:grant', function expire() {
+      diagnostics.unsubscribe('dist-lock:grant', expire)
+      Object.assign(source.options.tls, MISMATCH)
+      block(1050)
+    })
+
+    assert.equal(await locks.request(names, { maxHold: 1000 }, ({ state }) => state), 'held')
+  })
+}
 
 test('an id from another manager or process can be extended and released', async (t) => {
   const { redis, source, rotate, locks } = await setUp(t)

@@ -157,28 +157,30 @@ class Manager {
   }
 
   /**
-   * The locker that holds the lock with this id, or else the current locker. If that cannot be opened,
-   * as in the middle of a certificate rotation, the previous one for the same database replaces it.
+   * The locker for work that has begun earlier. If the current one cannot be opened, as in the middle
+   * of a certificate rotation, the previous one for the same database replaces it.
    */
-  lockerOf(id) {
+  lastUsableLocker() {
     try {
-      const now = this.locker()
-      return this.#lockers.size === 1 ? now : (this.#lockerWithRecord(id) ?? now)
+      return this.locker()
     } catch (error) {
-      const earlier = this.#lockerWithRecord(id) ?? this.#lastUsableLocker()
-      if (earlier === undefined) throw error
-      return earlier
+      const settings = lastUsableSettings.get(this.source)
+      if (!settings || !isSameDatabase(settings, this.source.settings())) throw error
+      return this.#use(lockerFor(this.source, settings, option.connectionOptions(this.#options)))
     }
   }
 
-  #lockerWithRecord(id) {
-    return this.lockers.find(({ number }) => engine.native.hasRecord(number, id))
-  }
-
-  #lastUsableLocker() {
-    const settings = lastUsableSettings.get(this.source)
-    if (!settings || !isSameDatabase(settings, this.source.settings())) return undefined
-    return this.#use(lockerFor(this.source, settings, option.connectionOptions(this.#options)))
+  /** The locker that holds the lock with this id, or else the last usable one. */
+  lockerOf(id) {
+    const findHolder = () => this.lockers.find(({ number }) => engine.native.hasRecord(number, id))
+    try {
+      const now = this.lastUsableLocker()
+      return this.#lockers.size === 1 ? now : (findHolder() ?? now)
+    } catch (error) {
+      const holder = findHolder()
+      if (holder === undefined) throw error
+      return holder
+    }
   }
 
   /**

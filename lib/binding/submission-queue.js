@@ -25,6 +25,7 @@ const { SLOT, SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
  * @property {number} maxHold
  * @property {number} maxStall
  * @property {boolean} isScoped   whether this is a Web Locks request, whose callback is not given the lock id
+ * @property {boolean} [isRetry]   whether this repeats the acquire of a `request` or `lead`
  * @property {boolean} [inTurn]
  * @property {string} [adopt]   the id of the lock to adopt; never empty
  * @property {AbortSignal} [signal]

@@ -6,6 +6,7 @@ const { isDeepStrictEqual } = require('node:util')
 const { Redacted } = require('../format/redact.js')
 const { SHORT_WAIT } = require('./clients/connection-backlog.js')
 const { shallowEqual } = require('./objects.js')
+const { assertUsableTls } = require('./tls.js')
 
 /**
  * One source per list, keyed by its first client, so that 10,000 managers watch the clients once.
@@ -36,7 +37,7 @@ class QuorumSource {
 
   constructor(nodes) {
     this.#nodes = nodes
-    this.settings()
+    this.settings().nodes.forEach(assertUsableTls)
     this.prefix()
   }
 

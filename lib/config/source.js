@@ -21,7 +21,7 @@ const { quorumOf } = require('./quorum.js')
 const { shallowEqual } = require('./objects.js')
 const { followPasswords } = require('./refreshed-password.js')
 const { connectionSettings } = require('./settings.js')
-const { currentOptions, tlsErrorOf } = require('./tls.js')
+const { assertUsableTls, currentOptions, tlsErrorOf } = require('./tls.js')
 
 /** Milliseconds after which a client that emits no 'end' event is checked again. */
 const END_CHECK_DELAY = 1000
@@ -76,11 +76,6 @@ function toSources(list) {
       throw error
     }
   })
-}
-
-function assertUsableTls(settings) {
-  const error = tlsErrorOf(settings)
-  if (error) throw error
 }
 
 /** A URL or a settings object, which is read once. */

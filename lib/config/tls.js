@@ -80,6 +80,11 @@ function tlsErrorOf(settings) {
   return settings.sentinels?.tls?.error ?? settings.tls?.error
 }
 
+function assertUsableTls(settings) {
+  const error = tlsErrorOf(settings)
+  if (error) throw error
+}
+
 const copies = new WeakMap()
 
 /**
@@ -148,4 +153,4 @@ function refuse(options) {
   }
 }
 
-module.exports = { currentOptions, tlsErrorOf, tlsSettings }
+module.exports = { assertUsableTls, currentOptions, tlsErrorOf, tlsSettings }

@@ -129,9 +129,13 @@ class Call {
     }
   }
 
+  findLocker() {
+    return this.manager.locker()
+  }
+
   /** Selects the server, database and prefix that the caller's client uses now. */
   selectLocker() {
-    this.locker = this.manager.locker()
+    this.locker = this.findLocker()
     this.name = this.manager.source.prefix() + this.key
   }
 
@@ -209,6 +213,10 @@ class Acquire extends Call {
     const left = this.timeout - delayedFor
     const timeout = Math.min(request.timeout, Math.max(left, LAST_ATTEMPT_TIMEOUT))
     return { ...request, timeout, maxRetries: left > 0 ? request.maxRetries : 0 }
+  }
+
+  findLocker() {
+    return this.request.isRetry ? this.manager.lastUsableLocker() : super.findLocker()
   }
 
   submit(number) {

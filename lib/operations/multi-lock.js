@@ -29,7 +29,7 @@ class MultiAcquire extends Acquire {
   }
 
   selectLocker() {
-    this.locker = this.manager.locker()
+    this.locker = this.findLocker()
     const prefix = this.manager.source.prefix()
     this.#names = this.key.map((key) => prefix + key)
     // Each key is prefixed with its length in bytes.
