@@ -41,8 +41,9 @@ class InvoiceService {
   }
 }
 
-// Import LocksModule after the database module, such as TypeOrmModule.forRoot(). Nest shuts global modules down
-// in reverse order, and running jobs need the database until the drain has ended.
+// Running jobs need the database until the drain has ended, so import LocksModule after the database module.
+// Since version 11, Nest shuts global modules down in reverse order. That works for TypeOrmModule.forRoot(), and
+// for your own module if it is @Global() and closes in onApplicationShutdown.
 @Module({ imports: [LocksModule], providers: [InvoiceService] })
 class AppModule {}
 
