@@ -7,6 +7,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { promisify } = require('node:util')
 const Redis = require('ioredis-5')
+const { submissions } = require('../../lib/binding/engine.js')
 const { runChild } = require('../support/child.js')
 const { buildLoopRunner } = require('../support/event-loop.js')
 const { countEarlyHolders, countHandoffsPerTurn } = require('../support/handoffs.js')
@@ -148,6 +149,34 @@ test('no result shows a holder of this thread that has not started', async (t) =
   events.push((await promisify(locks.getAcquiredLock)('a')).owner)
 
   assert.deepEqual(events, ['released', 'granted', 'second'])
+})
+
+/**
+ * Hands a lock off in one turn, in which the former holder acquires it again and the next one releases
+ * it. Resolves with the result of that acquire.
+ */
+async function reacquireInHandoff(t, name, options) {
+  const locks = managerFor(t, redis.url)
+  const first = await locks.acquire(name)
+  const second = locks.acquire(name).then((lock) => lock.release())
+  await queued(redis, 1, name)
+  process.nextTick(() => process.nextTick(block, 700))
+  await first.release()
+  const [again] = await Promise.all([locks.acquire(name, options), second])
+  return again
+}
+
+test("a waiting acquire is sent after the next holder's release, as the fast path needs", async (t) => {
+  const submit = t.mock.method(submissions, 'submit')
+
+  const lock = await reacquireInHandoff(t, 'fast', { owner: 'again' })
+
+  const [count, texts] = submit.mock.calls.at(-1).arguments
+  assert.deepEqual([count, texts.split('\0')[3], lock.owner], [2, 'again', 'again'])
+})
+
+test('an acquire that does not wait keeps its position in a handoff', async (t) => {
+  assert.equal(await reacquireInHandoff(t, 'once', { maxRetries: 0 }), false)
 })
 
 /** What replaces `setImmediate` before the package is loaded. */

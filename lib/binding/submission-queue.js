@@ -11,7 +11,7 @@
 
 const { nextTick } = require('../runtime/clock.js')
 const { Float64Array } = /** @type {any} */ (require('../runtime/main-context.js'))
-const { SLOT, SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
+const { OPERATIONS, SLOT, SUBMISSION_FIELDS: FIELDS } = require('./protocol.js')
 
 /**
  * @typedef {object} AcquireOptions
@@ -61,6 +61,12 @@ class SubmissionQueue {
    * With 50 contended names, that gives 1.3 times the throughput.
    */
   holdsAcquires = false
+  /**
+   * The key of the only queued call, if that is a held acquire that waits for its lock anyway.
+   *
+   * @type {string | undefined}
+   */
+  #heldKey
   #texts = ''
   #count = 0
   #limit = BATCH_SIZE
@@ -85,8 +91,9 @@ class SubmissionQueue {
    * @param {string} owner
    * @param {AcquireOptions} request
    * @param {number} manager   the number of the manager
+   * @param {boolean} [joinsQueue]   whether the call waits for an exclusive lock if that is busy
    */
-  acquire(call, operation, locker, key, owner, request, manager) {
+  acquire(call, operation, locker, key, owner, request, manager, joinsQueue) {
     const at = this.#put(call, operation, locker, key, owner)
     const numbers = this.numbers
     numbers[at + SLOT.ttl] = request.ttl
@@ -103,6 +110,7 @@ class SubmissionQueue {
     numbers[at + SLOT.isScoped] = request.isScoped ? 1 : 0
     numbers[at + SLOT.adoptLength] = request.adopt?.length ?? 0
     if (request.adopt !== undefined) this.#texts += request.adopt + '\0'
+    if (this.holdsAcquires && joinsQueue && at === 0) this.#heldKey = key
     this.#added(this.holdsAcquires)
   }
 
@@ -117,7 +125,13 @@ class SubmissionQueue {
    * @param {number} [milliseconds]   for an extension
    */
   add(call, operation, locker, key, id = '', milliseconds = 0) {
-    this.numbers[this.#put(call, operation, locker, key, id) + SLOT.ttl] = milliseconds
+    // The script's fast path takes a release and an acquire of one lock only in this order. With one
+    // contended name, the general path costs Redis over twice the time.
+    const goesFirst =
+      operation === OPERATIONS.RELEASE &&
+      key === this.#heldKey &&
+      locker === this.numbers[SLOT.locker]
+    this.numbers[this.#put(call, operation, locker, key, id, goesFirst) + SLOT.ttl] = milliseconds
     this.#added()
   }
 
@@ -126,6 +140,7 @@ class SubmissionQueue {
     const count = this.#count
     const texts = this.#texts
     this.#count = 0
+    this.#heldKey = undefined
     this.#texts = ''
     if (count > 0) this.submit(count, texts)
   }
@@ -136,18 +151,22 @@ class SubmissionQueue {
    * @param {number} locker
    * @param {string} key
    * @param {string} other   the owner or the lock id
+   * @param {boolean} [goesFirst]   whether it goes before the queued calls
    * @returns {number} the offset of the call in `numbers`
    */
-  #put(call, operation, locker, key, other) {
-    const at = this.#count * FIELDS
+  #put(call, operation, locker, key, other, goesFirst = false) {
+    const at = goesFirst ? 0 : this.#count * FIELDS
     const numbers = this.numbers
+    if (goesFirst) numbers.copyWithin(FIELDS, 0, this.#count * FIELDS)
+    this.#heldKey = undefined
     numbers[at + SLOT.call] = call
     numbers[at + SLOT.operation] = operation
     numbers[at + SLOT.locker] = locker
     numbers[at + SLOT.keyLength] = key.length
     numbers[at + SLOT.otherLength] = other.length
     // The NULs keep unpaired surrogates in adjacent strings from combining into one character.
-    this.#texts += key + '\0' + other + '\0'
+    const texts = key + '\0' + other + '\0'
+    this.#texts = goesFirst ? texts + this.#texts : this.#texts + texts
     return at
   }
 
