@@ -2,6 +2,11 @@
 
 // The code after a release runs before the thread receives a result that the release caused.
 // `runtime/handoffs.test.js` tests what that order must not cost.
+//
+// Known limits:
+// - If five callbacks of one batch throw, and an `uncaughtException` listener keeps the process alive, Node
+//   can run the next drain before the promise reactions.
+// - `query()` without a name does not wait for a release that is being retried.
 
 const assert = require('node:assert/strict')
 const { once } = require('node:events')

@@ -1,6 +1,6 @@
 //! A grant between the locker and JavaScript: its delivery, rollback or retry.
 
-use std::iter::zip;
+use std::iter::{once, zip};
 use std::slice;
 use std::sync::Arc;
 
@@ -20,6 +20,13 @@ pub struct Wanted {
     pub request: Box<Acquire>,
     /// `None` for a single lock.
     pub multi: Option<Box<MultiLock>>,
+}
+
+impl Wanted {
+    /// Never empty.
+    fn keys(&self) -> &[SharedStr] {
+        self.multi.as_ref().map_or(slice::from_ref(&self.request.key), |multi| &multi.keys)
+    }
 }
 
 /// The keys of a multi-lock, and how to acquire them.
@@ -58,12 +65,15 @@ pub struct Granted {
     pub follows_expired: bool,
     /// The number under which the end of a single scoped lock is reported, once it is delivered.
     pub watcher: Option<u32>,
+    /// Computed on the tokio thread, because reading the key would cost each drain a cache miss.
+    pub first_key_hash: KeyHash,
 }
 
 impl Granted {
     /// The grant of `locks` to `call`.
     pub fn new(call: AcquireCall, locks: Locks) -> Self {
-        Granted { call, locks, follows_expired: false, watcher: None }
+        let first_key_hash = KeyHash::new(&call.locker, &call.wanted.keys()[0]);
+        Granted { call, locks, follows_expired: false, watcher: None, first_key_hash }
     }
 
     /// The locks, in the order of their keys.
@@ -75,13 +85,13 @@ impl Granted {
     }
 
     fn keys(&self) -> &[SharedStr] {
-        let Wanted { request, multi } = &self.call.wanted;
-        multi.as_ref().map_or(slice::from_ref(&request.key), |multi| &multi.keys)
+        self.call.wanted.keys()
     }
 
     /// The hash of each key.
     pub fn key_hashes(&self) -> impl Iterator<Item = KeyHash> {
-        self.keys().iter().map(|key| KeyHash::new(&self.call.locker, key))
+        let others = self.keys()[1..].iter().map(|key| KeyHash::new(&self.call.locker, key));
+        once(self.first_key_hash).chain(others)
     }
 
     /// Starts renewal, because JavaScript is receiving the locks. A single scoped lock that is still
