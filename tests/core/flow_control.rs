@@ -274,6 +274,21 @@ async fn waiting_calls_are_admitted_in_batches() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_call_does_not_overtake_one_that_was_admitted_and_has_not_run_yet() {
+    let window = Window::new(DELAYS);
+    let keys: Vec<_> = (0..514).map(|number| [SharedStr::from(format!("{number}"))]).collect();
+    let mut calls = keys.iter().map(|key| Box::pin(window.clone().admit(key, Priority::call())));
+    let full = join_all(calls.by_ref().take(512)).await;
+    let (mut earlier, mut later) = (calls.next().unwrap(), calls.next().unwrap());
+    assert!((&mut earlier).now_or_never().is_none());
+
+    full.into_iter().flatten().for_each(|permit| permit.return_unused());
+
+    assert!((&mut later).now_or_never().is_none());
+    assert!(earlier.await.is_ok() && later.await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_saturated_window_shrinks_to_its_target_only_once_requests_or_leases_are_wasted() {
     let (short, target) = (milliseconds(400), milliseconds(150));
     for (limit, ttl, expected) in

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::SharedStr;
 use crate::error::{Error, Result};
-use crate::task::lock;
+use crate::task::{lock, yield_to_woken};
 
 mod backlog;
 mod limit;
@@ -84,7 +84,7 @@ impl Window {
     /// Fails if the connection fails meanwhile, or with an [overload](Error::is_overload) if the
     /// reply would come after the timeout of the [`Call`].
     pub async fn admit(self: Arc<Self>, keys: &[SharedStr], priority: Priority) -> Result<Permit> {
-        let (ticket, admitted) = {
+        let (ticket, admitted, would_overtake) = {
             let (mut state, now, lane) = (self.state(), Instant::now(), priority.lane());
             if state.backlog.is_empty() && state.is_open(lane, now) {
                 let sent = state.limit.send(weigh(keys), now);
@@ -95,9 +95,15 @@ impl Window {
             let (sender, admitted) = oneshot::channel();
             let number = state.backlog.push(keys, priority, now, sender);
             state.fill(now);
+            // Admitted at once, while earlier requests have been woken and have not run yet.
+            let would_overtake =
+                lane == Lane::Call && !admitted.is_empty() && state.reserved > weigh(keys);
             drop(state);
-            (Ticket { window: self, number, submitted: now }, admitted)
+            (Ticket { window: self, number, submitted: now }, admitted, would_overtake)
         };
+        if would_overtake {
+            yield_to_woken().await;
+        }
         match admitted.await {
             Ok(Err(error)) => Err(ticket.window.state().excuse(error, ticket.submitted, None)),
             _ => Ok(ticket.redeem()),
