@@ -76,6 +76,39 @@ test('calls complete if the package is loaded under the fake timers of Jest or N
   assert.deepEqual(messages, [['a']], errors)
 })
 
+test('loading the package leaves no fake immediate pending', async (t) => {
+  const main = ({ send }) => {
+    const pending = new Set()
+    Object.assign(require('node:timers'), {
+      setImmediate: (callback) => [...pending.add({ callback })].at(-1),
+      clearImmediate: pending.delete.bind(pending),
+    })
+    for (const file of Object.keys(require.cache)) delete require.cache[file]
+
+    require('./lib/api/dist-lock.js')
+    send(pending.size)
+  }
+
+  const { messages, errors } = await runChild(t, {}, main)
+
+  assert.deepEqual(messages, [[0]], errors)
+})
+
+test('real immediates still run if the package is loaded with only `setImmediate` faked', async (t) => {
+  const main = async ({ send }) => {
+    await new Promise((resolve) => setTimeout(resolve, 1))
+    require('node:timers').setImmediate = () => ({})
+    for (const file of Object.keys(require.cache)) delete require.cache[file]
+
+    require('./lib/api/dist-lock.js')
+    setImmediate(send, 'ran')
+  }
+
+  const { messages, errors } = await runChild(t, {}, main)
+
+  assert.deepEqual(messages, [['ran']], errors)
+})
+
 test('a request detects a steal under fake timers', async (t) => {
   const main = underFakeTimers(async (locks) => {
     let request

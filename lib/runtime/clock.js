@@ -6,6 +6,7 @@
 const { performance } = require('node:perf_hooks')
 // Not the globals: under Jest with jsdom, those are the browser's.
 const {
+  clearImmediate,
   clearInterval,
   clearTimeout,
   setImmediate,
@@ -19,8 +20,11 @@ const { runInThisContext } = require('node:vm')
  * A fake `setImmediate` may never fire, so a tick replaces it. The real one returns an `Immediate`,
  * also through a wrapper. On Deno, the same function can become a fake later.
  */
-const isNativeImmediate =
-  process.versions.deno === undefined && setImmediate(() => {})?.constructor?.name === 'Immediate'
+const probe = process.versions.deno === undefined ? setImmediate(() => {}) : undefined
+const isNativeImmediate = probe?.constructor?.name === 'Immediate'
+// Fake timers would count the probe as pending. But passing a fake to the real `clearImmediate`
+// corrupts Node's count of immediates, so that the next one never runs.
+if (isNativeImmediate || (probe && clearImmediate.name !== 'clearImmediate')) clearImmediate(probe)
 // Jest gives each test file its own `process` and `Date`, which may already be fakes.
 const [nextTick, Date] = runInThisContext('[process.nextTick, Date]')
 
