@@ -41,6 +41,7 @@ const SENSITIVE = [
     'locking/signals',
     'locking/result-order',
     'runtime/handoffs',
+    'runtime/starvation',
     'compat/random-wrappers',
   ],
   ...['tls/options-parity', 'installed/types', 'runtime/workers', 'leaks/workers'],

@@ -12,7 +12,11 @@ const { beforeEach, describe, test } = require('node:test')
 const distLock = require('../..')
 const { isOnPath } = require('../../scripts/programs.js')
 const { runChild } = require('../support/child.js')
-const { countEarlyHolders, countHandoffsPerTurn } = require('../support/handoffs.js')
+const {
+  countEarlyHolders,
+  countHandoffsPerTurn,
+  countLossesAtExit,
+} = require('../support/handoffs.js')
 const { certificates, sharedRedis } = require('../support/redis.js')
 const { queued } = require('../support/queue.js')
 
@@ -87,6 +91,10 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
       const [[most]] = await run(t, countHandoffsPerTurn)
 
       assert.ok(most <= 128, `${most} handoffs in one turn`)
+    })
+
+    test('losses beyond one batch are reported before the process exits', async (t) => {
+      assert.deepEqual(await run(t, countLossesAtExit), [[300]])
     })
 
     test('a lock is renewed while the event loop is blocked', async (t) => {

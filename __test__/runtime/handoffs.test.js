@@ -7,10 +7,13 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { promisify } = require('node:util')
 const Redis = require('ioredis-5')
-const { submissions } = require('../../lib/binding/engine.js')
 const { runChild } = require('../support/child.js')
 const { buildLoopRunner } = require('../support/event-loop.js')
-const { countEarlyHolders, countHandoffsPerTurn } = require('../support/handoffs.js')
+const {
+  countEarlyHolders,
+  countHandoffsPerTurn,
+  countLossesAtExit,
+} = require('../support/handoffs.js')
 const { block, never } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { eventually } = require('../support/outcome.js')
@@ -128,16 +131,18 @@ for (const how of ['exit', 'throw', 'terminate']) {
   })
 }
 
-test('readers behind a writer start in call order, beyond one batch', LIMIT, async (t) => {
-  const [locks, order] = [managerFor(t, redis.url), []]
+test('readers behind a writer are granted in call order, beyond one batch', LIMIT, async (t) => {
+  const locks = managerFor(t, redis.url)
   const writer = await locks.acquire('page')
-  const read = (at) => locks.request('page', { mode: 'shared' }, () => order.push(at))
+  const read = () => locks.request('page', { mode: 'shared' }, (lock) => lock.fencingToken)
   const readers = range(300).map(read)
-  await locks.getAcquiredLock('page')
+  await queued(redis, 300, 'page')
 
-  await Promise.all([writer.release(), ...readers])
+  const [, ...tokens] = await Promise.all([writer.release(), ...readers])
 
-  assert.deepEqual(order, range(300))
+  // Overlapping holders may start in another order, because grants arrive on two connections.
+  const ascending = [...new Set(tokens)].sort((a, b) => a - b)
+  assert.deepEqual(tokens, ascending)
 })
 
 test('no result shows a holder of this thread that has not started', async (t) => {
@@ -151,32 +156,18 @@ test('no result shows a holder of this thread that has not started', async (t) =
   assert.deepEqual(events, ['released', 'granted', 'second'])
 })
 
-/**
- * Hands a lock off in one turn, in which the former holder acquires it again and the next one releases
- * it. Resolves with the result of that acquire.
- */
-async function reacquireInHandoff(t, name, options) {
+test("the former holder's acquire is sent before the next holder's release", async (t) => {
   const locks = managerFor(t, redis.url)
-  const first = await locks.acquire(name)
-  const second = locks.acquire(name).then((lock) => lock.release())
-  await queued(redis, 1, name)
+  const first = await locks.acquire('in order')
+  const second = locks.acquire('in order').then((lock) => lock.release())
+  await queued(redis, 1, 'in order')
+  // The handoff then completes in the same turn as the release.
   process.nextTick(() => process.nextTick(block, 700))
+
   await first.release()
-  const [again] = await Promise.all([locks.acquire(name, options), second])
-  return again
-}
+  const [again] = await Promise.all([locks.acquire('in order', { maxRetries: 0 }), second])
 
-test("a waiting acquire is sent after the next holder's release, as the fast path needs", async (t) => {
-  const submit = t.mock.method(submissions, 'submit')
-
-  const lock = await reacquireInHandoff(t, 'fast', { owner: 'again' })
-
-  const [count, texts] = submit.mock.calls.at(-1).arguments
-  assert.deepEqual([count, texts.split('\0')[3], lock.owner], [2, 'again', 'again'])
-})
-
-test('an acquire that does not wait keeps its position in a handoff', async (t) => {
-  assert.equal(await reacquireInHandoff(t, 'once', { maxRetries: 0 }), false)
+  assert.equal(again, false)
 })
 
 /** What replaces `setImmediate` before the package is loaded. */
@@ -193,6 +184,10 @@ for (const [kind, replacement] of Object.entries(IMMEDIATES)) {
 
   test(`continuous handoffs keep their order and let a timer fire, with a ${kind} setImmediate`, async (t) => {
     assert.equal(await run(t, countEarlyHolders), 0)
+  })
+
+  test(`losses beyond one batch are reported before the process exits, with a ${kind} setImmediate`, async (t) => {
+    assert.equal(await run(t, countLossesAtExit), 300)
   })
 
   if (kind === 'fake') continue

@@ -44,4 +44,28 @@ async function countHandoffsPerTurn({ distLock, send }) {
   send(most)
 }
 
-module.exports = { countEarlyHolders, countHandoffsPerTurn }
+/**
+ * A main program for `runChild`. It holds 300 requests, and blocks the event loop until all are lost.
+ * Nothing keeps the process alive after the first rejection. At exit, it sends how many have rejected.
+ */
+function countLossesAtExit({ distLock, send }) {
+  const [locks, held] = [distLock('memory:'), []]
+  const keepsAlive = setInterval(() => {}, 1000)
+  let rejected = 0
+  const work = (lock) => {
+    const isLast = held.push(lock) === 300
+    while (isLast && held.some(({ state }) => state !== 'lost')) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
+    }
+    return new Promise(() => {})
+  }
+  for (let at = 0; at < 300; at++) {
+    locks.request(`job ${at}`, { ttl: 1000, maxStall: 1 }, work).catch(() => {
+      clearInterval(keepsAlive)
+      rejected++
+    })
+  }
+  process.on('exit', () => send(rejected))
+}
+
+module.exports = { countEarlyHolders, countHandoffsPerTurn, countLossesAtExit }

@@ -58,6 +58,7 @@ const QUICK = [
   'runtime/native-methods',
   'runtime/option-encoding',
   'runtime/platform',
+  'runtime/starvation',
   'tls/damaged-input',
   'tls/rotation',
   'topologies/contract',

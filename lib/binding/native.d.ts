@@ -117,8 +117,8 @@ export declare class NativeEngine {
   end(): void
   /** Cancels a pending call. It still completes; an acquire does so without a lock. */
   cancel(call: number): void
-  /** Writes a batch of completions into `completed`, and returns their strings. */
-  drain(): string
+  /** Writes a batch of up to `limit` completions into `completed`, and returns their strings. */
+  drain(limit: number): string
   /**
    * Replies to a provider request. `error` explains why there are no credentials, or why the
    * server's certificate was rejected.

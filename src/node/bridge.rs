@@ -101,12 +101,12 @@ impl Bridge {
         self.environment.close(unprocessed as usize);
     }
 
-    /// Writes a batch of completions into `completed`, and returns their strings.
-    pub fn drain(&self, env: &Env) -> String {
+    /// Writes a batch of up to `limit` completions into `completed`, and returns their strings.
+    pub fn drain(&self, env: &Env, limit: usize) -> String {
         let mut memory = self.memory.borrow_mut();
         // SAFETY: this is JavaScript's thread, so JavaScript does not use the array meanwhile.
         let numbers = unsafe { memory.completed.as_mut() };
-        self.environment.drain(env, numbers)
+        self.environment.drain(env, numbers, limit)
     }
 }
 

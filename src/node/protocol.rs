@@ -74,7 +74,7 @@ impl Slots {
     }
 }
 
-/// Fields before the completions of a batch: their count, and 1 if more are queued or else 0.
+/// Fields before the completions of a batch: their count, and how many more are queued.
 pub const BATCH_HEADER_FIELDS: usize = 2;
 
 /// Fields per completion: the call number, the outcome, four values, and the lengths of four strings
