@@ -395,6 +395,9 @@ test('with Redlock, a quorum is enough while one node is down', async (t) => {
     DIST_LOCK_URL: url,
   })
   await holding.waitForOutput('runs')
+  // The command starts once any two servers have the lock.
+  for (const server of servers)
+    await eventually(() => server.command('EXISTS', 'lock:a'), 'the key')
   await servers[0].stop()
 
   const urls = servers.flatMap((server) => ['--url', server.url])

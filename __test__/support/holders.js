@@ -3,7 +3,7 @@
 const assert = require('node:assert/strict')
 const { once } = require('node:events')
 const distLock = require('../..')
-const { TIMING_SLACK } = require('./outcome.js')
+const { TIMING_SLACK, eventually } = require('./outcome.js')
 
 let count = 0
 
@@ -46,6 +46,18 @@ async function assertPending(promise, locks) {
   assert.equal(await Promise.race([settled, roundTrip]), 'pending')
 }
 
+/**
+ * Waits until the key has this lock id on every server. `null` waits until the key is gone. A Redlock
+ * call returns once a majority has replied, so call this before a test reads or changes one server.
+ */
+function waitForHolder(servers, id, key = 'lock:a') {
+  const is = async () => {
+    const ids = await Promise.all(servers.map((server) => server.command('HGET', key, 'id')))
+    return ids.every((one) => one === id)
+  }
+  return eventually(is, `${key} held by ${id}`)
+}
+
 /** Asserts that an error of this type names the option, what was expected and what was given. */
 function badOption(type, option, expected, given) {
   return (error) => {
@@ -66,4 +78,13 @@ function block(milliseconds) {
 /** A callback that must not be called. */
 const never = () => assert.fail('the callback was called')
 
-module.exports = { aborted, assertExpiry, assertPending, badOption, block, never, twoManagers }
+module.exports = {
+  aborted,
+  assertExpiry,
+  assertPending,
+  badOption,
+  block,
+  never,
+  twoManagers,
+  waitForHolder,
+}

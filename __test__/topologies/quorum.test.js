@@ -25,6 +25,7 @@ const { setTimeout: sleep } = require('node:timers/promises')
 const Redis = require('ioredis-5')
 const distLock = require('../../index.js')
 const { runChild } = require('../support/child.js')
+const { waitForHolder } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { TIMING_SLACK, eventually, failure } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
@@ -42,18 +43,11 @@ function manager(t, servers, options) {
   return managerFor(t, urls, { ...LIMITS, ...options })
 }
 
-/** Waits until the key has this lock id on every server. `null` waits until the key is gone. */
-function waitForHolder(servers, id, key = 'lock:a') {
-  const is = async () => {
-    const ids = await Promise.all(servers.map((server) => server.command('HGET', key, 'id')))
-    return ids.every((one) => one === id)
-  }
-  return eventually(is, `${key} held by ${id}`)
-}
-
 test('a release publishes nothing, because no other process needs to be notified', async (t) => {
   const servers = await startServers(t)
   const lock = await manager(t, servers).acquire('a')
+  // A new connection publishes once, to check its permissions.
+  await waitForHolder(servers, lock.id)
   const publishCounts = async () => {
     const stats = await Promise.all(servers.map((one) => one.command('INFO', 'commandstats')))
     return stats.map((text) => /cmdstat_publish:calls=(\d+)/.exec(text)?.[1])
@@ -143,6 +137,7 @@ test('a lock is written to all servers and excludes a manager that uses only one
   assert.equal(await lock.release(), true)
   const singleLock = await waiting
   assert.ok(singleLock, 'the single-server waiter got the lock')
+  await waitForHolder(servers.slice(1), null)
 
   const keys = () => Promise.all(servers.map((server) => server.lockKeys()))
   assert.deepEqual(await keys(), [['lock:a'], [], []])

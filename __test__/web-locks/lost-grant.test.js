@@ -7,9 +7,8 @@ const assert = require('node:assert/strict')
 const { execFileSync } = require('node:child_process')
 const diagnostics = require('node:diagnostics_channel')
 const { test } = require('node:test')
-const { aborted, block, never, twoManagers } = require('../support/holders.js')
+const { aborted, block, never, twoManagers, waitForHolder } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
-const { eventually } = require('../support/outcome.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 const { hold, isAbort, isFree } = require('../support/web-locks.js')
 
@@ -129,12 +128,13 @@ test('the other locks of a list keep their minHold after a loss', async (t) => {
 
 test('on Redlock, the key on the remaining server is released after a loss', async (t) => {
   const servers = await Promise.all([1, 2, 3].map(() => startRedis(t)))
-  const locks = managerFor(
-    t,
-    servers.map(({ url }) => url),
-  )
+  const urls = servers.map(({ url }) => url)
+  // A server that exceeds `nodeTimeout` gets no release until it recovers. The release is retried only
+  // for the lock's `ttl`, which the key in this test outlives.
+  const locks = managerFor(t, urls, { nodeTimeout: 30_000 })
   const { open, done } = await hold(locks, 'a', { ttl: 2000 })
-  await eventually(() => servers[2].command('PEXPIRE', 'lock:a', 600_000), 'the key')
+  await waitForHolder(servers, (await locks.getAcquiredLock('a')).id)
+  assert.equal(await servers[2].command('PEXPIRE', 'lock:a', 600_000), 1)
   await servers[0].stop()
   await servers[1].command('FLUSHALL')
   await assert.rejects(done, isAbort)
