@@ -17,6 +17,7 @@ const QUICK = [
   'cli/arguments',
   'cli/release',
   'clients/common-sources',
+  'clients/copied',
   'clients/maintenance-handoff',
   'clients/options-objects',
   'clients/release-order',
