@@ -4,7 +4,7 @@
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
-const { format } = require('node:util')
+const { format, inspect } = require('node:util')
 const distLock = require('../..')
 
 let count = 0
@@ -44,6 +44,35 @@ test('the lock of acquire still shows its data properties', async () => {
   const lock = await open().acquire('a', 'web-1')
   for (const part of ['lock:a', 'web-1', lock.id]) assert.ok(format(lock).includes(part), part)
 })
+
+const cloneOf = (lock) => Object.assign(Object.create(Object.getPrototypeOf(lock)), lock)
+
+const COPIES = {
+  'a clone': cloneOf,
+  'a deep clone': (lock) => Object.assign(cloneOf(lock), { locks: lock.locks?.map(cloneOf) }),
+  'an inheriting object': (lock) => Object.create(lock),
+  'a Proxy': (lock) => new Proxy(lock, {}),
+}
+
+for (const [shape, copyOf] of Object.entries(COPIES)) {
+  test(`${shape} of any lock can be logged, also in a cycle, and shows no state`, async () => {
+    const locks = open()
+    const check = (lock) => {
+      const copy = copyOf(lock)
+      copy.job = { name: 'report', lock: copy }
+      const text = inspect(copy, { depth: null })
+      assert.match(text, /'report',\s+lock: \[Circular/)
+      if (!lock.locks) assert.doesNotMatch(text, /state/)
+    }
+
+    check(await locks.acquire('a'))
+    check(await locks.getAcquiredLock('a'))
+    check(await locks.acquire(['b', 'c']))
+    await locks.request('d', check)
+    await locks.request(['d', 'e'], check)
+    await locks.lead('d', check)
+  })
+}
 
 test('printing adds no enumerable property', async () => {
   const locks = open()

@@ -8,14 +8,24 @@ const util = require('node:util')
 const INSPECT = Symbol.for('nodejs.util.inspect.custom')
 
 /**
- * Formats `fields` like an instance of the class `name`.
+ * Formats the `properties` of a lock like an instance of the class `name`.
+ *
+ * A clone of a lock, or a Proxy, has its prototype but not its private fields, so its getters throw. It
+ * is returned as it is, which makes `util.inspect` format it like any other object.
  *
  * @param {string} name
- * @param {object} fields
+ * @param {any} lock
+ * @param {string[]} properties
  * @param {[depth: number | null, options: util.InspectOptions]} args   of the custom inspect method
  */
-function inspectAs(name, fields, [depth, options]) {
+function inspectAs(name, lock, properties, [depth, options]) {
   if (depth !== null && depth < 0) return `[${name}]`
+  let fields
+  try {
+    fields = Object.fromEntries(properties.map((property) => [property, lock[property]]))
+  } catch {
+    return lock
+  }
   return `${name} ${util.inspect(fields, { ...options, depth })}`
 }
 

@@ -111,8 +111,7 @@ class LocksTogether extends LockGroup {
   }
 
   [INSPECT](...args) {
-    const { resource, state, fencingToken, owner } = this
-    return inspectAs('Locks', { resource, state, fencingToken, owner }, args)
+    return inspectAs('Locks', this, ['resource', 'state', 'fencingToken', 'owner'], args)
   }
 }
 

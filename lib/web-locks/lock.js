@@ -77,10 +77,9 @@ class WebLock {
     return this.#monitor.lock.extend(milliseconds)
   }
 
-  /** @param {Parameters<typeof inspectAs>[2]} args */
+  /** @param {Parameters<typeof inspectAs>[3]} args */
   [INSPECT](...args) {
-    const { name, mode, state, fencingToken } = this
-    return inspectAs('Lock', { name, mode, state, fencingToken }, args)
+    return inspectAs('Lock', this, ['name', 'mode', 'state', 'fencingToken'], args)
   }
 }
 
@@ -109,10 +108,9 @@ class WebLocks extends LockGroup {
     this.names = locks.map((lock) => lock.name)
   }
 
-  /** @param {Parameters<typeof inspectAs>[2]} args */
+  /** @param {Parameters<typeof inspectAs>[3]} args */
   [INSPECT](...args) {
-    const { names, state, fencingToken } = this
-    return inspectAs('Locks', { names, state, fencingToken }, args)
+    return inspectAs('Locks', this, ['names', 'state', 'fencingToken'], args)
   }
 }
 
