@@ -1,4 +1,4 @@
-// A NestJS module that provides the manager and closes it on shutdown, and a service that uses it.
+// A NestJS application that provides the manager, uses it in a service, and closes it on shutdown.
 // To lock in an interceptor, see ../docs/frameworks.md.
 //
 // Run `npm install && npm run nestjs` in this directory. Uses the Redis at REDIS_URL, which may be `memory:`.
@@ -16,13 +16,7 @@ const LOCKS = Symbol('locks')
   providers: [{ provide: LOCKS, useFactory: () => distLock(url) }],
   exports: [LOCKS],
 })
-class LocksModule implements OnApplicationShutdown {
-  constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
-
-  onApplicationShutdown() {
-    return this.locks.close({ drain: 8000 })
-  }
-}
+class LocksModule {}
 
 /** Sends each invoice once, even for concurrent calls. A real service would keep `sent` in a database. */
 @Injectable()
@@ -41,11 +35,17 @@ class InvoiceService {
   }
 }
 
-// Running jobs need the database until the drain has ended, so import LocksModule after the database module.
-// Since version 11, Nest shuts global modules down in reverse order. That works for TypeOrmModule.forRoot(), and
-// for your own module if it is @Global() and closes in onApplicationShutdown.
+// Running jobs need the database until the drain has ended, so drain in the root module, which Nest 11 and newer
+// shut down before its imports. Close the database in the onApplicationShutdown of an imported module, as
+// TypeOrmModule does. An onModuleDestroy hook, or a provider of AppModule itself, would close it before the drain.
 @Module({ imports: [LocksModule], providers: [InvoiceService] })
-class AppModule {}
+class AppModule implements OnApplicationShutdown {
+  constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
+
+  onApplicationShutdown() {
+    return this.locks.close({ drain: 8000 })
+  }
+}
 
 const app = await NestFactory.createApplicationContext(AppModule, { logger: false })
 // `process.exit()` releases the locks of requests that are still running after the drain.

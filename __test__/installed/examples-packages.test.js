@@ -3,6 +3,7 @@
 const assert = require('node:assert/strict')
 const { spawn, spawnSync } = require('node:child_process')
 const { once } = require('node:events')
+const fs = require('node:fs')
 const path = require('node:path')
 const { before, describe, test } = require('node:test')
 const { installPackages } = require('../../scripts/packages.js')
@@ -43,7 +44,7 @@ describe('each example runs', { concurrency: 2 }, () => {
     assert.equal(code, 0)
   })
 
-  test('nestjs.mts compiles, and sends an invoice once', { skip: tooOld }, async () => {
+  test('nestjs.mts compiles, and sends an invoice once', { skip: tooOld }, async (t) => {
     const tsc = path.join(path.dirname(require.resolve('typescript/package.json')), 'bin/tsc')
     const compiled = spawnSync(process.execPath, [tsc, '-p', EXAMPLES], { encoding: 'utf8' })
     assert.equal(compiled.stdout, '')
@@ -52,6 +53,34 @@ describe('each example runs', { concurrency: 2 }, () => {
 
     assert.equal(output, `[ 'sent', 'already sent' ]\n`)
     assert.equal(code, 0)
+
+    await t.test('it drains before the database closes, in any order of imports', () => {
+      const modules = `
+        class Feature {}
+        Module({ imports: [LocksModule] })(Feature)
+        class Database { onApplicationShutdown() { console.log('closed') } }
+        Global()(Database)
+        Module({})(Database)
+        $&`
+      const job = `
+        await new Promise((started) => app.get(LOCKS).request('job', async () => {
+          await new Promise((resolve) => started(setTimeout(resolve, 100)))
+          console.log('finished')
+        }))
+        $&`
+      const compiled = fs.readFileSync(path.join(EXAMPLES, 'nestjs.mjs'), 'utf8')
+
+      for (const imports of ['Feature, Database, LocksModule', 'Database, Feature, LocksModule']) {
+        const input = compiled
+          .replace('imports: [LocksModule]', `imports: [${imports}]`)
+          .replace('let AppModule', modules)
+          .replace('await app.close()', job)
+        const options = { cwd: EXAMPLES, env: { REDIS_URL: 'memory:' }, input, encoding: 'utf8' }
+        const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module'], options)
+
+        assert.match(stdout, /finished\nclosed\n$/, stderr)
+      }
+    })
   })
 
   test('shutdown.js finishes its job on a repeated SIGTERM or SIGINT, and releases its lock', async (t) => {
