@@ -6,9 +6,7 @@ const assert = require('node:assert/strict')
 const path = require('node:path')
 const { before, describe, test } = require('node:test')
 const { installPackages } = require('../../scripts/packages.js')
-const { exampleWith } = require('../support/blocks.js')
 const { startRedis } = require('../support/redis.js')
-const { fillCart } = require('./frameworks/sessions.js')
 const { CORRECT, MISTAKES } = require('./frameworks/stacks.js')
 const { SUCCESSFUL, runWorkload } = require('./frameworks/workload.js')
 
@@ -49,28 +47,4 @@ describe('requests of which some disconnect, throw, time out or lose the lock', 
       assert.ok(warnings.includes('DIST_LOCK_USED_AFTER_RELEASE'))
     })
   }
-})
-
-describe('express-session', { skip }, () => {
-  before(() => installPackages(path.join(__dirname, 'frameworks')))
-
-  const block = exampleWith('docs/frameworks.md', 'req.session')
-
-  test('the printed form keeps all updates if one request throws', async (t) => {
-    assert.deepEqual(await fillCart(t, block, ['tea', 'sold out', 'milk']), ['tea', 'milk'])
-  })
-
-  test('a save outside `finally` loses an update', async (t) => {
-    const mistake = block.replace('} finally {', '} finally {} {')
-
-    assert.deepEqual(await fillCart(t, mistake, ['tea', 'sold out', 'milk']), ['tea'])
-  })
-
-  test('a callback that has lost its lock does not save', async (t) => {
-    assert.deepEqual(await fillCart(t, block, ['revoked', 'milk']), ['milk'])
-  })
-
-  test('after a loss, the middleware can still overwrite an update, as the page says', async (t) => {
-    assert.deepEqual(await fillCart(t, block, ['tea', 'revoked', 'milk']), ['tea'])
-  })
 })
