@@ -6,6 +6,7 @@ const { randomInt } = require('node:crypto')
 const fs = require('node:fs')
 const path = require('node:path')
 const { parseArgs } = require('node:util')
+const { version } = require('../package.json')
 const { startRedis } = require('../__test__/support/redis.js')
 const { installPackages } = require('../scripts/packages.js')
 const { installProgram } = require('../scripts/install.js')
@@ -65,7 +66,7 @@ async function main() {
   console.log(`\n${describeSteal([steal])}`)
   if (!options.save) return
   const setup = describeSetup(await serverVersion())
-  fs.writeFileSync(options.save, JSON.stringify({ setup, seed, steal, samples }))
+  fs.writeFileSync(options.save, JSON.stringify({ version, setup, seed, steal, samples }))
 }
 
 function contendersOf(workload, { contenders, checkout }) {

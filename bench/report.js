@@ -46,7 +46,7 @@ function describeSetup(server) {
 
   return (
     `Measured on ${date} with ${server} and Node ${process.version}, on ${machine}.\n` +
-    `Versions: ${versions.join(', ')}.`
+    `Compared with ${versions.join(', ')}.`
   )
 }
 
