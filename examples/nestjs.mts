@@ -37,7 +37,7 @@ class InvoiceService {
 
 // Running jobs need the database until the drain has ended, so drain in the root module, which Nest 11 and newer
 // shut down before its imports. Close the database in the onApplicationShutdown of an imported module, as
-// TypeOrmModule does. An onModuleDestroy hook, or a provider of AppModule itself, would close it before the drain.
+// TypeOrmModule does. An earlier hook, such as onModuleDestroy, or a provider of AppModule would close it too soon.
 @Module({ imports: [LocksModule], providers: [InvoiceService] })
 class AppModule implements OnApplicationShutdown {
   constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}

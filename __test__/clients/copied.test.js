@@ -1,7 +1,7 @@
 'use strict'
 
-// Copies of a client. One whose methods are bound to the client counts as that client; any other keeps
-// its own settings.
+// Copies of a client. One whose methods are bound to the client counts as that client, except with
+// node-redis 4. Any other keeps its own settings.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')
@@ -19,6 +19,8 @@ function copyOf(client, change = (method) => method.bind(client)) {
   const copy = {}
   for (let from = client; from !== Object.prototype; from = Object.getPrototypeOf(from)) {
     for (const name of Object.getOwnPropertyNames(from)) {
+      // This getter of node-redis 4 throws outside its legacy mode.
+      if (name === 'v4') continue
       const value = client[name]
       copy[name] = typeof value === 'function' && name !== 'constructor' ? change(value) : value
     }
@@ -28,14 +30,15 @@ function copyOf(client, change = (method) => method.bind(client)) {
 
 const cloneOf = (client) => Object.assign(Object.create(Object.getPrototypeOf(client)), client)
 
+const kindOf = (name) => clientKinds.find((kind) => kind.name === name)
+
 async function open(t, name, settings) {
-  const kind = clientKinds.find((kind) => kind.name === name)
+  const kind = kindOf(name)
   const client = kind.open(t, { port: redis.port, ...settings })
   await kind.ready(client)
   return client
 }
 
-// The fields of node-redis 4 to 6 are private.
 for (const kind of clientKinds.filter((kind) => !kind.has('lazy'))) {
   test(`${kind.name}: a bound copy locks in the selected database, and closes with its client`, async (t) => {
     const client = await open(t, kind.name)
@@ -62,6 +65,23 @@ for (const kind of clientKinds.filter((kind) => !kind.has('lazy'))) {
 }
 
 const withProbe = (removeListener) => (client) => Object.assign(cloneOf(client), { removeListener })
+
+const withBoundEvents = (client) => withProbe(client.removeListener.bind(client))(client)
+
+for (const [name, shape, wrap] of [
+  ['redis-4', 'a bound copy', copyOf],
+  ['redis-3.1', 'a clone with only its events bound', withBoundEvents],
+]) {
+  test(`${name}: ${shape} follows its own select(), which its client would not show`, async (t) => {
+    const copy = wrap(await open(t, name))
+    const locks = managerFor(t, copy)
+
+    await kindOf(name).select(copy, 2)
+    const lock = await locks.acquire(shape)
+
+    assert.equal((await managerFor(t, `${redis.url}/2`).getAcquiredLock(shape))?.id, lock.id)
+  })
+}
 
 /** Copies that are not unwrapped. The test runner fails a test that leaves an unhandled rejection. */
 const OTHER_COPIES = {
