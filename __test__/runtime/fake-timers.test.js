@@ -76,17 +76,15 @@ test('calls complete if the package is loaded under the fake timers of Jest or N
   assert.deepEqual(messages, [['a']], errors)
 })
 
-test('loading the package leaves no fake immediate pending', async (t) => {
+test("loading the package leaves none of Sinon's fake timers pending", async (t) => {
   const main = ({ send }) => {
-    const pending = new Set()
-    Object.assign(require('node:timers'), {
-      setImmediate: (callback) => [...pending.add({ callback })].at(-1),
-      clearImmediate: pending.delete.bind(pending),
+    const clock = require('@sinonjs/fake-timers').install({
+      toFake: ['setImmediate', 'clearImmediate'],
     })
     for (const file of Object.keys(require.cache)) delete require.cache[file]
 
     require('./lib/api/dist-lock.js')
-    send(pending.size)
+    send(clock.countTimers())
   }
 
   const { messages, errors } = await runChild(t, {}, main)
@@ -97,7 +95,11 @@ test('loading the package leaves no fake immediate pending', async (t) => {
 test('real immediates still run if the package is loaded with only `setImmediate` faked', async (t) => {
   const main = async ({ send }) => {
     await new Promise((resolve) => setTimeout(resolve, 1))
-    require('node:timers').setImmediate = () => ({})
+    const { clearImmediate } = globalThis
+    Object.assign(require('node:timers'), {
+      setImmediate: () => ({}),
+      clearImmediate: clearImmediate.bind(undefined),
+    })
     for (const file of Object.keys(require.cache)) delete require.cache[file]
 
     require('./lib/api/dist-lock.js')

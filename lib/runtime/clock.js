@@ -22,9 +22,10 @@ const { runInThisContext } = require('node:vm')
  */
 const probe = process.versions.deno === undefined ? setImmediate(() => {}) : undefined
 const isNativeImmediate = probe?.constructor?.name === 'Immediate'
-// Fake timers would count the probe as pending. But passing a fake to the real `clearImmediate`
-// corrupts Node's count of immediates, so that the next one never runs.
-if (isNativeImmediate || (probe && clearImmediate.name !== 'clearImmediate')) clearImmediate(probe)
+// Sinon's fake timers would count the probe as pending, so their own clock clears it. `clearImmediate`
+// may still be the real one, and passing it a fake stops the next real immediate from running.
+if (isNativeImmediate) clearImmediate(probe)
+else setImmediate.clock?.clearImmediate(probe)
 // Jest gives each test file its own `process` and `Date`, which may already be fakes.
 const [nextTick, Date] = runInThisContext('[process.nextTick, Date]')
 
