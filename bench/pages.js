@@ -15,7 +15,7 @@ const { describeSteal } = require('./steal.js')
 const { chartPanels, summaryTable, workloadTable } = require('./tables.js')
 const { WORKLOADS } = require('./workloads.js')
 
-/** @typedef {{ setup: string, seed: number, steal?: number, samples: import('./tables.js').Run }} SavedRun */
+/** @typedef {{ version: string, setup: string, seed: number, steal?: number, samples: import('./tables.js').Run }} SavedRun */
 
 const ROOT = path.join(__dirname, '..')
 const GENERATED = /(?<=<!-- generated: ([\w -]+) -->).*?(?=<!-- \/generated -->)/gs
@@ -35,8 +35,7 @@ async function generatePages(saved) {
   const generate = (names) => {
     if (names[0] === 'overview') return overviewTable(runs)
     if (names[0] === 'summary') return summaryTable(runs)
-    if (names[0] === 'setup')
-      return `${saved[0].setup} ${describeSteal(saved.map(({ steal }) => steal))}`
+    if (names[0] === 'setup') return describeRuns(saved)
     for (const name of names) unpublished.delete(name)
     return workloadTable(runs, names)
   }
@@ -54,6 +53,13 @@ async function generatePages(saved) {
   if (unpublished.size > 0)
     throw new Error(`docs/benchmarks.md has no table for ${[...unpublished].join(', ')}`)
   return pages
+}
+
+/** @param {SavedRun[]} saved */
+function describeRuns(saved) {
+  const [{ version, setup }] = saved
+  const steal = describeSteal(saved.map(({ steal }) => steal))
+  return `These are the figures of dist-lock ${version}.\n${setup} ${steal}`
 }
 
 module.exports = { PUBLISHED_RUNS, generatePages }

@@ -31,6 +31,9 @@ async function main(files) {
   const saved = files.map(readRun)
   const seeds = saved.map(({ seed }) => seed)
   if (new Set(seeds).size < 3) fail(`expected three different seeds; got ${seeds.join(', ')}`)
+  const versions = saved.map(({ version }) => version ?? 'none')
+  if (new Set(versions).size > 1 || versions.includes('none'))
+    fail(`expected three runs of one version of dist-lock; got ${versions.join(', ')}`)
 
   for (const [file, text] of await generatePages(saved)) fs.writeFileSync(file, text)
   for (const [at, file] of PUBLISHED_RUNS.entries())

@@ -19,6 +19,14 @@ test('the tables and the chart show the saved runs', async () => {
   }
 })
 
+test('the method names the version that was measured', async () => {
+  const saved = PUBLISHED_RUNS.map((file) => ({ ...require(file), version: '3.1.4' }))
+
+  const [, page] = (await generatePages(saved)).values()
+
+  assert.match(page.split('## Method')[1], /dist-lock 3\.1\.4/)
+})
+
 test('the README and the chart show measured medians, not multiples of the baseline', async () => {
   const saved = PUBLISHED_RUNS.map((file) => require(file))
   const [id] = WORKLOADS.fleet.contenders
