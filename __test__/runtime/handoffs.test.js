@@ -156,7 +156,7 @@ test('no result shows a holder of this thread that has not started', async (t) =
   assert.deepEqual(events, ['released', 'granted', 'second'])
 })
 
-test("the former holder's acquire is sent before the next holder's release", async (t) => {
+test('an acquire that does not wait keeps its position in a handoff', async (t) => {
   const locks = managerFor(t, redis.url)
   const first = await locks.acquire('in order')
   const second = locks.acquire('in order').then((lock) => lock.release())
