@@ -1,16 +1,18 @@
-// A NestJS application that provides the manager, uses it in a service, and closes it on shutdown.
-// To lock in an interceptor, see ../docs/frameworks.md.
+// A NestJS application that provides the manager and uses it in a service.
+// To lock in an interceptor, or to stop scheduled jobs and leaders, see ../docs/frameworks.md.
 //
 // Run `npm install && npm run nestjs` in this directory. Uses the Redis at REDIS_URL, which may be `memory:`.
 
 import 'reflect-metadata'
-import { Global, Inject, Injectable, Module, type OnApplicationShutdown } from '@nestjs/common'
+import { Global, Inject, Injectable, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import distLock from '../index.js' // in your project: from 'dist-lock'
 
 const url = process.env.REDIS_URL || 'redis://localhost:6379'
 const LOCKS = Symbol('locks')
 
+// The shared manager needs no shutdown hook. Closing it in one fails the calls of modules that are still
+// running, such as a queue's jobs. So does quitting a client that it was created from, so pass a URL.
 @Global()
 @Module({
   providers: [{ provide: LOCKS, useFactory: () => distLock(url) }],
@@ -26,7 +28,8 @@ class InvoiceService {
   constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
 
   send(invoice: string): Promise<'sent' | 'already sent'> {
-    return this.locks.request(`invoice:${invoice}`, async () => {
+    // Without a timeout, a handler or job that waits for a busy lock would delay the shutdown.
+    return this.locks.request(`invoice:${invoice}`, { timeout: 2000 }, async () => {
       if (this.sent.has(invoice)) return 'already sent'
       await new Promise((resolve) => setTimeout(resolve, 20)) // simulates sending
       this.sent.add(invoice)
@@ -35,20 +38,11 @@ class InvoiceService {
   }
 }
 
-// Running jobs need the database until the drain has ended, so drain in the root module, which Nest 11 and newer
-// shut down before its imports. Close the database in the onApplicationShutdown of an imported module, as
-// TypeOrmModule does. An earlier hook, such as onModuleDestroy, or a provider of AppModule would close it too soon.
 @Module({ imports: [LocksModule], providers: [InvoiceService] })
-class AppModule implements OnApplicationShutdown {
-  constructor(@Inject(LOCKS) private readonly locks: distLock.DistLock) {}
-
-  onApplicationShutdown() {
-    return this.locks.close({ drain: 8000 })
-  }
-}
+class AppModule {}
 
 const app = await NestFactory.createApplicationContext(AppModule, { logger: false })
-// `process.exit()` releases the locks of requests that are still running after the drain.
+// `process.exit()` releases the locks of requests that are still running. The option needs Nest 11.1.10 or newer.
 app.enableShutdownHooks([], { useProcessExit: true })
 
 const invoices = app.get(InvoiceService)

@@ -54,31 +54,34 @@ describe('each example runs', { concurrency: 2 }, () => {
     assert.equal(output, `[ 'sent', 'already sent' ]\n`)
     assert.equal(code, 0)
 
-    await t.test('it drains before the database closes, in any order of imports', () => {
-      const modules = `
-        class Feature {}
-        Module({ imports: [LocksModule] })(Feature)
-        class Database { onApplicationShutdown() { console.log('closed') } }
-        Global()(Database)
-        Module({})(Database)
+    await t.test('other modules can lock throughout its shutdown', () => {
+      const hooks = ['onModuleDestroy', 'beforeApplicationShutdown', 'onApplicationShutdown']
+      const jobsModule = `
+        class Jobs {}
+        for (const hook of ${JSON.stringify(hooks)}) {
+          Jobs.prototype[hook] = () =>
+            app.get(LOCKS).request('job', () => hook).catch(({ code }) => code).then(console.log)
+        }
+        Global()(Jobs)
+        Module({})(Jobs)
         $&`
-      const job = `
-        await new Promise((started) => app.get(LOCKS).request('job', async () => {
-          await new Promise((resolve) => started(setTimeout(resolve, 100)))
-          console.log('finished')
-        }))
-        $&`
+      const terminate = `
+        setTimeout(() => {}, 60000) // keeps the process alive until the signal arrives
+        process.kill(process.pid, 'SIGTERM')`
       const compiled = fs.readFileSync(path.join(EXAMPLES, 'nestjs.mjs'), 'utf8')
 
-      for (const imports of ['Feature, Database, LocksModule', 'Database, Feature, LocksModule']) {
+      // Global modules shut down in the reverse order of their imports.
+      for (const imports of ['Jobs, LocksModule', 'LocksModule, Jobs']) {
         const input = compiled
           .replace('imports: [LocksModule]', `imports: [${imports}]`)
-          .replace('let AppModule', modules)
-          .replace('await app.close()', job)
-        const options = { cwd: EXAMPLES, env: { REDIS_URL: 'memory:' }, input, encoding: 'utf8' }
-        const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module'], options)
+          .replace('let AppModule', jobsModule)
+          .replace(/const invoices.*/s, terminate)
+        const options = { cwd: EXAMPLES, env: { REDIS_URL: redis.url }, input, encoding: 'utf8' }
+        const child = spawnSync(process.execPath, ['--input-type=module'], options)
 
-        assert.match(stdout, /finished\nclosed\n$/, stderr)
+        assert.deepEqual(child.stdout.trim().split('\n'), hooks)
+        // Without `useProcessExit`, the signal would kill the process, which releases no locks.
+        assert.equal(child.status, 0, child.stderr)
       }
     })
   })
