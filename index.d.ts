@@ -230,7 +230,10 @@ declare namespace distLock {
      * Locks from `acquire` are no longer renewed and expire after their TTL. Running `request` callbacks
      * keep their locks, and by default `close` does not wait for them. The signals of `lead` abort.
      *
-     * With `drain`, it first waits up to that many milliseconds (`true`: without limit) for running
+     * First stop your queue consumers, schedulers and HTTP servers, and wait for them. A consumer that
+     * is still running fails every job in its backlog, even with `drain`.
+     *
+     * With `drain`, `close` first waits up to that many milliseconds (`true`: without limit) for running
      * callbacks. Renewal, `release` and `extend` keep working. Calls for a lock reject at once,
      * except those that a running callback of a `reentrant` manager makes.
      *

@@ -3,6 +3,10 @@
 // Graceful shutdown. On SIGTERM (Kubernetes, systemd) or SIGINT (pm2, Ctrl-C), this worker stops taking
 // jobs, finishes the current one, and releases its locks.
 //
+// Once `close` is called, new requests reject at once. That ends the loop below, but a queue consumer would
+// fail every job in its backlog. So first stop your consumers, schedulers and HTTP servers, and wait for
+// them with a time limit, as in ../docs/recipes.md#shut-down-gracefully.
+//
 // Uses the Redis at REDIS_URL, which may be `memory:`.
 
 const { setTimeout: sleep } = require('node:timers/promises')

@@ -33,6 +33,7 @@ const QUICK = [
   'docs/migration',
   'docs/move-server',
   'docs/shared-redis',
+  'docs/shutdown-recipe',
   'docs/stream-recipe',
   'docs/testing-recipes',
   'errors/abort',
