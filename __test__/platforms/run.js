@@ -77,8 +77,9 @@ const RUNS = [
   ),
   onNode('linux-arm64-gnu', '24.21.0', QUICK),
   onNode('linux-arm64-musl', '24.19.0', QUICK),
-  onOther('bun@1.5.0', '@oven/bun-linux-x64', 'bin/bun'),
-  onOther('deno@2.9.6', '@deno/linux-x64-glibc', 'deno'),
+  // The oldest version that the README names, and a current one.
+  ...['bun@1.3.0', 'bun@1.5.0'].map((bun) => onOther(bun, '@oven/bun-linux-x64', 'bin/bun')),
+  ...['deno@2.8.3', 'deno@2.9.6'].map((deno) => onOther(deno, '@deno/linux-x64-glibc', 'deno')),
 ]
 
 function onNode(platform, version, tests) {
