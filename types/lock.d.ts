@@ -75,8 +75,8 @@ export interface Lock extends index.LockDetails {
   acquireDelay: number
 
   /**
-   * A number larger than that of every earlier holder. Send it with each read and write of the
-   * protected resource. `undefined` with basic polling.
+   * A safe integer of 16 digits, larger than that of every earlier holder. Send it with each read and
+   * write of the protected resource. `undefined` with basic polling.
    */
   readonly fencingToken: number | undefined
 
