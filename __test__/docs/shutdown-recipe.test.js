@@ -6,9 +6,9 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { exampleWith } = require('../support/blocks.js')
 const { runChild } = require('../support/child.js')
-const { read } = require('../support/pages.js')
 const { sharedRedis } = require('../support/redis.js')
 
+const STOP_SERVER = exampleWith('docs/recipes.md', 'server.close(')
 const redis = sharedRedis()
 
 /** The block, with `stop` at the marked place and a time limit of `limit` milliseconds. */
@@ -19,8 +19,7 @@ function recipeWith(stop, limit) {
 }
 
 test('a running HTTP handler can take another lock after SIGTERM', async (t) => {
-  const [stop] = /await [^`]*server\.close[^`]*/.exec(read('docs/recipes.md'))
-  const data = { url: redis.url, recipe: recipeWith(stop, 50000) }
+  const data = { url: redis.url, recipe: recipeWith(STOP_SERVER.replace('5000', 40000), 50000) }
 
   const { code, messages } = await runChild(t, data, ({ distLock, send, url, recipe }) => {
     const http = require('node:http')
@@ -40,6 +39,24 @@ test('a running HTTP handler can take another lock after SIGTERM', async (t) => 
   })
 
   assert.deepEqual({ code, messages }, { code: 0, messages: [['sent']] })
+})
+
+test('a response that never ends does not prevent the release of an acquired lock', async (t) => {
+  const data = { url: redis.url, recipe: recipeWith(STOP_SERVER.replace('5000', 100), 50000) }
+
+  const { code, errors } = await runChild(t, data, async ({ distLock, url, recipe }) => {
+    const http = require('node:http')
+    const locks = distLock(url)
+    await locks.acquire('stream')
+    const server = http.createServer(() => process.kill(process.pid, 'SIGTERM'))
+    new Function('locks', 'server', recipe)(locks, server)
+    server.listen(0, '127.0.0.1', () => {
+      http.get(`http://127.0.0.1:${server.address().port}`).on('error', () => {})
+    })
+  })
+
+  assert.deepEqual({ code, errors }, { code: 0, errors: '' })
+  assert.equal(await redis.command('EXISTS', 'lock:stream'), 0)
 })
 
 test('the process exits at the time limit if a job does not end', async (t) => {
