@@ -31,7 +31,8 @@ async function shutDown() {
   if (isStopping) return
   isStopping = true
   console.log('shutting down')
-  // Docker sends SIGKILL after 10 seconds, and the releases need some of that time.
+  // Docker sends SIGKILL after 10 seconds, and `close` takes longer if Redis is down.
+  setTimeout(() => process.exit(1), 9000)
   await locks.close({ drain: 8000, release: true }).catch(console.error)
   console.log('stopped')
   process.exit()

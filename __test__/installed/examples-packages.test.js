@@ -7,7 +7,8 @@ const fs = require('node:fs')
 const path = require('node:path')
 const { before, describe, test } = require('node:test')
 const { installPackages } = require('../../scripts/packages.js')
-const { sharedRedis } = require('../support/redis.js')
+const { runChild } = require('../support/child.js')
+const { sharedRedis, startRedis } = require('../support/redis.js')
 
 /** Larger examples, most of which combine dist-lock with another package. */
 
@@ -100,6 +101,24 @@ describe('each example runs', { concurrency: 2 }, () => {
       assert.equal(code, 0)
       assert.equal(await redis.command('EXISTS', 'lock:reports'), 0)
     }
+  })
+
+  test('shutdown.js exits at its time limit if Redis is down', async (t) => {
+    const server = await startRedis(t)
+    const worker = runChild(t, { url: server.url }, ({ send, waitFor, url }) => {
+      process.env.REDIS_URL = url
+      console.log = send
+      // The job must still hold its lock when Redis stops.
+      require('node:timers/promises').setTimeout = () => waitFor('a message that never arrives')
+      require('./examples/shutdown.js')
+    })
+    await worker.waitFor('report 1 started')
+
+    await server.stop()
+    await worker.kill('SIGTERM')
+
+    const { code, errors } = await worker
+    assert.deepEqual({ code, errors }, { code: 1, errors: '' })
   })
 
   test('leader-election.js has one leader, which is replaced when it crashes or resigns', async (t) => {
