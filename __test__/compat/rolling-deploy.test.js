@@ -3,20 +3,23 @@
 // Rolling deploys: old and new processes on one lock.
 
 const assert = require('node:assert/strict')
-const { setTimeout: sleep } = require('node:timers/promises')
 const { test } = require('node:test')
+const { eventually } = require('../support/outcome.js')
 const { runProgram } = require('../support/program.js')
 const { sharedRedis } = require('../support/redis.js')
 
-/** How long the processes contend: long enough that a few lucky turns do not decide the result. */
-const TIME = 5000
+/**
+ * How often the lock must pass from one version to the other. Turns alone prove nothing, because version 2
+ * can take any number of them before version 3 first gets the lock.
+ */
+const ALTERNATIONS = 20
 
 const OLD = ['version 2', 'version 2', 'version 2', 'version 2']
 const NEW = ['version 3', 'version 3', 'version 3', 'version 3']
 
 const redis = sharedRedis()
 
-test('four old and four new processes exclude each other, and neither starves the other', async (t) => {
+test('four old and four new processes exclude each other, and the versions take turns', async (t) => {
   const shares = await contend(t, [...OLD, ...NEW])
 
   const sum = (version) => {
@@ -26,11 +29,6 @@ test('four old and four new processes exclude each other, and neither starves th
   const total = sum()
   const seen = shares.map(({ version, turns }) => `${version}: ${turns}`).join(', ')
   assert.equal(Number(await redis.command('GET', 'counter')), total, 'an update was lost')
-  // Each version gets its share of time. Version 2 fits more turns into its share because it needs no
-  // handoffs.
-  for (const version of ['version 2', 'version 3']) {
-    assert.ok(sum(version) >= total / 2 / 10, `the processes of ${version} starve: ${seen}`)
-  }
   // Version 2 processes may starve one another, as they always could.
   for (const { version, turns } of shares.filter(({ version }) => version === 'version 3')) {
     assert.ok(turns >= sum(version) / NEW.length / 2, `a process of ${version} starves: ${seen}`)
@@ -101,16 +99,20 @@ for (const [holder, other] of [
   })
 }
 
-/** Runs processes that increment a shared counter under the lock, and returns each one's number of turns. */
+/**
+ * Runs processes that increment a shared counter under the lock, until the versions have alternated often
+ * enough. Returns each one's number of turns.
+ */
 async function contend(t, versions) {
   await redis.command('FLUSHALL')
   const programs = versions.map((version) => {
-    const options = { version, kind: 'redis-3.1', port: redis.port }
+    const options = { version, owner: version, kind: 'redis-3.1', port: redis.port }
     return runProgram(t, options, countUnderLock)
   })
   await Promise.all(programs.map((program) => program.waitFor('ready')))
   await redis.command('RPUSH', 'start', ...versions)
-  await sleep(TIME)
+  const isEnough = async () => Number(await redis.command('GET', 'alternations')) >= ALTERNATIONS
+  await eventually(isEnough, `the versions alternate ${ALTERNATIONS} times`, 50_000)
   await redis.command('SET', 'stop', 'now')
 
   const outcomes = await Promise.all(programs)
@@ -121,7 +123,7 @@ async function contend(t, versions) {
 }
 
 /** Increments a counter in a tight loop with a read and a write, which is safe only under the lock. */
-function countUnderLock({ locks, client, send }) {
+function countUnderLock({ locks, client, owner, send }) {
   let turns = 0
   send('ready')
   client.blpop('start', 0, next)
@@ -130,10 +132,11 @@ function countUnderLock({ locks, client, send }) {
     if (error) throw error
     locks.acquire('counter', (error, lock) => {
       if (error) throw error
-      client.mget('counter', 'stop', (error, [count, stop]) => {
+      client.mget('counter', 'last-owner', 'stop', (error, [count, lastOwner, stop]) => {
         if (error) throw error
         if (stop) return finish(lock)
-        client.set('counter', Number(count) + 1, (error) => {
+        if (lastOwner && lastOwner !== owner) client.incr('alternations')
+        client.mset('counter', Number(count) + 1, 'last-owner', owner, (error) => {
           if (error) throw error
           turns += 1
           lock.release(next)
