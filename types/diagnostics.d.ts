@@ -15,7 +15,10 @@ export interface GrantMessage {
   /** The requested TTL in milliseconds. */
   ttl: number
 
-  /** The number of attempts. */
+  /**
+   * The number of attempts: 1 if the lock was free, and at least 2 after a wait. A handoff counts
+   * as an attempt, so a long wait in the queue can report only 2.
+   */
   attempts: number
 
   /** Milliseconds from the call to the grant. */

@@ -68,7 +68,10 @@ export interface Lock extends index.LockDetails {
   /** The `owner` option. */
   owner: string
 
-  /** The number of attempts; 1 if the lock was free. */
+  /**
+   * The number of attempts: 1 if the lock was free, and at least 2 after a wait. A handoff counts
+   * as an attempt, so a long wait in the queue can report only 2.
+   */
   acquiredOnAttempt: number
 
   /** Milliseconds from the call to the grant. */

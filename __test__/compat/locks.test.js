@@ -67,15 +67,18 @@ each('an uncontended lock is acquired on attempt 1', async ({ locks }) => {
 
 each('a contended lock is acquired on a later attempt', async ({ distLock, client }) => {
   const patient = distLock(client, { retryDelay: 10 })
-  const lock = await callAsync(patient.acquire, 'a')
+  let lock = await callAsync(patient.acquire, 'a')
 
-  const waiting = callAsync(patient.acquire, 'a')
-  // This reply follows that of the first attempt.
-  await callAsync(patient.getAcquiredLock, 'a')
-  await callAsync(lock.release)
-  const { acquiredOnAttempt } = await waiting
+  // A connection's first wait starts the subscription, so only later waits queue with their first request.
+  for (let wait = 1; wait <= 20; wait++) {
+    const waiting = callAsync(patient.acquire, 'a')
+    // This reply follows that of the first attempt.
+    await callAsync(patient.getAcquiredLock, 'a')
+    await callAsync(lock.release)
+    lock = await waiting
 
-  assert.ok(acquiredOnAttempt > 1, `${acquiredOnAttempt}`)
+    assert.ok(lock.acquiredOnAttempt > 1, `wait ${wait} reports ${lock.acquiredOnAttempt}`)
+  }
 })
 
 differs('acquireDelay is the time it took, in whole milliseconds', async (world) => {

@@ -55,6 +55,20 @@ test('a grant is published without the lock id', async (t) => {
   assert.ok(!JSON.stringify(grants).includes(lock.id))
 })
 
+test('a grant by handoff is published as a later attempt', async (t) => {
+  const grants = record(t, 'dist-lock:grant')
+  const hasWaiter = async () => (await locks.query({ name: 'a' })).pending.length === 1
+
+  await Promise.all([
+    locks.request('a', () => eventually(hasWaiter, 'a waiter')),
+    locks.request('a', () => {}),
+  ])
+
+  const [holder, waiter] = grants
+  assert.equal(holder.attempts, 1)
+  assert.ok(waiter.attempts >= 2, `${waiter.attempts}`)
+})
+
 test('a release is published with the key of its grant after keyPrefix has changed', async (t) => {
   const [releases, options] = [record(t, 'dist-lock:release'), {}]
   const lock = await distLock(redis.url, options).acquire('a')

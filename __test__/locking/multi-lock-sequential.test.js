@@ -136,6 +136,19 @@ test('acquireDelay of a sequential multi-lock covers all its resources', async (
   await both.release()
 })
 
+test('a sequential multi-lock that starts over after a wait reports a later attempt', async (t) => {
+  const locks = manager(t)
+  const blocker = await locks.acquire('b')
+  const waiting = locks.acquire(['a', 'b'], { inTurn: true })
+  await eventually(async () => (await locks.query({ name: 'b' })).pending.length, 'a waiter')
+
+  assert.ok(await locks.forceRelease('a'))
+  await blocker.release()
+
+  const { acquiredOnAttempt } = await waiting
+  assert.ok(acquiredOnAttempt >= 2, `${acquiredOnAttempt}`)
+})
+
 test('a sequential multi-lock keeps its acquired resources while it waits for the next', async (t) => {
   const [locks, other] = [manager(t), manager(t)]
   const blocker = await other.acquire('b')

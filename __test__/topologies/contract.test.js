@@ -10,7 +10,7 @@ const assert = require('node:assert/strict')
 const { describe, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { BACKENDS, KINDS, open, startBackends } = require('../support/backends.js')
-const { aborted, assertPending } = require('../support/holders.js')
+const { aborted, assertPending, waitForHolder } = require('../support/holders.js')
 const { managerFor } = require('../support/manager.js')
 const { REVOKED_MESSAGE, eventually } = require('../support/outcome.js')
 const { startRedis } = require('../support/redis.js')
@@ -276,6 +276,35 @@ const RULES = [
       for (const holder of holders.slice(1)) await assertTtl(holder, HOUR)
       assertTokens([...holders, await first], backend)
       await assertPending(second, manager)
+    },
+  })),
+  {
+    rule: 'reports one attempt if it was free',
+    applies: ({ isMigrating }) => !isMigrating,
+    async check({ locks, acquire }, { capacity }) {
+      for (let count = 0; count < Math.min(capacity, 3); count++) {
+        assert.equal((await acquire(locks)).acquiredOnAttempt, 1)
+      }
+    },
+  },
+  ...['local', 'remote'].map((where) => ({
+    rule: `reports at least two attempts to each waiter behind a ${where} holder`,
+    applies: ({ isMigrating }) => !isMigrating,
+    async check({ locks, other, servers = [], acquire, queued }) {
+      const holder = await (where === 'local' ? locks : other).acquire('a', { ttl: HOUR })
+      await waitForHolder(servers, holder.id, holder.key)
+      const waiters = Array.from({ length: 3 }, async () => {
+        const lock = await acquire(locks, { retryDelay: 5 })
+        await release(locks, lock)
+        return lock.acquiredOnAttempt
+      })
+      await queued(waiters.length)
+      await assertPending(Promise.race(waiters), locks)
+
+      await holder.release()
+
+      const attempts = await Promise.all(waiters)
+      assert.ok(Math.min(...attempts) >= 2, `the waiters report ${attempts}`)
     },
   })),
 ]

@@ -56,7 +56,7 @@ async fn acquires_that_waited_for_the_subscription_hand_off_in_order() {
     process.release(&id_of(second).await).await;
 
     let third = third.await.unwrap().unwrap().unwrap();
-    assert_eq!((third.attempts, third.waited), (1, SUBSCRIBE_TIME));
+    assert_eq!((third.attempts, third.waited), (2, SUBSCRIBE_TIME));
 }
 
 #[tokio::test(start_paused = true)]

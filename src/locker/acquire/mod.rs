@@ -118,7 +118,7 @@ pub struct Lock {
     /// The fencing token, larger than those of all earlier holders. `None` with basic polling, where
     /// the queue scripts cannot run. Fenced polling lacks only Pub/Sub, and has tokens.
     pub token: Option<Token>,
-    /// How many requests were sent on this caller's behalf.
+    /// How many attempts were made on this caller's behalf; at least 2 after a wait.
     pub attempts: u64,
     /// Whether the lock was busy at any time during the call.
     pub was_contended: bool,

@@ -52,6 +52,7 @@ impl<B: Backend> Locker<B> {
         sorted_keys.sort();
         let mut replies = Replies::default();
         let mut has_expired_before = false;
+        let mut restarts = 0;
         loop {
             let acquired = match self.acquire_each(&sorted_keys, &interim, &mut replies).await {
                 // The backend did not fail: other holders used up the time.
@@ -81,7 +82,8 @@ impl<B: Backend> Locker<B> {
                     if let Some(receiver) = &request.receiver {
                         self.leases.await_delivery(&lock.id, receiver);
                     }
-                    Lock { waited, was_contended: replies.was_contended, ..lock }
+                    let attempts = lock.attempts + restarts;
+                    Lock { attempts, waited, was_contended: replies.was_contended, ..lock }
                 };
                 return Ok(Some(locks.map(deliver).collect()));
             }
@@ -91,6 +93,7 @@ impl<B: Backend> Locker<B> {
             if has_expired && std::mem::replace(&mut has_expired_before, true) {
                 return Err(expired_grant());
             }
+            restarts += 1;
         }
     }
 
