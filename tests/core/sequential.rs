@@ -248,6 +248,23 @@ async fn call_starts_over_if_an_acquired_lock_is_lost_meanwhile() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_busy_reply_counts_as_an_attempt_even_if_the_lock_is_free_at_its_turn() {
+    let memory = Arc::<Memory>::default();
+    let (backend, locker) = process_on(&memory);
+    let others = memory.clone().client();
+    assert!(acquires(&others, "c", "x", TTL).await);
+    backend.inject_for("acquire", [Fault::None, Fault::ReplyDelayed(SHORT_DELAY)]);
+    let release = async {
+        sleep(SHORT_DELAY / 2).await;
+        others.release(&"c".into(), &"x".into()).await.unwrap();
+    };
+
+    let (locks, ()) = tokio::join!(acquire_sequentially(&locker, &["a", "b", "c"], None), release);
+
+    assert_eq!(locks.unwrap().unwrap()[2].attempts, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn aborted_caller_leaves_no_lock_behind() {
     let memory = Arc::<Memory>::default();
     let (_, locker) = process_on(&memory);

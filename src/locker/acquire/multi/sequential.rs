@@ -52,7 +52,6 @@ impl<B: Backend> Locker<B> {
         sorted_keys.sort();
         let mut replies = Replies::default();
         let mut has_expired_before = false;
-        let mut restarts = 0;
         loop {
             let acquired = match self.acquire_each(&sorted_keys, &interim, &mut replies).await {
                 // The backend did not fail: other holders used up the time.
@@ -76,13 +75,16 @@ impl<B: Backend> Locker<B> {
             }
             if acquired.are_held() {
                 let waited = request.schedule.elapsed();
+                // No lock has counted a busy remainder, or a wait before the call started over.
+                let has_uncounted_attempt =
+                    replies.was_contended && acquired.locks.values().all(|lock| lock.attempts == 1);
                 let locks = keys.iter().filter_map(|key| acquired.locks.remove(key));
                 let deliver = |lock: Lock| {
                     self.leases.deliver(&lock.id, request.renewal.clone());
                     if let Some(receiver) = &request.receiver {
                         self.leases.await_delivery(&lock.id, receiver);
                     }
-                    let attempts = lock.attempts + restarts;
+                    let attempts = lock.attempts + u64::from(has_uncounted_attempt);
                     Lock { attempts, waited, was_contended: replies.was_contended, ..lock }
                 };
                 return Ok(Some(locks.map(deliver).collect()));
@@ -93,7 +95,6 @@ impl<B: Backend> Locker<B> {
             if has_expired && std::mem::replace(&mut has_expired_before, true) {
                 return Err(expired_grant());
             }
-            restarts += 1;
         }
     }
 
