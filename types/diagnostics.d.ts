@@ -17,7 +17,7 @@ export interface GrantMessage {
 
   /**
    * The number of attempts: 1 if the lock was free, and at least 2 after a wait. A handoff counts
-   * as an attempt, so a long wait in the queue can report only 2.
+   * as an attempt, so even a long wait in the queue may count as just 2.
    */
   attempts: number
 
