@@ -10,6 +10,7 @@ const { beforeEach, test } = require('node:test')
 const { setTimeout: sleep } = require('node:timers/promises')
 const distLock = require('../..')
 const { eventually } = require('../support/outcome.js')
+const { queued } = require('../support/queue.js')
 const { sharedRedis } = require('../support/redis.js')
 
 let locks
@@ -57,12 +58,8 @@ test('a grant is published without the lock id', async (t) => {
 
 test('a grant by handoff is published as a later attempt', async (t) => {
   const grants = record(t, 'dist-lock:grant')
-  const hasWaiter = async () => (await locks.query({ name: 'a' })).pending.length === 1
 
-  await Promise.all([
-    locks.request('a', () => eventually(hasWaiter, 'a waiter')),
-    locks.request('a', () => {}),
-  ])
+  await Promise.all([locks.request('a', () => queued(redis, 1)), locks.request('a', () => {})])
 
   const [holder, waiter] = grants
   assert.equal(holder.attempts, 1)

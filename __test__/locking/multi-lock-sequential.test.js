@@ -11,6 +11,7 @@ const { startGateway } = require('../support/gateway.js')
 const { managerFor } = require('../support/manager.js')
 const { TIMING_SLACK, eventually, failure } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
+const { queued } = require('../support/queue.js')
 const { sharedRedis, startRedis } = require('../support/redis.js')
 
 const redis = sharedRedis()
@@ -140,7 +141,7 @@ test('a sequential multi-lock that starts over after a wait reports a later atte
   const locks = manager(t)
   const blocker = await locks.acquire('b')
   const waiting = locks.acquire(['a', 'b'], { inTurn: true })
-  await eventually(async () => (await locks.query({ name: 'b' })).pending.length, 'a waiter')
+  await queued(redis, 1, 'b')
 
   assert.ok(await locks.forceRelease('a'))
   await blocker.release()
