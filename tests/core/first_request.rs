@@ -57,6 +57,7 @@ async fn acquires_that_waited_for_the_subscription_hand_off_in_order() {
 
     let third = third.await.unwrap().unwrap().unwrap();
     assert_eq!((third.attempts, third.waited), (2, SUBSCRIBE_TIME));
+    assert_eq!(process.backend.count("acquire"), 3, "each call sends one request");
 }
 
 #[tokio::test(start_paused = true)]
