@@ -23,6 +23,7 @@ const QUICK = [
   'clients/release-order',
   'clients/release-order-reconnect',
   'compat/clients',
+  'compat/last-try',
   'compat/random-wrappers',
   'compat/validation',
   'docs/benchmarks',

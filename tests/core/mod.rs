@@ -9,6 +9,7 @@ mod faults;
 mod first_request;
 mod flow_control;
 mod grants;
+mod last_try;
 mod leases;
 mod many_locks;
 mod max_stall;

@@ -42,6 +42,10 @@
 //! entry also takes the lock if that was just handed off to it. Otherwise, under overload, the head
 //! of the queue would always be about to give up, and the lock would pass from one departed waiter
 //! to the next. For the same reason, a polling call sends no request whose reply would be too late.
+//!
+//! **With a retry limit, the withdrawal is the last try,** which finds a lock that became free without
+//! a message. It is sent even after the wait has ended, because a nearby backend's round trip is below
+//! the timer's resolution. A slow backend gets no overdue try, which would delay its recovery.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -313,7 +317,7 @@ impl AcquireState {
         }
     }
 
-    /// Waits in the backend's queue, and leaves it shortly before the wait ends.
+    /// Waits in the backend's queue, and withdraws when the wait is about to end or has just ended.
     fn wait_for_handoff(
         &mut self,
         local: &mut LocalQueue,
@@ -326,7 +330,10 @@ impl AcquireState {
         let must_stay = status.error().is_some() || status.is_promoting();
         let end = self.schedule.wait_end();
         let leave_at = if must_stay { end } else { self.withdrawal_time(end, local, status) };
-        if leave_at.is_some_and(|at| at <= now) && end > Some(now) {
+        // Only a retry limit leaves time between the end of the wait and the deadline.
+        let may_try_late =
+            || self.schedule.deadline() > Some(now) && !must_stay && !status.is_slow();
+        if leave_at.is_some_and(|at| at <= now) && (end > Some(now) || may_try_late()) {
             self.remove_entry(local);
             self.withdrawal = Withdrawal::Started;
             return self.send(RequestKind::LeaveQueue, false, local, now);
