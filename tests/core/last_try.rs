@@ -93,8 +93,8 @@ async fn last_try_without_a_reply_is_rolled_back_after_a_second() {
 
     let result = wake_late(locker.acquire(with_retries(None)), || backend.memory().clear()).await;
 
-    assert!(!matches!(result, Ok(Some(_))));
-    assert_eq!(began.elapsed(), WAIT + milliseconds(1000));
+    // The request has been in flight for less than a second, so the earlier "busy" still counts.
+    assert_eq!((result, began.elapsed()), (Ok(None), WAIT + milliseconds(1000)));
     sleep(DELAY).await;
     assert!(Process::on(backend.memory()).try_acquire_as(EXCLUSIVE).await);
 }
