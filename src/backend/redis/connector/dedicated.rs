@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Attempt, Connector, HEDGE_DELAY, MAX_HANDSHAKE_TIME};
 use crate::backend::redis::client::Client;
-use crate::backend::redis::command::{error_reply, reply, script};
+use crate::backend::redis::command::{error_reply, proxy, reply, script};
 use crate::backend::redis::handshake::{auth, name};
 use crate::backend::redis::sentinel::primary::{Candidate, FailoverSignal};
 use crate::backend::redis::settings::Login;
@@ -68,14 +68,22 @@ impl Connector {
     /// Sends `command` on a dedicated connection and returns the reply. The command connection may
     /// be stuck, or its handshake may be rejected.
     pub async fn query(&self, command: Cmd) -> Result<Value> {
+        error_reply::or_unknown(self.query_raw(command).await?)
+    }
+
+    /// Like [`query`](Self::query), but an error reply to `command` is a value. `Err` means that the
+    /// connection or its login has failed.
+    async fn query_raw(&self, command: Cmd) -> Result<Value> {
         let attempt = &Attempt::default();
         let send = |login| self.query_as(login, attempt, Some(command.clone()));
         self.attempt(Duration::ZERO, attempt, send).await.map(|(_, _, reply)| reply)
     }
 
-    /// Whether the server replies on a new connection. Probes run one at a time, so that they do
-    /// not add load to a slow server. For a Cluster behind one address, the node that owns `slot`
-    /// is probed.
+    /// Whether the server replies to a script on a new connection. A refused login proves nothing,
+    /// because a server that has paused writes refuses it too.
+    ///
+    /// Probes run one at a time, so that they do not add load to a slow server. For a Cluster behind
+    /// one address, the node that owns `slot` is probed.
     pub async fn is_alive(&self, slot: Option<Slot>) -> bool {
         let _turn = self.probing.lock().await;
         // A server that has paused writes for a failover replies to `PING` but not to a script. A
@@ -87,16 +95,17 @@ impl Connector {
             }
             _ => script::no_op(),
         };
-        let Err(error) = self.query(command).await else { return true };
-        if error.redis_code().is_none() {
-            // Rate-limit the probes: the server may close every new connection immediately.
+        let reply = self.query_raw(command).await;
+        let is_alive = reply.is_ok_and(|reply| proxy::failure(&reply).is_none());
+        if !is_alive {
+            // Rate-limit the probes: the server may refuse every new connection immediately.
             sleep(HEDGE_DELAY).await;
         }
-        error.redis_code().is_some()
+        is_alive
     }
 
     /// Opens a connection, sends `command` if there is one, and returns the connection and the
-    /// reply.
+    /// reply, which may be an error reply.
     async fn query_as(
         &self,
         login: Option<Login>,
@@ -128,7 +137,6 @@ impl Connector {
         if self.primary.uses_sentinel() {
             auth::check_primary(&candidate.endpoint, replies.next())?;
         }
-        let reply = replies.next().map(error_reply::or_unknown);
-        Ok((client, self.confirm_primary(candidate), reply.unwrap_or(Ok(Value::Nil))?))
+        Ok((client, self.confirm_primary(candidate), replies.next().unwrap_or(Value::Nil)))
     }
 }
