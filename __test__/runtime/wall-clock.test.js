@@ -7,36 +7,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { runChild } = require('../support/child.js')
 const { startRedis } = require('../support/redis.js')
-const { buildSharedLibrary } = require('../support/shared-library.js')
-
-/**
- * A library that shifts the wall clock for both JavaScript and Rust, once the file in CLOCK_TRIGGER exists.
- *
- * @param {number} hours
- */
-const shiftedClock = (hours) => `
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <sys/time.h>
-#include <time.h>
-#include <unistd.h>
-
-static long shift(void) {
-  return access(getenv("CLOCK_TRIGGER"), F_OK) == 0 ? ${hours} * 3600 : 0;
-}
-
-int clock_gettime(clockid_t clock, struct timespec *time) {
-  int result = syscall(SYS_clock_gettime, clock, time);
-  if (clock == CLOCK_REALTIME) time->tv_sec += shift();
-  return result;
-}
-
-int gettimeofday(struct timeval *time, void *zone) {
-  int result = syscall(SYS_gettimeofday, time, zone);
-  time->tv_sec += shift();
-  return result;
-}
-`
+const { shiftedClock } = require('../support/shifted-clock.js')
 
 /** @param {any} context */
 async function holdDuringShift({ distLock, send, url, trigger }) {
@@ -58,12 +29,10 @@ const skip = process.platform !== 'linux' && 'needs LD_PRELOAD'
 
 for (const hours of [24, -24]) {
   test(`leases are unaffected when the wall clock jumps by ${hours} hours`, { skip }, async (t) => {
-    const library = buildSharedLibrary(t, 'clock.so', shiftedClock(hours))
-    if (!library) return t.skip('there is no C compiler')
+    const clock = shiftedClock(t, 'CLOCK_REALTIME', hours * 3600)
+    if (!clock) return t.skip('there is no C compiler')
+    const { node, trigger } = clock
     const { url } = await startRedis(t)
-    const trigger = `${library}.trigger`
-    const env = [`LD_PRELOAD=${library}`, `CLOCK_TRIGGER=${trigger}`]
-    const node = ['env', ...env, process.execPath, '--eval']
 
     const { messages, errors } = await runChild(t, { url, trigger }, holdDuringShift, [], node)
 

@@ -39,6 +39,7 @@ const QUICK = [
   'docs/testing-recipes',
   'errors/abort',
   'errors/ignored-arguments',
+  'errors/kept-connection',
   'errors/options',
   'errors/outcomes',
   'errors/overload',

@@ -2,6 +2,7 @@
 
 mod failover;
 mod outages;
+mod replacement;
 
 use std::future::pending;
 use std::io::ErrorKind;

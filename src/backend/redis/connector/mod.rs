@@ -128,6 +128,15 @@ pub struct OpenConnection {
     pub failover: FailoverSignal,
 }
 
+/// An attempt to open the command connection that has ended in an error.
+#[derive(Debug)]
+pub struct FailedAttempt {
+    /// Why it failed.
+    pub error: Error,
+    /// Operations that have waited this long fail with it, unless another connection can send them.
+    pub max_wait: Duration,
+}
+
 impl Connector {
     #[cfg(test)]
     pub fn new(settings: Settings) -> Result<Self> {
@@ -227,12 +236,12 @@ impl Connector {
 
     /// Opens a command connection, which is valid until its server is no longer the primary.
     ///
-    /// While there is no connection, `fail(error, age)` is called repeatedly. It must fail the
+    /// While the attempt lasts, `fail(error, age)` is called repeatedly. It must fail the
     /// operations that have waited for at least `age`, and return whether the connection is still needed.
     pub async fn open(
         &self,
         mut fail: impl FnMut(&Error, Duration) -> bool,
-    ) -> Result<OpenConnection> {
+    ) -> std::result::Result<OpenConnection, FailedAttempt> {
         let attempt = &Attempt::default();
         let open = |login| self.open_as(login, attempt);
         let mut opening = pin!(self.rate_limited(self.attempt(MAX_HANDSHAKE_TIME, attempt, open)));
@@ -243,10 +252,12 @@ impl Connector {
                 Ok(Ok(opened)) => return Ok(opened),
                 Ok(Err(error)) => {
                     // Operations that arrived during the attempt have not used up their time yet.
-                    fail(&error, if error.is_timeout() { limit } else { Duration::ZERO });
-                    return Err(error);
+                    let max_wait = if error.is_timeout() { limit } else { Duration::ZERO };
+                    return Err(FailedAttempt { error, max_wait });
                 }
-                Err(_) if !fail(&self.current_error(), limit) => return Err(self.current_error()),
+                Err(_) if !fail(&self.current_error(), limit) => {
+                    return Err(FailedAttempt { error: self.current_error(), max_wait: limit });
+                }
                 Err(_) if overdue_at <= Instant::now() => {
                     self.record_attempt(&Err::<(), _>(self.timeout_error()));
                     (limit, overdue_at) = (self.max_wait(), overdue_at + MAX_HANDSHAKE_TIME);
@@ -417,6 +428,13 @@ impl Connector {
     pub fn record_failure(&self, cause: &Cause) {
         self.reachability.set_unreachable(cause);
         *lock(&self.last_failure) = Some((Instant::now(), Error::Unreachable(cause.clone())));
+    }
+
+    /// Records that the previous connection stays in use, so that a failed attempt to replace it does not
+    /// shorten the next one.
+    pub fn record_fallback(&self) {
+        diagnostics::debug(|| format!("keeping the idle connection to {}", self.settings.target));
+        *lock(&self.last_failure) = None;
     }
 
     async fn rate_limited<T>(&self, open: impl Future<Output = Result<T>>) -> Result<T> {

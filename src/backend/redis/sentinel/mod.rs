@@ -160,6 +160,11 @@ impl Sentinel {
         votes(one) > votes(other)
     }
 
+    /// Whether any reachable sentinel reports another server than `primary`.
+    fn reports_other(&self, primary: &Endpoint) -> bool {
+        lock(&self.reported).values().any(|reported| reported != primary)
+    }
+
     /// Parses an announcement from `sentinel`, and returns the new primary if the announcement is
     /// about ours. From then on, reports of the old primary are ignored.
     pub fn announced(&self, sentinel: &Endpoint, payload: &[u8]) -> Option<Endpoint> {

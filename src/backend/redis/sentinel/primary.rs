@@ -181,6 +181,14 @@ impl Primary {
         matches!(self, Primary::Sentinel(..))
     }
 
+    /// Whether a sentinel reports another server than the known primary. That signals no failover
+    /// until the server confirms its role, which it cannot do while it refuses new connections.
+    pub fn is_disputed(&self) -> bool {
+        let Primary::Sentinel(monitored, _) = self else { return false };
+        let known = monitored.address.borrow().clone();
+        known.is_some_and(|known| monitored.sentinel.reports_other(&known))
+    }
+
     /// Until when grants are held back, while Sentinel is promoting a replica.
     pub fn promotion_end(&self) -> Option<BootInstant> {
         let Primary::Sentinel(monitored, _) = self else { return None };
