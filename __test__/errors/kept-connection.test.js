@@ -1,6 +1,6 @@
 'use strict'
 
-// A working connection stays in use while no new one can open, unless its server may be an old primary.
+// A working connection stays in use while no new one can open, unless its server is known to be an old primary.
 //
 // Not tested: the idle connection is used again only when the attempt to replace it has failed. That takes
 // 2.5 seconds if the name server or the network is silent, and two minutes if a proxy accepts the connection
@@ -13,17 +13,17 @@ const distLock = require('../../index.js')
 const { runChild } = require('../support/child.js')
 const { eventually } = require('../support/outcome.js')
 const { startProxy } = require('../support/proxy.js')
-const { startRedis } = require('../support/redis.js')
+const { freePort, startRedis } = require('../support/redis.js')
 const { startSentinels } = require('../support/sentinels.js')
-const { shiftedClock } = require('../support/shifted-clock.js')
+const { shiftedClock, skip } = require('../support/shifted-clock.js')
 
 const login = { username: 'locks', password: 'earlier' }
 const users = { default: 'on nopass ~* &* +@all', locks: 'on >earlier ~* &* +@all' }
 
 const changePassword = (redis) => redis.command('ACL', 'SETUSER', 'locks', 'resetpass', '>later')
 
-async function callOnRequest({ distLock, send, waitFor, settings }) {
-  const locks = distLock(settings, { ttl: 600_000 })
+async function callOnRequest({ distLock, send, waitFor, settings, options }) {
+  const locks = distLock(settings, { ttl: 600_000, ...options })
   const lock = await locks.acquire('first')
   send('held')
   for (const [name, call] of Object.entries({
@@ -39,9 +39,9 @@ async function callOnRequest({ distLock, send, waitFor, settings }) {
  * Starts a process that holds the lock `first`. Its `call('release')` releases that lock after 205 idle
  * seconds, and `call('acquire')` then acquires `second`. Both resolve with the result or the error's code.
  */
-async function startIdleHolder(t, settings) {
+async function startIdleHolder(t, settings, options) {
   const { node, trigger } = shiftedClock(t, 'CLOCK_BOOTTIME', 205)
-  const child = runChild(t, { settings }, callOnRequest, [], node)
+  const child = runChild(t, { settings, options }, callOnRequest, [], node)
   await child.waitFor('held')
   const call = async (name) => {
     fs.writeFileSync(trigger, '')
@@ -51,7 +51,7 @@ async function startIdleHolder(t, settings) {
   return { call }
 }
 
-describe('an idle connection', { skip: process.platform !== 'linux' && 'needs LD_PRELOAD' }, () => {
+describe('an idle connection', { skip }, () => {
   for (const [cause, disturb] of Object.entries({
     'the password has changed': changePassword,
     'maxclients is reached': (redis) => redis.command('CONFIG', 'SET', 'maxclients', 1),
@@ -70,7 +70,7 @@ describe('an idle connection', { skip: process.platform !== 'linux' && 'needs LD
     })
   }
 
-  async function startWithSentinel(t, sentinelRule) {
+  async function startWithSentinel(t, sentinelRule, options) {
     const sentinel = { args: ['--sentinel', '--user', 'default', 'on', 'nopass', ...sentinelRule] }
     const group = await startSentinels(t, {
       sentinels: 1,
@@ -78,11 +78,8 @@ describe('an idle connection', { skip: process.platform !== 'linux' && 'needs LD
       server: { users },
       sentinel,
     })
-    const holder = await startIdleHolder(t, {
-      sentinels: group.addresses,
-      name: group.name,
-      ...login,
-    })
+    const settings = { sentinels: group.addresses, name: group.name, ...login }
+    const holder = await startIdleHolder(t, settings, options)
     return { group, holder, oldPrimary: group.servers[0], newPrimary: group.servers[1] }
   }
 
@@ -108,6 +105,19 @@ describe('an idle connection', { skip: process.platform !== 'linux' && 'needs LD
 
     assert.equal(await holder.call('release'), 'WRONGPASS')
     assert.equal(await holder.call('acquire'), 'WRONGPASS')
+
+    assert.deepEqual(await oldPrimary.lockKeys(), ['lock:first'])
+  })
+
+  test('is not kept if its server has become a replica that accepts writes', async (t) => {
+    const { holder, oldPrimary } = await startWithSentinel(t, ['&*', '+@all'], {
+      connectTimeout: 3000,
+    })
+    await oldPrimary.command('CONFIG', 'SET', 'replica-read-only', 'no')
+    // Unlike a Sentinel failover, this closes no connection, and the sentinel still reports that server.
+    await oldPrimary.command('REPLICAOF', '127.0.0.1', await freePort())
+
+    assert.equal(await holder.call('release'), 'ERR_LOCK_UNREACHABLE')
 
     assert.deepEqual(await oldPrimary.lockKeys(), ['lock:first'])
   })

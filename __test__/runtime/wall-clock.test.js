@@ -7,7 +7,7 @@ const assert = require('node:assert/strict')
 const { test } = require('node:test')
 const { runChild } = require('../support/child.js')
 const { startRedis } = require('../support/redis.js')
-const { shiftedClock } = require('../support/shifted-clock.js')
+const { shiftedClock, skip } = require('../support/shifted-clock.js')
 
 /** @param {any} context */
 async function holdDuringShift({ distLock, send, url, trigger }) {
@@ -25,13 +25,9 @@ async function holdDuringShift({ distLock, send, url, trigger }) {
   })
 }
 
-const skip = process.platform !== 'linux' && 'needs LD_PRELOAD'
-
 for (const hours of [24, -24]) {
   test(`leases are unaffected when the wall clock jumps by ${hours} hours`, { skip }, async (t) => {
-    const clock = shiftedClock(t, 'CLOCK_REALTIME', hours * 3600)
-    if (!clock) return t.skip('there is no C compiler')
-    const { node, trigger } = clock
+    const { node, trigger } = shiftedClock(t, 'CLOCK_REALTIME', hours * 3600)
     const { url } = await startRedis(t)
 
     const { messages, errors } = await runChild(t, { url, trigger }, holdDuringShift, [], node)

@@ -1,7 +1,14 @@
 // @ts-check
 'use strict'
 
+const assert = require('node:assert/strict')
+const { spawnSync } = require('node:child_process')
 const { buildSharedLibrary } = require('./shared-library.js')
+
+/** The `skip` option for tests that shift a clock. */
+const skip =
+  (process.platform !== 'linux' && 'needs LD_PRELOAD') ||
+  (spawnSync('cc', ['--version']).status !== 0 && 'there is no C compiler')
 
 /**
  * @param {string} clock
@@ -32,20 +39,20 @@ int gettimeofday(struct timeval *time, void *zone) {
 `
 
 /**
- * Prepares a child process in which one clock jumps, for both JavaScript and Rust. It needs Linux.
+ * Prepares a child process in which one clock jumps, for both JavaScript and Rust.
  *
  * @param {{ after(fn: () => unknown): void }} t
  * @param {'CLOCK_REALTIME' | 'CLOCK_BOOTTIME'} clock the wall clock, or the lease clock
  * @param {number} seconds
- * @returns {{ node: string[], trigger: string } | undefined} the evaluator for `runChild`, and the file
- *   whose creation shifts the clock; `undefined` if there is no C compiler
+ * @returns {{ node: string[], trigger: string }} the evaluator for `runChild`, and the file
+ *   whose creation shifts the clock
  */
 function shiftedClock(t, clock, seconds) {
   const library = buildSharedLibrary(t, 'clock.so', source(clock, seconds))
-  if (!library) return undefined
+  assert.ok(library, 'the library that shifts the clock did not compile')
   const trigger = `${library}.trigger`
   const env = [`LD_PRELOAD=${library}`, `CLOCK_TRIGGER=${trigger}`]
   return { node: ['env', ...env, process.execPath, '--eval'], trigger }
 }
 
-module.exports = { shiftedClock }
+module.exports = { shiftedClock, skip }

@@ -96,7 +96,8 @@ impl Handshake<'_> {
         }
         let mut replies = replies.into_iter();
         if self.must_be_primary {
-            check_primary(&self.candidate.endpoint, replies.next())?;
+            check_primary(&self.candidate.endpoint, replies.next())
+                .inspect_err(|_| lock(self.server).is_replica = true)?;
         }
         if self.database != 0
             && let Some(selected) = replies.next()
@@ -131,18 +132,18 @@ impl Handshake<'_> {
             // Without a slot, connections may reach different nodes, so the run id is meaningless.
             server_id = (!is_in_cluster || slot.is_some()).then(|| Value::BulkString(info.into()));
         }
+        let mut server = lock(self.server);
+        server.is_replica = is_replica;
         // The ACL may have denied `ROLE`, so the check above is not enough.
         if is_replica && self.must_be_primary {
             return Err(not_primary(&self.candidate.endpoint, "slave"));
         }
-        let mut server = lock(self.server);
         if let Some(version_2) = version_2 {
             server.record_version_2(&version_2);
         }
         if let Some(probed) = probed {
             server.probed(probed)?;
         }
-        server.is_replica = is_replica;
         // If several nodes share one address, each connection may see a different run id.
         let server_id = server_id.filter(|_| !server.is_sharded && !is_replica);
         let (endpoint, is_suspected) = (&self.candidate.endpoint, self.candidate.is_suspected());

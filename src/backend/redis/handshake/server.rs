@@ -40,7 +40,7 @@ pub struct Server {
     pub slot: Option<Slot>,
     /// Whether processes of version 2 have used it.
     pub has_version_2: bool,
-    /// Whether it was a replica in the latest handshake.
+    /// Whether it was a replica in the latest handshake, even one that failed for this reason.
     pub is_replica: bool,
     /// When it last rejected a write.
     pub rejected_at: Option<BootInstant>,

@@ -71,6 +71,19 @@ async fn an_idle_connection_is_closed_once_its_replacement_is_open() {
 }
 
 #[tokio::test]
+async fn an_idle_connection_is_replaced_despite_one_transient_failure() {
+    let (connection, listener, old) = idle_connection(None).await;
+
+    let reply = connection.send(read());
+    drop(accept(&listener, 0).await);
+    let new = timeout(LIMIT, accept(&listener, HANDSHAKE + 1)).await;
+
+    assert!(new.is_ok(), "there was no second attempt");
+    assert_eq!(reply.await, Ok(Value::Int(1)));
+    assert_ends(old).await;
+}
+
+#[tokio::test]
 async fn a_kept_connection_is_replaced_only_after_another_idle_time() {
     let (connection, listener, mut old) = kept_connection().await;
 
