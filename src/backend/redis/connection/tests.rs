@@ -82,6 +82,12 @@ async fn receive(stream: &mut TcpStream, count: usize) {
     }
 }
 
+/// Asserts that the connection ends without a further command.
+async fn assert_ends(mut server: TcpStream) {
+    let end = timeout(LIMIT, server.read(&mut [0])).await;
+    assert!(matches!(end, Ok(Ok(0) | Err(_))), "the connection is still in use: {end:?}");
+}
+
 /// A subscription, and the server's end of its connection.
 async fn subscribe(connector: &Arc<Connector>, listener: &TcpListener) -> (Messages, TcpStream) {
     // `CLIENT SETNAME` and `SUBSCRIBE`.
@@ -182,8 +188,7 @@ async fn a_missing_subscriber_closes_the_connection_only_after_the_last_reply() 
     let _ = server.write_all(b":1\r\n").await;
 
     assert_eq!(released.await, Ok(Value::Int(1)));
-    let end = timeout(LIMIT, server.read(&mut [0])).await;
-    assert!(matches!(end, Ok(Ok(0) | Err(_))), "the connection stays open: {end:?}");
+    assert_ends(server).await;
 }
 
 #[tokio::test]

@@ -2,7 +2,12 @@
 
 use super::*;
 
-const IDLE_TIME: Duration = Duration::from_secs(200);
+/// Skips the time after which an idle connection is replaced.
+async fn skip_idle_time() {
+    pause();
+    advance(Duration::from_secs(200)).await;
+    resume();
+}
 
 /// A connection that is due for replacement, its listener, and the server's end of it. With an
 /// `error`, the server has rejected the script of the handshake.
@@ -16,9 +21,7 @@ async fn idle_connection(error: Option<&str>) -> (Connection, TcpListener, TcpSt
     reply.await.unwrap();
     // The time passes only once the reply to `INFO` has been received too.
     exchange(&connection, &mut server).await;
-    pause();
-    advance(IDLE_TIME).await;
-    resume();
+    skip_idle_time().await;
     (connection, listener, server)
 }
 
@@ -46,12 +49,6 @@ async fn kept_connection() -> (Connection, TcpListener, TcpStream) {
     let refusal = async { refuse(accept(&listener, 0).await).await };
     tokio::join!(exchange(&connection, &mut old), refusal);
     (connection, listener, old)
-}
-
-/// Asserts that the connection ends without a further command.
-async fn assert_ends(mut server: TcpStream) {
-    let end = timeout(LIMIT, server.read(&mut [0])).await;
-    assert!(matches!(end, Ok(Ok(0) | Err(_))), "the connection is still in use: {end:?}");
 }
 
 async fn assert_is_refused(reply: impl Future<Output = Result<Value>>) {
@@ -89,9 +86,7 @@ async fn a_kept_connection_is_replaced_only_after_another_idle_time() {
 
     // Another attempt would get no reply from the listener.
     exchange(&connection, &mut old).await;
-    pause();
-    advance(IDLE_TIME).await;
-    resume();
+    skip_idle_time().await;
     let _reply = connection.send(read());
 
     assert!(timeout(LIMIT, listener.accept()).await.is_ok());
