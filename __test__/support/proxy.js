@@ -6,6 +6,7 @@ const { setImmediate: turn, setTimeout: sleep } = require('node:timers/promises'
 const tls = require('node:tls')
 const { certificates } = require('./certificates.js')
 const { isEncrypted } = require('./encryption.js')
+const { freePort } = require('./redis.js')
 
 /**
  * Starts a proxy in front of a redis-server that injects network faults.
@@ -30,7 +31,7 @@ const { isEncrypted } = require('./encryption.js')
  * @returns {Promise<Proxy>}
  */
 async function startProxy(t, server) {
-  const proxy = new Proxy(server.port)
+  const proxy = new Proxy(await freePort(), server.port)
   t.after(() => proxy.close())
   await proxy.accept()
   return proxy
@@ -38,7 +39,7 @@ async function startProxy(t, server) {
 
 class Proxy extends EventEmitter {
   host = '127.0.0.1'
-  port = 0
+  port
   mode = 'pass'
   /**
    * The latency to the server and to the client, in ms. A promise holds back newly arriving bytes
@@ -53,8 +54,9 @@ class Proxy extends EventEmitter {
   #listener
   #pairs = new Set()
 
-  constructor(target) {
+  constructor(port, target) {
     super()
+    this.port = port
     this.#target = target
   }
 
@@ -75,7 +77,6 @@ class Proxy extends EventEmitter {
       : net.createServer(connect)
     this.#listener.listen(this.port, this.host)
     await once(this.#listener, 'listening')
-    this.port = this.#listener.address().port
   }
 
   /** Stops listening: new connections get ECONNREFUSED, open ones stay. */

@@ -1,6 +1,8 @@
 'use strict'
 
 const { spawn } = require('node:child_process')
+const { randomInt } = require('node:crypto')
+const dgram = require('node:dgram')
 const { once } = require('node:events')
 const fs = require('node:fs')
 const net = require('node:net')
@@ -69,22 +71,30 @@ function sharedRedis(options) {
 }
 
 /**
- * Finds an unused port on 127.0.0.1 outside the ephemeral range, because an outgoing connection
- * could take an ephemeral port while a server restarts.
+ * Reserves an unused port on 127.0.0.1 until this process exits, so that no other test takes it
+ * while its server is down. The reservation is a UDP socket with the same number, which leaves TCP
+ * connections refused. The port is outside the ephemeral range, which ignores that reservation.
  */
 async function freePort() {
   for (;;) {
-    const port = 10000 + Math.floor(Math.random() * 20000)
-    const server = net.createServer().listen(port, '127.0.0.1')
-    const isFree = await once(server, 'listening').then(
-      () => true,
-      () => false,
-    )
-    if (!isFree) continue
-    server.close()
-    await once(server, 'close')
-    return port
+    const port = randomInt(10000, 30000)
+    const reservation = dgram.createSocket('udp4').bind(port, '127.0.0.1').unref()
+    if (await isBound(reservation)) {
+      const server = net.createServer().listen(port, '127.0.0.1')
+      if (await isBound(server)) {
+        await once(server.close(), 'close')
+        return port
+      }
+    }
+    reservation.close()
   }
+}
+
+function isBound(socket) {
+  return once(socket, 'listening').then(
+    () => true,
+    () => false,
+  )
 }
 
 /** Whether this machine has an IPv6 loopback address. */
