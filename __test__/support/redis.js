@@ -90,11 +90,15 @@ async function freePort() {
   }
 }
 
-function isBound(socket) {
-  return once(socket, 'listening').then(
-    () => true,
-    () => false,
-  )
+/** Resolves with `false` if the port is in use. Any other error would recur for every port. */
+async function isBound(socket) {
+  try {
+    await once(socket, 'listening')
+    return true
+  } catch (error) {
+    if (error.code === 'EADDRINUSE') return false
+    throw error
+  }
 }
 
 /** Whether this machine has an IPv6 loopback address. */
