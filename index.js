@@ -3,16 +3,13 @@
 // Package entry point.
 
 const { version } = require('./package.json')
+const { oncePerContext } = require('./lib/runtime/thread-state.js')
 
 /**
- * Development servers and test runners reload modules repeatedly. Caching the package on
- * `globalThis` gives them the same instance each time, with its locks, clients and open
- * connections.
+ * Development servers and test runners reload modules repeatedly. The cache gives them the same
+ * instance each time, with its locks, clients and open connections.
  */
-const LOADED = Symbol.for(`dist-lock ${version} ${module.id}`)
-const distLock = globalThis[LOADED] ?? require('./lib/api/dist-lock.js')
-// A no-op if `globalThis` is frozen.
-Reflect.defineProperty(globalThis, LOADED, { value: distLock })
+const distLock = oncePerContext(`${version} ${module.id}`, () => require('./lib/api/dist-lock.js'))
 
 // Plain assignments, so that Node detects the names for `import { … }`. The `default` and
 // `distLock` aliases support transpiled `import distLock` and `import { distLock }`.

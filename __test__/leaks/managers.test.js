@@ -214,30 +214,12 @@ test('30,000 calls that fail, are aborted or run out of time leave no memory', a
 
 test('a copy that a test runner loads into its own context is collected with that context', async (t) => {
   const program = async ({ distLock, send, until }) => {
-    const fs = require('node:fs')
-    const { createRequire } = require('node:module')
-    const vm = require('node:vm')
+    const { createTestContext } = require('./__test__/support/test-context.js')
 
-    /** Loads the package as Jest and Vitest do for each test file, and uses it. */
     async function load(name, process) {
-      const globals = { ...globalThis, AbortController, Buffer, URL, process }
-      const parsingContext = vm.createContext(globals)
-      const modules = {}
-      const requireFrom = (file) => (name) => {
-        const found = createRequire(file).resolve(name)
-        if (!found.endsWith('.js')) return require(found)
-        if (modules[found] === undefined) {
-          const module = (modules[found] = { exports: {} })
-          const text = fs.readFileSync(found, 'utf8')
-          const names = ['module', 'exports', 'require']
-          const run = vm.compileFunction(text, names, { parsingContext })
-          run(module, module.exports, requireFrom(found))
-        }
-        return modules[found].exports
-      }
-      const locks = requireFrom(`${process.cwd()}/`)('./index.js')('memory:')
-      await locks.acquire(name, { ttl: 500, autoExtend: true })
-      return new WeakRef(parsingContext)
+      const file = createTestContext({ process })
+      await file.load()('memory:').acquire(name, { ttl: 500, autoExtend: true })
+      return new WeakRef(file.context)
     }
 
     const asInVitest = await load('left', process)

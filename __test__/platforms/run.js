@@ -42,6 +42,8 @@ const SENSITIVE = [
     'locking/result-order',
     'runtime/handoffs',
     'runtime/starvation',
+    'runtime/reloading',
+    'runtime/test-runners',
     'compat/random-wrappers',
   ],
   ...['tls/options-parity', 'installed/types', 'runtime/workers', 'leaks/workers'],

@@ -64,6 +64,15 @@ for (const [runtime, evaluator] of Object.entries(EVALUATORS)) {
       assert.deepEqual(output, [['ada', null, true]])
     })
 
+    test('reloading the package returns the same export', async (t) => {
+      const output = await run(t, ({ distLock, send }) => {
+        for (const file of Object.keys(require.cache)) delete require.cache[file]
+        send(require('./index.js') === distLock)
+      })
+
+      assert.deepEqual(output, [[true]])
+    })
+
     test('a lock is handed off to a Node process and back', async (t) => {
       const child = start(t, async ({ distLock, send, until, url }) => {
         const locks = distLock(url)

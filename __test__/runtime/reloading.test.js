@@ -24,6 +24,7 @@ test('reloading the package returns the same export, error classes and locks', a
 
 test('300 reloads do not leak memory', async (t) => {
   const { messages, errors } = await run(t, async ({ send }) => {
+    const { children } = module
     const size = async () => {
       for (let turn = 0; turn < 3; turn++) {
         global.gc()
@@ -35,6 +36,8 @@ test('300 reloads do not leak memory', async (t) => {
     const use = async (loads) => {
       for (let load = 0; load < loads; load++) {
         for (const file of Object.keys(require.cache)) delete require.cache[file]
+        // Otherwise this module would retain every reloaded one.
+        children.length = 0
         const lock = await require('./index.js')('memory:').acquire('a')
         await lock.release()
       }
@@ -70,18 +73,10 @@ test('an upgraded package loads as a new copy that shares locks with the old one
 test('a waiter in an unreferenced copy of the package is served', async (t) => {
   const { messages, errors } = await run(t, async ({ distLock, send }) => {
     const lock = await distLock('memory:').acquire('a')
-    const forget = () => {
-      for (const file of Object.keys(require.cache)) delete require.cache[file]
-    }
+    const { createTestContext } = require('./__test__/support/test-context.js')
     const waitElsewhere = () => {
-      forget()
-      Reflect.defineProperty = () => false // As if globals were frozen.
-      const load = require('node:module').createRequire(`${process.cwd()}/`)
-      load('./lib/binding/native.js')
-      load('./package.json').version = '99.0.0'
-      const waiting = load('./index.js')('memory:').acquire('a')
-      waiting.then(() => send('served'))
-      forget()
+      const locks = createTestContext().load()('memory:')
+      locks.acquire('a').then(() => send('served'))
     }
     waitElsewhere()
     for (let turn = 0; turn < 10; turn++) {

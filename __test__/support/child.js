@@ -172,4 +172,4 @@ async function until(check, what = String(check)) {
   }
 }
 
-module.exports = { runChild, mainProgram, threadProgram }
+module.exports = { runChild, mainProgram, thread, threadProgram, until }

@@ -19,7 +19,11 @@ function dispatch(call, callback) {
     // Bind the async context, so that an AsyncLocalStorage has the value from when the call was
     // made.
     const resource = new AsyncResource('DistLock')
-    call.callback = (...outcome) => resource.runInAsyncScope(invoke, undefined, callback, outcome)
+    call.callback = (...outcome) => {
+      resource.runInAsyncScope(invoke, undefined, callback, outcome)
+      // Leak detectors report a resource until it is destroyed. A test's mock may lack the method.
+      resource.emitDestroy?.()
+    }
     return start(call)
   }
   call.isPromised = true

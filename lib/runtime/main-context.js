@@ -4,9 +4,9 @@
 //
 // Development servers and test runners reload modules repeatedly, and a second copy of the package
 // would open its own connections and add listeners to the same clients again. So `index.js` caches
-// the package on `globalThis`, by version and file. A separate context still gets its own copy,
-// which must be collectable with that context. Long-lived objects are therefore created in the main
-// context, and reference a copy only while it has pending calls.
+// the package per context, by version and file. A separate context still gets its own copy, which
+// must be collectable with that context. Long-lived objects are therefore created in the main
+// context, and reference a copy only while it has pending calls or queued completions.
 
 const { runInThisContext } = require('node:vm')
 
