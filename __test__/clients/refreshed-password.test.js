@@ -3,7 +3,7 @@
 // Clients whose password is a short-lived token, which the application replaces.
 //
 // Known limits that do not affect safety:
-// - An ioredis Cluster client must store the token in `options.redisOptions`. Its nodes' options are not read.
+// - Of an ioredis Cluster client, only `options.redisOptions` is read again, not its nodes' options.
 // - A lock that was acquired without a password does not follow a client that gets one.
 // - While a thread that shares the connection is blocked, a wrong password is retried like an outage.
 
