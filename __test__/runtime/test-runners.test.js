@@ -94,11 +94,32 @@ test('of the files that load the package inside a test, only the first is retain
   assert.deepEqual(await run(loadInsideTests), ['true', 'true', 'true', 'collected'])
 })
 
+test('the first file is collected if it loads the package outside a test', async () => {
+  const output = await run(async () => {
+    const { until } = require('./__test__/support/child.js')
+    const { createTestContext } = require('./__test__/support/test-context.js')
+    function runFile() {
+      const { context, load } = createTestContext()
+      load()
+      return new WeakRef(context)
+    }
+
+    const file = runFile()
+    await until(() => global.gc() ?? file.deref() === undefined)
+    console.log('collected')
+  })
+
+  assert.deepEqual(output, ['collected'])
+})
+
 /** The source of each mock of `node:async_hooks`. */
 const MOCKS = {
   'an automatic mock':
     '{ AsyncResource: class { runInAsyncScope() {} emitDestroy() {} asyncId() {} } }',
   'a mock without AsyncResource': '{ AsyncLocalStorage: class {} }',
+  'a subclass': `{
+    AsyncResource: class extends require('node:async_hooks').AsyncResource { runInAsyncScope() {} }
+  }`,
   "a complete mock from the file's context": `require('node:vm').runInNewContext(\`({
     AsyncResource: class { runInAsyncScope = (call) => call(); emitDestroy() {}; asyncId = () => 1 }
   })\`)`,
@@ -111,6 +132,16 @@ for (const [name, mock] of Object.entries(MOCKS)) {
     assert.deepEqual(output, ['true', 'true', 'true', 'true', 'collected'])
   })
 }
+
+test('the package loads while a spy has replaced runInAsyncScope', async () => {
+  const output = await run(async () => {
+    require('node:async_hooks').AsyncResource.prototype.runInAsyncScope = () => {}
+    const lock = await require('./index.js')('memory:').acquire('a')
+    console.log(await lock.release())
+  })
+
+  assert.deepEqual(output, ['true'])
+})
 
 test('callbacks work with a mock of AsyncResource that has only runInAsyncScope', async () => {
   const output = await run(() => {

@@ -49,13 +49,14 @@ function oncePerContext(key, create) {
  * Calls `create` in the async context of this thread's first call, for an object that retains the
  * async context in which it was created. In a Jest test, that context refers to the whole test file.
  *
- * @template T
+ * @template {object} T
  * @param {() => T} create
  * @returns {T}
  */
 function inSharedAsyncScope(create) {
   const scope = state[ASYNC_SCOPE] ?? store(ASYNC_SCOPE, createAsyncScope())
-  return scope ? scope.runInAsyncScope(create) : create()
+  // A spy on the real method may call nothing.
+  return scope?.runInAsyncScope(create) ?? create()
 }
 
 /** Returns nothing if a test has mocked `node:async_hooks`, because later files must not get the mock. */
@@ -64,8 +65,10 @@ function createAsyncScope() {
     const scope = new AsyncResource('DistLock')
     // Leak detectors would report it otherwise. It keeps its async context.
     scope.emitDestroy()
-    const isFromMainContext = scope instanceof vm.runInThisContext('Object')
-    return isFromMainContext && typeof scope.asyncId() === 'number' ? scope : undefined
+    // Node's class is from the main context, and has no superclass.
+    const isReal =
+      Object.getPrototypeOf(AsyncResource) === vm.runInThisContext('Function.prototype')
+    return isReal && typeof scope.asyncId() === 'number' ? scope : undefined
   } catch {
     return undefined
   }
