@@ -44,6 +44,7 @@ const SENSITIVE = [
     'runtime/starvation',
     'runtime/reloading',
     'runtime/test-runners',
+    'runtime/frozen-globals',
     'compat/random-wrappers',
   ],
   ...['tls/options-parity', 'installed/types', 'runtime/workers', 'leaks/workers'],

@@ -112,6 +112,37 @@ test('the first file is collected if it loads the package outside a test', async
   assert.deepEqual(output, ['collected'])
 })
 
+test('a file is collected after more completions were queued than one batch holds', async () => {
+  const output = await run(async () => {
+    const { thread, until } = require('./__test__/support/child.js')
+    const { createTestContext } = require('./__test__/support/test-context.js')
+    async function runFile() {
+      const { context, load } = createTestContext()
+      const locks = load()('memory:')
+      const grants = Array.from({ length: 300 }, (_, at) =>
+        locks.acquire(`${at}`, { ttl: 600_000 }),
+      )
+      await new Promise(process.nextTick)
+      // This event loop stays blocked until a thread has seen all of the locks.
+      const isGranted = new Int32Array(new SharedArrayBuffer(4))
+      thread({ isGranted }, async ({ distLock, isGranted, until }) => {
+        await until(async () => (await distLock('memory:').query()).held.length === 300)
+        Atomics.store(isGranted, 0, 1)
+        Atomics.notify(isGranted, 0)
+      })
+      Atomics.wait(isGranted, 0, 0)
+      await Promise.all(grants)
+      return new WeakRef(context)
+    }
+
+    const file = await runFile()
+    await until(() => global.gc() ?? file.deref() === undefined)
+    console.log('collected')
+  })
+
+  assert.deepEqual(output, ['collected'])
+})
+
 /** The source of each mock of `node:async_hooks`. */
 const MOCKS = {
   'an automatic mock':

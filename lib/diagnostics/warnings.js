@@ -4,6 +4,9 @@
 
 const channels = require('./channels.js')
 const { sanitize } = require('../format/sanitize.js')
+const { Error: MainError } = require('../runtime/main-context.js')
+
+const WARNING_NAME = 'DistLockWarning'
 
 /**
  * Emits a warning about a condition that endangers locks. Callers deduplicate: `src/diagnostics.rs`
@@ -14,7 +17,17 @@ const { sanitize } = require('../format/sanitize.js')
  * @param {string} advice   the consequence for locks, and the remedy
  */
 function warn(code, message, advice) {
-  process.emitWarning(sanitize(message), { type: 'DistLockWarning', code, detail: advice })
+  const text = sanitize(message)
+  // Given a string, Node assigns `name` to a new error, which throws if the prototype is frozen.
+  if (Object.isFrozen(MainError.prototype)) process.emitWarning(createWarning(text, code, advice))
+  else process.emitWarning(text, { type: WARNING_NAME, code, detail: advice })
+}
+
+/** The error that `process.emitWarning` would create. It accepts none from another context. */
+function createWarning(message, code, detail) {
+  const name = { value: WARNING_NAME, configurable: true, enumerable: true, writable: true }
+  const warning = Object.defineProperty(new MainError(message), 'name', name)
+  return Object.assign(warning, { code, detail })
 }
 
 /** The messages of `warnIgnored` that this thread has emitted. */

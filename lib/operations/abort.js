@@ -13,25 +13,30 @@ const { domException } = require('../errors.js')
 const { nextTick } = require('../runtime/clock.js')
 
 /**
- * Creates an `AbortController` whose listeners run in the async context in which it was created,
+ * Creates an abort controller whose listeners run in the async context in which it was created,
  * like any callback. They run once, and their exceptions do not reach the caller of `abort`, even
  * if a polyfill has replaced Node's controller.
+ *
+ * @returns {AbortController} a plain object, because a frozen prototype's `abort` cannot be shadowed
+ *   by assignment
  */
 function contextBoundController() {
   const controller = new AbortController()
-  const { abort } = controller
+  const { abort, signal } = controller
   // `AsyncResource.bind` would cost more than the rest of a lock.
   const context = new AsyncResource('DistLock')
-  controller.abort = (reason) => {
-    try {
-      if (!controller.signal.aborted) context.runInAsyncScope(abort, controller, reason)
-    } catch (error) {
-      nextTick(() => {
-        throw error
-      })
-    }
+  return {
+    signal,
+    abort(reason) {
+      try {
+        if (!signal.aborted) context.runInAsyncScope(abort, controller, reason)
+      } catch (error) {
+        nextTick(() => {
+          throw error
+        })
+      }
+    },
   }
-  return controller
 }
 
 /** The listeners of each signal. */

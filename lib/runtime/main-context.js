@@ -16,6 +16,7 @@ const { runInThisContext } = require('node:vm')
  * context and all of its modules in memory.
  */
 module.exports = runInThisContext(`({
+  Error,
   Float64Array,
 
   /** Wraps \`listener\` in a weak reference. The wrapper's \`kept\` property holds a strong one. */
