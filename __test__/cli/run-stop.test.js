@@ -5,8 +5,7 @@
 // Known limits that do not affect safety:
 // - After SIGTERM, SIGINT or SIGQUIT, `run` waits only a second for the release, and with Redlock only for a
 //   majority. No SIGKILL follows a forwarded signal.
-// - On a terminal, SIGINT and SIGQUIT are forwarded only to processes outside the foreground group, and a
-//   process that is just starting may miss a signal.
+// - On a terminal, a process that is just starting may miss a signal.
 // - A nested `run` doubles SIGTERM. A command that is killed may leave the terminal without echo.
 // - The command can receive SIGTERM twice under `kill %1`, but not with `--max-hold` or `kill $!`.
 // - If all three standard streams are redirected, the command has no terminal for `sudo` or `ssh` to prompt on.

@@ -5,8 +5,6 @@
 // Known limits that do not affect safety:
 // - On a terminal, a process that does not stop on Ctrl-Z is stopped two seconds later, unless `fg` or
 //   another signal comes first. Inside another `run`, it may stay stopped after `fg`.
-// - A program that reads Ctrl-Z as a key and stops only itself, like Node's readline, leaves `run` holding
-//   the lock. Send the program SIGCONT, or `run` SIGTERM.
 
 const assert = require('node:assert/strict')
 const { test } = require('node:test')

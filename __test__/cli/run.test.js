@@ -3,7 +3,7 @@
 // `dist-lock run`: a command that runs only while its lock is held.
 //
 // Known limits that do not affect safety:
-// - Without a terminal, the command leads its own session: `setpgid` fails, and `setsid` needs --wait.
+// - Without a terminal, the command leads its own session, so `setpgid` fails.
 // - The soft limit on open files is raised to the hard one.
 // - `nohup` and `trap ''` work only inside the command, not in front of `dist-lock`.
 // - Node 20.12 to 20.17 consumes the command's --env-file, and Node 22 its --experimental-config-file. Wrap

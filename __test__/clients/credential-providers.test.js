@@ -8,8 +8,6 @@
 // - While Redis rejects its result and the manager needs Pub/Sub, it is called once a second until the
 //   manager closes.
 // - Each thread has its own connections when a function supplies the password.
-// - `redis` 5 and 6 wrap a fixed password in a function in `duplicate()`, so that too needs the event loop to
-//   connect. Passing the original client or a URL avoids it.
 
 const assert = require('node:assert/strict')
 const { test, after } = require('node:test')

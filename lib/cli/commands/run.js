@@ -74,7 +74,8 @@ Environment of COMMAND:
 
 SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2 and SIGALRM are forwarded to COMMAND and its
 descendants. After that, or if a signal kills COMMAND, the lock is held until all have exited. Those
-that outlive COMMAND by three seconds are listed on stderr.
+that outlive COMMAND by three seconds are listed on stderr. On a terminal, SIGINT and SIGQUIT are
+left to the keyboard, so stop dist-lock from another process with SIGTERM.
 
 After --max-hold, or when the lock is lost, COMMAND receives SIGTERM, and SIGKILL after --kill-after.
 The lock is lost if it is revoked, or if Redis is unavailable for about two thirds of --ttl. If
