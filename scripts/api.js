@@ -53,7 +53,13 @@ const OPTION_SCOPES = {
   lead: 'LeadOptions',
 }
 
-const SETTINGS = ['HostSettings', 'SocketSettings', 'SentinelSettings', 'ClusterSettings']
+/** The kinds of settings, by the setting that selects each. */
+const SETTINGS = {
+  host: 'HostSettings',
+  path: 'SocketSettings',
+  sentinels: 'SentinelSettings',
+  cluster: 'ClusterSettings',
+}
 const MESSAGES = ['Grant', 'Release', 'Extend', 'Lost', 'Connection'].map(
   (kind) => `${kind}Message`,
 )
@@ -68,6 +74,7 @@ function outline(api) {
   const type = (name, members = api.members(name)) => [name, api.text(name), list(members)]
   const isProperty = ({ name }) => name !== 'release' && name !== 'extend'
   const lockMethod = (name) => [`lock.${name}()`, describeMethod('lock', api.member('Lock', name))]
+  const settings = api.members(...Object.values(SETTINGS))
   return [
     ['distLock()', code('distLock(source: Source, options?: Options): DistLock'), api.factory()],
     method('request'),
@@ -102,7 +109,17 @@ function outline(api) {
       '`wait` and `hold` are histograms in milliseconds:',
       list(api.members('Histogram')),
     ),
-    ['Settings', api.text('Settings'), list(api.members(...SETTINGS))],
+    [
+      'Settings',
+      api.text('Settings'),
+      list(settings),
+      ...Object.entries(SETTINGS).flatMap(([key, type]) => {
+        const different = api.members(type).filter((member) => isDifferent(member, settings))
+        return different.length > 0
+          ? [`With \`${key}\`, these settings differ:`, list(different)]
+          : []
+      }),
+    ],
     ['TLS settings', api.text('TlsSettings'), `Supported: ${names(api.members('TlsSettings'))}.`],
     [
       'Diagnostics channels',
@@ -225,10 +242,17 @@ function sorted(members, first) {
   return [...members].sort((one, other) => rank(one) - rank(other))
 }
 
+/** Whether `listed` has no member with the same name, description and default. */
+function isDifferent(member, listed) {
+  return listed.every((other) => list([other]) !== list([member]))
+}
+
 function list(members) {
   return members
     .map(({ name, isMethod, text, value }) => {
-      const fallback = value && value !== 'none' ? ` Default: \`${value}\`.` : ''
+      const isProse = /^\w+ /.test(value)
+      const shown = isProse ? value : `\`${value}\``
+      const fallback = value && value !== 'none' ? ` Default: ${shown}.` : ''
       return `- \`${name}${isMethod ? '()' : ''}\`: ${oneLine(text)}${fallback}`
     })
     .join('\n')

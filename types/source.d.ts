@@ -159,7 +159,8 @@ export interface ClusterSettings extends CommonSettings {
   family?: 0 | 4 | 6
 
   /**
-   * `true` or {@link TlsSettings} to encrypt connections. `false` overrides `rediss:` node URLs.
+   * `true` or {@link TlsSettings} to encrypt connections. `false` overrides `rediss:` node URLs, and sends their
+   * password in plain text.
    * @default as in the node URLs
    */
   tls?: boolean | TlsSettings
