@@ -33,6 +33,7 @@ const QUICK = [
   'docs/lost-lock',
   'docs/migration',
   'docs/move-server',
+  'docs/replace-client',
   'docs/shared-redis',
   'docs/shutdown-recipe',
   'docs/stream-recipe',
