@@ -10,6 +10,7 @@ const path = require('node:path')
  * @property {string} [label] in the published tables, if that is not its id
  * @property {string} [library] its npm package
  * @property {boolean} [usesIoredis] with auto-pipelining if the workload has it
+ * @property {string} [otherClient] what it uses instead, for a chart whose subtitle names ioredis
  * @property {(source: any, options: { checkout?: string } & import('./worker.js').Usage) => Client | Promise<Client>} connect
  *   `source` is a URL, or for some contenders a list of URLs or the settings of a Cluster
  *
@@ -79,6 +80,7 @@ const CONTENDERS = {
   'version-2': {
     label: 'version 2',
     library: 'dist-lock-2',
+    otherClient: 'node-redis 3',
     connect(url, { timeout }) {
       const options = timeout && { maxRetries: timeout / VERSION_2_RETRY_DELAY }
       return withCallbacks(require('dist-lock-2'), require('redis-3').createClient(url), options)

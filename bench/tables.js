@@ -148,10 +148,12 @@ function chartPanels(runs) {
  * @param {string} id
  * @returns {import('./chart.js').Bar} the median of all rounds, and the range of the runs' medians
  */
-function barOf({ valuesOf, isCutOff }, id) {
+function barOf({ workload, valuesOf, isCutOff }, id) {
   const medians = valuesOf(id).map(median)
+  const { otherClient } = CONTENDERS[id]
+  const setting = workload.usage?.isAutoPipelined && otherClient ? `, ${otherClient}` : ''
   return {
-    label: labelOf(id).replaceAll('`', ''),
+    label: `${labelOf(id).replaceAll('`', '')}${setting}`,
     value: median(valuesOf(id).flat()),
     range: isCutOff(id) ? undefined : [Math.min(...medians), Math.max(...medians)],
     isCutOff: isCutOff(id),

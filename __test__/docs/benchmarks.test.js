@@ -39,6 +39,15 @@ test('the README and the chart show measured medians, not multiples of the basel
   assert.ok(chart.includes(`>${measured}</text>`))
 })
 
+test('the chart names the client of a peer that does not use auto-pipelining', async () => {
+  const [chart] = (await generatePages(PUBLISHED_RUNS.map((file) => require(file)))).values()
+
+  const panel = chart.split('font-weight="bold"').find((text) => text.includes('auto-pipelining'))
+
+  assert.match(panel, />version 2, node-redis 3</)
+  assert.match(panel, />redis-semaphore, default ioredis</)
+})
+
 test("a comparison has the median ratio of all rounds, and the range of the runs' medians", () => {
   const baseline = Array(3).fill([1, 10, 100])
   const values = [
