@@ -105,11 +105,15 @@ test('a leader that loses its lock is elected again, but a new candidate is refu
 for (const names of ['a', ['a', 'b']]) {
   test(`a request for ${names} acquires again if its grant expires before the callback`, async (t) => {
     const { source, locks } = await setUp(t)
-    diagnostics.subscribe('dist-lock:grant', function expire() {
-      diagnostics.unsubscribe('dist-lock:grant', expire)
+    let grants = 0
+    function expireFirstGrant() {
+      if (++grants > 1) return
       Object.assign(source.options.tls, MISMATCH)
       block(1050)
-    })
+    }
+    diagnostics.subscribe('dist-lock:grant', expireFirstGrant)
+    // Node 18 throws if a channel's last subscriber unsubscribes while it is being called.
+    t.after(() => diagnostics.unsubscribe('dist-lock:grant', expireFirstGrant))
 
     assert.equal(await locks.request(names, { maxHold: 1000 }, ({ state }) => state), 'held')
   })
