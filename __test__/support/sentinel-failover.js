@@ -26,7 +26,10 @@ async function prepareFailover(group, { processes = 1, channels = 3 }) {
   const events = new Set()
   await group.watch(({ event }) => events.add(event))
   const published = (event) => until(() => events.has(event))
-  /** Resolves once the leader has sent `REPLICAOF NO ONE`. */
+  /**
+   * Resolves once the leader has queued `REPLICAOF NO ONE`. It may not have sent the command yet, so
+   * wait for the replica's `ROLE` before you kill the leader.
+   */
   const beginFailover = async () => {
     await until(() => leader.command('SENTINEL', 'FAILOVER', group.name).catch(() => false))
     await published('+failover-state-wait-promotion')

@@ -88,9 +88,9 @@ describe('SENTINEL FAILOVER', { concurrency: 2 }, () => {
     const stop = keepAcquiring(locks)
 
     await beginFailover()
+    await until(async () => (await replica.command('ROLE').catch(() => []))[0] === 'master')
     await leader.stop()
 
-    await until(async () => (await replica.command('ROLE').catch(() => []))[0] === 'master')
     const later = await locks.acquire('later')
     await assertAllStored(primary, [later, ...(await stop())])
   })
