@@ -91,10 +91,11 @@ test('a grant that races with an abort is rolled back in the database where it w
   const locks = distLock(client)
   await locks.getAcquiredLock('a round trip')
   const controller = new AbortController()
+  let selected
 
   const error = await new Promise((resolve) => {
     locks.acquire('b', () => {
-      client.select(1)
+      selected = client.select(1)
       controller.abort()
     })
     locks.acquire('a', { signal: controller.signal }, resolve)
@@ -102,6 +103,7 @@ test('a grant that races with an abort is rolled back in the database where it w
 
   assert.equal(error?.name, 'AbortError', 'they did not arrive together, so nothing was tested')
   await eventually(isFree, 'the lock is free')
+  await selected
 })
 
 test('a releaseLock() that waits for its client to reconnect is unaffected by a later select()', async (t) => {
@@ -370,10 +372,10 @@ test('query() lists a pending request once, and only in its own database', async
   await eventually(isQueued, 'it is in the queue')
 
   const here = locks.query()
-  client.select(1)
+  const selected = client.select(1)
   const there = locks.query()
 
   assert.deepEqual([(await here).pending.length, (await there).pending.length], [1, 0])
   await locks.close()
-  await ended
+  await Promise.all([ended, selected])
 })

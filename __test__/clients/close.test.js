@@ -35,7 +35,7 @@ test('closing the client rejects its waiters, even if a release was sent just be
     )
 
     const released = lock.release()
-    client.quit()
+    kind.closers.quit(client)
 
     await assert.rejects(waiting, { code: 'ERR_LOCK_CLOSED' })
     assert.equal(await released, true)

@@ -203,10 +203,11 @@ each(
 
     world.kind.command(world.client, 'set', 'written', 'before').catch(() => {})
     const released = callAsync(lock.release)
-    world.client.quit()
+    const quit = world.client.quit()
 
     assert.equal(await released, true)
     assert.equal(await world.redis.command('GET', 'written'), 'before')
+    await quit
   },
 )
 

@@ -94,7 +94,7 @@ for (const closer of CLOSERS) {
           callAsync(locks.extendLock, 'c', other.id, 1000),
         ]
         // The client's QUIT gets no reply either.
-        kind.closers[closer](client)?.catch?.(() => {})
+        kind.closers[closer](client)
 
         for (const { status, reason } of await Promise.allSettled(pending)) {
           assert.equal(status, 'rejected')
@@ -108,12 +108,12 @@ for (const closer of CLOSERS) {
 }
 
 differs('a waiter that was rejected by quit() does not acquire the lock later', async (world) => {
-  const { locks, client, redis, distLock, open } = world
+  const { locks, client, kind, redis, distLock, open } = world
   const lock = await callAsync(distLock(open()).acquire, 'a')
   const waiting = callAsync(locks.acquire, 'a')
   await callAsync(locks.getAcquiredLock, 'a')
 
-  client.quit()
+  kind.closers.quit(client)
   await assert.rejects(waiting)
   await callAsync(lock.release)
 
@@ -122,11 +122,11 @@ differs('a waiter that was rejected by quit() does not acquire the lock later', 
 
 differs(
   'closing one client does not affect other managers',
-  async ({ locks, distLock, client, open }) => {
+  async ({ locks, distLock, client, kind, open }) => {
     const others = distLock(open())
     await Promise.all([callAsync(locks.acquire, 'a'), callAsync(others.acquire, 'b')])
 
-    client.quit()
+    kind.closers.quit(client)
     await assert.rejects(locks.getAcquiredLock('b'))
 
     assert.equal((await callAsync(others.getAcquiredLock, 'b')).key, 'lock:b')

@@ -52,12 +52,13 @@ for (const [title, take] of [
       const list = await take(t, locks, { ttl: 600_000 })
       assert.deepEqual(read(list), HELD)
 
-      other.forceRelease('row:57')
+      const revoked = other.forceRelease('row:57')
       await new Promise(process.nextTick)
       for (let left = 1000; left > 0 && list.state === 'held'; left--) block(10)
 
       assert.deepEqual(read(list), LOST)
       assertLost(list.signal.reason, 'row:57')
+      await revoked
     })
 
     test("shows a member's shorter extend while the event loop is blocked", async (t) => {
