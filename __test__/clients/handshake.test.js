@@ -70,6 +70,8 @@ for (const kind of clientKinds.filter(({ name }) => name.startsWith('io'))) {
 
     assert.equal(source.settings().db, 5)
     await next(client, 'ready')
+    // This reply follows that of the select() with which the client restores its database.
+    await client.ping()
   })
 
   test(`${name}: an auth() that the application sends on each connect survives an interrupted connection`, async (t) => {
