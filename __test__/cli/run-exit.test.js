@@ -96,16 +96,17 @@ test('a command that exits normally and leaves a daemon causes no message', asyn
 })
 
 test('a lock revoked in the last second of --min-hold does not count as lost', async (t) => {
-  const proxy = await startProxy(t, redis)
-  const running = cli(t, ['run', '--url', proxy.url, '--min-hold', '1s', 'short', '--', ...WORK])
+  // When the command exits, `run` extends the lock, or releases it if the second has already passed.
+  // The test waits until `run` has the result, because a revocation can overtake the reply.
+  const preload = `
+    import { subscribe } from 'node:diagnostics_channel'
+    for (const name of ['extend', 'release']) subscribe('dist-lock:' + name, () => console.log('checked'))`
+  const env = { NODE_OPTIONS: `--import data:text/javascript,${encodeURIComponent(preload)}` }
+  const args = ['run', '--url', redis.url, '--min-hold', '1s', 'short', '--', ...WORK]
+  const running = cli(t, args, env)
   await running.waitForOutput('works')
-  const id = await redis.command('HGET', 'lock:short', 'id')
-  // `run` sends a request for the lock as soon as the command exits.
-  const replied = new Promise((resolve) =>
-    proxy.on('request', (bytes) => bytes.includes(id) && resolve(once(proxy, 'reply'))),
-  )
   running.child.stdin.end('end\n')
-  await replied
+  await running.waitForOutput('checked')
 
   await distLock(redis.url).forceRelease('short')
 
