@@ -230,11 +230,14 @@ jobs:
         with: { name: tarballs, path: dist, overwrite: true }
       - name: Publish the addons, then the main package
         run: npm run publish:tarballs
+      # An immutable release accepts no upload once it is published. Given files, `gh release create` attaches them to a draft first.
       - name: Create the release on GitHub
         run: |
           case "$GITHUB_REF_NAME" in *-*) prerelease=true ;; *) prerelease=false ;; esac
-          gh release view "$GITHUB_REF_NAME" ||
-            gh release create "$GITHUB_REF_NAME" --generate-notes --prerelease="$prerelease"
-          gh release upload "$GITHUB_REF_NAME" --clobber dist/*.tgz
+          if gh release view "$GITHUB_REF_NAME"; then
+            gh release upload "$GITHUB_REF_NAME" --clobber dist/*.tgz
+          else
+            gh release create "$GITHUB_REF_NAME" --generate-notes --prerelease="$prerelease" dist/*.tgz
+          fi
         env:
           GH_TOKEN: ${{ github.token }}
