@@ -2,7 +2,7 @@
 
 // TLS options have the same meaning as in Node: locking works exactly when Node can connect.
 //
-// SECURITY.md lists where verification is more lenient. Other known limits:
+// SECURITY.md lists where verification is more lenient, and how SNI differs. Other known limits:
 // - Key exchange must use X25519, P-256 or P-384. Keys must be RSA of at least 2048 bits (client keys: 2048,
 //   3072 or 4096, with exponent 65537), ECDSA on P-256 or P-384, or Ed25519.
 // - Rejected although Node accepts them: SHA-224, SHA-3, ECDSA with SHA-512, RSA-PSS keys, RSA-PSS with a
@@ -11,8 +11,7 @@
 //   encoded differently in the CA's own certificate.
 // - A version 1 or CA:TRUE server certificate needs its direct issuer in `ca`.
 // - The trust settings of a TRUSTED CERTIFICATE do not override its extended key usage.
-// - The host name is sent as SNI by default. `servername` must be one host name without a wildcard or port,
-//   and its last label must not be numeric.
+// - `servername` must be one host name without a wildcard or port, and its last label must not be numeric.
 // - System CAs are ignored if `tls.setDefaultCACertificates` removed any of Node's. Before Node 22.15,
 //   NODE_EXTRA_CA_CERTS must be absolute if the program changes its directory.
 // - A port that also accepts plain text is reported as having no TLS if the first handshake takes over a
