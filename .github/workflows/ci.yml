@@ -236,6 +236,7 @@ jobs:
           case "$GITHUB_REF_NAME" in *-*) prerelease=true ;; *) prerelease=false ;; esac
           if gh release view "$GITHUB_REF_NAME"; then
             gh release upload "$GITHUB_REF_NAME" --clobber dist/*.tgz
+            gh release edit "$GITHUB_REF_NAME" --draft=false --prerelease="$prerelease"
           else
             gh release create "$GITHUB_REF_NAME" --generate-notes --prerelease="$prerelease" dist/*.tgz
           fi
